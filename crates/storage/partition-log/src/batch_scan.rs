@@ -2,7 +2,7 @@
 
 use crate::disk::DiskFile;
 use crate::error::DiskError;
-use record::{BATCH_OVERHEAD, BatchHeader, BatchView, LegacyMessage};
+use record::{BATCH_OVERHEAD, BatchError, BatchHeader, BatchView, LegacyMessage};
 use std::path::Path;
 
 /// Number of bytes that the recovery scan reads from the file at a time. More is read if a single batch is larger.
@@ -15,6 +15,18 @@ pub(crate) enum InvalidBatchReason {
     Bytes(String),
     /// The data is an intact message in this format, v0 or v1. It must never be removed as corrupt.
     LegacyFormat(u8),
+}
+
+impl From<DiskError> for InvalidBatchReason {
+    fn from(error: DiskError) -> Self {
+        InvalidBatchReason::Disk(error)
+    }
+}
+
+impl From<BatchError> for InvalidBatchReason {
+    fn from(error: BatchError) -> Self {
+        InvalidBatchReason::Bytes(error.to_string())
+    }
 }
 
 /// Read buffer over the part of a file that is being scanned.
@@ -37,11 +49,20 @@ impl ScanBuffer {
         if let Some(skipped) = self.index_of(position, len) {
             return Ok(&self.bytes[skipped..]);
         }
+
         self.bytes.resize(left.min(len.max(WINDOW_BYTES)), 0);
         self.start = position;
-        let read = file.read_at(&mut self.bytes, position);
-        self.bytes.truncate(*read.as_ref().unwrap_or(&0));
-        read.map(|_| &self.bytes[..])
+
+        match file.read_at(&mut self.bytes, position) {
+            Ok(read_len) => {
+                self.bytes.truncate(read_len);
+                Ok(&self.bytes)
+            }
+            Err(error) => {
+                self.bytes.clear();
+                Err(error)
+            }
+        }
     }
 
     /// Returns the `len` bytes at `position` if the last read of the file included them.
@@ -65,34 +86,38 @@ impl ScanBuffer {
         size: u64,
     ) -> Result<BatchHeader, InvalidBatchReason> {
         let left = usize::try_from(size - position).unwrap_or(usize::MAX);
-        let on_disk = |error| InvalidBatchReason::Disk(DiskError::context("read", log)(error));
+        let disk_error = |error| InvalidBatchReason::Disk(DiskError::context("read", log)(error));
+
         let head = self
             .read_at(file, position, left.min(BATCH_OVERHEAD), left)
-            .map_err(on_disk)?;
-        let header = BatchHeader::parse(head);
+            .map_err(disk_error)?;
+        let parsed_header = BatchHeader::parse(head);
 
-        if let Some(size) = LegacyMessage::declared_size(head).filter(|size| *size <= left) {
-            let bytes = self.read_at(file, position, size, left).map_err(on_disk)?;
+        if let Some(legacy_size) = LegacyMessage::declared_size(head)
+            && legacy_size <= left
+        {
+            let bytes = self
+                .read_at(file, position, legacy_size, left)
+                .map_err(disk_error)?;
             if let Some(message) = LegacyMessage::parse(bytes) {
                 return Err(InvalidBatchReason::LegacyFormat(message.version));
             }
         }
 
-        let header = header.map_err(|error| InvalidBatchReason::Bytes(error.to_string()))?;
+        let header = parsed_header?;
         if header.size > left {
             return Err(InvalidBatchReason::Bytes(format!(
                 "truncated batch: expected {} bytes, but only {left} bytes remain in the file",
                 header.size
             )));
         }
+
         let batch_bytes = self
             .read_at(file, position, header.size, left)
-            .map_err(on_disk)?;
-        let (batch, _) = BatchView::parse(batch_bytes)
-            .map_err(|error| InvalidBatchReason::Bytes(error.to_string()))?;
-        batch
-            .verify_crc()
-            .map_err(|error| InvalidBatchReason::Bytes(error.to_string()))?;
+            .map_err(disk_error)?;
+        let (batch, _) = BatchView::parse(batch_bytes)?;
+        batch.verify_crc()?;
+
         if header.last_offset_delta < 0 {
             return Err(InvalidBatchReason::Bytes(format!(
                 "invalid last offset delta {}",

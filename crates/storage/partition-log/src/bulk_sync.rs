@@ -44,28 +44,45 @@ impl BulkSync<'_> {
         sync: impl Fn(&T) -> Result<(), DiskError> + Sync,
     ) -> Result<(), DiskError> {
         let threads = (items.len() / MIN_SYNCS_PER_THREAD).min(MAX_THREADS);
+
         match self {
             BulkSync::FileSystem(root) if items.len() > MAX_INDIVIDUAL_SYNCS => disk
                 .sync_filesystem(root)
                 .map_err(DiskError::context("sync the file system of", root)),
             BulkSync::Concurrent(runner) if threads > 1 => {
-                let failure: OnceLock<DiskError> = OnceLock::new();
-                runner.run(threads, &|first: usize| {
-                    let mut share = items
-                        .iter()
-                        .skip(first)
-                        .step_by(threads)
-                        .take_while(|_| failure.get().is_none());
-                    if let Err(error) = share.try_for_each(&sync) {
-                        failure.get_or_init(|| error);
-                    }
-                });
-                failure.into_inner().map_or(Ok(()), Err)
+                sync_concurrently(runner, threads, items, &sync)
             }
             BulkSync::Sequential | BulkSync::Concurrent(_) | BulkSync::FileSystem(_) => {
                 items.iter().try_for_each(sync)
             }
         }
+    }
+}
+
+/// Divides `items` among `threads` threads, which all stop at the first error.
+fn sync_concurrently<T: Sync>(
+    runner: &dyn ParallelRunner,
+    threads: usize,
+    items: &[T],
+    sync: &(impl Fn(&T) -> Result<(), DiskError> + Sync),
+) -> Result<(), DiskError> {
+    let first_error: OnceLock<DiskError> = OnceLock::new();
+
+    runner.run(threads, &|thread: usize| {
+        for item in items.iter().skip(thread).step_by(threads) {
+            if first_error.get().is_some() {
+                return;
+            }
+            if let Err(error) = sync(item) {
+                first_error.get_or_init(|| error);
+                return;
+            }
+        }
+    });
+
+    match first_error.into_inner() {
+        Some(error) => Err(error),
+        None => Ok(()),
     }
 }
 

@@ -40,19 +40,19 @@ impl OffsetCheckpoint {
     /// Fails on a disk error or if the file is malformed.
     pub fn load(disk: &dyn Disk, path: &Path) -> Result<OffsetCheckpoint, LogError> {
         let mut offsets = BTreeMap::new();
+
         for [topic, partition, offset] in read_checkpoint_lines::<3>(disk, path)? {
             let (Ok(partition), Ok(offset)) = (partition.parse(), offset.parse()) else {
-                let reason = "a partition or offset is not a number".into();
-                return Err(LogError::Malformed {
-                    path: path.to_owned(),
-                    reason,
-                });
+                return Err(LogError::malformed(
+                    path,
+                    "a partition or offset is not a number",
+                ));
             };
-            offsets.insert(
-                TopicPartition::new(topic.as_str(), partition),
-                Offset(offset),
-            );
+
+            let tp = TopicPartition::new(topic.as_str(), partition);
+            offsets.insert(tp, Offset(offset));
         }
+
         Ok(OffsetCheckpoint(offsets))
     }
 
@@ -139,35 +139,45 @@ pub(crate) fn read_checkpoint_lines<const WORDS: usize>(
     let Some(bytes) = disk.read(path).map_err(DiskError::context("read", path))? else {
         return Ok(Vec::new());
     };
-    let malformed = |reason: &str| LogError::Malformed {
-        path: path.to_owned(),
-        reason: reason.to_owned(),
-    };
     if bytes.is_empty() {
         return Ok(Vec::new());
     }
-    let text = String::from_utf8(bytes).map_err(|_| malformed("the file is not valid UTF-8"))?;
+
+    let Ok(text) = String::from_utf8(bytes) else {
+        return Err(LogError::malformed(path, "the file is not valid UTF-8"));
+    };
     let mut lines = text.lines();
+
     if lines.next() != Some("0") {
-        return Err(malformed("unsupported version (expected 0)"));
+        return Err(LogError::malformed(
+            path,
+            "unsupported version (expected 0)",
+        ));
     }
-    let count: usize = lines
-        .next()
-        .and_then(|line| line.parse().ok())
-        .ok_or_else(|| malformed("the entry count is missing or invalid"))?;
+
+    let count_line = lines.next().unwrap_or_default();
+    let Ok(declared_count) = count_line.parse::<usize>() else {
+        return Err(LogError::malformed(
+            path,
+            "the entry count is missing or invalid",
+        ));
+    };
+
     let mut rows = Vec::new();
     for line in lines {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        rows.push(
-            words
-                .try_into()
-                .map_err(|_| malformed("a line has the wrong number of fields"))?,
-        );
+        let Ok(row) = words.try_into() else {
+            return Err(LogError::malformed(
+                path,
+                "a line has the wrong number of fields",
+            ));
+        };
+        rows.push(row);
     }
-    if rows.len() != count {
-        return Err(malformed(
-            "the number of entries does not match the declared count",
-        ));
+
+    if rows.len() != declared_count {
+        let reason = "the number of entries does not match the declared count";
+        return Err(LogError::malformed(path, reason));
     }
     Ok(rows)
 }

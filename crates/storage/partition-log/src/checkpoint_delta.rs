@@ -43,13 +43,15 @@ impl CheckpointDelta {
     /// Creates an empty delta to the checkpoint `base`, which has just been written.
     #[must_use]
     pub fn new(base: &OffsetCheckpoint) -> Self {
-        let entries =
-            OffsetCheckpoint([(TopicPartition::new(BASE_ENTRY, 0), hash_entries(base))].into());
+        let base_entry = (TopicPartition::new(BASE_ENTRY, 0), hash_entries(base));
+        let entries = OffsetCheckpoint([base_entry].into());
+
         let max_changes = if base.0.len() < MIN_BASE_ENTRIES {
             0
         } else {
             base.0.len() / BASE_ENTRIES_PER_CHANGE
         };
+
         Self {
             entries,
             max_changes,
@@ -66,8 +68,13 @@ impl CheckpointDelta {
     pub fn on_interval(&mut self, advanced: Vec<(TopicPartition, Offset)>) -> CheckpointUpdate<'_> {
         let has_advanced = !advanced.is_empty();
         self.entries.0.extend(advanced);
+
+        // One entry is `BASE_ENTRY`.
         let changes = self.entries.0.len() - 1;
-        self.intervals = self.intervals.saturating_add(u32::from(changes > 0));
+        if changes > 0 {
+            self.intervals = self.intervals.saturating_add(1);
+        }
+
         if changes > self.max_changes || self.intervals >= MAX_INTERVALS {
             CheckpointUpdate::Full
         } else if has_advanced {
@@ -80,33 +87,34 @@ impl CheckpointDelta {
 
 /// Applies the contents of a delta file to `base`, if the file extends that checkpoint.
 pub(crate) fn apply_delta(base: &mut OffsetCheckpoint, delta: &OffsetCheckpoint) {
-    if delta
-        .0
-        .get(&TopicPartition::new(BASE_ENTRY, 0))
-        .is_none_or(|hash| *hash != hash_entries(base))
-    {
+    let Some(base_hash) = delta.0.get(&TopicPartition::new(BASE_ENTRY, 0)) else {
+        return;
+    };
+    if *base_hash != hash_entries(base) {
         return;
     }
+
     for (tp, offset) in &delta.0 {
-        if let Some(known) = base.0.get_mut(tp) {
-            *known = *offset;
+        if let Some(high_watermark) = base.0.get_mut(tp) {
+            *high_watermark = *offset;
         }
     }
 }
 
 /// Returns 63 bits of the FNV-1a hash of a checkpoint's entries.
 fn hash_entries(checkpoint: &OffsetCheckpoint) -> Offset {
-    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
+    const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+    const FNV_PRIME: u64 = 0x0100_0000_01b3;
+
+    let mut hash = FNV_OFFSET_BASIS;
     for (tp, offset) in &checkpoint.0 {
-        for byte in tp
-            .topic
-            .bytes()
-            .chain(tp.partition.0.to_be_bytes())
-            .chain(offset.0.to_be_bytes())
-        {
-            hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+        let partition_bytes = tp.partition.0.to_be_bytes();
+        let offset_bytes = offset.0.to_be_bytes();
+        for byte in tp.topic.bytes().chain(partition_bytes).chain(offset_bytes) {
+            hash = (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
         }
     }
+
     Offset((hash >> 1).cast_signed())
 }
 

@@ -42,11 +42,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Duration;
-use transactions::CleanerTxnState;
+use transactions::{CleanerTxnState, EndedTxn};
 use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Number of bytes that the cleaner reads from a segment file at a time.
 const READ_BUFFER_BYTES: usize = 1 << 20;
+/// Maximum decompressed size in bytes of a control batch that the cleaner reads.
+const MAX_CONTROL_BATCH_BYTES: usize = 1 << 20;
 
 /// Parameters of the cleaner's key map.
 #[derive(Clone, Copy, Debug)]
@@ -199,12 +201,13 @@ impl<'a> CompactionRun<'a> {
         limits: KeyMapConfig,
         throttle: &'a dyn CompactionThrottle,
     ) -> Result<CompactionRun<'a>, ReadError> {
-        let dirty = plan
+        let aborted_in_dirty_range = plan
             .aborted
             .iter()
             .filter(|entry| entry.last_offset >= plan.first_dirty_offset)
             .copied()
             .collect();
+
         let mut cleaning = CompactionRun {
             keys: KeyMap::new(
                 plan.first_dirty_offset,
@@ -213,7 +216,7 @@ impl<'a> CompactionRun<'a> {
             ),
             latest_offsets: None,
             key_map_end: plan.first_dirty_offset,
-            transactions: CleanerTxnState::new(dirty),
+            transactions: CleanerTxnState::new(aborted_in_dirty_range),
             producers_with_mapped_keys: BTreeSet::new(),
             remaining_segments: 0..0,
             rewritten_end: plan.first_dirty_offset,
@@ -224,83 +227,106 @@ impl<'a> CompactionRun<'a> {
             disk,
             throttle,
         };
+
         cleaning.build_key_map()?;
         cleaning.latest_offsets = cleaning.keys.latest_offsets_before(cleaning.key_map_end);
+
         // Rewrite every segment that starts before `key_map_end`. If the key map filled up partway through a segment,
         // that whole segment is still rewritten.
-        let known = cleaning
-            .plan
-            .source_segments
-            .partition_point(|source| source.base < cleaning.key_map_end);
-        cleaning.remaining_segments = 0..known;
-        if let Some(last) = cleaning.plan.source_segments[..known].last() {
+        let sources = &cleaning.plan.source_segments;
+        let rewritten_count = sources.partition_point(|source| source.base < cleaning.key_map_end);
+        cleaning.remaining_segments = 0..rewritten_count;
+        if let Some(last) = sources[..rewritten_count].last() {
             cleaning.rewritten_end = last.end;
         }
+
         cleaning.transactions = CleanerTxnState::new(cleaning.plan.aborted.clone());
         Ok(cleaning)
     }
 
+    /// Adds the keys of the dirty records to the key map, until the map is full.
     fn build_key_map(&mut self) -> Result<(), ReadError> {
-        let from = self.plan.first_dirty_offset;
-        for source in self
-            .plan
-            .source_segments
-            .clone()
-            .into_iter()
-            .filter(|source| source.end > from)
-        {
-            let mut is_full = false;
-            let mut batches =
-                SourceSegment::open(&source, self.disk.as_ref(), &self.plan.dir, self.throttle)?;
-            while let Some(batch) = batches.next_batch()? {
-                is_full = !self.add_batch_keys(&batch)?;
-                if is_full {
-                    break;
-                }
+        for source in self.plan.source_segments.clone() {
+            if source.end <= self.plan.first_dirty_offset {
+                continue;
             }
-            self.stats.read_bytes += batches.position;
-            if is_full {
-                return Ok(());
+
+            let has_capacity = self.add_segment_keys(&source)?;
+            if !has_capacity {
+                break;
             }
             self.key_map_end = source.end;
         }
+
         Ok(())
+    }
+
+    /// Adds the keys of a segment to the map. Returns false if the map is full.
+    fn add_segment_keys(&mut self, source: &SourceSegment) -> Result<bool, ReadError> {
+        let mut batches = source.open(self.disk.as_ref(), &self.plan.dir, self.throttle)?;
+
+        let mut has_capacity = true;
+        while has_capacity && let Some(batch) = batches.next_batch()? {
+            has_capacity = self.add_batch_keys(&batch)?;
+        }
+
+        self.stats.read_bytes += batches.position;
+        Ok(has_capacity)
     }
 
     /// Adds the keys of a batch to the map. Returns false if the map is full.
     fn add_batch_keys(&mut self, batch: &BatchView<'_>) -> Result<bool, ReadError> {
-        let (header, from) = (&batch.header, self.plan.first_dirty_offset);
+        let header = &batch.header;
+
         if header.is_control() {
             if let Some(commits) = is_commit_marker(batch) {
                 self.end_mapped_transaction(header, commits)?;
             }
-        } else if self.transactions.on_data_batch(header).is_none() {
-            if header.is_transactional() && header.record_count > 0 && header.last_offset() >= from
-            {
-                self.producers_with_mapped_keys.insert(header.producer_id);
-            }
-
-            let (keys, mut has_capacity) = (&mut self.keys, true);
-            batch.for_each_record(
-                &mut self.scratch_buffers,
-                self.plan.config.max_decompressed_bytes,
-                |record| {
-                    if let Some(key) = record.key.filter(|_| record.offset >= from) {
-                        has_capacity = keys.buffer_key(key, record.offset);
-                    }
-                    if has_capacity {
-                        ControlFlow::Continue(())
-                    } else {
-                        ControlFlow::Break(())
-                    }
-                },
-            )?;
-            if !keys.insert_pending() || !has_capacity {
-                return Ok(false);
+        } else {
+            let is_aborted = self.transactions.on_data_batch(header).is_some();
+            if !is_aborted {
+                let has_capacity = self.add_record_keys(batch)?;
+                if !has_capacity {
+                    return Ok(false);
+                }
             }
         }
+
         self.key_map_end = self.key_map_end.max(header.next_offset());
         Ok(true)
+    }
+
+    /// Adds the keys of the dirty records in a data batch to the map. Returns false if the map is full.
+    fn add_record_keys(&mut self, batch: &BatchView<'_>) -> Result<bool, ReadError> {
+        let header = &batch.header;
+        let first_dirty_offset = self.plan.first_dirty_offset;
+
+        let has_dirty_records =
+            header.record_count > 0 && header.last_offset() >= first_dirty_offset;
+        if header.is_transactional() && has_dirty_records {
+            self.producers_with_mapped_keys.insert(header.producer_id);
+        }
+
+        let mut has_capacity = true;
+        batch.for_each_record(
+            &mut self.scratch_buffers,
+            self.plan.config.max_decompressed_bytes,
+            |record| {
+                if let Some(key) = record.key
+                    && record.offset >= first_dirty_offset
+                {
+                    has_capacity = self.keys.buffer_key(key, record.offset);
+                }
+                if has_capacity {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                }
+            },
+        )?;
+
+        let has_inserted_all = self.keys.insert_pending();
+        Ok(has_capacity && has_inserted_all)
     }
 
     /// Processes a transaction marker while the key map is built. Fails if the marker contradicts the transaction
@@ -342,6 +368,7 @@ impl<'a> CompactionRun<'a> {
         let Some(first) = group.first().copied() else {
             return Ok(None);
         };
+
         let written = self.rewrite_segments(&group, first);
         if written.is_err() {
             segment::remove_cleaned_files(self.disk.as_ref(), &self.plan.dir, first.base);
@@ -349,6 +376,7 @@ impl<'a> CompactionRun<'a> {
         written.map(Some)
     }
 
+    /// Compacts the segments in `group`, which starts with `first`, into one new segment.
     fn rewrite_segments(
         &mut self,
         group: &[SourceSegment],
@@ -363,19 +391,22 @@ impl<'a> CompactionRun<'a> {
             interval,
             self.throttle,
         )?;
+
         let mut removal_end = Offset::ZERO;
         for source in group {
-            let mut batches =
-                SourceSegment::open(source, self.disk.as_ref(), &self.plan.dir, self.throttle)?;
+            let mut batches = source.open(self.disk.as_ref(), &self.plan.dir, self.throttle)?;
             while let Some(batch) = batches.next_batch()? {
-                if self.rewrite_batch(&batch, &mut new)? {
+                let has_removed_deletion = self.rewrite_batch(&batch, &mut new)?;
+                if has_removed_deletion {
                     removal_end = batch.header.next_offset();
                 }
             }
             self.stats.read_bytes += source.bytes;
         }
+
         let (size, has_aborted) = new.finish(self.disk.as_ref())?;
         self.stats.written_bytes += size;
+
         Ok(CleanedSegment {
             base: first.base,
             end,
@@ -404,18 +435,25 @@ impl<'a> CompactionRun<'a> {
         let Some(first) = sources.first() else {
             return Vec::new();
         };
+
         let config = &self.plan.config;
-        let (mut bytes, mut index_bytes, mut count) = (0, 0, 0);
+        let mut bytes = 0;
+        let mut index_bytes = 0;
+        let mut count = 0;
         for source in sources {
-            (bytes, index_bytes) = (bytes + source.bytes, index_bytes + source.index_bytes);
+            bytes += source.bytes;
+            index_bytes += source.index_bytes;
+            let last_relative_offset = source.end.0 - 1 - first.base.0;
+
             let fits = bytes <= config.segment_bytes.min(self.merged_bytes_max)
                 && index_bytes <= config.segment_index_bytes
-                && source.end.0 - 1 - first.base.0 <= i64::from(i32::MAX);
+                && last_relative_offset <= i64::from(i32::MAX);
             if count > 0 && !fits {
                 break;
             }
             count += 1;
         }
+
         let group = sources[..count].to_vec();
         self.remaining_segments.start += count;
         group
@@ -429,63 +467,106 @@ impl<'a> CompactionRun<'a> {
         new: &mut NewSegment<'_>,
     ) -> Result<bool, ReadError> {
         let header = &batch.header;
-        let now = self.plan.now;
+        let kind = self.classify_batch(batch, new);
+        if kind == BatchKind::AbortedAfterKeyMap {
+            new.add_batch(batch.bytes())?;
+            return Ok(false);
+        }
+
         // A batch copied from another replica can be expired on arrival. It must still pass through one compaction of
         // this log, which removes the records that it deletes or aborts.
         let is_expired = header.has_delete_horizon()
-            && header.base_timestamp <= now
+            && header.base_timestamp <= self.plan.now
             && header.next_offset() <= self.plan.first_dirty_offset;
         let is_removable = is_expired && header.next_offset() <= self.plan.removal_bound;
-
-        let mut discards_batch = false;
-        let mut is_idle_marker = false;
-        if !header.is_control() {
-            let abort_offset = self.transactions.on_data_batch(header);
-            if abort_offset.is_some_and(|marker| marker >= self.key_map_end) {
-                new.add_batch(|buffer| buffer.extend_from_slice(batch.bytes()))?;
-                return Ok(false);
-            }
-
-            discards_batch = abort_offset.is_some();
-        } else if let Some(commits) = is_commit_marker(batch) {
-            let (is_idle, aborted) = self.transactions.on_marker(header, commits);
-            aborted.into_iter().for_each(|entry| new.add_aborted(entry));
-            is_idle_marker = is_idle;
-            discards_batch = is_idle && is_removable;
-        }
+        let is_obsolete_marker = kind == BatchKind::ObsoleteMarker;
 
         let horizon = DeleteHorizon {
-            timestamp: now.plus_millis(self.plan.config.delete_retention_ms),
-            applies_without_tombstones: is_idle_marker,
+            timestamp: self
+                .plan
+                .now
+                .plus_millis(self.plan.config.delete_retention_ms),
+            applies_without_tombstones: is_obsolete_marker,
         };
-        let mut newest = LatestRecordFilter {
+        let mut filter = LatestRecordFilter {
             keys: &self.keys,
             latest_offsets: self.latest_offsets.as_ref(),
             key_map_end: self.key_map_end,
             header,
-            discards_batch,
+            discards_batch: kind == BatchKind::Aborted || (is_obsolete_marker && is_removable),
             removes_tombstones: is_removable,
             has_tombstone: false,
             is_retained_by_record: Vec::new(),
             pending_lookups: Vec::new(),
         };
-        let (scratch, bytes_max) = (
-            &mut self.scratch_buffers,
-            self.plan.config.max_decompressed_bytes,
-        );
-        let mut out = Vec::new();
-        let left = batch.filter_into(scratch, bytes_max, horizon, &mut newest, &mut out)?;
-        let is_deletion = newest.has_tombstone || is_idle_marker;
-        self.stats.blocked_batches += u64::from(is_deletion && is_expired && !is_removable);
 
-        let ends_range = header.next_offset() == self.rewritten_end;
-        let needs_header = ends_range || is_needed_for_producer_state(&self.plan, header);
-        if left == FilterResult::Empty && needs_header {
-            batch.write_empty_batch(&mut out);
+        let mut filtered = Vec::new();
+        let bytes_max = self.plan.config.max_decompressed_bytes;
+        let result = batch.filter_into(
+            &mut self.scratch_buffers,
+            bytes_max,
+            horizon,
+            &mut filter,
+            &mut filtered,
+        )?;
+
+        let is_deletion = filter.has_tombstone || is_obsolete_marker;
+        if is_deletion && is_expired && !is_removable {
+            self.stats.blocked_batches += 1;
         }
-        new.add_batch(|buffer| buffer.extend_from_slice(&out))?;
+
+        if result == FilterResult::Empty && self.must_retain_header(header) {
+            batch.write_empty_batch(&mut filtered);
+        }
+        new.add_batch(&filtered)?;
         Ok(is_deletion && is_removable)
     }
+
+    /// Updates the transaction state with a batch and classifies it. If it is an abort marker whose transaction still
+    /// has batches, adds the transaction to the index of `new`.
+    fn classify_batch(&mut self, batch: &BatchView<'_>, new: &mut NewSegment<'_>) -> BatchKind {
+        if !batch.header.is_control() {
+            return match self.transactions.on_data_batch(&batch.header) {
+                Some(abort_offset) if abort_offset >= self.key_map_end => {
+                    BatchKind::AbortedAfterKeyMap
+                }
+                Some(_) => BatchKind::Aborted,
+                None => BatchKind::Live,
+            };
+        }
+
+        let Some(commits) = is_commit_marker(batch) else {
+            return BatchKind::Live;
+        };
+
+        match self.transactions.on_marker(&batch.header, commits) {
+            EndedTxn::Empty => BatchKind::ObsoleteMarker,
+            EndedTxn::Committed => BatchKind::Live,
+            EndedTxn::Aborted(entry) => {
+                new.add_aborted(entry);
+                BatchKind::Live
+            }
+        }
+    }
+
+    /// Returns whether a batch must stay as an empty header if all its records are removed.
+    fn must_retain_header(&self, header: &BatchHeader) -> bool {
+        let ends_range = header.next_offset() == self.rewritten_end;
+        ends_range || is_needed_for_producer_state(&self.plan, header)
+    }
+}
+
+/// What the state of its transaction means for a batch that is compacted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BatchKind {
+    /// Records that were not aborted, or a control batch that is still needed.
+    Live,
+    /// Aborted records, which are removed.
+    Aborted,
+    /// Aborted records whose marker is not below the new cleaner offset. The batch is copied unchanged.
+    AbortedAfterKeyMap,
+    /// A marker whose transaction has no batches left. It is removed once it expires.
+    ObsoleteMarker,
 }
 
 /// Record filter that retains the latest record of each key and all records of control batches.
@@ -509,35 +590,51 @@ struct LatestRecordFilter<'a> {
 
 impl RecordFilter for LatestRecordFilter<'_> {
     fn observe(&mut self, record: &RecordView<'_>) {
-        let is_tombstone = record.value.is_none() && !self.header.is_control();
+        let is_control = self.header.is_control();
+        let is_tombstone = record.value.is_none() && !is_control;
         self.has_tombstone |= is_tombstone;
-        let should_retain = !(self.discards_batch || (is_tombstone && self.removes_tombstones));
-        let is_known =
-            should_retain && !self.header.is_control() && record.offset < self.key_map_end;
-        let Some(key) = record.key.filter(|_| is_known) else {
-            // This record needs no lookup in the key map. Records without a key, which were written before compaction
-            // was enabled for the topic, are discarded if they lie in the offset range that the key map covers.
-            return self.is_retained_by_record.push(should_retain && !is_known);
+
+        let is_retained = if self.discards_batch || (is_tombstone && self.removes_tombstones) {
+            false
+        } else if is_control || record.offset >= self.key_map_end {
+            true
+        } else if let Some(key) = record.key {
+            self.check_latest(key, record.offset)
+        } else {
+            // Records without a key, which were written before compaction was enabled for the topic, are discarded if
+            // they lie in the offset range that the key map covers.
+            false
         };
-        let is_newest = self
-            .latest_offsets
-            .and_then(|newest| newest.is_latest(record.offset));
-        if is_newest.is_none() {
-            self.pending_lookups.push((
-                self.is_retained_by_record.len(),
-                self.keys.prepare_lookup(key, record.offset),
-            ));
-        }
-        self.is_retained_by_record.push(is_newest.unwrap_or(true));
+
+        self.is_retained_by_record.push(is_retained);
     }
 
     fn retention_decisions(&mut self) -> Vec<bool> {
         let (indexes, lookups): (Vec<usize>, Vec<KeyLookup>) =
             self.pending_lookups.drain(..).unzip();
-        for (at, is_newest) in indexes.into_iter().zip(self.keys.are_latest(&lookups)) {
-            self.is_retained_by_record[at] = is_newest;
+
+        for (index, is_latest) in indexes.into_iter().zip(self.keys.are_latest(&lookups)) {
+            self.is_retained_by_record[index] = is_latest;
         }
+
         std::mem::take(&mut self.is_retained_by_record)
+    }
+}
+
+impl LatestRecordFilter<'_> {
+    /// Returns whether the record that is being observed is the latest of its key. If the bitmap does not cover it,
+    /// returns true and queues a key map lookup, which corrects that result.
+    fn check_latest(&mut self, key: &[u8], offset: Offset) -> bool {
+        if let Some(bitmap) = self.latest_offsets
+            && let Some(is_latest) = bitmap.is_latest(offset)
+        {
+            return is_latest;
+        }
+
+        let record_index = self.is_retained_by_record.len();
+        let lookup = self.keys.prepare_lookup(key, offset);
+        self.pending_lookups.push((record_index, lookup));
+        true
     }
 }
 
@@ -555,20 +652,26 @@ fn is_producers_last_batch(
     producers: &BTreeMap<ProducerId, LastProducerWrite>,
     header: &BatchHeader,
 ) -> bool {
-    let last = producers
-        .get(&header.producer_id)
-        .filter(|_| header.has_producer_id());
-    last.is_some_and(|last| match last.records_end {
+    if !header.has_producer_id() {
+        return false;
+    }
+    let Some(last) = producers.get(&header.producer_id) else {
+        return false;
+    };
+
+    match last.records_end {
         Some(end) => header.last_offset() == end,
         None => header.is_control() && header.producer_epoch == last.epoch,
-    })
+    }
 }
 
 /// Returns `Some(true)` for a commit marker and `Some(false)` for an abort marker. Returns `None` for other control
 /// batches, and for a marker batch that no longer contains its control record.
 fn is_commit_marker(batch: &BatchView<'_>) -> Option<bool> {
     let mut scratch = Vec::new();
-    let record = batch.records(&mut scratch, 1 << 20).ok()?.next()?.ok()?;
+    let mut records = batch.records(&mut scratch, MAX_CONTROL_BATCH_BYTES).ok()?;
+    let record = records.next()?.ok()?;
+
     match ControlType::from_key(record.key?)? {
         ControlType::Commit => Some(true),
         ControlType::Abort => Some(false),
@@ -602,6 +705,7 @@ impl SourceSegment {
         let file = disk
             .open(&path, OpenMode::Read)
             .map_err(DiskError::context("open", &path))?;
+
         Ok(SourceBatches {
             throttle,
             file,
@@ -621,9 +725,11 @@ impl SourceBatches<'_> {
         if self.buffer_position == self.buffer.len() && self.position >= self.bytes {
             return Ok(None);
         }
+
         self.fill_buffer(BATCH_OVERHEAD)?;
         let size = BatchHeader::parse(&self.buffer[self.buffer_position..])?.size;
         self.fill_buffer(size)?;
+
         let from = self.buffer_position;
         self.buffer_position = (from + size).min(self.buffer.len());
         let (batch, _) = BatchView::parse(&self.buffer[from..])?;
@@ -641,15 +747,18 @@ impl SourceBatches<'_> {
 
     /// Buffers at least `len` bytes from the start of the next batch, or up to the end of the file.
     fn fill_buffer(&mut self, len: usize) -> Result<(), DiskError> {
-        if self.buffer.len() - self.buffer_position >= len || self.position >= self.bytes {
+        let buffered_len = self.buffer.len() - self.buffer_position;
+        if buffered_len >= len || self.position >= self.bytes {
             return Ok(());
         }
+
         self.buffer.drain(..self.buffer_position);
         self.buffer_position = 0;
-        let buffered_len = self.buffer.len();
-        let left = usize::try_from(self.bytes - self.position).unwrap_or(usize::MAX);
-        let read_len = READ_BUFFER_BYTES.max(len - buffered_len).min(left);
+
+        let unread_bytes = usize::try_from(self.bytes - self.position).unwrap_or(usize::MAX);
+        let read_len = READ_BUFFER_BYTES.max(len - buffered_len).min(unread_bytes);
         self.buffer.resize(buffered_len + read_len, 0);
+
         // Leave the page cache as it was before this read. Data that was already cached stays cached, because the
         // cleaner reads it twice and disk reads delay producers' syncs. Data that had to be read from disk is evicted
         // afterward, because nothing else is reading it and it would displace recent records.
@@ -663,12 +772,15 @@ impl SourceBatches<'_> {
         if is_cold {
             self.file.evict_from_cache(self.position, read);
         }
+
         self.throttle.maybe_throttle(read as u64);
-        self.position = if read == 0 {
-            self.bytes
+
+        if read == 0 {
+            // The file is shorter than expected.
+            self.position = self.bytes;
         } else {
-            self.position + read as u64
-        };
+            self.position += read as u64;
+        }
         Ok(())
     }
 }

@@ -67,10 +67,15 @@ pub fn try_group_commit(
 ) -> Result<SyncMethod, DiskError> {
     write_ahead.run_commit(|| {
         if tickets.len() <= FILES_MAX {
-            make_durable(disk, root, Some(write_ahead), tickets)
-        } else if !sync_writes_through_wal(disk, root, write_ahead, tickets)? {
-            Ok(SyncMethod::Declined)
-        } else if tickets.iter().all(|ticket| ticket.dirs.is_empty()) {
+            return make_durable(disk, root, Some(write_ahead), tickets);
+        }
+
+        let is_synced = sync_writes_through_wal(disk, root, write_ahead, tickets)?;
+        if !is_synced {
+            return Ok(SyncMethod::Declined);
+        }
+
+        if tickets.iter().all(|ticket| ticket.dirs.is_empty()) {
             Ok(SyncMethod::WalSynced)
         } else {
             Ok(SyncMethod::WalSyncedExceptDirs)
@@ -78,6 +83,7 @@ pub fn try_group_commit(
     })
 }
 
+/// Syncs the writes of `tickets` in the cheapest way, and then their directories.
 fn make_durable(
     disk: &dyn Disk,
     root: &Path,
@@ -85,9 +91,13 @@ fn make_durable(
     tickets: &[PendingLogSync],
 ) -> Result<SyncMethod, DiskError> {
     let dirs = distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs));
-    let method = if let Some(write_ahead) = write_ahead
-        && sync_writes_through_wal(disk, root, write_ahead, tickets)?
-    {
+
+    let is_synced_by_wal = match write_ahead {
+        Some(write_ahead) => sync_writes_through_wal(disk, root, write_ahead, tickets)?,
+        None => false,
+    };
+
+    let method = if is_synced_by_wal {
         SyncMethod::WalSynced
     } else if dirs.is_empty() && tickets.iter().all(|ticket| ticket.writes.is_empty()) {
         SyncMethod::NothingToSync
@@ -95,6 +105,7 @@ fn make_durable(
         sync_individually(disk, root, tickets.iter())?;
         SyncMethod::Files
     };
+
     sync_dirs(disk, BulkSync::Sequential, &dirs)?;
     Ok(method)
 }
@@ -107,30 +118,41 @@ fn sync_writes_through_wal(
     write_ahead: &WriteAheadLog,
     tickets: &[PendingLogSync],
 ) -> Result<bool, DiskError> {
-    if !should_use_wal(write_ahead, tickets) || !write_ahead.append(tickets)? {
+    if !should_use_wal(write_ahead, tickets) {
         return Ok(false);
     }
-    sync_individually(
-        disk,
-        root,
-        tickets.iter().filter(|ticket| ticket.key.is_none()),
-    )?;
+
+    let is_appended = write_ahead.append(tickets)?;
+    if !is_appended {
+        return Ok(false);
+    }
+
+    let without_wal = tickets.iter().filter(|ticket| ticket.key.is_none());
+    sync_individually(disk, root, without_wal)?;
     Ok(true)
 }
 
+/// Returns whether one sync of the write-ahead file is possible, and cheaper than a sync of each segment.
 fn should_use_wal(write_ahead: &WriteAheadLog, tickets: &[PendingLogSync]) -> bool {
-    let (mut files, mut bytes) = (0_usize, 0_u64);
+    let mut files = 0;
+    let mut bytes = 0;
     for ticket in tickets.iter().filter(|ticket| ticket.key.is_some()) {
         files += ticket.writes.len();
         bytes += ticket.unsynced_bytes();
     }
-    files > 0
-        && !tickets.iter().any(|ticket| ticket.bypasses_wal)
-        && bytes
-            <= write_ahead
-                .max_commit_bytes()
-                .min(files as u64 * MAX_WAL_BYTES_PER_LOG)
-        && (files > FILES_MAX || write_ahead.is_busy_for(files))
+
+    if files == 0 || tickets.iter().any(|ticket| ticket.bypasses_wal) {
+        return false;
+    }
+
+    let max_bytes = write_ahead
+        .max_commit_bytes()
+        .min(files as u64 * MAX_WAL_BYTES_PER_LOG);
+    if bytes > max_bytes {
+        return false;
+    }
+
+    files > FILES_MAX || write_ahead.is_busy_for(files)
 }
 
 fn distinct_dirs<'a>(dirs: impl Iterator<Item = &'a PathBuf>) -> Vec<&'a PathBuf> {
@@ -147,14 +169,16 @@ fn sync_individually<'a>(
 ) -> Result<(), DiskError> {
     for ticket in tickets {
         for write in &ticket.writes {
-            if let Some(file) = write.get_or_reopen_file(disk, root, ticket.key.as_ref())? {
-                if ticket.is_low_priority {
-                    write_back_growing_file(file.as_ref(), write.start, write.end)
-                        .map_err(DiskError::context("write back a file in", root))?;
-                }
-                file.sync_data()
-                    .map_err(DiskError::context("sync a file in", root))?;
+            let Some(file) = write.get_or_reopen_file(disk, root, ticket.key.as_ref())? else {
+                continue;
+            };
+
+            if ticket.is_low_priority {
+                write_back_growing_file(file.as_ref(), write.start, write.end)
+                    .map_err(DiskError::context("write back a file in", root))?;
             }
+            file.sync_data()
+                .map_err(DiskError::context("sync a file in", root))?;
         }
     }
     Ok(())
@@ -172,17 +196,23 @@ fn write_back_growing_file(
 ) -> std::io::Result<()> {
     let end_max = end + MAX_WRITE_BACK_GROWTH_BYTES;
     file.start_write_back(from, write_back_chunk_end(from, end) - from)?;
+
     while from < end {
-        let to = write_back_chunk_end(from, end);
-        if to == end {
+        let chunk_end = write_back_chunk_end(from, end);
+        if chunk_end == end {
+            // The file may have grown in the meantime.
             end = file.len()?.min(end_max);
         }
-        if to < end {
-            file.start_write_back(to, write_back_chunk_end(to, end) - to)?;
+
+        if chunk_end < end {
+            let next_chunk_end = write_back_chunk_end(chunk_end, end);
+            file.start_write_back(chunk_end, next_chunk_end - chunk_end)?;
         }
-        file.write_back(from, to - from)?;
-        from = to;
+
+        file.write_back(from, chunk_end - from)?;
+        from = chunk_end;
     }
+
     Ok(())
 }
 
@@ -223,11 +253,9 @@ pub fn sync_new_logs(
     tickets: &[PendingLogSync],
 ) -> Result<(), DiskError> {
     sync_individually(disk, root, tickets.iter())?;
-    sync_dirs(
-        disk,
-        BulkSync::FileSystem(root),
-        &distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs)),
-    )
+
+    let dirs = distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs));
+    sync_dirs(disk, BulkSync::FileSystem(root), &dirs)
 }
 
 pub(crate) fn sync_file_if_exists(disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
@@ -249,11 +277,8 @@ pub fn flush_names(
     method: BulkSync<'_>,
     tickets: &[PendingLogFlush],
 ) -> Result<(), DiskError> {
-    sync_dirs(
-        disk,
-        method,
-        &distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs)),
-    )
+    let dirs = distinct_dirs(tickets.iter().flat_map(|ticket| &ticket.dirs));
+    sync_dirs(disk, method, &dirs)
 }
 
 fn sync_dirs(disk: &dyn Disk, method: BulkSync<'_>, dirs: &[&PathBuf]) -> Result<(), DiskError> {

@@ -72,21 +72,28 @@ impl DelayedDeletion {
     ///
     /// Returns the first disk error. The remaining paths are still removed.
     pub fn remove(&self, disk: &dyn Disk) -> Result<(), DiskError> {
-        self.files.0.iter().for_each(|file| file.force_close());
-        let mut failed = None;
+        for file in &self.files.0 {
+            file.force_close();
+        }
+
+        let mut first_error = None;
         for path in &self.paths {
             let removed = if self.is_dir {
                 disk.remove_dir_all(path)
             } else {
                 disk.remove_file(path)
             };
-            match removed {
-                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    failed.get_or_insert(DiskError::context("remove", path)(error));
-                }
-                _ => {}
+
+            if let Err(error) = removed
+                && error.kind() != std::io::ErrorKind::NotFound
+            {
+                first_error.get_or_insert(DiskError::context("remove", path)(error));
             }
         }
-        failed.map_or(Ok(()), Err)
+
+        match first_error {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 }

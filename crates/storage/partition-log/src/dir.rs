@@ -45,16 +45,7 @@ impl MetaProperties {
     ///
     /// Returns a message that names the missing or invalid property.
     pub fn parse(text: &str) -> Result<MetaProperties, String> {
-        let value = |key: &str| {
-            let lines = text
-                .lines()
-                .filter(|line| !line.trim_start().starts_with('#'));
-            lines
-                .filter_map(|line| line.split_once('='))
-                .find(|(k, _)| k.trim() == key)
-                .map(|(_, v)| v.trim().to_owned())
-        };
-        match value("version").as_deref() {
+        match find_property(text, "version") {
             Some("1") => {}
             Some(other) => {
                 return Err(format!(
@@ -63,18 +54,20 @@ impl MetaProperties {
             }
             None => return Err("version is missing".into()),
         }
-        let node_id = value("node.id")
+
+        let node_id = find_property(text, "node.id")
             .and_then(|id| id.parse().ok())
             .ok_or("node.id is missing or invalid")?;
-        let directory_id = match value("directory.id") {
-            None => None,
-            Some(id) => Some(
-                id.parse()
-                    .map_err(|error| format!("directory.id: {error}"))?,
-            ),
-        };
+
+        let directory_id = find_property(text, "directory.id")
+            .map(str::parse::<Uuid>)
+            .transpose()
+            .map_err(|error| format!("directory.id: {error}"))?;
+
+        let cluster_id = find_property(text, "cluster.id").ok_or("cluster.id is missing")?;
+
         Ok(MetaProperties {
-            cluster_id: value("cluster.id").ok_or("cluster.id is missing")?,
+            cluster_id: cluster_id.to_owned(),
             node_id,
             directory_id,
         })
@@ -87,16 +80,17 @@ impl MetaProperties {
     /// Fails on a disk error or if the file is malformed.
     pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<MetaProperties>, LogError> {
         let path = dir.join(META_PROPERTIES_FILE);
-        let Some(bytes) = disk
+        let contents = disk
             .read(&path)
-            .map_err(DiskError::context("read", &path))?
-        else {
+            .map_err(DiskError::context("read", &path))?;
+        let Some(bytes) = contents else {
             return Ok(None);
         };
-        let parsed = MetaProperties::parse(&String::from_utf8_lossy(&bytes));
-        parsed
-            .map(Some)
-            .map_err(|reason| LogError::Malformed { path, reason })
+
+        match MetaProperties::parse(&String::from_utf8_lossy(&bytes)) {
+            Ok(meta) => Ok(Some(meta)),
+            Err(reason) => Err(LogError::Malformed { path, reason }),
+        }
     }
 
     /// Writes `meta.properties` to a log directory.
@@ -109,6 +103,20 @@ impl MetaProperties {
         disk.replace_atomically(&path, self.to_text().as_bytes())
             .map_err(DiskError::context("write", &path))
     }
+}
+
+/// Returns the first value of `key` in the text of a properties file.
+fn find_property<'t>(text: &'t str, key: &str) -> Option<&'t str> {
+    for line in text.lines() {
+        let is_comment = line.trim_start().starts_with('#');
+        if !is_comment
+            && let Some((name, value)) = line.split_once('=')
+            && name.trim() == key
+        {
+            return Some(value.trim());
+        }
+    }
+    None
 }
 
 /// The marker written by a clean shutdown.
@@ -154,26 +162,39 @@ pub fn is_empty_dir(disk: &dyn Disk, path: &Path) -> Result<bool, DiskError> {
 /// Parses a directory name. Returns `None` if it is not a partition directory.
 #[must_use]
 pub fn parse_partition_dir(name: &str) -> Option<PartitionDir> {
-    let live = |name: &str| {
-        let (topic, partition) = name.rsplit_once('-')?;
-        let partition: i32 = partition.parse().ok().filter(|p| *p >= 0)?;
-        (!topic.is_empty() && !partition.to_string().is_empty())
-            .then(|| TopicPartition::new(topic, partition))
-    };
-    let marked = |suffix: &str| {
-        let (name, id) = name.strip_suffix(suffix)?.rsplit_once('.')?;
-        (id.len() == 32 && id.bytes().all(|b| b.is_ascii_hexdigit())).then(|| live(name))?
-    };
-    if let Some(tp) = marked("-delete") {
+    if let Some(tp) = parse_suffixed_name(name, "-delete") {
         return Some(PartitionDir::Deleted(tp));
     }
-    if let Some(tp) = marked("-future") {
+    if let Some(tp) = parse_suffixed_name(name, "-future") {
         return Some(PartitionDir::Future(tp));
     }
-    if let Some(tp) = marked("-stray") {
+    if let Some(tp) = parse_suffixed_name(name, "-stray") {
         return Some(PartitionDir::Stray(tp));
     }
-    live(name).map(PartitionDir::Live)
+    parse_topic_partition(name).map(PartitionDir::Live)
+}
+
+/// Parses `<topic>-<partition>.<32 hex digits><suffix>`.
+fn parse_suffixed_name(name: &str, suffix: &str) -> Option<TopicPartition> {
+    let (topic_partition, unique_id) = name.strip_suffix(suffix)?.rsplit_once('.')?;
+
+    let is_valid_id =
+        unique_id.len() == 32 && unique_id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if !is_valid_id {
+        return None;
+    }
+    parse_topic_partition(topic_partition)
+}
+
+/// Parses `<topic>-<partition>`.
+fn parse_topic_partition(name: &str) -> Option<TopicPartition> {
+    let (topic, partition) = name.rsplit_once('-')?;
+    let partition: i32 = partition.parse().ok()?;
+
+    if topic.is_empty() || partition < 0 {
+        return None;
+    }
+    Some(TopicPartition::new(topic, partition))
 }
 
 /// The state of a log directory when it was opened.
@@ -200,6 +221,90 @@ pub struct LogDirState {
     pub unknown: Vec<String>,
 }
 
+impl LogDirState {
+    /// Reads the checkpoints and the clean shutdown marker of the log directory `dir`. Lists no partitions yet.
+    fn load_checkpoints(disk: &dyn Disk, dir: &Path) -> Result<LogDirState, LogError> {
+        let mut loader = CheckpointLoader {
+            disk,
+            dir,
+            discarded: Vec::new(),
+        };
+
+        let delta = loader.load_or_discard(checkpoint_name::HIGH_WATERMARK_DELTA)?;
+        let mut recovery_points =
+            loader.load_or_discard(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?;
+        let synced_offsets = recovery_points.take_synced_offsets();
+
+        // Without the cleaner offsets, logs are only compacted again. If the recovery points are lost too, recovery
+        // would take the gaps in a formerly compacted log for incomplete writes, and truncate it.
+        let cleaner_offsets = if recovery_points.0.is_empty() {
+            loader.load(checkpoint_name::CLEANER_CHECKPOINT_FILE)?
+        } else {
+            loader.load_or_discard(checkpoint_name::CLEANER_CHECKPOINT_FILE)?
+        };
+
+        let clean_shutdown = read_clean_shutdown(disk, dir)?;
+        let mut high_watermarks = loader.load_or_discard(checkpoint_name::HIGH_WATERMARK)?;
+        if clean_shutdown.is_none() {
+            apply_delta(&mut high_watermarks, &delta);
+        }
+
+        // Discarding the log start offsets would bring deleted records back.
+        let log_start_offsets = loader.load(checkpoint_name::LOG_START)?;
+
+        Ok(LogDirState {
+            clean_shutdown,
+            recovery_points,
+            synced_offsets,
+            high_watermarks,
+            log_start_offsets,
+            cleaner_offsets,
+            discarded_checkpoints: loader.discarded,
+            partitions: Vec::new(),
+            unknown: Vec::new(),
+        })
+    }
+
+    /// Records a subdirectory as a partition or as unknown.
+    fn add_subdir(&mut self, name: String) {
+        match parse_partition_dir(&name) {
+            Some(partition) => self.partitions.push((name, partition)),
+            None if SYSTEM_DIRS.contains(&name.as_str()) => {}
+            None => self.unknown.push(name),
+        }
+    }
+}
+
+/// Reads the offset checkpoints of one log directory.
+struct CheckpointLoader<'a> {
+    disk: &'a dyn Disk,
+    dir: &'a Path,
+    /// The errors of the malformed checkpoints that were removed.
+    discarded: Vec<LogError>,
+}
+
+impl CheckpointLoader<'_> {
+    fn load(&self, name: &str) -> Result<OffsetCheckpoint, LogError> {
+        OffsetCheckpoint::load(self.disk, &self.dir.join(name))
+    }
+
+    /// Reads a checkpoint that can be rebuilt. If it is malformed, removes the file and returns an empty checkpoint.
+    fn load_or_discard(&mut self, name: &str) -> Result<OffsetCheckpoint, LogError> {
+        match self.load(name) {
+            Err(error @ LogError::Malformed { .. }) => {
+                let file = self.dir.join(name);
+                self.disk
+                    .remove_file(&file)
+                    .map_err(DiskError::context("remove", &file))?;
+
+                self.discarded.push(error);
+                Ok(OffsetCheckpoint::default())
+            }
+            loaded => loaded,
+        }
+    }
+}
+
 /// A log directory in use by this process.
 #[derive(Debug)]
 pub struct LogDir {
@@ -218,85 +323,43 @@ impl LogDir {
     ///
     /// Fails on a disk error, or if the directory is not formatted or is already in use.
     pub fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<(LogDir, LogDirState), LogError> {
-        let meta = MetaProperties::load(disk.as_ref(), path)?;
-        let meta = meta.ok_or_else(|| LogError::NotFormatted(path.to_owned()))?;
+        let Some(meta) = MetaProperties::load(disk.as_ref(), path)? else {
+            return Err(LogError::NotFormatted(path.to_owned()));
+        };
+
         let lock_path = path.join(LOCK_FILE);
         let lock = disk
             .lock(&lock_path)
             .map_err(DiskError::context("lock", &lock_path))?;
-        let lock = Mutex::new(Some(lock.ok_or_else(|| LogError::InUse(path.to_owned()))?));
+        let Some(lock) = lock else {
+            return Err(LogError::InUse(path.to_owned()));
+        };
+
         disk.track_write_errors(path)
             .map_err(DiskError::context("open", path))?;
-        let checkpoint = |name: &str| OffsetCheckpoint::load(disk.as_ref(), &path.join(name));
-        let mut discarded_checkpoints = Vec::new();
-        let mut rebuildable = |name: &str| match checkpoint(name) {
-            Err(error @ LogError::Malformed { .. }) => {
-                let file = path.join(name);
-                disk.remove_file(&file)
-                    .map_err(DiskError::context("remove", &file))?;
-                discarded_checkpoints.push(error);
-                Ok(OffsetCheckpoint::default())
-            }
-            loaded => loaded,
-        };
-        let delta = rebuildable(checkpoint_name::HIGH_WATERMARK_DELTA)?;
-        let mut recovery_points = rebuildable(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?;
-        let synced_offsets = recovery_points.take_synced_offsets();
 
-        // Without the cleaner offsets, logs are only compacted again. If the recovery points are lost too, recovery
-        // would take the gaps in a formerly compacted log for incomplete writes, and truncate it.
-        let cleaner_offsets = if recovery_points.0.is_empty() {
-            checkpoint(checkpoint_name::CLEANER_CHECKPOINT_FILE)?
-        } else {
-            rebuildable(checkpoint_name::CLEANER_CHECKPOINT_FILE)?
-        };
+        let mut state = LogDirState::load_checkpoints(disk.as_ref(), path)?;
+        let subdirs = list_subdirs(disk.as_ref(), path)?;
 
-        let mut state = LogDirState {
-            clean_shutdown: read_clean_shutdown(disk.as_ref(), path)?,
-            recovery_points,
-            synced_offsets,
-            high_watermarks: rebuildable(checkpoint_name::HIGH_WATERMARK)?,
-            // Discarding the log start offsets would bring deleted records back.
-            log_start_offsets: checkpoint(checkpoint_name::LOG_START)?,
-            cleaner_offsets,
-            discarded_checkpoints,
-            partitions: Vec::new(),
-            unknown: Vec::new(),
-        };
-        if state.clean_shutdown.is_none() {
-            apply_delta(&mut state.high_watermarks, &delta);
-        }
-        let names = disk
-            .list_names(path)
-            .map_err(DiskError::context("list", path))?;
-        let dirs: Vec<String> = names
-            .into_iter()
-            .filter(|(_, is_dir)| *is_dir)
-            .map(|(name, _)| name)
-            .collect();
         // A killed process leaves its unsynced data in the page cache. Recovery and consumers would see that data, but
         // a power loss could still discard it, so make it durable before it is read. Sync the whole file system,
         // because the dirty files are unknown.
-        if state.clean_shutdown.is_none() && !dirs.is_empty() {
+        if state.clean_shutdown.is_none() && !subdirs.is_empty() {
             disk.sync_filesystem(path)
                 .map_err(DiskError::context("sync the file system of", path))?;
         }
-        for name in dirs {
-            match parse_partition_dir(&name) {
-                Some(partition) => state.partitions.push((name, partition)),
-                None if SYSTEM_DIRS.contains(&name.as_str()) => {}
-                None => state.unknown.push(name),
-            }
+
+        for name in subdirs {
+            state.add_subdir(name);
         }
-        Ok((
-            LogDir {
-                disk,
-                path: Arc::from(path),
-                meta,
-                lock,
-            },
-            state,
-        ))
+
+        let log_dir = LogDir {
+            disk,
+            path: Arc::from(path),
+            meta,
+            lock: Mutex::new(Some(lock)),
+        };
+        Ok((log_dir, state))
     }
 
     /// Creates a placeholder for a log directory that could not be opened. It is not locked, has no directory ID and
@@ -432,6 +495,7 @@ impl LogDir {
         if name != checkpoint_name::HIGH_WATERMARK {
             return Ok(());
         }
+
         let delta = self.path.join(checkpoint_name::HIGH_WATERMARK_DELTA);
         match self.disk.remove_file(&delta) {
             Ok(()) => self.sync_names(),
@@ -511,17 +575,27 @@ impl LogDir {
     }
 }
 
+fn list_subdirs(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, DiskError> {
+    let names = disk
+        .list_names(dir)
+        .map_err(DiskError::context("list", dir))?;
+
+    let subdirs = names.into_iter().filter(|(_, is_dir)| *is_dir);
+    Ok(subdirs.map(|(name, _)| name).collect())
+}
+
 fn read_clean_shutdown(
     disk: &dyn Disk,
     dir: &Path,
 ) -> Result<Option<CleanShutdownMarker>, LogError> {
     let path = dir.join(CLEAN_SHUTDOWN_FILE);
-    let Some(bytes) = disk
+    let contents = disk
         .read(&path)
-        .map_err(DiskError::context("read", &path))?
-    else {
+        .map_err(DiskError::context("read", &path))?;
+    let Some(bytes) = contents else {
         return Ok(None);
     };
+
     // Kafka versions before 4.0 wrote an empty clean shutdown marker. If the contents are not JSON, the file still
     // indicates a clean shutdown.
     let json: Option<serde_json::Value> = serde_json::from_slice(&bytes).ok();

@@ -331,9 +331,11 @@ pub trait Disk: Send + Sync + Debug {
         let dir = path
             .parent()
             .ok_or_else(|| io::Error::other("the path has no parent directory"))?;
+
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(".tmp");
         let temporary = PathBuf::from(temporary);
+
         let file = self.open(&temporary, OpenMode::Truncate)?;
         if let Err(error) = file.write_all_at(&[bytes], 0) {
             if is_out_of_space(&error) {
@@ -342,6 +344,7 @@ pub trait Disk: Send + Sync + Debug {
             }
             return Err(error);
         }
+
         file.sync_data()?;
         self.rename(&temporary, path)?;
         self.sync_dir(dir)
@@ -376,20 +379,25 @@ fn io_slices<'a>(
     mut skip: usize,
     mut take: usize,
 ) -> ([IoSlice<'a>; MAX_IO_SLICES], usize) {
-    let mut out = [IoSlice::new(&[]); MAX_IO_SLICES];
+    let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
     let mut count = 0;
+
     for buf in bufs {
-        let from = skip.min(buf.len());
-        skip -= from;
-        let len = (buf.len() - from).min(take);
-        if len > 0 {
-            out[count] = IoSlice::new(&buf[from..from + len]);
-            take -= len;
-            count += 1;
+        let start = skip.min(buf.len());
+        skip -= start;
+
+        let len = (buf.len() - start).min(take);
+        if len == 0 {
+            continue;
         }
+
+        slices[count] = IoSlice::new(&buf[start..start + len]);
+        take -= len;
+        count += 1;
         if count == MAX_IO_SLICES {
             break;
         }
     }
-    (out, count)
+
+    (slices, count)
 }

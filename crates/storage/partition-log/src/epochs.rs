@@ -37,16 +37,17 @@ impl LeaderEpochs {
     pub fn load(disk: &dyn Disk, dir: &Path) -> Result<LeaderEpochs, LogError> {
         let path = dir.join(CHECKPOINT_FILE_NAME);
         let mut epochs = LeaderEpochs::default();
+
         for [epoch, start] in checkpoint::read_checkpoint_lines::<2>(disk, &path)? {
-            let entry = (epoch.parse(), start.parse());
-            let (Ok(epoch), Ok(start)) = entry else {
-                return Err(LogError::Malformed {
+            let (Ok(epoch), Ok(start)) = (epoch.parse(), start.parse()) else {
+                return Err(LogError::malformed(
                     path,
-                    reason: "an epoch or offset is not a number".into(),
-                });
+                    "an epoch or offset is not a number",
+                ));
             };
             epochs.assign(LeaderEpoch(epoch), Offset(start));
         }
+
         Ok(epochs)
     }
 
@@ -94,16 +95,19 @@ impl LeaderEpochs {
 
     /// Records that `epoch` starts at `start`, dropping any conflicting entries. Returns true if this added an entry.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
-        if epoch.0 < 0
-            || self
-                .entries
-                .last()
-                .is_some_and(|last| last.epoch == epoch && start >= last.start)
+        if epoch.0 < 0 {
+            return false;
+        }
+        if let Some(last) = self.entries.last()
+            && last.epoch == epoch
+            && start >= last.start
         {
             return false;
         }
+
         self.entries
             .retain(|entry| entry.epoch < epoch && entry.start < start);
+
         // Grow by exactly one entry to save memory. Most logs have only one or a few epochs, and `Vec` would otherwise
         // allocate room for four.
         self.entries.reserve_exact(1);
@@ -114,11 +118,20 @@ impl LeaderEpochs {
     /// Like [`LeaderEpochs::assign`], for an epoch from a batch header, which the CRC does not cover. A corrupt epoch
     /// never leaves a batch without an entry, so the scrubber can find the mismatch.
     pub(crate) fn assign_unverified(&mut self, epoch: LeaderEpoch, start: Offset) {
-        let first_start = self.entries.first().map(|first| first.start);
-        let is_invalid = epoch < LeaderEpoch::NONE && first_start.is_none();
-        self.assign(if is_invalid { LeaderEpoch(0) } else { epoch }, start);
-        if let Some((first, before)) = self.entries.first_mut().zip(first_start) {
-            first.start = first.start.min(before);
+        let old_first_start = self.entries.first().map(|first| first.start);
+
+        let would_leave_no_entry = epoch < LeaderEpoch::NONE && self.entries.is_empty();
+        let assigned_epoch = if would_leave_no_entry {
+            LeaderEpoch(0)
+        } else {
+            epoch
+        };
+        self.assign(assigned_epoch, start);
+
+        if let Some(old_first_start) = old_first_start
+            && let Some(first) = self.entries.first_mut()
+        {
+            first.start = first.start.min(old_first_start);
         }
     }
 
@@ -147,14 +160,20 @@ impl LeaderEpochs {
     /// Returns the offset of the last change of cluster at or before `offset`. See [`LeaderEpoch::CLUSTER_GAP`]. If
     /// the epochs before the first entry have been deleted, they count as epoch 0.
     pub(crate) fn last_cluster_change(&self, offset: Offset) -> Option<Offset> {
-        let entries = &self.entries[..self.entries.partition_point(|entry| entry.start <= offset)];
-        let previous = |at: usize| {
-            at.checked_sub(1)
-                .map_or(LeaderEpoch(0), |before| entries[before].epoch)
-        };
-        let at =
-            (0..entries.len()).rfind(|at| entries[*at].epoch.is_past_cluster_gap(previous(*at)))?;
-        Some(entries[at].start)
+        let started_count = self.entries.partition_point(|entry| entry.start <= offset);
+
+        for index in (0..started_count).rev() {
+            let entry = self.entries[index];
+            let previous_epoch = match index {
+                0 => LeaderEpoch(0),
+                _ => self.entries[index - 1].epoch,
+            };
+
+            if entry.epoch.is_past_cluster_gap(previous_epoch) {
+                return Some(entry.start);
+            }
+        }
+        None
     }
 
     /// Returns the largest known epoch that is at most `epoch`, together with its end offset (KIP-279).
@@ -174,11 +193,13 @@ impl LeaderEpochs {
         if epoch > latest || epoch.0 < 0 {
             return None;
         }
+
         let next = self.entries.iter().position(|entry| entry.epoch > epoch)?;
-        match next.checked_sub(1) {
-            Some(at) => Some((self.entries[at].epoch, self.entries[next].start)),
+        let end_offset = self.entries[next].start;
+        match self.entries[..next].last() {
+            Some(floor) => Some((floor.epoch, end_offset)),
             // An epoch older than all remaining entries ends where the first known epoch starts.
-            None => Some((epoch, self.entries[next].start)),
+            None => Some((epoch, end_offset)),
         }
     }
 
@@ -192,15 +213,17 @@ impl LeaderEpochs {
     /// Removes the epochs that end at or before `start`. The epoch that contains `start` is kept, and its start offset
     /// is raised to `start`. Returns true if anything changed.
     pub fn truncate_from_start(&mut self, start: Offset) -> bool {
-        let covering = self.entries.iter().rposition(|entry| entry.start <= start);
-        let Some(at) = covering else { return false };
-        if at == 0 && self.entries[0].start == start {
+        let Some(first_retained) = self.entries.iter().rposition(|entry| entry.start <= start)
+        else {
+            return false;
+        };
+        if first_retained == 0 && self.entries[0].start == start {
             return false;
         }
-        let changed = at > 0 || self.entries[0].start != start;
-        self.entries.drain(..at);
+
+        self.entries.drain(..first_retained);
         self.entries[0].start = start;
-        changed
+        true
     }
 }
 

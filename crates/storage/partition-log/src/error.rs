@@ -143,18 +143,11 @@ impl LogError {
     ///
     /// Returns `self` if it is not a log directory failure.
     pub fn into_dir_failure(self) -> Result<DiskError, LogError> {
-        let unreadable = |path: &Path, reason: String| {
-            let source = Arc::new(std::io::Error::new(std::io::ErrorKind::InvalidData, reason));
-            Ok(DiskError {
-                action: "read",
-                path: path.to_owned(),
-                source,
-            })
-        };
         match &self {
             LogError::Disk(error) => Ok(error.clone()),
             LogError::Corrupt { path, .. } | LogError::Malformed { path, .. } => {
-                unreadable(path, self.to_string())
+                let source = std::io::Error::new(std::io::ErrorKind::InvalidData, self.to_string());
+                Ok(DiskError::context("read", path)(source))
             }
             LogError::LegacyFormat { .. } | LogError::NotFormatted(_) | LogError::InUse(_) => {
                 Err(self)

@@ -17,6 +17,11 @@ pub(crate) fn segment_file_path(dir: &Path, base: Offset, suffix: &str) -> PathB
 #[must_use]
 pub fn parse_file_name(name: &str) -> Option<(Offset, &str)> {
     let (digits, suffix) = name.split_once('.')?;
-    (digits.len() == 20 && digits.bytes().all(|b| b.is_ascii_digit())).then_some(())?;
-    Some((Offset(digits.parse().ok()?), suffix))
+    let is_base_offset = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
+    if !is_base_offset {
+        return None;
+    }
+
+    let base = Offset(digits.parse().ok()?);
+    Some((base, suffix))
 }

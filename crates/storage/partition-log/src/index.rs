@@ -5,6 +5,7 @@
 //! memory, so a sequential reader needs no system call. As in Kafka, indexes have no checksum; a suspect index is
 //! rebuilt.
 
+use crate::big_endian::{i32_at, i64_at};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
 use std::path::{Path, PathBuf};
@@ -58,49 +59,40 @@ pub struct TxnEntry {
 
 impl IndexEntry for OffsetEntry {
     const SIZE: usize = 8;
+
     fn key(self) -> i64 {
         i64::from(self.relative_offset)
     }
+
     fn encode(self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.relative_offset.to_be_bytes());
         out.extend_from_slice(&self.position.to_be_bytes());
     }
+
     fn decode(bytes: &[u8]) -> Self {
-        let int = |at: usize| {
-            i32::from_be_bytes(
-                bytes[at..at + 4]
-                    .try_into()
-                    .expect("the slice should be four bytes"),
-            )
-        };
         OffsetEntry {
-            relative_offset: int(0),
-            position: int(4),
+            relative_offset: i32_at(bytes, 0),
+            position: i32_at(bytes, 4),
         }
     }
 }
 
 impl IndexEntry for TimeEntry {
     const SIZE: usize = 12;
+
     fn key(self) -> i64 {
         self.timestamp.0
     }
+
     fn encode(self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.timestamp.0.to_be_bytes());
         out.extend_from_slice(&self.relative_offset.to_be_bytes());
     }
+
     fn decode(bytes: &[u8]) -> Self {
         TimeEntry {
-            timestamp: Timestamp(i64::from_be_bytes(
-                bytes[..8]
-                    .try_into()
-                    .expect("the slice should be eight bytes"),
-            )),
-            relative_offset: i32::from_be_bytes(
-                bytes[8..12]
-                    .try_into()
-                    .expect("the slice should be four bytes"),
-            ),
+            timestamp: Timestamp(i64_at(bytes, 0)),
+            relative_offset: i32_at(bytes, 8),
         }
     }
 }
@@ -110,7 +102,9 @@ impl TxnEntry {
     pub const SIZE: usize = 34;
 
     pub(crate) fn encode(self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&[0, 0]);
+        let version: i16 = 0;
+        out.extend_from_slice(&version.to_be_bytes());
+
         for number in [
             self.producer_id.0,
             self.first_offset.0,
@@ -123,20 +117,11 @@ impl TxnEntry {
 
     /// Parses the entries of a file, ignoring an incomplete last entry.
     pub fn parse_all(bytes: &[u8]) -> impl Iterator<Item = TxnEntry> {
-        bytes.chunks_exact(Self::SIZE).map(|entry| {
-            let number = |at: usize| {
-                i64::from_be_bytes(
-                    entry[at..at + 8]
-                        .try_into()
-                        .expect("the slice should be eight bytes"),
-                )
-            };
-            TxnEntry {
-                producer_id: ProducerId(number(2)),
-                first_offset: Offset(number(10)),
-                last_offset: Offset(number(18)),
-                last_stable_offset: Offset(number(26)),
-            }
+        bytes.chunks_exact(Self::SIZE).map(|entry| TxnEntry {
+            producer_id: ProducerId(i64_at(entry, 2)),
+            first_offset: Offset(i64_at(entry, 10)),
+            last_offset: Offset(i64_at(entry, 18)),
+            last_stable_offset: Offset(i64_at(entry, 26)),
         })
     }
 }
@@ -149,6 +134,11 @@ impl OffsetEntry {
     #[must_use]
     pub fn parse_all(bytes: &[u8]) -> Vec<OffsetEntry> {
         take_while_ascending(bytes.chunks_exact(Self::SIZE).map(Self::decode))
+    }
+
+    /// Returns the batch's position in the `.log` file, or 0 if the entry is corrupt and has a negative position.
+    pub(crate) fn file_position(self) -> u64 {
+        u64::try_from(self.position).unwrap_or(0)
     }
 }
 
@@ -166,9 +156,8 @@ impl TimeEntry {
 fn take_while_ascending<E: IndexEntry>(entries: impl Iterator<Item = E>) -> Vec<E> {
     let mut retained: Vec<E> = Vec::new();
     for entry in entries {
-        if retained
-            .last()
-            .is_some_and(|last| entry.key() <= last.key())
+        if let Some(last) = retained.last()
+            && entry.key() <= last.key()
         {
             break;
         }
@@ -224,10 +213,11 @@ impl<E: IndexEntry> SparseIndex<E> {
 
     /// Opens an index file of `len` bytes and reads its last entry. Returns `None` if the file cannot be trusted.
     pub(crate) fn load(disk: &dyn Disk, path: &Path, len: u64) -> Result<Option<Self>, DiskError> {
-        let entries_on_disk = usize::try_from(len).unwrap_or(usize::MAX) / E::SIZE;
         if !len.is_multiple_of(E::SIZE as u64) {
             return Ok(None);
         }
+
+        let entries_on_disk = usize::try_from(len).unwrap_or(usize::MAX) / E::SIZE;
         let mut index = Self {
             entries_on_disk,
             ..Self::empty()
@@ -235,12 +225,16 @@ impl<E: IndexEntry> SparseIndex<E> {
         if entries_on_disk > 0 {
             index.last = Some(index.read_entry(disk, path, entries_on_disk - 1)?);
         }
+
         // Do not trust a file whose last entry is zero, unless that is its only entry. Trailing zeros mean that the
         // file was preallocated and never trimmed.
-        let trusted = index
-            .last
-            .is_none_or(|last| last.key() > 0 || entries_on_disk == 1);
-        Ok(trusted.then_some(index))
+        if let Some(last) = index.last
+            && last.key() <= 0
+            && entries_on_disk > 1
+        {
+            return Ok(None);
+        }
+        Ok(Some(index))
     }
 
     /// Loads entries from the start of a `len`-byte index file for as long as `predicate` is true. Every entry that
@@ -258,18 +252,24 @@ impl<E: IndexEntry> SparseIndex<E> {
         let file = disk
             .open(path, OpenMode::Read)
             .map_err(DiskError::context("open", path))?;
-        let (mut low, mut high) = (0, usize::try_from(len).unwrap_or(usize::MAX) / E::SIZE);
+
+        // Binary search: the entries below `low` are loaded, and those from `high` onward are not.
         let mut index = Self::empty();
+        let mut low = 0;
+        let mut high = usize::try_from(len).unwrap_or(usize::MAX) / E::SIZE;
         while low < high {
             let middle = usize::midpoint(low, high);
             let entry = Self::read_entry_from(file.as_ref(), path, middle)?;
-            if predicate(entry) && (middle == 0 || entry.key() > 0) {
+
+            let is_preallocated = middle > 0 && entry.key() <= 0;
+            if predicate(entry) && !is_preallocated {
                 low = middle + 1;
                 index.last = Some(entry);
             } else {
                 high = middle;
             }
         }
+
         index.entries_on_disk = low;
         Ok(index)
     }
@@ -285,6 +285,7 @@ impl<E: IndexEntry> SparseIndex<E> {
         if retained_bytes == len {
             return Ok(());
         }
+
         let file = disk
             .open(path, OpenMode::Write)
             .map_err(DiskError::context("open", path))?;
@@ -292,17 +293,17 @@ impl<E: IndexEntry> SparseIndex<E> {
             .map_err(DiskError::context("cut", path))
     }
 
-    fn read_entry(&self, disk: &dyn Disk, path: &Path, at: usize) -> Result<E, DiskError> {
+    fn read_entry(&self, disk: &dyn Disk, path: &Path, index: usize) -> Result<E, DiskError> {
         let file = disk
             .open(path, OpenMode::Read)
             .map_err(DiskError::context("open", path))?;
-        Self::read_entry_from(file.as_ref(), path, at)
+        Self::read_entry_from(file.as_ref(), path, index)
     }
 
-    fn read_entry_from(file: &dyn DiskFile, path: &Path, at: usize) -> Result<E, DiskError> {
+    fn read_entry_from(file: &dyn DiskFile, path: &Path, index: usize) -> Result<E, DiskError> {
         let mut bytes = [0_u8; 16];
         let read = file
-            .read_at(&mut bytes[..E::SIZE], (at * E::SIZE) as u64)
+            .read_at(&mut bytes[..E::SIZE], (index * E::SIZE) as u64)
             .map_err(DiskError::context("read", path))?;
         if read < E::SIZE {
             return Err(DiskError::context("read", path)(truncated_index_error()));
@@ -329,8 +330,10 @@ impl<E: IndexEntry> SparseIndex<E> {
         if self.last.is_some_and(|last| entry.key() <= last.key()) {
             return Ok(());
         }
+
         self.buffered_entries.push(entry);
         self.last = Some(entry);
+
         if self.buffered_entries.len() >= PAGE_ENTRIES {
             self.flush(disk, &path())
         } else {
@@ -343,15 +346,18 @@ impl<E: IndexEntry> SparseIndex<E> {
         if self.buffered_entries.is_empty() {
             return Ok(());
         }
+
         let mut bytes = Vec::with_capacity(self.buffered_entries.len() * E::SIZE);
-        self.buffered_entries
-            .iter()
-            .for_each(|entry| entry.encode(&mut bytes));
+        for entry in &self.buffered_entries {
+            entry.encode(&mut bytes);
+        }
+
         let file = disk
             .open(path, OpenMode::Write)
             .map_err(DiskError::context("open", path))?;
         file.write_all_at(&[&bytes], (self.entries_on_disk * E::SIZE) as u64)
             .map_err(DiskError::context("write", path))?;
+
         self.entries_on_disk += self.buffered_entries.len();
         self.buffered_entries = Vec::new();
         Ok(())
@@ -375,11 +381,8 @@ impl<E: IndexEntry> SparseIndex<E> {
         path: impl FnOnce() -> PathBuf,
         predicate: impl Fn(E) -> bool,
     ) -> Result<Option<E>, DiskError> {
-        let in_tail = self
-            .buffered_entries
-            .partition_point(|entry| predicate(*entry));
-        if in_tail > 0 {
-            return Ok(Some(self.buffered_entries[in_tail - 1]));
+        if let Some(entry) = last_matching(&self.buffered_entries, &predicate) {
+            return Ok(Some(entry));
         }
         if let Some(last) = self.last
             && self.buffered_entries.is_empty()
@@ -390,91 +393,121 @@ impl<E: IndexEntry> SparseIndex<E> {
         if self.entries_on_disk == 0 {
             return Ok(None);
         }
+
+        let is_first_page_cached = self.page.as_ref().is_some_and(|page| page.first_index == 0);
         match self.search_page(&predicate) {
-            PageSearchResult::Found(entry) => return Ok(Some(entry)),
-            PageSearchResult::BeforePage
-                if self.page.as_ref().is_some_and(|page| page.first_index == 0) =>
-            {
-                return Ok(None);
+            PageSearchResult::Found(entry) => Ok(Some(entry)),
+            PageSearchResult::BeforePage if is_first_page_cached => Ok(None),
+            PageSearchResult::BeforePage | PageSearchResult::AtEndOrAfterPage => {
+                self.search_file(disk, &path(), &predicate)
             }
-            PageSearchResult::BeforePage | PageSearchResult::AtEndOrAfterPage => {}
         }
-        let path = &path();
+    }
+
+    /// Returns the last entry in the file for which `predicate` is true, and caches the page that holds it.
+    fn search_file(
+        &mut self,
+        disk: &dyn Disk,
+        path: &Path,
+        predicate: &impl Fn(E) -> bool,
+    ) -> Result<Option<E>, DiskError> {
         let file = disk
             .open(path, OpenMode::Read)
             .map_err(DiskError::context("open", path))?;
+
         // If the entry is after the cached page, try the next page first, because most readers move through the log
         // sequentially.
-        if let (PageSearchResult::AtEndOrAfterPage, Some(page)) =
-            (self.search_page(&predicate), &self.page)
+        if let PageSearchResult::AtEndOrAfterPage = self.search_page(predicate)
+            && let Some(page) = &self.page
         {
-            let next = page.first_index + page.entries.len() - 1;
-            self.load_page(file.as_ref(), path, next)?;
-            if let PageSearchResult::Found(entry) = self.search_page(&predicate) {
+            let last_cached_index = page.first_index + page.entries.len() - 1;
+            self.load_page(file.as_ref(), path, last_cached_index)?;
+            if let PageSearchResult::Found(entry) = self.search_page(predicate) {
                 return Ok(Some(entry));
             }
         }
-        let (mut low, mut high) = (0, self.entries_on_disk.div_ceil(PAGE_ENTRIES));
+
+        let page_number = self.find_page(file.as_ref(), path, predicate)?;
+        let entries = self.load_page(file.as_ref(), path, page_number * PAGE_ENTRIES)?;
+        Ok(last_matching(entries, predicate))
+    }
+
+    /// Returns the number of the last page whose first entry satisfies `predicate`, or 0 if there is none.
+    fn find_page(
+        &self,
+        file: &dyn DiskFile,
+        path: &Path,
+        predicate: &impl Fn(E) -> bool,
+    ) -> Result<usize, DiskError> {
+        let mut low = 0;
+        let mut high = self.entries_on_disk.div_ceil(PAGE_ENTRIES);
+
         while low < high {
             let middle = usize::midpoint(low, high);
-            if predicate(Self::read_entry_from(
-                file.as_ref(),
-                path,
-                middle * PAGE_ENTRIES,
-            )?) {
+            let first_entry = Self::read_entry_from(file, path, middle * PAGE_ENTRIES)?;
+            if predicate(first_entry) {
                 low = middle + 1;
             } else {
                 high = middle;
             }
         }
-        let entries = self.load_page(file.as_ref(), path, low.saturating_sub(1) * PAGE_ENTRIES)?;
-        let found = entries.partition_point(|entry| predicate(*entry));
-        Ok(found.checked_sub(1).map(|at| entries[at]))
+
+        Ok(low.saturating_sub(1))
     }
 
     /// Returns the last entry whose key is below `key` and the entry that follows it, if both are in memory.
     pub(crate) fn cached_neighbors(&self, key: i64) -> Option<(E, E)> {
-        let page = self.page.as_deref().map_or(&[][..], |page| &page.entries);
-        [self.buffered_entries.as_slice(), page]
-            .into_iter()
-            .find_map(|entries| {
-                let at = entries.partition_point(|entry| entry.key() < key);
-                Some((*entries.get(at.checked_sub(1)?)?, *entries.get(at)?))
-            })
+        let cached_entries = match &self.page {
+            Some(page) => page.entries.as_slice(),
+            None => &[],
+        };
+
+        for entries in [self.buffered_entries.as_slice(), cached_entries] {
+            let below_key = entries.partition_point(|entry| entry.key() < key);
+            if below_key > 0 && below_key < entries.len() {
+                return Some((entries[below_key - 1], entries[below_key]));
+            }
+        }
+        None
     }
 
+    /// Searches the cached page for the last entry that satisfies `predicate`.
     fn search_page(&self, predicate: &impl Fn(E) -> bool) -> PageSearchResult<E> {
         let Some(page) = &self.page else {
             return PageSearchResult::BeforePage;
         };
-        let IndexPage {
-            first_index,
-            entries,
-        } = page.as_ref();
-        let found = entries.partition_point(|entry| predicate(*entry));
-        match found.checked_sub(1) {
-            None => PageSearchResult::BeforePage,
-            Some(at) if found < entries.len() || first_index + found == self.entries_on_disk => {
-                PageSearchResult::Found(entries[at])
-            }
-            Some(_) => PageSearchResult::AtEndOrAfterPage,
+
+        let matching = page.entries.partition_point(|entry| predicate(*entry));
+        if matching == 0 {
+            return PageSearchResult::BeforePage;
+        }
+
+        let is_last_on_disk = page.first_index + matching == self.entries_on_disk;
+        if matching < page.entries.len() || is_last_on_disk {
+            PageSearchResult::Found(page.entries[matching - 1])
+        } else {
+            PageSearchResult::AtEndOrAfterPage
         }
     }
 
+    /// Reads up to one page of entries from `first_index` onward, and makes them the cached page.
     fn load_page(
         &mut self,
         file: &dyn DiskFile,
         path: &Path,
         first_index: usize,
     ) -> Result<&[E], DiskError> {
+        let entry_count = (self.entries_on_disk - first_index).min(PAGE_ENTRIES);
         let mut bytes = [0_u8; PAGE_BYTES_MAX];
-        let buf = &mut bytes[..(self.entries_on_disk - first_index).min(PAGE_ENTRIES) * E::SIZE];
+        let buf = &mut bytes[..entry_count * E::SIZE];
+
         let read = file
             .read_at(buf, (first_index * E::SIZE) as u64)
             .map_err(DiskError::context("read", path))?;
         if read < buf.len() {
             return Err(DiskError::context("read", path)(truncated_index_error()));
         }
+
         let page = self.page.get_or_insert_with(|| {
             Box::new(IndexPage {
                 first_index,
@@ -493,35 +526,24 @@ impl<E: IndexEntry> SparseIndex<E> {
         self.page = None;
     }
 
-    /// Removes the trailing entries for which `beyond` is true.
+    /// Removes the trailing entries for which `is_removed` is true.
     pub(crate) fn truncate(
         &mut self,
         disk: &dyn Disk,
         path: &Path,
-        beyond: impl Fn(E) -> bool,
+        is_removed: impl Fn(E) -> bool,
     ) -> Result<(), DiskError> {
         self.drop_cached_page();
-        while self
-            .buffered_entries
-            .last()
-            .is_some_and(|entry| beyond(*entry))
+
+        while let Some(last) = self.buffered_entries.last()
+            && is_removed(*last)
         {
             self.buffered_entries.pop();
         }
-        let retained_count = self.entries_on_disk;
-        while self.buffered_entries.is_empty()
-            && self.entries_on_disk > 0
-            && beyond(self.read_entry(disk, path, self.entries_on_disk - 1)?)
-        {
-            self.entries_on_disk -= 1;
+        if self.buffered_entries.is_empty() {
+            self.truncate_entries_on_disk(disk, path, is_removed)?;
         }
-        if self.entries_on_disk < retained_count {
-            let file = disk
-                .open(path, OpenMode::Write)
-                .map_err(DiskError::context("open", path))?;
-            file.set_len((self.entries_on_disk * E::SIZE) as u64)
-                .map_err(DiskError::context("cut", path))?;
-        }
+
         self.last = match self.buffered_entries.last() {
             Some(entry) => Some(*entry),
             None if self.entries_on_disk > 0 => {
@@ -531,6 +553,31 @@ impl<E: IndexEntry> SparseIndex<E> {
         };
         Ok(())
     }
+
+    fn truncate_entries_on_disk(
+        &mut self,
+        disk: &dyn Disk,
+        path: &Path,
+        is_removed: impl Fn(E) -> bool,
+    ) -> Result<(), DiskError> {
+        let old_len = (self.entries_on_disk * E::SIZE) as u64;
+
+        while self.entries_on_disk > 0 {
+            let last = self.read_entry(disk, path, self.entries_on_disk - 1)?;
+            if !is_removed(last) {
+                break;
+            }
+            self.entries_on_disk -= 1;
+        }
+
+        self.truncate_file(disk, path, old_len)
+    }
+}
+
+/// Returns the last of the leading `entries` that satisfy `predicate`.
+fn last_matching<E: Copy>(entries: &[E], predicate: &impl Fn(E) -> bool) -> Option<E> {
+    let matching = entries.partition_point(|entry| predicate(*entry));
+    entries[..matching].last().copied()
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@
 //! knows nothing about producers' or consumers' connections.
 
 mod batch_scan;
+mod big_endian;
 mod bulk_sync;
 mod changes;
 mod checkpoint;

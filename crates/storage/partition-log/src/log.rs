@@ -32,7 +32,6 @@ mod unlisting;
 mod verify;
 mod window;
 
-use crate::TxnEntry;
 use crate::disk::Disk;
 use crate::epochs::LeaderEpochs;
 use crate::error::{AppendError, DiskError, LogError};
@@ -41,6 +40,7 @@ use crate::partition_dir::PartitionDirPath;
 use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::segment::{BatchWrite, Segment, WriteMode};
 use crate::write_ahead::WriteAheadLog;
+use crate::{OffsetEntry, TimeEntry, TxnEntry};
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, TimestampType, ValidBatch};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -222,7 +222,8 @@ impl Log {
         self.config = config.into();
         if !self.config.tiered {
             // Without tiered storage, the log consists only of its local segments.
-            (self.tiered_start, self.remote_end_offset) = (None, Offset::ZERO);
+            self.tiered_start = None;
+            self.remote_end_offset = Offset::ZERO;
         }
     }
 
@@ -251,6 +252,39 @@ impl Log {
         self.segments
             .last()
             .map_or(self.log_end, |segment| segment.base)
+    }
+
+    /// Returns the index of the last segment whose base offset is at most `offset`, or 0 if there is none.
+    fn segment_index_for(&self, offset: Offset) -> usize {
+        let count = self
+            .segments
+            .partition_point(|segment| segment.base <= offset);
+        count.saturating_sub(1)
+    }
+
+    /// Returns the index of the last segment whose base offset is below `offset`, or 0 if there is none.
+    fn segment_index_below(&self, offset: Offset) -> usize {
+        let count = self
+            .segments
+            .partition_point(|segment| segment.base < offset);
+        count.saturating_sub(1)
+    }
+
+    /// Returns the base offset of the next segment, or `None` for the active segment.
+    fn next_segment_base(&self, segment_index: usize) -> Option<Offset> {
+        self.segments.get(segment_index + 1).map(|next| next.base)
+    }
+
+    /// Returns the offset at which a segment ends (exclusive).
+    fn segment_end(&self, segment_index: usize) -> Offset {
+        self.next_segment_base(segment_index)
+            .unwrap_or(self.log_end)
+    }
+
+    /// Returns the path of a segment's file with the given suffix.
+    fn segment_path(&self, segment_index: usize, suffix: &str) -> PathBuf {
+        let base = self.segments[segment_index].base;
+        self.partition_dir.segment_file_path(base, suffix)
     }
 
     /// Returns the error that took the log offline, if any.
@@ -318,6 +352,7 @@ impl Log {
             .inspect_err(|error| self.mark_offline(error.clone()))
     }
 
+    /// Appends a batch at the log end offset. If it duplicates an earlier batch, returns that batch's offsets instead.
     fn append_as_leader(
         &mut self,
         now: Timestamp,
@@ -326,19 +361,23 @@ impl Log {
         write: WriteMode,
     ) -> Result<AppendInfo, AppendError> {
         self.check_online()?;
-        if let Some(repeated) = self.check_producer(batch.header())? {
+
+        if let Some(original) = self.check_producer(batch.header())? {
             if write == WriteMode::Immediate {
+                // The original batch may still be buffered.
                 self.write_buffered().map_err(AppendError::Offline)?;
             }
             self.producers.on_duplicate(batch.header().producer_id, now);
+
             return Ok(AppendInfo {
-                first_offset: repeated.first_offset,
-                last_offset: repeated.last_offset,
-                log_append_time: append_time(batch.header(), repeated.timestamp),
+                first_offset: original.first_offset,
+                last_offset: original.last_offset,
+                log_append_time: append_time(batch.header(), original.timestamp),
                 log_start_offset: self.log_start(),
                 is_duplicate: true,
             });
         }
+
         let first_offset = self.log_end;
         let stamped = batch.stamped_header(first_offset, epoch);
         let header = BatchHeader {
@@ -348,6 +387,7 @@ impl Log {
         };
         let parts = [&stamped, batch.payload()];
         self.write_batch(now, &parts, &header, BatchWrite::ByAppend(write))?;
+
         Ok(AppendInfo {
             first_offset,
             last_offset: header.last_offset(),
@@ -385,6 +425,7 @@ impl Log {
         })
     }
 
+    /// Writes a batch to the active segment, after rolling it if necessary, and updates the log's state.
     fn roll_and_write_batch(
         &mut self,
         now: Timestamp,
@@ -395,21 +436,28 @@ impl Log {
         if self.should_roll(now, header)? {
             self.roll_at(self.log_end)?;
         }
-        if header.base_offset > self.log_end
+
+        // If compaction on the leader left an offset gap too large for the active segment's 32-bit relative offsets,
+        // start a new segment at this batch.
+        let follows_gap = header.base_offset > self.log_end;
+        if follows_gap
             && !self
                 .active_segment()
                 .segment
                 .can_hold_offset(header.last_offset())
         {
-            // Compaction on the leader left an offset gap too large for the active segment's 32-bit relative offsets,
-            // so start a new segment at this batch.
             self.roll_at(header.base_offset)?;
         }
+
         // Update the leader epochs in memory only. After a crash, the epoch's start offset is recovered either from the
         // checkpoint or from the epoch's first batch.
-        let is_new = self.epochs.assign(header.leader_epoch, header.base_offset);
-        self.epochs_dirty |= std::mem::take(&mut self.epoch_pending) || is_new;
+        let starts_epoch = self.epochs.assign(header.leader_epoch, header.base_offset);
+        if starts_epoch || self.epoch_pending {
+            self.epochs_dirty = true;
+        }
+        self.epoch_pending = false;
         self.set_unflushed(true);
+
         let segment = self
             .segments
             .last_mut()
@@ -428,6 +476,7 @@ impl Log {
             header,
             self.config.index_interval_bytes,
         )?;
+
         self.log_end = header.next_offset();
         self.update_producer_state(header, bytes, now)
     }
@@ -458,24 +507,29 @@ impl Log {
         if !header.has_producer_id() {
             return None;
         }
+
         let marker = if header.is_control() {
             read_marker(header, bytes)
         } else {
             None
         };
         let first_offset = self.producers.apply(header, marker, now)?;
-        let (_, commits) = marker?;
+
+        let (_, is_commit) = marker?;
+        if is_commit {
+            return None;
+        }
+
         let last_stable_offset = self
             .producers
             .first_unstable_offset(header.next_offset())
             .unwrap_or(header.next_offset());
-        let aborted = TxnEntry {
+        Some(TxnEntry {
             producer_id: header.producer_id,
             first_offset,
             last_offset: header.last_offset(),
             last_stable_offset,
-        };
-        (!commits).then_some(aborted)
+        })
     }
 
     /// Forgets the producers if `epoch` starts at `offset` and belongs to another cluster than the records before it.
@@ -484,10 +538,22 @@ impl Log {
     /// The batches alone determine this, so all replicas and log recovery agree without a new type of control record,
     /// which Kafka could not read.
     fn forget_producers_at_cluster_change(&mut self, epoch: LeaderEpoch, offset: Offset) -> bool {
-        epoch.0 >= LeaderEpoch::CLUSTER_GAP
-            && self.epochs.last_cluster_change(offset) == Some(offset)
-            && (self.forget_deleted_transactions(epoch)
-                | self.producers.remove_without_open_transaction())
+        let is_cluster_change = epoch.0 >= LeaderEpoch::CLUSTER_GAP
+            && self.epochs.last_cluster_change(offset) == Some(offset);
+        if !is_cluster_change {
+            return false;
+        }
+
+        self.forget_producers_before(epoch)
+    }
+
+    /// Forgets the producers of the clusters before `epoch`, except those whose open transaction still has records.
+    /// Returns whether there were any.
+    fn forget_producers_before(&mut self, epoch: LeaderEpoch) -> bool {
+        let forgot_transactions = self.forget_deleted_transactions(epoch);
+        let forgot_others = self.producers.remove_without_open_transaction();
+
+        forgot_transactions || forgot_others
     }
 
     /// Forgets the open transactions of an earlier cluster than `epoch` whose records have all been deleted. Returns
@@ -495,13 +561,19 @@ impl Log {
     ///
     /// A leader that never had those records writes no marker for them in a cutover, and no coordinator ever will.
     fn forget_deleted_transactions(&mut self, epoch: LeaderEpoch) -> bool {
-        let (start, epochs) = (self.log_start(), &self.epochs);
+        let log_start = self.log_start();
+        let epochs = &self.epochs;
         let Some(oldest) = epochs.entries().first() else {
             return false;
         };
-        self.producers.remove_open_transactions(|last| {
-            last < start
-                && epoch.is_past_cluster_gap(epochs.epoch_for_offset(last).unwrap_or(oldest.epoch))
+
+        self.producers.remove_open_transactions(|last_offset| {
+            if last_offset >= log_start {
+                return false;
+            }
+
+            let txn_epoch = epochs.epoch_for_offset(last_offset).unwrap_or(oldest.epoch);
+            epoch.is_past_cluster_gap(txn_epoch)
         })
     }
 
@@ -517,44 +589,39 @@ impl Log {
         }
     }
 
+    /// Returns whether the active segment must be closed before the batch is appended, because of its size or age.
     fn should_roll(&mut self, now: Timestamp, header: &BatchHeader) -> Result<bool, DiskError> {
-        let Self {
-            disk,
-            partition_dir,
-            config,
-            segments,
-            ..
-        } = self;
-        let segment = segments
+        let segment = self
+            .segments
             .last_mut()
             .expect("a log should have at least one segment");
         if segment.size == 0 {
             return Ok(false);
         }
-        // Roll the segment before its time index is full, because rolling appends one more entry to that index. Kafka
-        // memory-maps at most `segment.index.bytes` of an index, and fails to start if the active segment's index is
-        // larger.
-        if segment.size + header.size as u64 > config.segment_bytes
-            || !segment.can_hold_offset(header.last_offset())
-            || segment.offsets.size_bytes() + 8 > config.segment_index_bytes
-            || segment.time_index.size_bytes() + 2 * 12 > config.segment_index_bytes
-        {
+        if is_segment_full(segment, header, &self.config) {
             return Ok(true);
         }
-        let first = match segment.first_timestamp(disk.as_ref(), partition_dir) {
-            Ok(first) => first,
+
+        let first_timestamp = match segment.first_timestamp(self.disk.as_ref(), &self.partition_dir)
+        {
+            Ok(timestamp) => timestamp,
             Err(crate::ReadError::Disk(error)) => return Err(error),
             // The first batch is corrupt, so the segment's age is unknown. The scrubber reports and repairs the batch.
             Err(_) => return Ok(true),
         };
+
         // Measure the segment's age as the difference between this batch's timestamp and the first batch's. Using the
         // current time instead would roll a new segment for every batch when old records are copied in. Fall back to
         // the clock only if the first batch has no timestamp.
-        let age = match first.filter(|first| first.0 >= 0) {
-            Some(first) => header.max_timestamp.millis_since(first),
-            None => now.millis_since(segment.init_first_append_time(now)),
+        let age_ms = match first_timestamp {
+            Some(first) if first.0 >= 0 => header.max_timestamp.millis_since(first),
+            _ => now.millis_since(segment.init_first_append_time(now)),
         };
-        Ok(age > config.max_segment_age_ms(partition_dir.name(), segment.base))
+
+        let max_age_ms = self
+            .config
+            .max_segment_age_ms(self.partition_dir.name(), segment.base);
+        Ok(age_ms > max_age_ms)
     }
 
     /// Starts a new segment at the log end offset, unless the active segment is empty.
@@ -566,33 +633,37 @@ impl Log {
         if self.active_segment().segment.size == 0 {
             return Ok(());
         }
-        let rolled = self.roll_at(self.log_end);
-        if let Err(error) = &rolled {
-            self.mark_offline(error.clone());
-        }
-        rolled
+
+        self.roll_at(self.log_end)
+            .inspect_err(|error| self.mark_offline(error.clone()))
     }
 
+    /// Closes the active segment and starts a new one with base offset `base`.
     fn roll_at(&mut self, base: Offset) -> Result<(), DiskError> {
         self.require_flush();
-        let (disk, may_have_holes) = (Arc::clone(&self.disk), self.may_have_gap_before(base));
+
+        let disk = Arc::clone(&self.disk);
+        let may_have_gaps = self.may_have_gap_before(base);
         let ActiveSegment {
             segment,
             partition_dir,
         } = self.active_segment();
-        segment.flush_indexes(disk.as_ref(), partition_dir, true)?;
-        let rolled = segment.base;
-        if may_have_holes {
+        let closed_base = segment.base;
+
+        segment.finish_indexes(disk.as_ref(), partition_dir)?;
+        if may_have_gaps {
             // Sync this segment before creating the next one. Otherwise, a power loss could keep the next segment but
             // lose the end of this one, and recovery could not tell that offset gap from one left by compaction.
-            let synced = segment.file(disk.as_ref(), partition_dir)?.sync_data();
-            synced.map_err(DiskError::lazy_context("sync", || {
-                partition_dir.segment_file_path(rolled, "log")
-            }))?;
+            let file = segment.file(disk.as_ref(), partition_dir)?;
+            file.sync_data()
+                .map_err(DiskError::lazy_context("sync", || {
+                    partition_dir.segment_file_path(closed_base, "log")
+                }))?;
         }
+
         self.store_producers(base)?;
-        self.schedule_index_sync(rolled);
-        self.extend_segment_list(may_have_holes)?;
+        self.schedule_index_sync(closed_base);
+        self.extend_segment_list(may_have_gaps)?;
 
         let segment = Segment::create(disk.as_ref(), &self.partition_dir, base)?;
         self.segments.push(segment);
@@ -633,6 +704,7 @@ impl Log {
             .map_err(DiskError::context("create", &file_path))?;
         file.write_all_at(&[&self.producers.to_snapshot()], 0)
             .map_err(DiskError::context("write", &file_path))?;
+
         self.schedule_sync(offset, SNAPSHOT);
         Ok(())
     }
@@ -682,10 +754,14 @@ impl Log {
     ///
     /// After an unclean election this may also lower the tombstone removal offset. A disk error takes the log offline.
     pub fn start_epoch(&mut self, epoch: LeaderEpoch) {
-        self.epoch_pending |= self.epochs.assign(epoch, self.log_end);
-        if self.forget_producers_at_cluster_change(epoch, self.log_end) {
+        let is_new_epoch = self.epochs.assign(epoch, self.log_end);
+        self.epoch_pending |= is_new_epoch;
+
+        let forgot_producers = self.forget_producers_at_cluster_change(epoch, self.log_end);
+        if forgot_producers {
             self.require_flush();
         }
+
         if let Err(error) = self.limit_tombstone_removal_offset() {
             self.mark_offline(error);
         }
@@ -700,10 +776,12 @@ impl Log {
             .epochs
             .latest()
             .is_some_and(|latest| epoch.is_past_cluster_gap(latest));
-        if has_changed_cluster
-            && (self.forget_deleted_transactions(epoch)
-                | self.producers.remove_without_open_transaction())
-        {
+        if !has_changed_cluster {
+            return;
+        }
+
+        let forgot_producers = self.forget_producers_before(epoch);
+        if forgot_producers {
             self.require_flush();
         }
     }
@@ -711,10 +789,14 @@ impl Log {
     /// Removes the latest leader epoch if no records were appended in it. This is needed when a leader becomes a
     /// follower, because the new leader may send it records from an earlier epoch.
     pub fn remove_empty_epoch(&mut self) {
-        if std::mem::take(&mut self.epoch_pending) {
-            // A checkpoint that was written for another reason has the entry, and would apply it to the next records.
-            self.epochs_dirty |= self.epochs.truncate_from_end(self.log_end);
+        if !self.epoch_pending {
+            return;
         }
+        self.epoch_pending = false;
+
+        // A checkpoint that was written for another reason has the entry, and would apply it to the next records.
+        let was_removed = self.epochs.truncate_from_end(self.log_end);
+        self.epochs_dirty |= was_removed;
     }
 }
 
@@ -722,6 +804,21 @@ impl Log {
 struct ActiveSegment<'l> {
     segment: &'l mut Segment,
     partition_dir: &'l PartitionDirPath,
+}
+
+/// Returns whether the batch would exceed a limit on the segment's size, offsets or indexes.
+fn is_segment_full(segment: &Segment, header: &BatchHeader, config: &LogConfig) -> bool {
+    let offset_index_bytes = segment.offsets.size_bytes() + OffsetEntry::SIZE_BYTES as u64;
+
+    // Roll the segment before its time index is full, because rolling appends one more entry to that index. Kafka
+    // memory-maps at most `segment.index.bytes` of an index, and fails to start if the active segment's index is
+    // larger.
+    let time_index_bytes = segment.time_index.size_bytes() + 2 * TimeEntry::SIZE_BYTES as u64;
+
+    segment.size + header.size as u64 > config.segment_bytes
+        || !segment.can_hold_offset(header.last_offset())
+        || offset_index_bytes > config.segment_index_bytes
+        || time_index_bytes > config.segment_index_bytes
 }
 
 /// Returns the log append time to report for a batch: `newest` if the batch uses `LogAppendTime`, and `Timestamp::NONE`
@@ -737,6 +834,7 @@ fn append_time(header: &BatchHeader, newest: Timestamp) -> Timestamp {
 fn read_marker(header: &BatchHeader, bytes: &[&[u8]]) -> Option<(i32, bool)> {
     let joined: Vec<u8> = bytes.concat();
     assert!(joined.len() >= BATCH_OVERHEAD);
+
     let (mut view, _) = BatchView::parse(&joined).ok()?;
     view.header = *header;
     view.transaction_marker()
@@ -749,6 +847,13 @@ fn corruption_error(path: PathBuf, position: u64, reason: impl std::fmt::Display
         position,
         reason: reason.to_string(),
     }
+}
+
+/// Describes a batch whose base offset does not fit after the preceding batches, which end at `preceding_end`.
+fn invalid_base_offset_reason(base_offset: Offset, preceding_end: Offset) -> String {
+    format!(
+        "batch has invalid base offset {base_offset}; the preceding data ends at offset {preceding_end}"
+    )
 }
 
 #[cfg(test)]

@@ -52,10 +52,14 @@ impl LogConfig {
         if max_jitter_ms <= 0 {
             return self.segment_ms;
         }
-        let mix = |seed: u64, byte: u8| seed.wrapping_mul(257).wrapping_add(u64::from(byte));
-        let random =
-            SeededRng::new(partition.bytes().fold(base_offset.0.unsigned_abs(), mix)).next_u64();
-        self.segment_ms - (random % max_jitter_ms.unsigned_abs()).cast_signed()
+
+        let mut seed = base_offset.0.unsigned_abs();
+        for byte in partition.bytes() {
+            seed = seed.wrapping_mul(257).wrapping_add(u64::from(byte));
+        }
+
+        let jitter_ms = SeededRng::new(seed).next_u64() % max_jitter_ms.unsigned_abs();
+        self.segment_ms - jitter_ms.cast_signed()
     }
 }
 

@@ -105,6 +105,10 @@ fn io_error(operation: &str) -> io::Error {
     io::Error::other(format!("{operation}: input/output error"))
 }
 
+fn is_a_directory_error(path: &Path) -> io::Error {
+    io::Error::other(format!("{} is a directory", path.display()))
+}
+
 impl DiskState {
     fn new(seed: u64) -> DiskState {
         DiskState {
@@ -132,6 +136,7 @@ impl DiskState {
             self.crashed_disk = Some(self.after_power_loss());
         }
         self.operations += 1;
+
         match &mut self.ops_until_failure {
             Some(0) => Err(io::Error::other("the disk has failed")),
             Some(left) => {
@@ -146,89 +151,106 @@ impl DiskState {
     /// can apply to this operation.
     fn take_triggered_fault(&mut self, kinds: &[DiskFault]) -> Option<DiskFault> {
         let mut triggered = None;
-        self.faults.retain_mut(|(kind, left)| {
+
+        self.faults.retain_mut(|(kind, remaining)| {
             if !kinds.contains(kind) {
                 return true;
             }
-            if *left == 0 && triggered.is_none() {
+            if *remaining == 0 && triggered.is_none() {
                 triggered = Some(*kind);
                 return false;
             }
-            *left = left.saturating_sub(1);
+            *remaining = remaining.saturating_sub(1);
             true
         });
-        self.faults_triggered += u64::from(triggered.is_some());
+
+        if triggered.is_some() {
+            self.faults_triggered += 1;
+        }
         triggered
     }
 
+    /// Returns a new disk with the files and directories that would survive a power loss now.
     fn after_power_loss(&mut self) -> FaultyMemDisk {
         let mut after = DiskState::new(self.rng.next_u64());
         after.capacity = self.capacity.clone();
-        let sector = if self.rng.below(2) == 0 { 512 } else { 4_096 };
-        let (files, surviving) = (&self.files, &mut after.files);
-        after.names = self
-            .names
-            .after_power_loss(&mut self.rng, &mut |rng, number| {
-                surviving.push(File::new_synced(
-                    files[number].after_power_loss(rng, sector),
-                    files[number].modified,
-                ));
-                surviving.len() - 1
-            });
+        let sector_bytes = if self.rng.below(2) == 0 { 512 } else { 4_096 };
+
+        let mut copy_file = |rng: &mut SeededRng, inode: usize| {
+            let file = &self.files[inode];
+            let contents = file.after_power_loss(rng, sector_bytes);
+            after.files.push(File::new_synced(contents, file.modified));
+            after.files.len() - 1
+        };
+        after.names = self.names.after_power_loss(&mut self.rng, &mut copy_file);
+
         FaultyMemDisk {
             shared: Arc::new(Mutex::new(after)),
         }
     }
 
-    fn write(&mut self, number: usize, bufs: &[&[u8]], position: u64) -> io::Result<()> {
+    /// Writes to a file. An injected fault or a full disk fails the write, possibly after a part of it.
+    fn write(&mut self, inode: usize, bufs: &[&[u8]], position: u64) -> io::Result<()> {
         if self.is_process_dead {
             return Ok(());
         }
 
         self.count_operation()?;
-        let at = usize::try_from(position).map_err(io::Error::other)?;
+        let position = usize::try_from(position).map_err(io::Error::other)?;
         let bytes = bufs.concat();
         let fault = self.take_triggered_fault(&[DiskFault::Write, DiskFault::ShortWrite]);
-        let grows =
-            ((at + bytes.len()) as u64).saturating_sub(self.files[number].cached.len() as u64);
-        let free_bytes = self.free_bytes.min(self.make_space_for(grows));
-        let is_full = grows > free_bytes;
-        let written = match fault {
+
+        let growth_bytes =
+            (position + bytes.len()).saturating_sub(self.files[inode].cached.len()) as u64;
+        let unused_bytes = self.make_space_for(growth_bytes);
+        let lacking_bytes = growth_bytes.saturating_sub(self.free_bytes.min(unused_bytes));
+
+        let written_len = match fault {
             Some(DiskFault::Write) => 0,
             Some(_) => self.rng.below(bytes.len() as u64 + 1) as usize,
-            None if is_full => {
-                bytes.len()
-                    - usize::try_from(grows - free_bytes)
-                        .unwrap_or(0)
-                        .min(bytes.len())
-            }
-            None => bytes.len(),
+            None => bytes.len().saturating_sub(lacking_bytes as usize),
         };
-        if written > 0 {
-            self.files[number].write(at, &bytes[..written]);
-            self.files[number].modified = self.now;
+        if written_len > 0 {
+            self.files[inode].write(position, &bytes[..written_len]);
+            self.files[inode].modified = self.now;
         }
-        self.free_bytes -= grows.min(self.free_bytes);
-        self.faults_triggered += u64::from(is_full && fault.is_none());
-        match fault {
-            Some(_) => Err(io_error("write")),
-            None if is_full => Err(io::Error::new(
+        self.free_bytes = self.free_bytes.saturating_sub(growth_bytes);
+
+        if fault.is_some() {
+            return Err(io_error("write"));
+        }
+        if lacking_bytes > 0 {
+            self.faults_triggered += 1;
+            return Err(io::Error::new(
                 io::ErrorKind::StorageFull,
                 "no space left on device",
-            )),
-            None => Ok(()),
+            ));
         }
+        Ok(())
     }
 
-    fn sync(&mut self, number: usize) -> io::Result<()> {
+    fn sync(&mut self, inode: usize) -> io::Result<()> {
         self.count_operation()?;
-        if self.take_triggered_fault(&[DiskFault::Sync]).is_some() {
-            let DiskState { files, rng, .. } = self;
-            files[number].fail_sync(rng);
+
+        let fault = self.take_triggered_fault(&[DiskFault::Sync]);
+        if fault.is_some() {
+            self.files[inode].fail_sync(&mut self.rng);
             return Err(io_error("sync"));
         }
-        self.files[number].sync();
+
+        self.files[inode].sync();
         Ok(())
+    }
+
+    /// Creates an empty file and returns its inode.
+    fn create_file(&mut self, path: &Path) -> io::Result<usize> {
+        self.names.check_parent_exists(path)?;
+        self.count_operation()?;
+
+        let inode = self.files.len();
+        self.files.push(File::default());
+        self.names.put(path, DirEntryTarget::File(inode))?;
+        Ok(inode)
     }
 }
 
@@ -326,10 +348,10 @@ impl FaultyMemDisk {
     /// Panics if the file does not exist.
     pub fn overwrite(&self, path: &Path, bytes: &[u8]) {
         let mut shared = lock_unpoisoned(&self.shared);
-        let Some(DirEntryTarget::File(number)) = shared.names.get(path) else {
+        let Some(DirEntryTarget::File(inode)) = shared.names.get(path) else {
             panic!("{} does not exist", path.display())
         };
-        shared.files[number] = File::new_synced(bytes.to_vec(), shared.now);
+        shared.files[inode] = File::new_synced(bytes.to_vec(), shared.now);
     }
 
     /// Flips one bit of a file, in both its cached and its durable contents.
@@ -337,28 +359,31 @@ impl FaultyMemDisk {
     /// # Panics
     ///
     /// Panics if the file does not exist.
-    pub fn flip_bit(&self, path: &Path, at: usize, bit: u32) {
+    pub fn flip_bit(&self, path: &Path, position: usize, bit: u32) {
         let mut shared = lock_unpoisoned(&self.shared);
-        let Some(DirEntryTarget::File(number)) = shared.names.get(path) else {
+        let Some(DirEntryTarget::File(inode)) = shared.names.get(path) else {
             panic!("{} does not exist", path.display())
         };
-        shared.files[number].flip_bit(at, bit);
+        shared.files[inode].flip_bit(position, bit);
     }
 }
 
 impl DiskFile for MemFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         let mut shared = lock_unpoisoned(&self.shared);
-        if shared.take_triggered_fault(&[DiskFault::Read]).is_some() {
+
+        let fault = shared.take_triggered_fault(&[DiskFault::Read]);
+        if fault.is_some() {
             return Err(io_error("read"));
         }
         shared.read_count += 1;
-        let live = &shared.files[self.inode].cached;
-        let from = usize::try_from(position)
-            .map_err(io::Error::other)?
-            .min(live.len());
-        let len = buf.len().min(live.len() - from);
-        buf[..len].copy_from_slice(&live[from..from + len]);
+
+        let contents = &shared.files[self.inode].cached;
+        let position = usize::try_from(position).map_err(io::Error::other)?;
+        let rest = contents.get(position..).unwrap_or_default();
+
+        let len = buf.len().min(rest.len());
+        buf[..len].copy_from_slice(&rest[..len]);
         Ok(len)
     }
 
@@ -373,6 +398,7 @@ impl DiskFile for MemFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
         let mut shared = lock_unpoisoned(&self.shared);
         shared.count_operation()?;
+
         let DiskState { files, now, .. } = &mut *shared;
         files[self.inode].set_len(usize::try_from(len).map_err(io::Error::other)?);
         files[self.inode].modified = *now;
@@ -396,29 +422,20 @@ impl DiskFile for MemFile {
 impl Disk for FaultyMemDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut shared = lock_unpoisoned(&self.shared);
+
         let inode = match shared.names.get(path) {
             Some(DirEntryTarget::File(inode)) => inode,
-            Some(DirEntryTarget::Dir(_)) => {
-                return Err(io::Error::other(format!(
-                    "{} is a directory",
-                    path.display()
-                )));
-            }
+            Some(DirEntryTarget::Dir(_)) => return Err(is_a_directory_error(path)),
             None if matches!(mode, OpenMode::Read | OpenMode::Existing) => {
                 return Err(not_found_error(path));
             }
-            None => {
-                shared.names.check_parent_exists(path)?;
-                shared.count_operation()?;
-                let inode = shared.files.len();
-                shared.files.push(File::default());
-                shared.names.put(path, DirEntryTarget::File(inode))?;
-                inode
-            }
+            None => shared.create_file(path)?,
         };
+
         if mode == OpenMode::Truncate && !shared.files[inode].cached.is_empty() {
             shared.files[inode].set_len(0);
         }
+
         Ok(Arc::new(MemFile {
             inode,
             shared: Arc::clone(&self.shared),
@@ -433,29 +450,28 @@ impl Disk for FaultyMemDisk {
 
     fn list_entries(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let shared = lock_unpoisoned(&self.shared);
-        let entry = |(name, node): (&String, &DirEntryTarget)| match node {
-            DirEntryTarget::Dir(_) => DirEntry {
+
+        let mut entries = Vec::new();
+        for (name, target) in shared.names.list(path)? {
+            let len = match target {
+                DirEntryTarget::Dir(_) => 0,
+                DirEntryTarget::File(inode) => shared.files[*inode].cached.len() as u64,
+            };
+            entries.push(DirEntry {
                 name: name.clone(),
-                is_dir: true,
-                len: 0,
-            },
-            DirEntryTarget::File(number) => DirEntry {
-                name: name.clone(),
-                is_dir: false,
-                len: shared.files[*number].cached.len() as u64,
-            },
-        };
-        Ok(shared.names.list(path)?.iter().map(entry).collect())
+                is_dir: matches!(target, DirEntryTarget::Dir(_)),
+                len,
+            });
+        }
+
+        Ok(entries)
     }
 
     fn modified_time(&self, path: &Path) -> io::Result<Timestamp> {
         let shared = lock_unpoisoned(&self.shared);
         match shared.names.get(path) {
-            Some(DirEntryTarget::File(number)) => Ok(shared.files[number].modified),
-            Some(DirEntryTarget::Dir(_)) => Err(io::Error::other(format!(
-                "{} is a directory",
-                path.display()
-            ))),
+            Some(DirEntryTarget::File(inode)) => Ok(shared.files[inode].modified),
+            Some(DirEntryTarget::Dir(_)) => Err(is_a_directory_error(path)),
             None => Err(not_found_error(path)),
         }
     }
@@ -485,24 +501,24 @@ impl Disk for FaultyMemDisk {
     }
 
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
-        let mut shared = lock_unpoisoned(&self.shared);
+        let shared = &mut *lock_unpoisoned(&self.shared);
         shared.count_operation()?;
-        let fails = shared.take_triggered_fault(&[DiskFault::Sync]).is_some();
-        let DiskState {
-            files, rng, names, ..
-        } = &mut *shared;
-        if fails {
+
+        let fault = shared.take_triggered_fault(&[DiskFault::Sync]);
+        if fault.is_some() {
             // Discard unsynced data only in the files under `path`. If a file in another directory lost data, a real
             // kernel would report that on the file's next sync. This simulated disk reports each error only once, so
             // the loss would go unnoticed.
-            names
-                .files_below(path)?
-                .into_iter()
-                .for_each(|number| files[number].fail_sync(rng));
+            for inode in shared.names.files_below(path)? {
+                shared.files[inode].fail_sync(&mut shared.rng);
+            }
             return Err(io_error("syncfs"));
         }
-        files.iter_mut().for_each(File::sync);
-        names.sync_all();
+
+        for file in &mut shared.files {
+            file.sync();
+        }
+        shared.names.sync_all();
         Ok(())
     }
 
@@ -516,9 +532,11 @@ impl Disk for FaultyMemDisk {
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
         let mut shared = lock_unpoisoned(&self.shared);
-        if !shared.locked_paths.insert(path.to_owned()) {
+        let was_unlocked = shared.locked_paths.insert(path.to_owned());
+        if !was_unlocked {
             return Ok(None);
         }
+
         Ok(Some(Box::new(MemLock {
             path: path.to_owned(),
             shared: Arc::clone(&self.shared),

@@ -45,15 +45,52 @@ impl ClockEvictionRing {
         self.files.rotate_left(self.clock_hand);
         self.files
             .retain(|file| file.upgrade().is_some_and(|file| !file.is_closed()));
-        (self.clock_hand, self.opens_since_purge) = (0, 0);
+        self.clock_hand = 0;
+        self.opens_since_purge = 0;
+    }
+
+    /// Adds `file` to a ring of at most `files_max` files. Returns the file that it displaces, if the ring is full.
+    fn insert(&mut self, file: Weak<OpenFile>, files_max: usize) -> Option<Weak<OpenFile>> {
+        self.opens_since_purge += 1;
+        let is_purge_due = self.opens_since_purge > files_max / PURGE_CHECKS_PER_OPEN;
+        if self.files.len() >= files_max && is_purge_due {
+            self.purge_closed_files();
+        }
+
+        if self.files.len() < files_max {
+            self.files.push(file);
+            return None;
+        }
+
+        // After one pass, no file has been accessed recently. The next one is then evicted, whatever its state.
+        for _ in 0..self.files.len() {
+            if self.is_evictable() {
+                break;
+            }
+            self.advance_hand();
+        }
+
+        let evicted = std::mem::replace(&mut self.files[self.clock_hand], file);
+        self.advance_hand();
+        Some(evicted)
+    }
+
+    fn advance_hand(&mut self) {
+        self.clock_hand = (self.clock_hand + 1) % self.files.len();
     }
 
     /// Returns whether the file that the CLOCK algorithm is currently examining is already closed, or has not been used
     /// recently and needs no write. Clears the file's "accessed" flag.
     fn is_evictable(&self) -> bool {
-        self.files[self.clock_hand].upgrade().is_none_or(|file| {
-            file.is_closed() || !(file.take_accessed_flag() || file.has_unwritten_batches())
-        })
+        let Some(file) = self.files[self.clock_hand].upgrade() else {
+            return true;
+        };
+        if file.is_closed() {
+            return true;
+        }
+
+        let was_accessed = file.take_accessed_flag();
+        !was_accessed && !file.has_unwritten_batches()
     }
 }
 
@@ -82,35 +119,19 @@ impl FileLimitedDisk {
         }
     }
 
+    /// Counts a newly opened segment toward the limit, and closes another one if that is exceeded.
     fn track_file(&self, file: &Arc<OpenFile>) {
         let file = Arc::downgrade(file);
-        let mut clock = lock_unpoisoned(&self.clock);
-        clock.opens_since_purge += 1;
-        if clock.files.len() >= self.files_max
-            && clock.opens_since_purge > self.files_max / PURGE_CHECKS_PER_OPEN
-        {
-            clock.purge_closed_files();
-        }
-        if clock.files.len() < self.files_max {
-            clock.files.push(file);
+        let evicted = lock_unpoisoned(&self.clock).insert(file, self.files_max);
+
+        // Closing a file can write its tail, so the ring must be unlocked by now.
+        let Some(evicted) = evicted.and_then(|evicted| evicted.upgrade()) else {
             return;
+        };
+        if !evicted.is_closed() {
+            self.evictions.fetch_add(1, Ordering::Relaxed);
         }
-        // After one pass, no file has been accessed recently. The next one is then evicted, whatever its state.
-        for _ in 0..clock.files.len() {
-            if clock.is_evictable() {
-                break;
-            }
-            clock.clock_hand = (clock.clock_hand + 1) % clock.files.len();
-        }
-        let at = clock.clock_hand;
-        let closed = std::mem::replace(&mut clock.files[at], file);
-        clock.clock_hand = (at + 1) % clock.files.len();
-        drop(clock);
-        if let Some(closed) = closed.upgrade() {
-            self.evictions
-                .fetch_add(u64::from(!closed.is_closed()), Ordering::Relaxed);
-            closed.close();
-        }
+        evicted.close();
     }
 }
 

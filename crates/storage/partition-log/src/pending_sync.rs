@@ -26,7 +26,8 @@ impl WriteAheadKey {
     /// Returns the partition index in the directory's name, or `None` if the name does not end in one.
     #[must_use]
     pub fn partition_index(&self) -> Option<i32> {
-        self.dir_name.rsplit_once('-')?.1.parse().ok()
+        let (_, partition) = self.dir_name.rsplit_once('-')?;
+        partition.parse().ok()
     }
 }
 
@@ -77,6 +78,7 @@ impl UnsyncedWrite {
         if let Some(file) = self.file.file_if_open()? {
             return Ok(Some(file));
         }
+
         let key = key.expect("a log without a write-ahead key should keep its file open");
         let path = segment_file_path(&root.join(&*key.dir_name), self.base, "log");
         match disk.open(&path, OpenMode::Read) {
@@ -131,12 +133,14 @@ impl PendingLogSync {
     /// Advises the kernel to drop the synced data from the page cache. Applies only to low-priority syncs, which can
     /// cover gigabytes of old records that would otherwise displace the recent records of other partitions.
     pub fn evict_from_cache(&self) {
-        for write in self.writes.iter().filter(|_| self.is_low_priority) {
+        if !self.is_low_priority {
+            return;
+        }
+
+        for write in &self.writes {
             if let Ok(Some(file)) = write.file.file_if_open() {
-                file.evict_from_cache(
-                    write.start,
-                    usize::try_from(write.end - write.start).unwrap_or(usize::MAX),
-                );
+                let len = usize::try_from(write.end - write.start).unwrap_or(usize::MAX);
+                file.evict_from_cache(write.start, len);
             }
         }
     }

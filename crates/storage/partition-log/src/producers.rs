@@ -89,6 +89,31 @@ impl ProducerEntry {
     pub fn last_sequence(&self) -> i32 {
         self.batches.back().map_or(-1, |batch| batch.last_sequence)
     }
+
+    /// Adds a batch to the deduplication window, from which it displaces the oldest if the window is full.
+    fn push_batch(&mut self, batch: ProducerBatch) {
+        if self.batches.len() == BATCHES_MAX {
+            self.batches.pop_front();
+        }
+        self.batches.push_back(batch);
+    }
+
+    /// Returns the batch in the deduplication window that has the same sequence numbers as `header`.
+    fn find_duplicate(&self, header: &BatchHeader) -> Option<ProducerBatch> {
+        let last_sequence = header.last_sequence();
+
+        self.batches.iter().copied().find(|batch| {
+            let is_first_unknown = batch.first_sequence == -1;
+            batch.last_sequence == last_sequence
+                && (batch.first_sequence == header.base_sequence || is_first_unknown)
+        })
+    }
+
+    /// Returns whether `sequence` directly follows the last sequence number, which wraps around after `i32::MAX`.
+    fn is_next_sequence(&self, sequence: i32) -> bool {
+        let expected = self.last_sequence().checked_add(1).unwrap_or(0);
+        sequence == expected
+    }
 }
 
 /// The reason why a producer's batch is rejected.
@@ -155,6 +180,15 @@ impl From<ProducerStateError> for ApiError {
     }
 }
 
+/// The batches that a producer's deduplication window lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MissingBatches {
+    pub(crate) epoch: ProducerEpoch,
+    /// The first offset of the oldest tracked batch.
+    pub(crate) before: Offset,
+    pub(crate) count: usize,
+}
+
 /// The state of all producers of one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProducerStates {
@@ -171,28 +205,24 @@ impl ProducerStates {
     /// rebuild this state by replaying its own batches.
     #[must_use]
     pub fn producers_before(&self, offset: Offset) -> ProducerStates {
-        let is_before = |(_, entry): &(&ProducerId, &ProducerEntry)| {
-            entry
-                .batches
-                .back()
-                .is_some_and(|last| last.last_offset < offset)
-                && entry.txn_first_offset.is_none_or(|first| first < offset)
-        };
-        let producers: BTreeMap<_, _> = self
-            .producers
-            .iter()
-            .filter(is_before)
-            .map(|(id, entry)| (*id, entry.clone()))
-            .collect();
-        let open = producers
-            .iter()
-            .filter_map(|(id, entry)| Some((entry.txn_first_offset?, *id)))
-            .collect();
-        ProducerStates {
-            producers,
-            open,
-            unreplicated_txns: BTreeMap::new(),
+        let mut states = ProducerStates::default();
+
+        for (id, entry) in &self.producers {
+            let Some(last_batch) = entry.batches.back() else {
+                continue;
+            };
+            let has_later_txn = entry.txn_first_offset.is_some_and(|first| first >= offset);
+            if last_batch.last_offset >= offset || has_later_txn {
+                continue;
+            }
+
+            states.producers.insert(*id, entry.clone());
+            if let Some(first_offset) = entry.txn_first_offset {
+                states.open.insert(first_offset, *id);
+            }
         }
+
+        states
     }
 
     /// Validates a batch's producer epoch and sequence number.
@@ -208,10 +238,12 @@ impl ProducerStates {
         if !header.has_producer_id() || header.base_sequence < 0 {
             return Ok(None);
         }
-        let Some(entry) = self.producers.get(&header.producer_id) else {
+
+        let id = header.producer_id;
+        let Some(entry) = self.producers.get(&id) else {
             return Ok(None);
         };
-        let id = header.producer_id;
+
         if header.producer_epoch < entry.epoch {
             return Err(ProducerStateError::Fenced {
                 id,
@@ -222,39 +254,32 @@ impl ProducerStates {
         if entry.txn_first_offset.is_some() && !header.is_transactional() {
             return Err(ProducerStateError::NotTransactional { id });
         }
+
         let base_sequence = header.base_sequence;
         if header.producer_epoch > entry.epoch {
             let is_sequence_reset = base_sequence == 0 || entry.epoch.0 < 0;
-            return if is_sequence_reset {
-                Ok(None)
-            } else {
-                Err(ProducerStateError::OutOfOrderSequence {
-                    id,
-                    last_sequence: -1,
-                    base_sequence,
-                })
-            };
-        }
-        let last_sequence = header.last_sequence();
-        let repeats = |batch: &&ProducerBatch| {
-            batch.last_sequence == last_sequence
-                && (batch.first_sequence == base_sequence || batch.first_sequence == -1)
-        };
-        if let Some(batch) = entry.batches.iter().find(repeats) {
-            return Ok(Some(*batch));
-        }
-        let last = entry.last_sequence();
-        let follows = i64::from(base_sequence) == i64::from(last) + 1
-            || (base_sequence == 0 && last == i32::MAX);
-        if follows {
-            Ok(None)
-        } else {
-            Err(ProducerStateError::OutOfOrderSequence {
+            if is_sequence_reset {
+                return Ok(None);
+            }
+            return Err(ProducerStateError::OutOfOrderSequence {
                 id,
-                last_sequence: last,
+                last_sequence: -1,
                 base_sequence,
-            })
+            });
         }
+
+        if let Some(original) = entry.find_duplicate(header) {
+            return Ok(Some(original));
+        }
+
+        if !entry.is_next_sequence(base_sequence) {
+            return Err(ProducerStateError::OutOfOrderSequence {
+                id,
+                last_sequence: entry.last_sequence(),
+                base_sequence,
+            });
+        }
+        Ok(None)
     }
 
     /// Applies a batch that was appended at `now`. For a transaction marker, `marker` holds the coordinator epoch and
@@ -268,6 +293,7 @@ impl ProducerStates {
         if !header.has_producer_id() {
             return None;
         }
+
         let entry = self
             .producers
             .entry(header.producer_id)
@@ -277,26 +303,32 @@ impl ProducerStates {
             entry.batches.clear();
             entry.has_partial_dedup_window = false;
         }
+
         entry.last_timestamp = header.max_timestamp;
         entry.last_active = now;
         entry.idle_since = None;
+
         if let Some((coordinator_epoch, _)) = marker {
             entry.coordinator_epoch = coordinator_epoch;
             entry.last_marker_offset = transactions::LastTxnMarkerOffset(Some(header.base_offset));
-            let first = entry.txn_first_offset.take()?;
-            self.open.remove(&first);
-            self.unreplicated_txns.insert(first, header.last_offset());
-            return Some(first);
+
+            let first_offset = entry.txn_first_offset.take()?;
+            self.open.remove(&first_offset);
+            self.unreplicated_txns
+                .insert(first_offset, header.last_offset());
+            return Some(first_offset);
         }
+
         if header.is_control() {
             // Compaction emptied this marker and kept its header for the producer epoch. Its transaction is long over.
             return None;
         }
-        if entry.batches.len() == BATCHES_MAX {
-            entry.batches.pop_front();
+
+        entry.push_batch(ProducerBatch::from_header(header));
+        if entry.batches.len() >= BATCHES_MAX {
+            entry.has_partial_dedup_window = false;
         }
-        entry.batches.push_back(ProducerBatch::from_header(header));
-        entry.has_partial_dedup_window &= entry.batches.len() < BATCHES_MAX;
+
         if header.is_transactional() && entry.txn_first_offset.is_none() {
             entry.txn_first_offset = Some(header.base_offset);
             self.open.insert(header.base_offset, header.producer_id);
@@ -308,13 +340,17 @@ impl ProducerStates {
     /// above `high_watermark`.
     #[must_use]
     pub fn first_unstable_offset(&self, high_watermark: Offset) -> Option<Offset> {
-        let ended = self
+        let first_unreplicated = self
             .unreplicated_txns
             .iter()
             .find(|(_, marker)| **marker >= high_watermark)
             .map(|(first, _)| *first);
-        let open = self.open.keys().next().copied();
-        open.into_iter().chain(ended).min()
+        let first_open = self.open.keys().next().copied();
+
+        match (first_open, first_unreplicated) {
+            (Some(open), Some(unreplicated)) => Some(open.min(unreplicated)),
+            (first, None) | (None, first) => first,
+        }
     }
 
     /// Returns whether any tracked producer has written a transaction.
@@ -350,11 +386,10 @@ impl ProducerStates {
     /// A producer loaded at startup counts as active at startup. Its real last activity is unknown, because the
     /// snapshot may have been written by Kafka.
     pub fn expire_idle_producers(&mut self, now: MonotonicTime, expiration_ms: i64) {
-        let is_live = |entry: &mut ProducerEntry| {
+        self.producers.retain(|_, entry| {
             let idle_since = *entry.idle_since.get_or_insert(now);
             entry.txn_first_offset.is_some() || now < idle_since.plus_millis(expiration_ms)
-        };
-        self.producers.retain(|_, entry| is_live(entry));
+        });
     }
 
     /// Removes all producers that have no open transaction. Returns whether there were any.
@@ -372,36 +407,38 @@ impl ProducerStates {
         is_obsolete: impl Fn(Offset) -> bool,
     ) -> bool {
         let before = self.open.len();
-        self.open.retain(|first, id| {
+
+        self.open.retain(|first_offset, id| {
             let last_batch = self
                 .producers
                 .get(id)
                 .and_then(|entry| entry.batches.back());
-            let is_removed = is_obsolete(last_batch.map_or(*first, |batch| batch.last_offset));
+            let last_offset = last_batch.map_or(*first_offset, |batch| batch.last_offset);
+
+            let is_removed = is_obsolete(last_offset);
             if is_removed {
                 self.producers.remove(id);
             }
             !is_removed
         });
+
         self.open.len() < before
     }
 
-    /// If some of a producer's last five batches are not tracked, returns the producer's epoch, the first offset of its
-    /// oldest tracked batch, and the number of missing batches.
-    pub(crate) fn partial_dedup_window(
-        &self,
-        id: ProducerId,
-    ) -> Option<(ProducerEpoch, Offset, usize)> {
-        let entry = self
-            .producers
-            .get(&id)
-            .filter(|entry| entry.has_partial_dedup_window)?;
-        let first = entry.batches.front()?;
-        Some((
-            entry.epoch,
-            first.first_offset,
-            BATCHES_MAX.saturating_sub(entry.batches.len()),
-        ))
+    /// Returns what is missing from a producer's deduplication window, if some of its last five batches are not
+    /// tracked.
+    pub(crate) fn partial_dedup_window(&self, id: ProducerId) -> Option<MissingBatches> {
+        let entry = self.producers.get(&id)?;
+        if !entry.has_partial_dedup_window {
+            return None;
+        }
+
+        let oldest_tracked = entry.batches.front()?;
+        Some(MissingBatches {
+            epoch: entry.epoch,
+            before: oldest_tracked.first_offset,
+            count: BATCHES_MAX.saturating_sub(entry.batches.len()),
+        })
     }
 
     /// Fills in a producer's deduplication window with the `earlier` batches, which precede the tracked ones and must
@@ -414,6 +451,7 @@ impl ProducerStates {
         let Some(entry) = self.producers.get_mut(&id) else {
             return;
         };
+
         entry.has_partial_dedup_window = false;
         for header in earlier.rev() {
             entry

@@ -25,6 +25,9 @@ const LARGE_BATCH_BYTES: u64 = 4 * SCAN_BUFFER_BYTES as u64;
 /// Number of bytes at the end of the log that are assumed to be in the page cache.
 const ASSUMED_PAGE_CACHE_BYTES: u64 = 4 << 20;
 
+/// The value of `Segment::first_append_position` if nothing has been appended since the segment was opened.
+const NO_APPEND: u64 = u64::MAX;
+
 /// When the bytes of an append are written to the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteMode {
@@ -51,6 +54,37 @@ pub(crate) struct LocatedBatch {
     pub(crate) header: BatchHeader,
 }
 
+impl LocatedBatch {
+    /// Returns the position of the next batch.
+    pub(crate) fn end_position(&self) -> u64 {
+        self.position + self.header.size as u64
+    }
+}
+
+/// The largest timestamp of some batches, and the last offset of the batch that contains it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MaxTimestamp {
+    pub(crate) timestamp: Timestamp,
+    pub(crate) offset: Offset,
+}
+
+impl MaxTimestamp {
+    /// Returns the value for a segment with base offset `base` in which no batch has a timestamp.
+    pub(crate) fn none(base: Offset) -> Self {
+        Self {
+            timestamp: Timestamp::NONE,
+            offset: base,
+        }
+    }
+
+    pub(crate) fn of_batch(header: &BatchHeader) -> Self {
+        Self {
+            timestamp: header.max_timestamp,
+            offset: header.last_offset(),
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) base: Offset,
@@ -61,16 +95,15 @@ pub(crate) struct Segment {
     pub(crate) offsets: SparseIndex<OffsetEntry>,
     pub(crate) time_index: SparseIndex<TimeEntry>,
     bytes_since_index_entry: u64,
-    /// The segment's largest timestamp, and the last offset of the batch that contains it. For a segment that was
-    /// loaded from disk, this is `None` until it has been computed.
-    max_timestamp: Option<(Timestamp, Offset)>,
+    /// For a segment that was loaded from disk, this is `None` until it has been computed.
+    max_timestamp: Option<MaxTimestamp>,
     /// Max timestamp of the first batch, from which the segment's age is measured.
     first_timestamp: Option<Timestamp>,
     /// The time at which this process first appended to the segment, or `NONE` if it has not. Used to compute the
     /// segment's age if the first batch has no timestamp.
     first_append_time: Timestamp,
     file: Option<OwnedFile>,
-    /// Position of the first batch appended since the segment was opened, or `u64::MAX` if there is none.
+    /// Position of the first batch appended since the segment was opened, or [`NO_APPEND`].
     first_append_position: u64,
     /// Position of the first written byte that has not yet been included in a `PendingLogSync`.
     first_dirty_position: Option<u64>,
@@ -86,10 +119,10 @@ pub(crate) struct Segment {
 
 /// Returns whether `offset` can be stored as a 32-bit offset relative to the segment base offset `base`.
 pub(crate) fn fits_relative_offset(base: Offset, offset: Offset) -> bool {
-    offset
-        .0
-        .checked_sub(base.0)
-        .is_some_and(|relative| (0..=i64::from(i32::MAX)).contains(&relative))
+    match offset.0.checked_sub(base.0) {
+        Some(relative) => (0..=i64::from(i32::MAX)).contains(&relative),
+        None => false,
+    }
 }
 
 impl Segment {
@@ -103,14 +136,16 @@ impl Segment {
         let file = disk
             .open_segment(&log, OpenMode::Truncate)
             .map_err(DiskError::context("create", &log))?;
+
         for suffix in ["index", "timeindex"] {
             let index = dir.segment_file_path(base, suffix);
             disk.open(&index, OpenMode::Truncate)
                 .map_err(DiskError::context("create", &index))?;
         }
+
         Ok(Segment {
             file: Some(OwnedFile(Arc::clone(file.shared_file()))),
-            max_timestamp: Some((Timestamp::NONE, base)),
+            max_timestamp: Some(MaxTimestamp::none(base)),
             ..Segment::from_dir_listing(base, 0)
         })
     }
@@ -119,7 +154,7 @@ impl Segment {
     /// files must not.
     pub(crate) fn never_written(base: Offset) -> Segment {
         Segment {
-            max_timestamp: Some((Timestamp::NONE, base)),
+            max_timestamp: Some(MaxTimestamp::none(base)),
             has_index_files: false,
             ..Segment::from_dir_listing(base, 0)
         }
@@ -134,11 +169,13 @@ impl Segment {
         if self.has_index_files {
             return Ok(());
         }
+
         for suffix in ["index", "timeindex"] {
             let index = dir.segment_file_path(self.base, suffix);
             disk.open(&index, OpenMode::Write)
                 .map_err(DiskError::context("create", &index))?;
         }
+
         self.has_index_files = true;
         Ok(())
     }
@@ -156,7 +193,7 @@ impl Segment {
             first_timestamp: None,
             first_append_time: Timestamp::NONE,
             file: None,
-            first_append_position: u64::MAX,
+            first_append_position: NO_APPEND,
             first_dirty_position: None,
             is_unflushed: false,
             has_aborted: false,
@@ -210,12 +247,12 @@ impl Segment {
     /// Returns the position from which data is recent enough to be in the page cache. This covers at most the last few
     /// MiB of the active segment.
     pub(crate) fn page_cache_start_position(&self, is_active: bool) -> u64 {
-        let appended = if is_active {
-            self.first_append_position
-        } else {
-            u64::MAX
-        };
-        appended.max(self.size.saturating_sub(ASSUMED_PAGE_CACHE_BYTES))
+        if !is_active {
+            return NO_APPEND;
+        }
+
+        let recent_start = self.size.saturating_sub(ASSUMED_PAGE_CACHE_BYTES);
+        self.first_append_position.max(recent_start)
     }
 
     /// Updates the indexes for a batch at `position`. As in Kafka, adds an entry once more than the index interval has
@@ -229,37 +266,42 @@ impl Segment {
         index_interval: u64,
     ) -> Result<(), DiskError> {
         self.first_timestamp.get_or_insert(header.max_timestamp);
-        let (max, _) = self.max_timestamp.unwrap_or((Timestamp::NONE, self.base));
-        if header.max_timestamp > max {
-            self.max_timestamp = Some((header.max_timestamp, header.last_offset()));
+
+        let max_so_far = self
+            .max_timestamp
+            .map_or(Timestamp::NONE, |max| max.timestamp);
+        if header.max_timestamp > max_so_far {
+            self.max_timestamp = Some(MaxTimestamp::of_batch(header));
         }
+
         if self.bytes_since_index_entry > index_interval {
-            let relative_offset = self.relative_offset(header.last_offset());
-            let position = i32::try_from(position).expect("a segment should be smaller than 2 GiB");
             let entry = OffsetEntry {
-                relative_offset,
-                position,
+                relative_offset: self.relative_offset(header.last_offset()),
+                position: i32::try_from(position).expect("a segment should be smaller than 2 GiB"),
             };
             self.offsets
                 .append(disk, || dir.segment_file_path(self.base, "index"), entry)?;
             self.append_time_entry(disk, dir)?;
             self.bytes_since_index_entry = 0;
         }
+
         self.bytes_since_index_entry += header.size as u64;
         Ok(())
     }
 
+    /// Appends the largest timestamp so far to the time index, if any record has a timestamp.
     fn append_time_entry(
         &mut self,
         disk: &dyn Disk,
         dir: &PartitionDirPath,
     ) -> Result<(), DiskError> {
-        let Some((timestamp, offset)) = self.max_timestamp else {
+        let Some(MaxTimestamp { timestamp, offset }) = self.max_timestamp else {
             return Ok(());
         };
         if timestamp.0 < 0 {
             return Ok(());
         }
+
         let entry = TimeEntry {
             timestamp,
             relative_offset: self.relative_offset(offset),
@@ -271,19 +313,35 @@ impl Segment {
         )
     }
 
-    /// Writes the buffered batches and the buffered entries of the offset and time indexes. If `last` is true, also
-    /// appends the final time index entry, which a segment needs when it is rolled or closed.
+    /// Writes the buffered batches and the buffered entries of the offset and time indexes.
     pub(crate) fn flush_indexes(
         &mut self,
         disk: &dyn Disk,
         dir: &PartitionDirPath,
-        last: bool,
     ) -> Result<(), DiskError> {
         self.write_buffered()?;
         self.create_missing_index_files(disk, dir)?;
-        if last {
-            self.append_time_entry(disk, dir)?;
-        }
+        self.write_index_entries(disk, dir)
+    }
+
+    /// Works like [`Segment::flush_indexes`], but also appends the final time index entry, which a segment needs when
+    /// it is rolled or closed.
+    pub(crate) fn finish_indexes(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+    ) -> Result<(), DiskError> {
+        self.write_buffered()?;
+        self.create_missing_index_files(disk, dir)?;
+        self.append_time_entry(disk, dir)?;
+        self.write_index_entries(disk, dir)
+    }
+
+    fn write_index_entries(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+    ) -> Result<(), DiskError> {
         self.offsets
             .flush(disk, &dir.segment_file_path(self.base, "index"))?;
         self.time_index
@@ -315,30 +373,26 @@ impl Segment {
         if position >= self.size {
             return Ok(None);
         }
-        let mut raw = [0_u8; BATCH_OVERHEAD];
-        let read = self.read_at(disk, dir, &mut raw, position)?;
-        Ok(Some(self.check_batch_bounds(
-            position,
-            BatchHeader::parse(&raw[..read])?,
-        )?))
+
+        let mut bytes = [0_u8; BATCH_OVERHEAD];
+        let read_len = self.read_at(disk, dir, &mut bytes, position)?;
+
+        let header = BatchHeader::parse(&bytes[..read_len])?;
+        self.check_batch_bounds(position, &header)?;
+        Ok(Some(header))
     }
 
     /// Checks that the batch ends within the segment, so that a corrupt length cannot cause a huge allocation.
-    fn check_batch_bounds(
-        &self,
-        position: u64,
-        header: BatchHeader,
-    ) -> Result<BatchHeader, ReadError> {
+    fn check_batch_bounds(&self, position: u64, header: &BatchHeader) -> Result<(), BatchError> {
         let available_bytes = self.size - position;
         if header.size as u64 <= available_bytes {
-            return Ok(header);
+            return Ok(());
         }
-        let available_bytes = usize::try_from(available_bytes).unwrap_or(usize::MAX);
+
         Err(BatchError::Truncated {
             needed_bytes: header.size,
-            available_bytes,
-        }
-        .into())
+            available_bytes: usize::try_from(available_bytes).unwrap_or(usize::MAX),
+        })
     }
 
     /// Returns the first batch from position `from` onward for which `predicate` is true.
@@ -400,37 +454,32 @@ impl Segment {
         mut predicate: impl FnMut(&BatchHeader) -> bool,
     ) -> Result<Option<LocatedBatch>, ReadError> {
         let mut position = from;
-        let (mut start, mut len) = (position, 0_usize);
-        loop {
-            if position >= self.size {
-                return Ok(None);
+        let mut window_start = from;
+        let mut window_len = 0;
+
+        while position < self.size {
+            let mut header_start = usize::try_from(position - window_start).unwrap_or(usize::MAX);
+
+            let is_header_in_window = header_start.saturating_add(BATCH_OVERHEAD) <= window_len;
+            if !is_header_in_window {
+                let remaining_bytes = usize::try_from(self.size - position).unwrap_or(usize::MAX);
+                let read_len = remaining_bytes.min(window.len());
+                window_len = self.read_at(disk, dir, &mut window[..read_len], position)?;
+                window_start = position;
+                header_start = 0;
             }
-            let inside = usize::try_from(position - start).unwrap_or(usize::MAX);
-            if inside.saturating_add(BATCH_OVERHEAD) > len {
-                let read_len = usize::try_from(self.size - position)
-                    .unwrap_or(usize::MAX)
-                    .min(window.len());
-                len = self.read_at(disk, dir, &mut window[..read_len], position)?;
-                start = position;
-            }
-            let inside = usize::try_from(position - start).unwrap_or(usize::MAX);
-            let header =
-                self.check_batch_bounds(position, BatchHeader::parse(&window[inside..len])?)?;
-            // Check the header's offset range for consistency. Consumers verify the CRC of the batches that they
-            // receive, but if the last offset is corrupt and too low, reads would skip this batch and no consumer would
-            // notice.
-            let offsets = header.last_offset().0 - header.base_offset.0 + 1;
-            if offsets < i64::from(header.record_count) {
-                return Err(ReadError::Corrupt(BatchError::Record {
-                    index: 0,
-                    reason: "the batch contains more records than its offset range allows",
-                }));
-            }
+
+            let header = BatchHeader::parse(&window[header_start..window_len])?;
+            self.check_batch_bounds(position, &header)?;
+            check_offset_range(&header)?;
+
             if predicate(&header) {
                 return Ok(Some(LocatedBatch { position, header }));
             }
             position += header.size as u64;
         }
+
+        Ok(None)
     }
 
     /// Returns the batch that contains `offset`, or the first one after it.
@@ -445,8 +494,8 @@ impl Segment {
         if let Some(from) = self.recent_position_before(offset) {
             return self.scan_headers(disk, dir, from, reaches_offset);
         }
-        if let Some(found) = self.locate_large_batch(disk, dir, offset)? {
-            return Ok(Some(found));
+        if let Some(batch) = self.locate_large_batch(disk, dir, offset)? {
+            return Ok(Some(batch));
         }
         self.search_batches(disk, dir, offset, reaches_offset)
     }
@@ -471,7 +520,9 @@ impl Segment {
         self.scan_for_batch(disk, dir, first.position, |header| {
             is_in_order = header.base_offset >= previous_end && header.next_offset() <= end;
             previous_end = header.next_offset();
-            batches_after_gap += usize::from(header.base_offset > offset);
+            if header.base_offset > offset {
+                batches_after_gap += 1;
+            }
 
             !is_in_order || batches_after_gap == 2
         })?;
@@ -492,25 +543,30 @@ impl Segment {
         dir: &PartitionDirPath,
         offset: Offset,
     ) -> Result<Option<LocatedBatch>, ReadError> {
-        let Some((before, entry)) = self.offsets.cached_neighbors(offset.0 - self.base.0) else {
+        let Some((previous, entry)) = self.offsets.cached_neighbors(offset.0 - self.base.0) else {
             return Ok(None);
         };
-        let (Ok(from), Ok(position)) = (
-            u64::try_from(before.position),
-            u64::try_from(entry.position),
-        ) else {
+        let Ok(previous_position) = u64::try_from(previous.position) else {
             return Ok(None);
         };
-        if position.saturating_sub(from) < LARGE_BATCH_BYTES {
+        let Ok(position) = u64::try_from(entry.position) else {
+            return Ok(None);
+        };
+        if position.saturating_sub(previous_position) < LARGE_BATCH_BYTES {
             return Ok(None);
         }
-        let last = Offset(self.base.0 + i64::from(entry.relative_offset));
-        match self.scan_headers(disk, dir, position, |_| true) {
-            Ok(found) => Ok(found.filter(|batch| {
-                batch.header.base_offset <= offset && batch.header.last_offset() == last
-            })),
-            Err(ReadError::Disk(error)) => Err(error.into()),
-            Err(_) => Ok(None),
+
+        let indexed_offset = Offset(self.base.0 + i64::from(entry.relative_offset));
+        let batch = match self.scan_headers(disk, dir, position, |_| true) {
+            Ok(Some(batch)) => batch,
+            Err(ReadError::Disk(error)) => return Err(error.into()),
+            Ok(None) | Err(_) => return Ok(None),
+        };
+
+        if batch.header.base_offset <= offset && batch.header.last_offset() == indexed_offset {
+            Ok(Some(batch))
+        } else {
+            Ok(None)
         }
     }
 
@@ -535,19 +591,22 @@ impl Segment {
             _ => indexed,
         };
 
-        let mut first = None;
-        let found = self.scan_for_batch(disk, dir, from, |header| {
-            let base_offset = *first.get_or_insert(header.base_offset);
-            base_offset > offset || predicate(header)
+        let mut starts_too_late = None;
+        let scanned = self.scan_for_batch(disk, dir, from, |header| {
+            let is_start_wrong = *starts_too_late.get_or_insert(header.base_offset > offset);
+            is_start_wrong || predicate(header)
         });
-        match found {
-            Err(ReadError::Disk(error)) => Err(error.into()),
-            Ok(found) if from == 0 || first.is_some_and(|base_offset| base_offset <= offset) => {
-                Ok(found)
-            }
-            Err(error) if from == 0 => Err(error),
-            _ => self.scan_for_batch(disk, dir, 0, predicate),
+
+        let is_index_confirmed = match scanned {
+            Ok(_) => starts_too_late == Some(false),
+            Err(ReadError::Disk(error)) => return Err(error.into()),
+            Err(_) => false,
+        };
+        if is_index_confirmed || from == 0 {
+            return scanned;
         }
+
+        self.scan_for_batch(disk, dir, 0, predicate)
     }
 
     /// Returns the position of the first batch whose base offset is at least `offset`, or the segment size if there is
@@ -560,11 +619,11 @@ impl Segment {
     ) -> Result<u64, ReadError> {
         let starts_at_offset = |header: &BatchHeader| header.base_offset >= offset;
 
-        let found = match self.recent_position_before(offset) {
+        let batch = match self.recent_position_before(offset) {
             Some(from) => self.scan_headers(disk, dir, from, starts_at_offset)?,
             None => self.search_batches(disk, dir, offset, starts_at_offset)?,
         };
-        Ok(found.map_or(self.size, |found| found.position))
+        Ok(batch.map_or(self.size, |batch| batch.position))
     }
 
     /// Returns the position of the last indexed batch that ends at or before `offset`, or 0 if there is none.
@@ -580,7 +639,7 @@ impl Segment {
             || dir.segment_file_path(base, "index"),
             offset.0 - base.0,
         )?;
-        Ok(entry.map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0)))
+        Ok(entry.map_or(0, OffsetEntry::file_position))
     }
 
     /// Returns the position of the last indexed batch at or before `position`, or 0 if there is none.
@@ -590,14 +649,18 @@ impl Segment {
         dir: &PartitionDirPath,
         position: u64,
     ) -> Result<u64, DiskError> {
-        let position_of = |entry: OffsetEntry| u64::try_from(entry.position).unwrap_or(0);
         let base = self.base;
         let entry = self.offsets.floor_by(
             disk,
             || dir.segment_file_path(base, "index"),
-            |entry| position_of(entry) <= position,
+            |entry| entry.file_position() <= position,
         )?;
-        Ok(entry.map_or(0, position_of))
+        Ok(entry.map_or(0, OffsetEntry::file_position))
+    }
+
+    /// Returns the position of the last indexed batch, or 0 if there is none.
+    pub(crate) fn last_indexed_position(&self) -> u64 {
+        self.offsets.last().map_or(0, OffsetEntry::file_position)
     }
 
     /// Ensures that the segment's largest timestamp is loaded, so that new batches can be compared with it.
@@ -618,11 +681,14 @@ impl Segment {
     }
 
     /// Returns the last entry of the time index as a timestamp and an offset.
-    fn indexed_max_timestamp(&self) -> (Timestamp, Offset) {
-        let last = self.time_index.last();
-        last.map_or((Timestamp::NONE, self.base), |entry| {
-            (entry.timestamp, self.absolute_offset(entry.relative_offset))
-        })
+    fn indexed_max_timestamp(&self) -> MaxTimestamp {
+        match self.time_index.last() {
+            Some(entry) => MaxTimestamp {
+                timestamp: entry.timestamp,
+                offset: self.absolute_offset(entry.relative_offset),
+            },
+            None => MaxTimestamp::none(self.base),
+        }
     }
 
     /// Returns the largest timestamp and the last offset of its batch. The timestamp is `NONE` for an empty segment.
@@ -630,22 +696,21 @@ impl Segment {
         &mut self,
         disk: &dyn Disk,
         dir: &PartitionDirPath,
-    ) -> Result<(Timestamp, Offset), ReadError> {
-        if let Some(known) = self.max_timestamp {
-            return Ok(known);
+    ) -> Result<MaxTimestamp, ReadError> {
+        if let Some(cached) = self.max_timestamp {
+            return Ok(cached);
         }
+
+        // The time index covers only the batches up to the last offset index entry.
         let mut max = self.indexed_max_timestamp();
-        let from = self
-            .offsets
-            .last()
-            .map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
-        let mut position = from;
+        let mut position = self.last_indexed_position();
         while let Some(header) = self.header_at(disk, dir, position)? {
-            if header.max_timestamp > max.0 {
-                max = (header.max_timestamp, header.last_offset());
+            if header.max_timestamp > max.timestamp {
+                max = MaxTimestamp::of_batch(&header);
             }
             position += header.size as u64;
         }
+
         self.max_timestamp = Some(max);
         Ok(max)
     }
@@ -657,14 +722,16 @@ impl Segment {
         disk: &dyn Disk,
         dir: &PartitionDirPath,
     ) -> Result<Timestamp, ReadError> {
-        let (newest, _) = self.max_timestamp(disk, dir)?;
+        let newest = self.max_timestamp(disk, dir)?.timestamp;
         if newest.0 >= 0 {
             return Ok(newest);
         }
+
         let log = dir.segment_file_path(self.base, "log");
-        Ok(disk
+        let modified_time = disk
             .modified_time(&log)
-            .map_err(DiskError::context("read the modification time of", &log))?)
+            .map_err(DiskError::context("read the modification time of", &log))?;
+        Ok(modified_time)
     }
 
     /// Returns the max timestamp of the first batch, or `None` for an empty segment.
@@ -696,9 +763,11 @@ impl Segment {
             || dir.segment_file_path(base, "timeindex"),
             time.0.saturating_sub(1),
         )?;
+
         let mut position = 0;
         if let Some(entry) = entry {
             let offset = Offset(self.base.0 + i64::from(entry.relative_offset));
+
             // Use the time index entry only if the batch that it points to has the entry's timestamp, because indexes
             // have no checksum.
             if let Some(batch) = self.locate_by_offset(disk, dir, offset)?
@@ -707,6 +776,7 @@ impl Segment {
                 position = batch.position;
             }
         }
+
         self.scan_for_batch(disk, dir, position, |header| header.max_timestamp >= time)
     }
 
@@ -715,20 +785,16 @@ impl Segment {
     pub(crate) fn resume_indexing_after(
         &mut self,
         header: &BatchHeader,
-        newest: (Timestamp, Offset),
+        max_timestamp: MaxTimestamp,
     ) {
-        self.max_timestamp = Some(newest);
+        self.max_timestamp = Some(max_timestamp);
         self.bytes_since_index_entry = header.size as u64;
     }
 
     /// Recomputes how many bytes were appended after the last offset index entry. After a clean restart, appends need
     /// this count to decide when to add the next entry.
     pub(crate) fn restore_bytes_since_index(&mut self) {
-        let indexed = self
-            .offsets
-            .last()
-            .map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
-        self.bytes_since_index_entry = self.size.saturating_sub(indexed);
+        self.bytes_since_index_entry = self.size.saturating_sub(self.last_indexed_position());
     }
 
     /// Truncates the segment to `size` bytes, which must be a batch boundary, and removes the later index entries.
@@ -747,29 +813,54 @@ impl Segment {
         self.create_missing_index_files(disk, dir)?;
         file.set_len(size)
             .map_err(DiskError::context("cut", &log))?;
-        self.first_dirty_position = self.first_dirty_position.filter(|from| *from < size);
-        self.is_unflushed = true;
+
         self.size = size;
-        self.first_append_position = if self.first_append_position < size {
-            self.first_append_position
-        } else {
-            u64::MAX
-        };
-        let beyond = |entry: OffsetEntry| u64::try_from(entry.position).unwrap_or(0) >= size;
-        self.offsets
-            .truncate(disk, &dir.segment_file_path(self.base, "index"), beyond)?;
-        let last = self
-            .offsets
-            .last()
-            .map_or(-1, |entry| entry.relative_offset);
-        self.time_index.truncate(
-            disk,
-            &dir.segment_file_path(self.base, "timeindex"),
-            |entry| entry.relative_offset > last,
-        )?;
+        self.is_unflushed = true;
+        if self.first_dirty_position.is_some_and(|dirty| dirty >= size) {
+            self.first_dirty_position = None;
+        }
+        if self.first_append_position >= size {
+            self.first_append_position = NO_APPEND;
+        }
+
+        self.truncate_indexes(disk, dir)?;
         self.max_timestamp = None;
         self.first_timestamp = None;
         self.restore_bytes_since_index();
         Ok(())
     }
+
+    /// Removes the index entries of the batches that are no longer in the segment.
+    fn truncate_indexes(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+    ) -> Result<(), DiskError> {
+        let size = self.size;
+        let offset_index = dir.segment_file_path(self.base, "index");
+        self.offsets
+            .truncate(disk, &offset_index, |entry| entry.file_position() >= size)?;
+
+        let last_indexed = self
+            .offsets
+            .last()
+            .map_or(-1, |entry| entry.relative_offset);
+        let time_index = dir.segment_file_path(self.base, "timeindex");
+        self.time_index.truncate(disk, &time_index, |entry| {
+            entry.relative_offset > last_indexed
+        })
+    }
+}
+
+/// Checks the header's offset range for consistency. Consumers verify the CRC of the batches that they receive, but if
+/// the last offset is corrupt and too low, reads would skip this batch and no consumer would notice.
+fn check_offset_range(header: &BatchHeader) -> Result<(), BatchError> {
+    let offset_count = header.last_offset().0 - header.base_offset.0 + 1;
+    if offset_count < i64::from(header.record_count) {
+        return Err(BatchError::Record {
+            index: 0,
+            reason: "the batch contains more records than its offset range allows",
+        });
+    }
+    Ok(())
 }

@@ -43,19 +43,17 @@ fn parse_topic_id(text: &str) -> Option<Uuid> {
 /// Fails on a disk error or if the file contains no topic ID.
 pub fn topic_id(disk: &dyn Disk, dir: &Path) -> Result<Option<Uuid>, LogError> {
     let file = dir.join(PARTITION_METADATA_FILE);
-    let Some(bytes) = disk
+    let contents = disk
         .read(&file)
-        .map_err(DiskError::context("read", &file))?
-    else {
+        .map_err(DiskError::context("read", &file))?;
+    let Some(bytes) = contents else {
         return Ok(None);
     };
-    let malformed = LogError::Malformed {
-        path: file,
-        reason: "topic_id is missing".into(),
-    };
-    parse_topic_id(&String::from_utf8_lossy(&bytes))
-        .map(Some)
-        .ok_or(malformed)
+
+    match parse_topic_id(&String::from_utf8_lossy(&bytes)) {
+        Some(id) => Ok(Some(id)),
+        None => Err(LogError::malformed(file, "topic_id is missing")),
+    }
 }
 
 /// Determines whether the directory belongs to topic `id`.
@@ -69,41 +67,45 @@ pub fn read_dir_owner(
     id: Uuid,
 ) -> Result<PartitionDirOwner, LogError> {
     let file = dir.join(PARTITION_METADATA_FILE);
-    let Some(bytes) = disk
+    let contents = disk
         .read(&file)
-        .map_err(DiskError::context("read", &file))?
-    else {
+        .map_err(DiskError::context("read", &file))?;
+    let Some(bytes) = contents else {
         return Ok(PartitionDirOwner::Unassigned);
     };
-    let found = parse_topic_id(&String::from_utf8_lossy(&bytes));
-    if found == Some(id) {
-        return Ok(PartitionDirOwner::Expected);
-    }
-    let reason = match found {
-        Some(found) if !is_corrupt(&bytes, id) => return Ok(PartitionDirOwner::OtherTopic(found)),
-        Some(found) => format!(
-            "it contains topic id {found}, which appears to be a corrupted copy of {id} (two random ids are never this similar)"
+
+    let problem = match parse_topic_id(&String::from_utf8_lossy(&bytes)) {
+        Some(stored_id) if stored_id == id => return Ok(PartitionDirOwner::Expected),
+        Some(stored_id) if !is_corrupt(&bytes, id) => {
+            return Ok(PartitionDirOwner::OtherTopic(stored_id));
+        }
+        Some(stored_id) => format!(
+            "it contains topic id {stored_id}, which appears to be a corrupted copy of {id} (two random ids are never \
+             this similar)"
         ),
         None => "topic_id is missing".to_owned(),
     };
+
     let reason = format!(
-        "{reason}. The records in this directory are untouched. If it belongs to the topic with id {id}, set `topic_id: \
-         {id}` in the file and restart the node"
+        "{problem}. The records in this directory are untouched. If it belongs to the topic with id {id}, set \
+         `topic_id: {id}` in the file and restart the node"
     );
     Err(LogError::Malformed { path: file, reason })
 }
 
 /// Returns whether `bytes` differ from the `partition.metadata` contents of topic `id`, but only in a few bytes.
 pub(crate) fn is_corrupt(bytes: &[u8], id: Uuid) -> bool {
-    let (found, expected) = (bytes.trim_ascii_end(), partition_metadata_text(id));
-    let differ = || {
-        found
-            .iter()
-            .zip(expected.as_bytes())
-            .filter(|(found, expected)| found != expected)
-            .count()
-    };
-    found.len() == expected.len() && (1..=MAX_CORRUPT_BYTES).contains(&differ())
+    let actual = bytes.trim_ascii_end();
+    let expected = partition_metadata_text(id);
+    if actual.len() != expected.len() {
+        return false;
+    }
+
+    let byte_pairs = actual.iter().zip(expected.as_bytes());
+    let differences = byte_pairs
+        .filter(|(actual, expected)| actual != expected)
+        .count();
+    (1..=MAX_CORRUPT_BYTES).contains(&differences)
 }
 
 /// Works like [`read_dir_owner`], but treats a slightly corrupt `partition.metadata` as belonging to topic `id`. Use
@@ -119,13 +121,14 @@ pub(crate) fn read_owner_allowing_corruption(
                 .read(&path)
                 .map_err(DiskError::context("read", &path))?
                 .unwrap_or_default();
+
             if is_corrupt(&bytes, id) {
                 Ok(PartitionDirOwner::Expected)
             } else {
                 Err(LogError::Malformed { path, reason })
             }
         }
-        known => known,
+        result => result,
     }
 }
 

@@ -170,16 +170,23 @@ struct CoveredSegment {
     file: Weak<OpenFile>,
 }
 
+impl WalState {
+    /// Returns whether either region has data of the log in the partition directory `dir`.
+    fn has_data_for(&self, dir: &Arc<str>) -> bool {
+        let mut regions = std::iter::once(&self.active).chain(&self.retiring_region);
+        regions.any(|region| region.has_data_for(dir))
+    }
+}
+
 impl WalFileRegion {
     fn new(index: u64, generation: u64) -> Self {
-        let segments = BTreeMap::new();
         Self {
             index,
             generation,
             prev_region_block_count: 0,
             block_count: 0,
             end: 0,
-            segments,
+            segments: BTreeMap::new(),
             intervals: 0,
         }
     }
@@ -207,19 +214,21 @@ impl WalFileRegion {
         let file = Arc::downgrade(&write.file);
 
         match self.segments.entry(id) {
-            Entry::Occupied(mut known) => known.get_mut().file = file,
-            Entry::Vacant(new) => {
+            Entry::Occupied(mut covered) => covered.get_mut().file = file,
+            Entry::Vacant(vacant) => {
                 let from = write.start;
-                new.insert(CoveredSegment { from, file });
+                vacant.insert(CoveredSegment { from, file });
             }
         }
     }
 
     fn has_data_for(&self, dir: &Arc<str>) -> bool {
-        self.segments
+        let first_from_dir = self
+            .segments
             .range((Arc::clone(dir), Offset::ZERO)..)
-            .next()
-            .is_some_and(|((known, _), _)| known == dir)
+            .next();
+
+        first_from_dir.is_some_and(|((dir_name, _), _)| dir_name == dir)
     }
 }
 
@@ -253,6 +262,7 @@ impl WriteAheadLog {
             retiring_region: None,
             buffer: Vec::new(),
         };
+
         let failure = Arc::default();
         Self {
             disk,
@@ -352,7 +362,10 @@ impl WriteAheadLog {
     ///
     /// Returns the first failure.
     pub fn check_not_failed(&self) -> Result<(), DiskError> {
-        self.failure.get().cloned().map_or(Ok(()), Err)
+        match self.failure.get() {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
     }
 
     /// Waits until the commits in progress have recorded their results, and then runs
@@ -382,12 +395,14 @@ impl WriteAheadLog {
     ) -> Result<T, DiskError> {
         let _in_progress = self.commits.begin();
         self.check_not_failed()?;
-        let done = sync();
-        if let Err(error) = &done {
+
+        let result = sync();
+        if let Err(error) = &result {
             self.mark_failed(error);
         }
+
         self.check_not_failed()?;
-        done
+        result
     }
 
     /// Records the start of a group commit (shared disk sync) in the log directory, whether or not it uses the
@@ -428,6 +443,7 @@ impl WriteAheadLog {
         self.overflows.swap(0, Ordering::Relaxed)
     }
 
+    /// Implements [`WriteAheadLog::append`].
     fn append_locked(
         &self,
         inner: &mut WalState,
@@ -435,47 +451,43 @@ impl WriteAheadLog {
     ) -> Result<bool, DiskError> {
         // Refuse pending syncs that were created before a truncation. They may cover bytes that have since been removed
         // or overwritten, and crash recovery must not restore those bytes.
-        if tickets.iter().any(|ticket| {
+        let is_stale = |ticket: &PendingLogSync| {
             ticket.key.is_some() && ticket.log_dir_truncation_count != self.truncation_count()
-        }) {
+        };
+        if tickets.iter().any(is_stale) {
             return Ok(false);
         }
+
+        let data_bytes = keyed_writes(tickets)
+            .map(|(_, write)| write.end - write.start)
+            .sum();
+        if !self.fits_in_active_region(inner, data_bytes) {
+            self.overflows.fetch_add(1, Ordering::Relaxed);
+            return Ok(false);
+        }
+
         let mut buffer = inner.active.start_block(std::mem::take(&mut inner.buffer));
-        let writes = tickets
-            .iter()
-            .filter(|ticket| ticket.key.is_some())
-            .flat_map(|ticket| &ticket.writes);
-        let size: u64 = writes.map(|write| write.end - write.start).sum();
-        if inner.active.end + size + TRUNCATION_RESERVE_BYTES > self.region_bytes {
+        for (key, write) in keyed_writes(tickets) {
+            put_data_record(&mut buffer, key, write, |bytes| {
+                write.read(self.disk.as_ref(), &self.root, key, bytes)
+            })?;
+        }
+
+        // With its headers and padding, the block is larger than its data.
+        if !self.fits_in_active_region(inner, aligned_block_bytes(buffer.len())) {
             inner.buffer = buffer;
             self.overflows.fetch_add(1, Ordering::Relaxed);
             return Ok(false);
         }
-        for ticket in tickets {
-            let Some(key) = &ticket.key else { continue };
-            for write in &ticket.writes {
-                put_data_record(&mut buffer, key, write, |bytes| {
-                    write.read(self.disk.as_ref(), &self.root, key, bytes)
-                })?;
-            }
-        }
-        if self.block_bytes(buffer.len()) + inner.active.end + TRUNCATION_RESERVE_BYTES
-            > self.region_bytes
-        {
-            inner.buffer = buffer;
-            self.overflows.fetch_add(1, Ordering::Relaxed);
-            return Ok(false);
-        }
-        let Some(padded) = self.allocate_block(inner, buffer.len()) else {
+
+        let Some(padded_bytes) = self.allocate_block(inner, buffer.len()) else {
             return Ok(false);
         };
-        self.write_block(inner, &mut buffer, padded)?;
-        for ticket in tickets {
-            let Some(key) = &ticket.key else { continue };
-            for write in &ticket.writes {
-                inner.active.cover(key, write);
-            }
+        self.write_block(inner, &mut buffer, padded_bytes)?;
+        for (key, write) in keyed_writes(tickets) {
+            inner.active.cover(key, write);
         }
+
         buffer.clear();
         if buffer.capacity() <= MAX_REUSED_BUFFER_BYTES {
             inner.buffer = buffer;
@@ -483,8 +495,9 @@ impl WriteAheadLog {
         Ok(true)
     }
 
-    fn block_bytes(&self, len: usize) -> u64 {
-        (len as u64).next_multiple_of(ALIGNMENT_BYTES)
+    /// Returns whether the active region can take `bytes` more, without using the space reserved for truncations.
+    fn fits_in_active_region(&self, inner: &WalState, bytes: u64) -> bool {
+        inner.active.end + bytes + TRUNCATION_RESERVE_BYTES <= self.region_bytes
     }
 
     fn next_block_position(&self, inner: &WalState) -> u64 {
@@ -494,55 +507,51 @@ impl WriteAheadLog {
     /// Claims disk space for the next block, which has `len` bytes. Returns the number of bytes to write, including the
     /// zeros that extend the file, or `None` if the disk cannot spare them.
     fn allocate_block(&self, inner: &mut WalState, len: usize) -> Option<u64> {
-        let (position, len) = (self.next_block_position(inner), self.block_bytes(len));
+        let position = self.next_block_position(inner);
+        let block_bytes = aligned_block_bytes(len);
         let region_end = FIRST_WAL_REGION_POSITION + (inner.active.index + 1) * self.region_bytes;
-        let allocated_end = &mut inner.allocated_ends[usize::from(inner.active.index == 1)];
-        if position + len <= *allocated_end {
-            return Some(len);
+
+        let allocated_end = &mut inner.allocated_ends[inner.active.index as usize];
+        if position + block_bytes <= *allocated_end {
+            return Some(block_bytes);
         }
-        let end = (position + len)
+
+        let new_end = (position + block_bytes)
             .next_multiple_of(PREALLOCATION_STEP_BYTES)
             .min(region_end);
-        if self
-            .growth_limit
-            .as_ref()
-            .is_some_and(|limit| !limit.try_grow(end - position))
-        {
-            return None;
+        let padded_bytes = new_end - position;
+
+        if let Some(limit) = &self.growth_limit {
+            let is_granted = limit.try_grow(padded_bytes);
+            if !is_granted {
+                return None;
+            }
         }
-        *allocated_end = end;
-        Some(end - position)
+
+        *allocated_end = new_end;
+        Some(padded_bytes)
     }
 
-    /// Writes and syncs the next block, followed by zeros up to a total of `padded` bytes.
+    /// Writes and syncs the next block, followed by zeros up to a total of `padded_bytes`.
     fn write_block(
         &self,
         inner: &mut WalState,
         buffer: &mut [u8],
-        padded: u64,
+        padded_bytes: u64,
     ) -> Result<(), DiskError> {
         let file = Arc::clone(&self.get_or_open_file(inner)?.blocks);
         seal_block(buffer, inner.active.generation, inner.active.block_count);
-        let len = self.block_bytes(buffer.len());
+
         let position = self.next_block_position(inner);
-        let zeros = usize::try_from(padded)
+        let zeros = usize::try_from(padded_bytes)
             .unwrap_or(0)
             .saturating_sub(buffer.len());
-        let written = if zeros <= ZEROS.len() {
-            file.write_all_at(&[buffer, &ZEROS[..zeros]], position)
-        } else {
-            let padding = (0..zeros)
-                .step_by(ZEROS.len())
-                .map(|done| &ZEROS[..ZEROS.len().min(zeros - done)]);
-            file.write_all_at(
-                &std::iter::once(&*buffer).chain(padding).collect::<Vec<_>>(),
-                position,
-            )
-        };
-        written.map_err(DiskError::lazy_context("write", || self.path()))?;
+        write_with_zeros(file.as_ref(), buffer, zeros, position)
+            .map_err(DiskError::lazy_context("write", || self.path()))?;
         file.sync_data()
             .map_err(DiskError::lazy_context("sync", || self.path()))?;
-        inner.active.end += len;
+
+        inner.active.end += aligned_block_bytes(buffer.len());
         inner.active.block_count += 1;
         Ok(())
     }
@@ -602,13 +611,18 @@ impl WriteAheadLog {
         position: u64,
     ) -> Result<(), DiskError> {
         self.changes.invalidate_high_watermarks();
-        while !self.run_unless_failed(|this, inner| {
-            this.record_truncation_locked(inner, key, base, position)
-        })? {
+
+        loop {
+            let is_recorded = self.run_unless_failed(|this, inner| {
+                this.record_truncation_locked(inner, key, base, position)
+            })?;
+            if is_recorded {
+                return Ok(());
+            }
+
             // A burst of truncations has used up the space reserved for truncation records.
             self.sync_and_retire_region()?;
         }
-        Ok(())
     }
 
     /// Implements [`WriteAheadLog::record_truncation`]. Returns false if the active region is full.
@@ -620,24 +634,24 @@ impl WriteAheadLog {
         position: u64,
     ) -> Result<bool, DiskError> {
         self.truncation_count.fetch_add(1, Ordering::AcqRel);
-        let is_known = inner.active.has_data_for(&key.dir_name)
-            || inner
-                .retiring_region
-                .as_ref()
-                .is_some_and(|a| a.has_data_for(&key.dir_name));
-        if !is_known {
+
+        // Replay can restore nothing of a log that has no data in the file.
+        if !inner.has_data_for(&key.dir_name) {
             return Ok(true);
         }
+
         let mut buffer = inner.active.start_block(Vec::new());
         put_truncation(&mut buffer, key, base, position);
-        if inner.active.end + self.block_bytes(buffer.len()) > self.region_bytes {
+        let block_bytes = aligned_block_bytes(buffer.len());
+        if inner.active.end + block_bytes > self.region_bytes {
             return Ok(false);
         }
+
         // A truncation must be recorded even if the disk is nearly full. Its block is then written without padding.
-        let padded = self
+        let padded_bytes = self
             .allocate_block(inner, buffer.len())
-            .unwrap_or(self.block_bytes(buffer.len()));
-        self.write_block(inner, &mut buffer, padded)?;
+            .unwrap_or(block_bytes);
+        self.write_block(inner, &mut buffer, padded_bytes)?;
         Ok(true)
     }
 
@@ -682,6 +696,7 @@ impl WriteAheadLog {
         self.run_unless_failed(|this, inner| {
             inner.file = None;
             remove_wal_file(this.disk.as_ref(), &this.root)?;
+
             let first_live_generation = inner.active.generation + 1;
             inner.allocated_ends = [0; 2];
             inner.control = WalControlRecord {
@@ -693,6 +708,42 @@ impl WriteAheadLog {
             Ok(())
         })
     }
+}
+
+/// Returns the writes of those `tickets` that may use the write-ahead file, each with the key of its log.
+fn keyed_writes(
+    tickets: &[PendingLogSync],
+) -> impl Iterator<Item = (&WriteAheadKey, &UnsyncedWrite)> {
+    let keyed = tickets
+        .iter()
+        .filter_map(|ticket| Some((ticket.key.as_ref()?, &ticket.writes)));
+
+    keyed.flat_map(|(key, writes)| writes.iter().map(move |write| (key, write)))
+}
+
+/// Returns the number of bytes that a block of `len` bytes occupies in the file.
+fn aligned_block_bytes(len: usize) -> u64 {
+    (len as u64).next_multiple_of(ALIGNMENT_BYTES)
+}
+
+/// Writes `bytes` at `position`, followed by `zeros` zero bytes. Allocates only if there are many zeros.
+fn write_with_zeros(
+    file: &dyn DiskFile,
+    bytes: &[u8],
+    zeros: usize,
+    position: u64,
+) -> std::io::Result<()> {
+    if zeros <= ZEROS.len() {
+        return file.write_all_at(&[bytes, &ZEROS[..zeros]], position);
+    }
+
+    let mut parts = Vec::with_capacity(1 + zeros.div_ceil(ZEROS.len()));
+    parts.push(bytes);
+    for start in (0..zeros).step_by(ZEROS.len()) {
+        let len = ZEROS.len().min(zeros - start);
+        parts.push(&ZEROS[..len]);
+    }
+    file.write_all_at(&parts, position)
 }
 
 /// Removes a log directory's write-ahead file. Returns whether it existed.

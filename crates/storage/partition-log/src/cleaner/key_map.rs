@@ -14,9 +14,11 @@ const SLOT_BYTES: usize = 16;
 const INITIAL_SLOTS: usize = 1 << 10;
 /// Number of keys that are inserted into the map, or looked up in it, together.
 const KEYS_PER_BATCH: usize = 64;
-/// Maximum distance between an offset in the key map and the map's base offset. Offsets are stored relative to the base
-/// offset in 40 bits.
-const OFFSETS_MAX: i64 = (1 << 40) - 2;
+/// Number of bits in which a slot stores an offset, relative to the map's base offset.
+const OFFSET_BITS: u32 = 40;
+const OFFSET_MASK: u64 = (1 << OFFSET_BITS) - 1;
+/// Maximum distance between an offset in the key map and the map's base offset.
+const OFFSETS_MAX: i64 = (1 << OFFSET_BITS) - 2;
 
 /// A hash table slot. It stores 88 bits of the key's hash (64 in `high` and 24 in `low`) and the record's relative
 /// offset plus one. Adding one lets an all-zero slot mean "empty".
@@ -33,11 +35,14 @@ impl Slot {
     }
 
     fn has_same_hash(self, other: Slot) -> bool {
-        self.high == other.high && self.low >> 40 == other.low >> 40
+        self.high == other.high && self.low >> OFFSET_BITS == other.low >> OFFSET_BITS
+    }
+
+    /// Returns the offset in an occupied slot, relative to the map's base offset.
+    fn relative_offset(self) -> u64 {
+        (self.low & OFFSET_MASK) - 1
     }
 }
-
-const OFFSET_MASK: u64 = (1 << 40) - 1;
 
 /// Hash table from each key to the offset of its latest record.
 pub(super) struct KeyMap {
@@ -65,9 +70,9 @@ impl LatestOffsetBitmap {
     /// Returns whether the record at `offset` is the latest of its key, or `None` outside the bitmap's range.
     pub(super) fn is_latest(&self, offset: Offset) -> Option<bool> {
         let distance = usize::try_from(offset.0 - self.base_offset.0).ok()?;
-        self.bits
-            .get(distance / 64)
-            .map(|word| word >> (distance % 64) & 1 == 1)
+        let word = self.bits.get(distance / 64)?;
+
+        Some((word >> (distance % 64)) & 1 == 1)
     }
 }
 
@@ -93,20 +98,33 @@ impl KeyMap {
         if !(0..=OFFSETS_MAX).contains(&distance) {
             return false;
         }
+
         let slot = self.slot_for(key, distance as u64 + 1);
         self.pending.push(slot);
-        self.pending.len() < KEYS_PER_BATCH || self.insert_pending()
+        if self.pending.len() < KEYS_PER_BATCH {
+            return true;
+        }
+        self.insert_pending()
     }
 
     /// Inserts the buffered keys. Returns false if they did not all fit.
     pub(super) fn insert_pending(&mut self) -> bool {
         prefetch_slots(&self.slots, self.pending.iter());
+
         let mut pending = std::mem::take(&mut self.pending);
-        let has_capacity = pending.drain(..).all(|slot| {
-            let has_capacity = self.try_reserve_slot();
-            self.keys += usize::from(has_capacity && insert_slot(&mut self.slots, slot));
-            has_capacity
-        });
+        let mut has_capacity = true;
+        for slot in pending.drain(..) {
+            has_capacity = self.try_reserve_slot();
+            if !has_capacity {
+                break;
+            }
+
+            let is_new_key = insert_slot(&mut self.slots, slot);
+            if is_new_key {
+                self.keys += 1;
+            }
+        }
+
         self.pending = pending;
         has_capacity
     }
@@ -122,32 +140,36 @@ impl KeyMap {
         &'a self,
         lookups: &'a [KeyLookup],
     ) -> impl Iterator<Item = bool> + 'a {
-        lookups.chunks(KEYS_PER_BATCH).flat_map(|some| {
-            prefetch_slots(&self.slots, some.iter().map(|KeyLookup(slot, _)| slot));
-            some.iter().map(|KeyLookup(slot, offset)| {
-                self.find_latest_offset(*slot)
-                    .is_none_or(|newest| *offset >= newest)
-            })
+        lookups.chunks(KEYS_PER_BATCH).flat_map(|chunk| {
+            prefetch_slots(&self.slots, chunk.iter().map(|KeyLookup(slot, _)| slot));
+            chunk.iter().map(|lookup| self.is_latest(*lookup))
         })
+    }
+
+    fn is_latest(&self, KeyLookup(slot, offset): KeyLookup) -> bool {
+        self.find_latest_offset(slot)
+            .is_none_or(|latest| offset >= latest)
     }
 
     /// Builds the bitmap of latest offsets before `end`. Returns `None` if it does not fit in the memory limit
     /// alongside the table.
     pub(super) fn latest_offsets_before(&self, end: Offset) -> Option<LatestOffsetBitmap> {
-        let words = usize::try_from((end.0 - self.base_offset.0).max(0))
-            .ok()?
-            .div_ceil(64);
-        let free = (self.max_slots - self.slots.len()) * SLOT_BYTES;
-        if words * 8 > free {
+        let offset_count = usize::try_from((end.0 - self.base_offset.0).max(0)).ok()?;
+        let words = offset_count.div_ceil(64);
+
+        let free_bytes = (self.max_slots - self.slots.len()) * SLOT_BYTES;
+        if words * size_of::<u64>() > free_bytes {
             return None;
         }
+
         let mut bits = vec![0_u64; words];
         for slot in self.slots.iter().filter(|slot| !slot.is_free()) {
-            let distance = (slot.low & OFFSET_MASK) as usize - 1;
+            let distance = slot.relative_offset() as usize;
             if let Some(word) = bits.get_mut(distance / 64) {
                 *word |= 1 << (distance % 64);
             }
         }
+
         Some(LatestOffsetBitmap {
             base_offset: self.base_offset,
             bits,
@@ -156,22 +178,24 @@ impl KeyMap {
 
     /// Returns the latest offset of a key, or `None` if the key is not in the map.
     fn find_latest_offset(&self, target: Slot) -> Option<Offset> {
-        let (len, mut at, mut distance) = (
-            self.slots.len(),
-            first_probe_index(target, self.slots.len()),
-            0,
-        );
+        let len = self.slots.len();
+        let mut index = first_probe_index(target, len);
+        let mut distance = 0;
+
         loop {
-            let found = self.slots[at];
-            if found.is_free() || probe_distance(found, at, len) < distance {
+            // An insertion of `target` would have displaced any slot that is closer to its first probe index.
+            let resident = self.slots[index];
+            if resident.is_free() || probe_distance(resident, index, len) < distance {
                 return None;
             }
-            if found.has_same_hash(target) {
+            if resident.has_same_hash(target) {
                 return Some(Offset(
-                    self.base_offset.0 + (found.low & OFFSET_MASK) as i64 - 1,
+                    self.base_offset.0 + resident.relative_offset() as i64,
                 ));
             }
-            (at, distance) = (next_probe_index(at, len), distance + 1);
+
+            index = next_probe_index(index, len);
+            distance += 1;
         }
     }
 
@@ -179,28 +203,36 @@ impl KeyMap {
     /// because lookups slow down as it fills. Once it has reached its maximum size, it accepts keys until it is 16/17
     /// full.
     fn try_reserve_slot(&mut self) -> bool {
-        let is_largest = self.slots.len() == self.max_slots;
-        if (self.keys + 1) * 4 <= self.slots.len() * 3 {
+        let needed = self.keys + 1;
+        if needed * 4 <= self.slots.len() * 3 {
             return true;
         }
-        if is_largest {
-            return (self.keys + 1) * 17 <= self.slots.len() * 16;
+
+        if self.slots.len() < self.max_slots {
+            self.grow();
         }
+        needed * 17 <= self.slots.len() * 16
+    }
+
+    /// Doubles the table, up to its maximum size.
+    fn grow(&mut self) {
         let len = (self.slots.len() * 2).min(self.max_slots);
         let old = std::mem::replace(&mut self.slots, vec![Slot::default(); len]);
+
         for slot in old.into_iter().filter(|slot| !slot.is_free()) {
             insert_slot(&mut self.slots, slot);
         }
-        (self.keys + 1) * 17 <= len * 16
     }
 
     fn slot_for(&self, key: &[u8], offset: u64) -> Slot {
-        let mut hasher = SipHasher13::new_with_keys(self.hash_seed.0, self.hash_seed.1);
+        let (key0, key1) = self.hash_seed;
+        let mut hasher = SipHasher13::new_with_keys(key0, key1);
         hasher.write(key);
         let hash = hasher.finish128();
+
         Slot {
             high: hash.h1,
-            low: hash.h2 & !OFFSET_MASK | offset,
+            low: (hash.h2 & !OFFSET_MASK) | offset,
         }
     }
 
@@ -224,17 +256,17 @@ fn first_probe_index(slot: Slot, len: usize) -> usize {
     ((u128::from(slot.high) * len as u128) >> 64) as usize
 }
 
-fn next_probe_index(at: usize, len: usize) -> usize {
-    if at + 1 == len { 0 } else { at + 1 }
+fn next_probe_index(index: usize, len: usize) -> usize {
+    if index + 1 == len { 0 } else { index + 1 }
 }
 
-/// Returns how far `slot`, which is stored at index `at`, is from the index at which probing for it starts.
-fn probe_distance(slot: Slot, at: usize, len: usize) -> usize {
+/// Returns how far `slot`, which is stored at `index`, is from the index at which probing for it starts.
+fn probe_distance(slot: Slot, index: usize, len: usize) -> usize {
     let ideal = first_probe_index(slot, len);
-    if at >= ideal {
-        at - ideal
+    if index >= ideal {
+        index - ideal
     } else {
-        at + len - ideal
+        index + len - ideal
     }
 }
 
@@ -242,23 +274,31 @@ fn probe_distance(slot: Slot, at: usize, len: usize) -> usize {
 /// hashing, so that probes stay short in a nearly full table.
 fn insert_slot(slots: &mut [Slot], mut slot: Slot) -> bool {
     let len = slots.len();
-    let (mut at, mut distance, mut is_moved) = (first_probe_index(slot, len), 0, false);
+    let mut index = first_probe_index(slot, len);
+    let mut distance = 0;
+    let mut has_displaced = false;
+
     loop {
-        let found = &mut slots[at];
-        if found.is_free() {
-            *found = slot;
+        let resident = &mut slots[index];
+        if resident.is_free() {
+            *resident = slot;
             return true;
         }
-        if !is_moved && found.has_same_hash(slot) {
-            found.low = found.low.max(slot.low);
+        if !has_displaced && resident.has_same_hash(slot) {
+            resident.low = resident.low.max(slot.low);
             return false;
         }
-        let its = probe_distance(*found, at, len);
-        if its < distance {
-            std::mem::swap(found, &mut slot);
-            (distance, is_moved) = (its, true);
+
+        // Take the place of a slot that is closer to its first probe index, and continue with that slot.
+        let resident_distance = probe_distance(*resident, index, len);
+        if resident_distance < distance {
+            std::mem::swap(resident, &mut slot);
+            distance = resident_distance;
+            has_displaced = true;
         }
-        (at, distance) = (next_probe_index(at, len), distance + 1);
+
+        index = next_probe_index(index, len);
+        distance += 1;
     }
 }
 

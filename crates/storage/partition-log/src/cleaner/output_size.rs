@@ -20,29 +20,27 @@ impl CompactionRun<'_> {
     /// Fails on a disk error or a corrupt batch.
     pub fn next_segment_bytes(&mut self, spare_bytes: u64) -> Result<Option<u64>, ReadError> {
         self.merged_bytes_max = spare_bytes / 2;
+
         let remaining = self.remaining_segments.clone();
         let group = self.next_group();
         self.remaining_segments = remaining;
         if group.is_empty() {
             return Ok(None);
         }
-        // A batch can grow slightly when it is compressed again or gets a delete horizon.
-        let estimate =
-            |source: &SourceSegment| source.bytes + source.bytes / 16 + 2 * source.index_bytes;
-        let estimated_bytes = group.iter().map(estimate).sum::<u64>() + ROUNDING_BYTES;
-        Ok(Some(if estimated_bytes <= spare_bytes {
-            estimated_bytes
-        } else {
-            self.measure_output(&group)?
-        }))
+
+        let estimated_bytes = group.iter().map(max_output_bytes).sum::<u64>() + ROUNDING_BYTES;
+        if estimated_bytes <= spare_bytes {
+            return Ok(Some(estimated_bytes));
+        }
+        self.measure_output(&group).map(Some)
     }
 
+    /// Compacts `group` without writing anything, and returns the disk space in bytes that the result needs.
     fn measure_output(&mut self, group: &[SourceSegment]) -> Result<u64, ReadError> {
-        let (transactions, interval) = (
-            self.transactions.clone(),
-            self.plan.config.index_interval_bytes,
-        );
-        let blocked_batches = self.stats.blocked_batches;
+        let saved_transactions = self.transactions.clone();
+        let saved_blocked_batches = self.stats.blocked_batches;
+
+        let interval = self.plan.config.index_interval_bytes;
         let mut output =
             NewSegment::dry_run(&self.plan.dir, group[0].base, interval, self.throttle);
         for source in group {
@@ -52,7 +50,15 @@ impl CompactionRun<'_> {
             }
             self.stats.read_bytes += source.bytes;
         }
-        (self.transactions, self.stats.blocked_batches) = (transactions, blocked_batches);
+
+        self.transactions = saved_transactions;
+        self.stats.blocked_batches = saved_blocked_batches;
         Ok(output.total_bytes() + ROUNDING_BYTES)
     }
+}
+
+/// Estimates the size of a compacted segment and its indexes if no record is removed.
+fn max_output_bytes(source: &SourceSegment) -> u64 {
+    // A batch can grow slightly when it is compressed again or gets a delete horizon.
+    source.bytes + source.bytes / 16 + 2 * source.index_bytes
 }

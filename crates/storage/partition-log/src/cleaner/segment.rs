@@ -7,10 +7,11 @@ use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
 use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
 use crate::partition_dir::PartitionDirPath;
+use crate::segment::MaxTimestamp;
 use record::BatchHeader;
 use std::path::PathBuf;
 use std::sync::Arc;
-use types::{Offset, Timestamp};
+use types::Offset;
 
 /// Size of the write buffer in bytes. The disk writes each buffer as one operation, so a producer's sync may have to
 /// wait until one whole buffer is written. In measurements, a 1 MiB buffer doubled the p99 sync latency.
@@ -32,7 +33,7 @@ pub(super) struct NewSegment<'a> {
     time_index: Vec<u8>,
     aborted: Vec<u8>,
     bytes_since_index_entry: u64,
-    max_timestamp: (Timestamp, Offset),
+    max_timestamp: MaxTimestamp,
     index_interval: u64,
 }
 
@@ -73,30 +74,27 @@ impl<'a> NewSegment<'a> {
             time_index: Vec::new(),
             aborted: Vec::new(),
             bytes_since_index_entry: 0,
-            max_timestamp: (Timestamp::NONE, base),
+            max_timestamp: MaxTimestamp::none(base),
             index_interval,
         }
     }
 
     /// Returns the combined size in bytes of the segment and its indexes so far.
     pub(super) fn total_bytes(&self) -> u64 {
-        self.written_bytes
-            + (self.buffer.len() + self.offsets.len() + self.time_index.len() + self.aborted.len())
-                as u64
+        let index_bytes = self.offsets.len() + self.time_index.len() + self.aborted.len();
+        self.written_bytes + (self.buffer.len() + index_bytes) as u64
     }
 
-    /// Adds a batch to the segment. `put` must append either exactly one batch or nothing to the write buffer.
-    pub(super) fn add_batch(&mut self, put: impl FnOnce(&mut Vec<u8>)) -> Result<(), DiskError> {
-        let from = self.buffer.len();
-        put(&mut self.buffer);
-        let Some(header) = self
-            .buffer
-            .get(from..)
-            .and_then(|batch| BatchHeader::parse(batch).ok())
-        else {
+    /// Adds a batch to the segment. `batch` must be either exactly one batch or empty.
+    pub(super) fn add_batch(&mut self, batch: &[u8]) -> Result<(), DiskError> {
+        let position = self.written_bytes + self.buffer.len() as u64;
+        self.buffer.extend_from_slice(batch);
+
+        let Ok(header) = BatchHeader::parse(batch) else {
             return Ok(());
         };
-        self.update_indexes(&header, self.written_bytes + from as u64);
+        self.update_indexes(&header, position);
+
         if self.buffer.len() >= WRITE_BUFFER_BYTES {
             self.flush()
         } else {
@@ -107,39 +105,39 @@ impl<'a> NewSegment<'a> {
     /// Updates the indexes in the same way as a log append: an entry is added when more than `index.interval.bytes`
     /// have been written since the previous entry.
     fn update_indexes(&mut self, header: &BatchHeader, position: u64) {
-        if header.max_timestamp > self.max_timestamp.0 {
-            self.max_timestamp = (header.max_timestamp, header.last_offset());
+        if header.max_timestamp > self.max_timestamp.timestamp {
+            self.max_timestamp = MaxTimestamp::of_batch(header);
         }
+
         if self.bytes_since_index_entry > self.index_interval {
-            let position = i32::try_from(position).expect("a segment should be smaller than 2 GiB");
-            let relative_offset = self.relative_offset(header.last_offset());
-            OffsetEntry {
-                relative_offset,
-                position,
-            }
-            .encode(&mut self.offsets);
+            let entry = OffsetEntry {
+                position: i32::try_from(position).expect("a segment should be smaller than 2 GiB"),
+                relative_offset: self.relative_offset(header.last_offset()),
+            };
+            entry.encode(&mut self.offsets);
             self.append_time_entry();
             self.bytes_since_index_entry = 0;
         }
+
         self.bytes_since_index_entry += header.size as u64;
     }
 
+    /// Appends the largest timestamp so far to the time index, unless there is none or the index already has it.
     fn append_time_entry(&mut self) {
-        let (timestamp, offset) = self.max_timestamp;
-        let relative_offset = self.relative_offset(offset);
-        let last = TimeEntry::parse_all(
-            self.time_index
-                .rchunks(TimeEntry::SIZE_BYTES)
-                .next()
-                .unwrap_or_default(),
-        )
-        .pop();
-        if timestamp.0 >= 0 && last.is_none_or(|last| last.timestamp < timestamp) {
-            TimeEntry {
-                timestamp,
-                relative_offset,
-            }
-            .encode(&mut self.time_index);
+        let MaxTimestamp { timestamp, offset } = self.max_timestamp;
+        let entry = TimeEntry {
+            timestamp,
+            relative_offset: self.relative_offset(offset),
+        };
+
+        let last_entry = self
+            .time_index
+            .rchunks_exact(TimeEntry::SIZE_BYTES)
+            .next()
+            .map(TimeEntry::decode);
+        let is_newer = last_entry.is_none_or(|last| last.timestamp < timestamp);
+        if timestamp.0 >= 0 && is_newer {
+            entry.encode(&mut self.time_index);
         }
     }
 
@@ -155,6 +153,7 @@ impl<'a> NewSegment<'a> {
     fn flush(&mut self) -> Result<(), DiskError> {
         let path = || cleaned_file_path(&self.dir, self.base, "log");
         let len = self.buffer.len() as u64;
+
         if let Some(file) = &self.file {
             self.throttle.before_disk_io();
             file.write_all_at(&[&self.buffer], self.written_bytes)
@@ -162,6 +161,7 @@ impl<'a> NewSegment<'a> {
             self.throttle.on_written(len);
             self.throttle.maybe_throttle(len);
         }
+
         self.written_bytes += len;
         self.buffer.clear();
         Ok(())
@@ -171,6 +171,7 @@ impl<'a> NewSegment<'a> {
     pub(super) fn finish(mut self, disk: &dyn Disk) -> Result<(u64, bool), DiskError> {
         self.flush()?;
         self.append_time_entry();
+
         self.throttle.before_disk_io();
         let log = cleaned_file_path(&self.dir, self.base, "log");
         let file = self
@@ -178,29 +179,37 @@ impl<'a> NewSegment<'a> {
             .as_ref()
             .expect("a dry run should not be finished");
         file.sync_data().map_err(DiskError::context("sync", &log))?;
+
         // Evict the new segment from the page cache so that it does not displace recent records; only consumers that
         // start from the beginning will read it. Do this only after the sync, because evicting earlier would start a
         // disk write for each buffer and delay producers.
         file.evict_from_cache(0, usize::try_from(self.written_bytes).unwrap_or(usize::MAX));
-        let files = [
-            ("index", &self.offsets),
-            ("timeindex", &self.time_index),
-            ("txnindex", &self.aborted),
-        ];
-        for (suffix, bytes) in files
-            .into_iter()
-            .filter(|(suffix, bytes)| *suffix != "txnindex" || !bytes.is_empty())
-        {
-            let path = cleaned_file_path(&self.dir, self.base, suffix);
-            let file = disk
-                .open(&path, OpenMode::Truncate)
-                .map_err(DiskError::context("create", &path))?;
-            file.write_all_at(&[bytes], 0)
-                .map_err(DiskError::context("write", &path))?;
-            file.sync_data()
-                .map_err(DiskError::context("sync", &path))?;
+
+        self.write_index_file(disk, "index", &self.offsets)?;
+        self.write_index_file(disk, "timeindex", &self.time_index)?;
+
+        let has_aborted = !self.aborted.is_empty();
+        if has_aborted {
+            self.write_index_file(disk, "txnindex", &self.aborted)?;
         }
-        Ok((self.written_bytes, !self.aborted.is_empty()))
+        Ok((self.written_bytes, has_aborted))
+    }
+
+    /// Creates and syncs the index file with the given suffix.
+    fn write_index_file(
+        &self,
+        disk: &dyn Disk,
+        suffix: &str,
+        bytes: &[u8],
+    ) -> Result<(), DiskError> {
+        let path = cleaned_file_path(&self.dir, self.base, suffix);
+        let file = disk
+            .open(&path, OpenMode::Truncate)
+            .map_err(DiskError::context("create", &path))?;
+
+        file.write_all_at(&[bytes], 0)
+            .map_err(DiskError::context("write", &path))?;
+        file.sync_data().map_err(DiskError::context("sync", &path))
     }
 }
 

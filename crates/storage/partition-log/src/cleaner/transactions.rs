@@ -17,6 +17,16 @@ pub(super) struct CleanerTxnState {
     committed: BTreeSet<ProducerId>,
 }
 
+/// What remains of the transaction that a marker ends.
+pub(super) enum EndedTxn {
+    /// No batch remains, so the marker is obsolete.
+    Empty,
+    /// Committed batches remain.
+    Committed,
+    /// Aborted batches remain, so this entry of the aborted transaction index must be retained.
+    Aborted(TxnEntry),
+}
+
 impl CleanerTxnState {
     pub(super) fn new(mut aborted: Vec<TxnEntry>) -> CleanerTxnState {
         aborted.sort_by_key(|entry| entry.first_offset);
@@ -60,22 +70,22 @@ impl CleanerTxnState {
             .is_some_and(|(_, has_batches)| *has_batches)
     }
 
-    /// Processes a commit or abort marker and returns two values:
-    ///
-    /// - Whether the marker is obsolete, because no batch of its transaction remains.
-    /// - The aborted transaction index entry to retain, if the transaction was aborted and some of its batches remain.
-    pub(super) fn on_marker(
-        &mut self,
-        header: &BatchHeader,
-        commits: bool,
-    ) -> (bool, Option<TxnEntry>) {
+    /// Processes a commit or abort marker, and returns what remains of its transaction.
+    pub(super) fn on_marker(&mut self, header: &BatchHeader, commits: bool) -> EndedTxn {
         self.advance_to(header.last_offset());
+
         if commits {
-            return (!self.committed.remove(&header.producer_id), None);
+            let has_batches = self.committed.remove(&header.producer_id);
+            return if has_batches {
+                EndedTxn::Committed
+            } else {
+                EndedTxn::Empty
+            };
         }
+
         match self.aborted.remove(&header.producer_id) {
-            Some((entry, true)) => (false, Some(entry)),
-            _ => (true, None),
+            Some((entry, has_batches)) if has_batches => EndedTxn::Aborted(entry),
+            _ => EndedTxn::Empty,
         }
     }
 }

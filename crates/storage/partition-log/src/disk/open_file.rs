@@ -110,7 +110,7 @@ impl OpenFile {
     /// Wraps an open file for sharing.
     #[must_use]
     pub fn new(file: Arc<dyn DiskFile>) -> Arc<OpenFile> {
-        let slot = FileState {
+        let state = FileState {
             file: Some(file),
             tail: None,
             write_failure: None,
@@ -118,7 +118,7 @@ impl OpenFile {
             is_closing: false,
         };
         Arc::new(OpenFile {
-            state: Mutex::new(slot),
+            state: Mutex::new(state),
             tail_writer: Mutex::new(()),
             was_accessed: AtomicBool::new(true),
             failed_read_position: AtomicU64::new(NO_FAILED_READ),
@@ -148,10 +148,11 @@ impl OpenFile {
     /// Returns a new reader, or `None` if the file is closed.
     #[must_use]
     pub fn new_reader(self: &Arc<Self>) -> Option<SegmentReader> {
-        let mut slot = self.lock_state();
-        slot.file.as_ref()?;
-        slot.reader_count += 1;
-        drop(slot);
+        let mut state = self.lock_state();
+        state.file.as_ref()?;
+        state.reader_count += 1;
+        drop(state);
+
         self.was_accessed.store(true, Ordering::Relaxed);
         Some(SegmentReader {
             file: Arc::clone(self),
@@ -194,8 +195,8 @@ impl OpenFile {
     /// Returns whether the file is open and has readers.
     #[must_use]
     pub fn is_read(&self) -> bool {
-        let slot = self.lock_state();
-        slot.reader_count > 0 && slot.file.is_some()
+        let state = self.lock_state();
+        state.reader_count > 0 && state.file.is_some()
     }
 
     /// Gives an open file a tail, if it has none and `cache` can hold a batch of `batch_bytes`. `segment` is the file's
@@ -362,15 +363,12 @@ impl SegmentReader {
             return Ok(buf.len());
         }
 
-        let removed = || {
-            io::Error::new(
-                io::ErrorKind::NotFound,
-                "the segment was deleted while it was being read",
-            )
+        let Some(file) = self.file_if_open()? else {
+            let reason = "the segment was deleted while it was being read";
+            return Err(io::Error::new(io::ErrorKind::NotFound, reason));
         };
-        self.file_if_open()?
-            .ok_or_else(removed)?
-            .read_at(buf, position)
+
+        file.read_at(buf, position)
             .inspect_err(|_| self.record_failed_read(position))
     }
 

@@ -51,11 +51,13 @@ pub fn segments_open_max() -> usize {
         current: limit.maximum,
         maximum: limit.maximum,
     };
+
     // If raising the limit fails, keep the current one.
     let current = match rustix::process::setrlimit(Resource::Nofile, granted) {
         Ok(()) => limit.maximum,
         Err(_) => limit.current,
     };
+
     let share = current.map_or(SEGMENTS_OPEN_MAX, |limit| limit / 4);
     usize::try_from(share.clamp(SEGMENTS_OPEN_MIN, SEGMENTS_OPEN_MAX)).unwrap_or(usize::MAX)
 }
@@ -118,36 +120,46 @@ impl DiskLock for RealLock {}
 
 impl DiskFile for RealFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        let mut done = 0;
-        while done < buf.len() {
-            match self.file.read_at(&mut buf[done..], position + done as u64) {
+        let mut read_len = 0;
+
+        while read_len < buf.len() {
+            match self
+                .file
+                .read_at(&mut buf[read_len..], position + read_len as u64)
+            {
                 Ok(0) => break,
-                Ok(n) => done += n,
+                Ok(len) => read_len += len,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(done)
+
+        Ok(read_len)
     }
 
     fn write_all_at(&self, bufs: &[&[u8]], position: u64) -> io::Result<()> {
-        let total: usize = bufs.iter().map(|buf| buf.len()).sum();
-        let mut done = 0;
-        while done < total {
-            let (iovecs, count) = io_slices(
-                bufs,
-                done,
-                next_write_len(position + done as u64, total - done),
-            );
-            match rustix::io::pwritev(&self.file, &iovecs[..count], position + done as u64) {
+        let total_len: usize = bufs.iter().map(|buf| buf.len()).sum();
+        let mut written = 0;
+
+        while written < total_len {
+            let write_position = position + written as u64;
+            let write_len = next_write_len(write_position, total_len - written);
+            let (slices, count) = io_slices(bufs, written, write_len);
+
+            match rustix::io::pwritev(&self.file, &slices[..count], write_position) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(n) => done += n,
+                Ok(len) => written += len,
                 Err(rustix::io::Errno::INTR) => {}
-                Err(rustix::io::Errno::NOSPC | rustix::io::Errno::DQUOT)
-                    if emergency_space::release_for_file(&self.file) => {}
+                Err(error @ (rustix::io::Errno::NOSPC | rustix::io::Errno::DQUOT)) => {
+                    let has_released_space = emergency_space::release_for_file(&self.file);
+                    if !has_released_space {
+                        return Err(error.into());
+                    }
+                }
                 Err(error) => return Err(error.into()),
             }
         }
+
         Ok(())
     }
 
@@ -177,29 +189,32 @@ impl DiskFile for RealFile {
     /// Pages are read in order, so the earlier bytes need no such check.
     fn is_in_page_cache(&self, position: u64, len: usize) -> bool {
         let end = position + len as u64;
-        match cachestat::is_cached(&self.file, position, len) {
-            Some(cached) => cached && self.is_cached_at(end - 1),
-            None => (position..end)
-                .step_by(CACHE_PROBE_STRIDE_BYTES)
-                .chain([end.saturating_sub(1)])
-                .all(|at| self.is_cached_at(at)),
+        if let Some(is_cached) = cachestat::is_cached(&self.file, position, len) {
+            return is_cached && self.is_cached_at(end - 1);
         }
+
+        let mut probes = (position..end).step_by(CACHE_PROBE_STRIDE_BYTES);
+        probes.all(|probe| self.is_cached_at(probe)) && self.is_cached_at(end.saturating_sub(1))
     }
 
     /// Loads the range by sending it to `/dev/null`, which waits for its pages without copying them. The kernel treats
     /// this as a sequential read and reads ahead in large folios. `POSIX_FADV_WILLNEED` would instead read single
     /// pages, at several times the CPU cost.
     fn read_ahead(&self, position: u64, len: usize) -> io::Result<()> {
-        let nowhere = OpenOptions::new().write(true).open("/dev/null")?;
-        let (mut at, mut left) = (position, len);
-        while left > 0 {
-            match rustix::io::retry_on_intr(|| {
-                rustix::fs::sendfile(&nowhere, &self.file, Some(&mut at), left)
-            })? {
-                0 => break,
-                sent => left -= sent,
+        let dev_null = OpenOptions::new().write(true).open("/dev/null")?;
+        let mut next_position = position;
+        let mut remaining = len;
+
+        while remaining > 0 {
+            let sent = rustix::io::retry_on_intr(|| {
+                rustix::fs::sendfile(&dev_null, &self.file, Some(&mut next_position), remaining)
+            })?;
+            if sent == 0 {
+                break;
             }
+            remaining -= sent;
         }
+
         Ok(())
     }
 
@@ -215,12 +230,18 @@ impl DiskFile for RealFile {
         // Extend the range back to the previous folio boundary (a folio is a contiguous group of pages). The kernel
         // evicts a folio only if the range covers all of it, so a folio that straddles two consecutive ranges would
         // otherwise never be evicted.
-        let before = position % MAX_FOLIO_BYTES;
-        let len = NonZeroU64::new(before + len as u64);
+        let extension = position % MAX_FOLIO_BYTES;
+        let Some(len) = NonZeroU64::new(extension + len as u64) else {
+            return;
+        };
+
         // Ignore errors, because `fadvise` is only a hint. The kernel eventually evicts any pages that stay cached.
-        let _advice = len.map(|len| {
-            rustix::fs::fadvise(&self.file, position - before, Some(len), Advice::DontNeed)
-        });
+        let _advice = rustix::fs::fadvise(
+            &self.file,
+            position - extension,
+            Some(len),
+            Advice::DontNeed,
+        );
     }
 
     fn fd(&self) -> Option<BorrowedFd<'_>> {
@@ -232,14 +253,15 @@ impl DiskFile for RealFile {
 /// position that is a multiple of [`WRITE_SLICE_BYTES`], so that the page cache can store it in one folio. If the first
 /// or last piece would be short, it is merged with its neighbor.
 fn next_write_len(position: u64, left: usize) -> usize {
-    let into = usize::try_from(position % WRITE_SLICE_BYTES as u64)
+    let position_in_slice = usize::try_from(position % WRITE_SLICE_BYTES as u64)
         .expect("the remainder should be less than WRITE_SLICE_BYTES");
-    let len = (into + WRITE_SLICE_BYTES / 2).next_multiple_of(WRITE_SLICE_BYTES) - into;
-    if left < len.max(WRITE_SLICE_BYTES) + WRITE_SLICE_BYTES / 2 {
-        left
-    } else {
-        len
-    }
+    let min_piece_len = WRITE_SLICE_BYTES / 2;
+
+    let slice_end = (position_in_slice + min_piece_len).next_multiple_of(WRITE_SLICE_BYTES);
+    let len = slice_end - position_in_slice;
+
+    let is_rest_short = left < len.max(WRITE_SLICE_BYTES) + min_piece_len;
+    if is_rest_short { left } else { len }
 }
 
 impl RealFile {
@@ -272,6 +294,7 @@ impl Disk for RealDisk {
                 options.write(true).create(true).truncate(true);
             }
         }
+
         let file = emergency_space::retry_if_full(path, || options.open(path))?;
         Ok(Arc::new(RealFile {
             file,
@@ -285,12 +308,14 @@ impl Disk for RealDisk {
 
     fn list_entries(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
+
         for entry in std::fs::read_dir(path)? {
             let entry = entry?;
             // Kafka's file names are ASCII, so skip names that are not valid UTF-8.
             let Ok(name) = entry.file_name().into_string() else {
                 continue;
             };
+
             match entry.metadata() {
                 Ok(meta) => entries.push(DirEntry {
                     name,
@@ -302,12 +327,14 @@ impl Disk for RealDisk {
                 Err(error) => return Err(error),
             }
         }
+
         entries.sort();
         Ok(entries)
     }
 
     fn list_names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
         let mut names = Vec::new();
+
         for entry in std::fs::read_dir(path)? {
             let entry = entry?;
             let is_dir = match entry.file_type() {
@@ -316,9 +343,13 @@ impl Disk for RealDisk {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
             };
+
             // Kafka's file names are ASCII, so skip names that are not valid UTF-8.
-            names.extend(entry.file_name().into_string().map(|name| (name, is_dir)));
+            if let Ok(name) = entry.file_name().into_string() {
+                names.push((name, is_dir));
+            }
         }
+
         names.sort();
         Ok(names)
     }

@@ -5,6 +5,7 @@ use crate::TxnEntry;
 use crate::disk::OpenMode;
 use crate::error::DiskError;
 use std::io::ErrorKind;
+use std::ops::Range;
 use types::Offset;
 
 impl Log {
@@ -19,45 +20,49 @@ impl Log {
         from: Offset,
         upper: Offset,
     ) -> Result<Vec<TxnEntry>, DiskError> {
-        let first = self
-            .segments
-            .partition_point(|segment| segment.base <= from)
-            .saturating_sub(1);
-        let mut found = Vec::new();
-        for segment in self.segments[first..]
-            .iter()
-            .filter(|segment| segment.has_aborted)
-        {
-            let file = self
+        let first = self.segment_index_for(from);
+        let mut overlapping = Vec::new();
+
+        for segment in &self.segments[first..] {
+            if !segment.has_aborted {
+                continue;
+            }
+
+            let path = self
                 .partition_dir
                 .segment_file_path(segment.base, "txnindex");
-            let Some(bytes) = self
+            let contents = self
                 .disk
-                .read(&file)
-                .map_err(DiskError::context("read", &file))?
-            else {
-                return Err(DiskError::context("read", &file)(
+                .read(&path)
+                .map_err(DiskError::context("read", &path))?;
+            let Some(bytes) = contents else {
+                return Err(DiskError::context("read", &path)(
                     ErrorKind::NotFound.into(),
                 ));
             };
 
             for entry in TxnEntry::parse_all(&bytes) {
                 if entry.last_offset >= from && entry.first_offset < upper {
-                    found.push(entry);
+                    overlapping.push(entry);
                 }
+
+                // All transactions that started below `upper` had ended by then, so no later entry overlaps.
                 if entry.last_stable_offset >= upper {
-                    return Ok(found);
+                    return Ok(overlapping);
                 }
             }
         }
-        Ok(found)
+
+        Ok(overlapping)
     }
 
-    /// Appends an aborted transaction to the index of segment `at`, which contains its marker.
-    pub(super) fn append_aborted(&mut self, at: usize, entry: TxnEntry) -> Result<(), DiskError> {
-        let file_path = self
-            .partition_dir
-            .segment_file_path(self.segments[at].base, "txnindex");
+    /// Appends an aborted transaction to the index of the segment that contains its marker.
+    pub(super) fn append_aborted(
+        &mut self,
+        segment_index: usize,
+        entry: TxnEntry,
+    ) -> Result<(), DiskError> {
+        let file_path = self.segment_path(segment_index, "txnindex");
         let file = self
             .disk
             .open(&file_path, OpenMode::Write)
@@ -65,26 +70,26 @@ impl Log {
         let end = file
             .len()
             .map_err(DiskError::context("measure", &file_path))?;
+
         let mut bytes = Vec::with_capacity(TxnEntry::SIZE);
         entry.encode(&mut bytes);
         file.write_all_at(&[&bytes], end)
             .map_err(DiskError::context("append to", &file_path))?;
-        self.segments[at].has_aborted = true;
-        self.schedule_sync(self.segments[at].base, "txnindex");
+
+        self.segments[segment_index].has_aborted = true;
+        self.schedule_sync(self.segments[segment_index].base, "txnindex");
         Ok(())
     }
 
-    /// Atomically and durably replaces the whole index of segment `at`. Leaves no file if `entries` is empty.
+    /// Atomically and durably replaces the whole index of a segment. Leaves no file if `entries` is empty.
     pub(super) fn replace_txn_index(
         &mut self,
-        at: usize,
+        segment_index: usize,
         entries: &[TxnEntry],
     ) -> Result<(), DiskError> {
-        let path = self
-            .partition_dir
-            .segment_file_path(self.segments[at].base, "txnindex");
+        let path = self.segment_path(segment_index, "txnindex");
         if entries.is_empty() {
-            self.segments[at].has_aborted = false;
+            self.segments[segment_index].has_aborted = false;
             return self.remove_file_if_exists(&path);
         }
 
@@ -97,43 +102,62 @@ impl Log {
             .replace_atomically(&path, &bytes)
             .map_err(DiskError::context("write", &path))?;
 
-        self.segments[at].has_aborted = true;
+        self.segments[segment_index].has_aborted = true;
         Ok(())
     }
 
-    /// Removes the aborted transactions of segment `at` whose marker is at or above `end`. Also truncates the file at
+    /// Removes a segment's aborted transactions whose marker is at or above `end`. Also truncates the file at
     /// the first invalid entry, because a crash can leave zeros in place of unsynced data.
-    pub(super) fn truncate_txn_index(&mut self, at: usize, end: Offset) -> Result<(), DiskError> {
-        if !self.segments[at].has_aborted {
+    pub(super) fn truncate_txn_index(
+        &mut self,
+        segment_index: usize,
+        end: Offset,
+    ) -> Result<(), DiskError> {
+        if !self.segments[segment_index].has_aborted {
             return Ok(());
         }
-        let file_path = self
-            .partition_dir
-            .segment_file_path(self.segments[at].base, "txnindex");
-        let Some(bytes) = self
+
+        let path = self.segment_path(segment_index, "txnindex");
+        let contents = self
             .disk
-            .read(&file_path)
-            .map_err(DiskError::context("read", &file_path))?
-        else {
+            .read(&path)
+            .map_err(DiskError::context("read", &path))?;
+        let Some(bytes) = contents else {
             return Ok(());
         };
-        let mut last = self.segments[at].base;
-        let is_retained = |entry: &TxnEntry| {
-            let before = std::mem::replace(&mut last, entry.last_offset);
-            (before..end).contains(&entry.last_offset) && entry.first_offset < entry.last_offset
-        };
-        let retained_len =
-            TxnEntry::parse_all(&bytes).take_while(is_retained).count() * TxnEntry::SIZE;
-        self.segments[at].has_aborted = retained_len > 0;
-        if retained_len < bytes.len() {
-            let file = self
-                .disk
-                .open(&file_path, OpenMode::Write)
-                .map_err(DiskError::context("open", &file_path))?;
-            file.set_len(retained_len as u64)
-                .map_err(DiskError::context("cut", &file_path))?;
-            self.schedule_sync(self.segments[at].base, "txnindex");
+
+        let base = self.segments[segment_index].base;
+        let retained_len = count_valid_entries(&bytes, base..end) * TxnEntry::SIZE;
+        self.segments[segment_index].has_aborted = retained_len > 0;
+        if retained_len == bytes.len() {
+            return Ok(());
         }
+
+        let file = self
+            .disk
+            .open(&path, OpenMode::Write)
+            .map_err(DiskError::context("open", &path))?;
+        file.set_len(retained_len as u64)
+            .map_err(DiskError::context("cut", &path))?;
+        self.schedule_sync(base, "txnindex");
         Ok(())
     }
+}
+
+/// Counts the leading entries of a transaction index that are valid, and whose markers ascend within `offsets`.
+fn count_valid_entries(bytes: &[u8], mut offsets: Range<Offset>) -> usize {
+    let mut count = 0;
+
+    for entry in TxnEntry::parse_all(bytes) {
+        let is_valid =
+            offsets.contains(&entry.last_offset) && entry.first_offset < entry.last_offset;
+        if !is_valid {
+            break;
+        }
+
+        offsets.start = entry.last_offset;
+        count += 1;
+    }
+
+    count
 }

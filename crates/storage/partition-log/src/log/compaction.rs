@@ -12,15 +12,16 @@ use crate::cleaner::{
 };
 use crate::deletion::{DelayedDeletion, ReleasedFiles};
 use crate::error::{DiskError, ReadError};
-use crate::index::SparseIndex;
+use crate::index::{IndexEntry, SparseIndex};
 use crate::producers::SNAPSHOT;
 use crate::removal::RemovalReason;
 use crate::segment::Segment;
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use types::{Offset, Timestamp};
+use types::{Offset, ProducerId, Timestamp};
 
 /// The cleanable portion of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,9 +38,9 @@ impl CleanableStats {
     /// Returns the dirty ratio in millionths.
     #[must_use]
     pub fn dirty_ratio_ppm(&self) -> u64 {
-        let all = self.dirty_bytes.saturating_add(self.clean_bytes).max(1);
-        u64::try_from(u128::from(self.dirty_bytes) * 1_000_000 / u128::from(all))
-            .unwrap_or(u64::MAX)
+        let total_bytes = self.dirty_bytes.saturating_add(self.clean_bytes).max(1);
+        let ratio_ppm = u128::from(self.dirty_bytes) * 1_000_000 / u128::from(total_bytes);
+        u64::try_from(ratio_ppm).unwrap_or(u64::MAX)
     }
 }
 
@@ -72,22 +73,48 @@ impl Log {
             return Ok(0);
         }
 
-        let (disk, dir) = (Arc::clone(&self.disk), self.partition_dir.clone());
-        let (dirty_from, lag_ms) = (
-            self.effective_first_dirty_offset(),
-            self.config.min_compaction_lag_ms,
-        );
-        for at in 0..self.segments.len() - 1 {
-            let end = self.segments[at + 1].base;
-            let is_new = lag_ms > 0 && end > dirty_from && {
-                let newest = self.segments[at].largest_timestamp(disk.as_ref(), &dir)?;
-                now.millis_since(newest) < lag_ms
-            };
-            if end > bound || is_new {
-                return Ok(at);
+        let closed_count = self.segments.len() - 1;
+        for segment_index in 0..closed_count {
+            let is_too_new = self.is_within_min_compaction_lag(segment_index, now)?;
+            if is_too_new || self.segment_end(segment_index) > bound {
+                return Ok(segment_index);
             }
         }
-        Ok(self.segments.len() - 1)
+
+        Ok(closed_count)
+    }
+
+    /// Returns whether a segment is dirty and has records newer than `min.compaction.lag.ms`.
+    fn is_within_min_compaction_lag(
+        &mut self,
+        segment_index: usize,
+        now: Timestamp,
+    ) -> Result<bool, ReadError> {
+        let min_lag_ms = self.config.min_compaction_lag_ms;
+        let is_dirty = self.segment_end(segment_index) > self.effective_first_dirty_offset();
+        if min_lag_ms <= 0 || !is_dirty {
+            return Ok(false);
+        }
+
+        let newest = self.segments[segment_index]
+            .largest_timestamp(self.disk.as_ref(), &self.partition_dir)?;
+        Ok(now.millis_since(newest) < min_lag_ms)
+    }
+
+    /// Returns whether the first batch of a segment is older than `max.compaction.lag.ms`.
+    fn exceeds_max_compaction_lag(
+        &mut self,
+        segment_index: usize,
+        now: Timestamp,
+    ) -> Result<bool, ReadError> {
+        match self.segments[segment_index]
+            .first_timestamp(self.disk.as_ref(), &self.partition_dir)?
+        {
+            Some(first) if first.0 >= 0 => {
+                Ok(now.millis_since(first) > self.config.max_compaction_lag_ms)
+            }
+            _ => Ok(false),
+        }
     }
 
     /// Returns the sizes of the compacted and not yet compacted data below offset `bound`. Returns `None` if compaction
@@ -104,30 +131,34 @@ impl Log {
         if !self.config.is_compacted || self.offline.is_some() {
             return Ok(None);
         }
-        let (count, dirty_from) = (
-            self.cleanable_segment_count(now, bound)?,
-            self.effective_first_dirty_offset(),
-        );
+
+        let cleanable_count = self.cleanable_segment_count(now, bound)?;
+        let first_dirty_offset = self.effective_first_dirty_offset();
+
         let mut stats = CleanableStats {
             dirty_bytes: 0,
             clean_bytes: 0,
             is_overdue: false,
         };
-        let (disk, dir) = (Arc::clone(&self.disk), self.partition_dir.clone());
-        for at in 0..count {
-            if self.segments[at + 1].base <= dirty_from {
-                stats.clean_bytes += self.segments[at].size;
+        for segment_index in 0..cleanable_count {
+            if self.segment_end(segment_index) <= first_dirty_offset {
+                stats.clean_bytes += self.segments[segment_index].size;
                 continue;
             }
-            stats.dirty_bytes += self.segments[at].size;
-            let first = self.segments[at].first_timestamp(disk.as_ref(), &dir)?;
-            stats.is_overdue |= first.is_some_and(|first| {
-                first.0 >= 0 && now.millis_since(first) > self.config.max_compaction_lag_ms
-            });
+
+            stats.dirty_bytes += self.segments[segment_index].size;
+            if self.exceeds_max_compaction_lag(segment_index, now)? {
+                stats.is_overdue = true;
+            }
         }
+
         let is_due =
             stats.is_overdue || stats.dirty_ratio_ppm() > self.config.min_cleanable_ratio_ppm;
-        Ok(Some(stats).filter(|stats| stats.dirty_bytes > 0 && is_due))
+        if is_due && stats.dirty_bytes > 0 {
+            Ok(Some(stats))
+        } else {
+            Ok(None)
+        }
     }
 
     /// Plans a compaction, if there are dirty records below `bound`. Tombstones and transaction markers at or above
@@ -142,51 +173,24 @@ impl Log {
         bound: Offset,
         removal_bound: Offset,
     ) -> Result<Option<CleaningPlan>, ReadError> {
-        let (count, first_dirty_offset) = (
-            self.cleanable_segment_count(now, bound)?,
-            self.effective_first_dirty_offset(),
-        );
-        let source = |at: usize| {
-            let segment = &self.segments[at];
-            let index_bytes = segment
-                .offsets
-                .size_bytes()
-                .max(segment.time_index.size_bytes());
-            SourceSegment {
-                base: segment.base,
-                end: self.segments[at + 1].base,
-                bytes: segment.size,
-                index_bytes,
-            }
+        let cleanable_count = self.cleanable_segment_count(now, bound)?;
+        let source_segments: Vec<SourceSegment> = (0..cleanable_count)
+            .map(|segment_index| self.source_segment(segment_index))
+            .collect();
+
+        let first_dirty_offset = self.effective_first_dirty_offset();
+        let end = match source_segments.last() {
+            Some(last) if last.end > first_dirty_offset => last.end,
+            _ => return Ok(None),
         };
-        let source_segments: Vec<SourceSegment> = (0..count).map(source).collect();
-        let Some(last) = source_segments
-            .last()
-            .filter(|last| last.end > first_dirty_offset)
-        else {
-            return Ok(None);
-        };
-        let end = last.end;
-        let trusts_all = self
-            .config
-            .disabled_checks
-            .skip_aborted_record_check
-            .is_active();
-        let aborted = if trusts_all {
+
+        let disabled_checks = self.config.disabled_checks;
+        let aborted = if disabled_checks.skip_aborted_record_check.is_active() {
             Vec::new()
         } else {
             self.aborted_transactions(self.segments[0].base, end)?
         };
-        let producers = self.producers.iter().map(|(id, entry)| {
-            let records_end = entry.batches.back().map(|batch| batch.last_offset);
-            (
-                id,
-                LastProducerWrite {
-                    epoch: entry.epoch,
-                    records_end,
-                },
-            )
-        });
+
         let dedup_windows = self.producers.iter().flat_map(|(_, entry)| &entry.batches);
         Ok(Some(CleaningPlan {
             dir: self.partition_dir.clone(),
@@ -195,11 +199,39 @@ impl Log {
             source_segments,
             first_dirty_offset,
             removal_bound,
-            producers: producers.collect(),
+            producers: self.last_producer_writes(),
             dedup_window_offsets: dedup_windows.map(|batch| batch.last_offset).collect(),
             aborted,
             truncation_count: self.truncation_count,
         }))
+    }
+
+    /// Describes a closed segment as an input of a compaction.
+    fn source_segment(&self, segment_index: usize) -> SourceSegment {
+        let segment = &self.segments[segment_index];
+        let offset_index_bytes = segment.offsets.size_bytes();
+        let time_index_bytes = segment.time_index.size_bytes();
+
+        SourceSegment {
+            base: segment.base,
+            end: self.segments[segment_index + 1].base,
+            bytes: segment.size,
+            index_bytes: offset_index_bytes.max(time_index_bytes),
+        }
+    }
+
+    fn last_producer_writes(&self) -> BTreeMap<ProducerId, LastProducerWrite> {
+        let mut writes = BTreeMap::new();
+
+        for (id, entry) in self.producers.iter() {
+            let last_write = LastProducerWrite {
+                epoch: entry.epoch,
+                records_end: entry.batches.back().map(|batch| batch.last_offset),
+            };
+            writes.insert(id, last_write);
+        }
+
+        writes
     }
 
     /// Returns whether a compaction plan is out of date, because retention has deleted the first segments or the log
@@ -233,11 +265,8 @@ impl Log {
         new: CleanedSegment,
         removal_bound: Offset,
     ) -> Result<Option<DelayedDeletion>, DiskError> {
-        let swapped = self.try_swap_in_cleaned(plan, new, removal_bound);
-        if let Err(error) = &swapped {
-            self.mark_offline(error.clone());
-        }
-        swapped
+        self.try_swap_in_cleaned(plan, new, removal_bound)
+            .inspect_err(|error| self.mark_offline(error.clone()))
     }
 
     /// Works like [`Log::prepare_retention`], for [`Log::swap_in_cleaned`].
@@ -277,15 +306,20 @@ impl Log {
         let replaced = index_of(new.base)..index_of(new.end);
 
         // Since the plan was made, retention may have deleted the oldest source segments.
-        let sources = plan.source_segments.iter().map(|source| source.base);
-        let expected = sources.filter(|base| (new.base..new.end).contains(base));
-        let found = self.segments[replaced.clone()].iter();
+        let source_bases = plan.source_segments.iter().map(|source| source.base);
+        let planned_bases = source_bases.filter(|base| (new.base..new.end).contains(base));
+        let current_bases = self.segments[replaced.clone()]
+            .iter()
+            .map(|segment| segment.base);
 
-        expected
-            .eq(found.map(|segment| segment.base))
-            .then_some(replaced)
+        if planned_bases.eq(current_bases) {
+            Some(replaced)
+        } else {
+            None
+        }
     }
 
+    /// Does the work of [`Log::swap_in_cleaned`], without taking the log offline on an error.
     fn try_swap_in_cleaned(
         &mut self,
         plan: &CleaningPlan,
@@ -293,72 +327,92 @@ impl Log {
         removal_bound: Offset,
     ) -> Result<Option<DelayedDeletion>, DiskError> {
         let Some(replaced) = self.replaced_segments(plan, &new, removal_bound) else {
-            return self.discard_cleaned(new).map(|()| None);
+            self.discard_cleaned(new)?;
+            return Ok(None);
         };
 
         self.raise_tombstone_removal_offset(new.removal_end)?;
         self.begin_removal(replaced.clone(), Some(new.base), RemovalReason::Compaction)?;
+
+        // Once this rename is durable, recovery completes the swap.
         self.change_suffixes(
             new.base,
             &SEGMENT_FILE_SUFFIXES,
             CLEANED_SUFFIX,
             SWAP_SUFFIX,
         )?;
-        self.sync_names()?;
+        self.sync_dir()?;
+
         let mut old: Vec<Segment> = self.segments.drain(replaced.clone()).collect();
         let files = ReleasedFiles(old.iter_mut().filter_map(Segment::take_file).collect());
-        let mut paths: Vec<PathBuf> = Vec::new();
-        for segment in &old {
-            for suffix in SEGMENT_FILE_SUFFIXES {
-                paths.extend(self.rename_with_deleted_suffix(
-                    self.partition_dir.segment_file_path(segment.base, suffix),
-                )?);
-            }
-            // Delete the producer snapshot of every replaced segment except the first. The new segment has the same
-            // base offset as the first and reuses its snapshot.
-            if segment.base > new.base {
-                paths.extend(self.rename_with_deleted_suffix(
-                    self.partition_dir.segment_file_path(segment.base, SNAPSHOT),
-                )?);
-            }
-        }
+        let paths = self.rename_replaced_segments(&old, new.base)?;
         if old.len() > 1 {
             // Sync the directory before giving the new segment its final name, so that the old segments cannot reappear
             // next to it after a crash.
-            self.sync_names()?;
+            self.sync_dir()?;
         }
-        // Remove the `.swap` suffix from the log file first and from the index files second. In the opposite order,
-        // crash recovery would mistake a renamed index for that of an old segment and delete it. The loss of a
-        // transaction index alone goes unnoticed, so if the segment has one, sync the directory between the two
-        // steps.
-        self.change_suffixes(new.base, &SEGMENT_FILE_SUFFIXES[..1], SWAP_SUFFIX, "")?;
-        if new.has_aborted {
-            self.sync_names()?;
-        }
-        self.change_suffixes(new.base, &SEGMENT_FILE_SUFFIXES[1..], SWAP_SUFFIX, "")?;
-        let exists = |base: Offset, suffix: &str| {
-            !(new.base..new.end).contains(&base) || (suffix == SNAPSHOT && base == new.base)
-        };
-        self.unsynced_files
-            .retain(|(base, suffix)| exists(*base, suffix));
+
+        self.remove_swap_suffixes(new)?;
+        self.unsynced_files.retain(|(base, suffix)| {
+            let is_replaced = (new.base..new.end).contains(base);
+            let is_reused_snapshot = *suffix == SNAPSHOT && *base == new.base;
+            !is_replaced || is_reused_snapshot
+        });
+
         let segment = self.load_cleaned_segment(new)?;
         self.segments.insert(replaced.start, segment);
         self.refresh_segment_list()?;
         self.max_timestamp_scan = None;
         self.dir_entries_dirty = true;
         self.require_flush();
-        Ok(Some(DelayedDeletion::for_files(
-            paths,
-            files,
-            self.config.file_delete_delay_ms,
-        )))
+
+        let delay_ms = self.config.file_delete_delay_ms;
+        Ok(Some(DelayedDeletion::for_files(paths, files, delay_ms)))
+    }
+
+    /// Gives the files of the replaced segments the `.deleted` suffix, and returns their new paths.
+    fn rename_replaced_segments(
+        &self,
+        replaced: &[Segment],
+        new_base: Offset,
+    ) -> Result<Vec<PathBuf>, DiskError> {
+        let mut paths = Vec::new();
+
+        for segment in replaced {
+            for suffix in SEGMENT_FILE_SUFFIXES {
+                paths.extend(self.rename_with_deleted_suffix(segment.base, suffix)?);
+            }
+
+            // Delete the producer snapshot of every replaced segment except the first. The new segment has the same
+            // base offset as the first and reuses its snapshot.
+            if segment.base > new_base {
+                paths.extend(self.rename_with_deleted_suffix(segment.base, SNAPSHOT)?);
+            }
+        }
+
+        Ok(paths)
+    }
+
+    /// Gives the files of the new segment their final names.
+    fn remove_swap_suffixes(&self, new: CleanedSegment) -> Result<(), DiskError> {
+        let (log_suffix, index_suffixes) = SEGMENT_FILE_SUFFIXES.split_at(1);
+
+        // Remove the `.swap` suffix from the log file first and from the index files second. In the opposite order,
+        // crash recovery would mistake a renamed index for that of an old segment and delete it. The loss of a
+        // transaction index alone goes unnoticed, so if the segment has one, sync the directory between the two
+        // steps.
+        self.change_suffixes(new.base, log_suffix, SWAP_SUFFIX, "")?;
+        if new.has_aborted {
+            self.sync_dir()?;
+        }
+        self.change_suffixes(new.base, index_suffixes, SWAP_SUFFIX, "")
     }
 
     fn discard_cleaned(&self, new: CleanedSegment) -> Result<(), DiskError> {
-        SEGMENT_FILE_SUFFIXES.iter().try_for_each(|suffix| {
-            let suffix = with_temp_suffix(suffix, CLEANED_SUFFIX);
-            self.remove_file_if_exists(&self.partition_dir.segment_file_path(new.base, &suffix))
-        })
+        for suffix in SEGMENT_FILE_SUFFIXES {
+            self.remove_file_if_exists(&self.temp_file_path(new.base, suffix, CLEANED_SUFFIX))?;
+        }
+        Ok(())
     }
 
     /// Renames a segment's files from one temporary suffix to another. Ignores missing files, since not every segment
@@ -371,55 +425,45 @@ impl Log {
         to: &str,
     ) -> Result<(), DiskError> {
         for suffix in suffixes {
-            let from = self
-                .partition_dir
-                .segment_file_path(base, &with_temp_suffix(suffix, from));
-            match self.disk.rename(
-                &from,
-                &self
-                    .partition_dir
-                    .segment_file_path(base, &with_temp_suffix(suffix, to)),
-            ) {
-                Err(error) if error.kind() != ErrorKind::NotFound => {
-                    return Err(DiskError::context("rename", &from)(error));
-                }
-                _ => {}
+            let old_path = self.temp_file_path(base, suffix, from);
+            let new_path = self.temp_file_path(base, suffix, to);
+
+            let renamed = self.disk.rename(&old_path, &new_path);
+            if let Err(error) = renamed
+                && error.kind() != ErrorKind::NotFound
+            {
+                return Err(DiskError::context("rename", &old_path)(error));
             }
         }
         Ok(())
     }
 
-    fn sync_names(&self) -> Result<(), DiskError> {
-        let dir = self.partition_dir.path();
-        self.disk
-            .sync_dir(&dir)
-            .map_err(DiskError::context("sync the directory", &dir))
+    fn temp_file_path(&self, base: Offset, suffix: &str, temp_suffix: &str) -> PathBuf {
+        self.partition_dir
+            .segment_file_path(base, &format!("{suffix}{temp_suffix}"))
     }
 
     fn load_cleaned_segment(&self, new: CleanedSegment) -> Result<Segment, DiskError> {
-        let disk = self.disk.as_ref();
         let mut segment = Segment::from_dir_listing(new.base, new.size);
         segment.has_aborted = new.has_aborted;
-        for suffix in ["index", "timeindex"] {
-            let path = self.partition_dir.segment_file_path(new.base, suffix);
-            let len = disk
-                .file_len(&path)
-                .map_err(DiskError::context("measure", &path))?;
-            match suffix {
-                "index" => {
-                    segment.offsets =
-                        SparseIndex::load(disk, &path, len)?.unwrap_or_else(SparseIndex::empty)
-                }
-                _ => {
-                    segment.time_index =
-                        SparseIndex::load(disk, &path, len)?.unwrap_or_else(SparseIndex::empty)
-                }
-            }
-        }
+        segment.offsets = self.load_cleaned_index(new.base, "index")?;
+        segment.time_index = self.load_cleaned_index(new.base, "timeindex")?;
         Ok(segment)
     }
-}
 
-fn with_temp_suffix(suffix: &str, mark: &str) -> String {
-    format!("{suffix}{mark}")
+    /// Opens an index that the cleaner has written. Returns an empty index if the file cannot be trusted.
+    fn load_cleaned_index<E: IndexEntry>(
+        &self,
+        base: Offset,
+        suffix: &str,
+    ) -> Result<SparseIndex<E>, DiskError> {
+        let disk = self.disk.as_ref();
+        let path = self.partition_dir.segment_file_path(base, suffix);
+        let len = disk
+            .file_len(&path)
+            .map_err(DiskError::context("measure", &path))?;
+
+        let index = SparseIndex::load(disk, &path, len)?;
+        Ok(index.unwrap_or_else(SparseIndex::empty))
+    }
 }

@@ -3,7 +3,7 @@
 use super::swap;
 use crate::disk::Disk;
 use crate::error::{DiskError, LogError};
-use crate::file_names::parse_file_name;
+use crate::file_names::{parse_file_name, segment_file_path};
 use crate::producers::SNAPSHOT;
 use crate::segment::Segment;
 use std::collections::BTreeMap;
@@ -24,6 +24,7 @@ pub(super) fn is_temporary_file(name: &str) -> bool {
 }
 
 /// The segment and index files in a partition directory, with their sizes.
+#[derive(Default)]
 pub(super) struct SegmentFileListing {
     pub(super) logs: BTreeMap<Offset, u64>,
     pub(super) other_file_sizes: BTreeMap<(Offset, String), u64>,
@@ -35,24 +36,33 @@ pub(super) struct SegmentFileListing {
 impl SegmentFileListing {
     /// Returns a [`Segment`] for each log file in the listing. The segments' indexes are not loaded yet.
     pub(super) fn segments(&self) -> Vec<Segment> {
-        let segment = |(base, size): (&Offset, &u64)| {
+        let mut segments = Vec::with_capacity(self.logs.len());
+
+        for (base, size) in &self.logs {
             let mut segment = Segment::from_dir_listing(*base, *size);
             segment.has_aborted = self.contains(*base, "txnindex");
-            segment
-        };
-        self.logs.iter().map(segment).collect()
+            segments.push(segment);
+        }
+
+        segments
     }
 
     /// Returns whether the index or snapshot file with this offset and suffix exists.
     pub(super) fn contains(&self, offset: Offset, suffix: &str) -> bool {
+        self.file_size(offset, suffix).is_some()
+    }
+
+    /// Returns the size in bytes of an offset index or time index, or `None` if the file does not exist.
+    pub(super) fn file_size(&self, offset: Offset, suffix: &str) -> Option<u64> {
         self.other_file_sizes
-            .contains_key(&(offset, suffix.to_owned()))
+            .get(&(offset, suffix.to_owned()))
+            .copied()
     }
 
     /// Returns the offsets of the files with this suffix, in ascending order.
     pub(super) fn offsets_of(&self, suffix: &str) -> Vec<Offset> {
         let files = self.other_file_sizes.keys();
-        let matching = files.filter(|(_, found)| found == suffix);
+        let matching = files.filter(|(_, file_suffix)| file_suffix == suffix);
         matching.map(|(offset, _)| *offset).collect()
     }
 
@@ -68,9 +78,51 @@ impl SegmentFileListing {
 
     /// Returns whether the offset index and the time index of the segment at `base` both exist and are empty.
     pub(super) fn has_empty_indexes(&self, base: Offset) -> bool {
-        let is_empty =
-            |suffix: &str| self.other_file_sizes.get(&(base, suffix.to_owned())) == Some(&0);
-        is_empty("index") && is_empty("timeindex")
+        self.file_size(base, "index") == Some(0) && self.file_size(base, "timeindex") == Some(0)
+    }
+
+    /// Adds the file `name` in the partition directory `dir` to the listing.
+    fn add_file(&mut self, disk: &dyn Disk, dir: &Path, name: &str) -> Result<(), DiskError> {
+        self.has_epochs |= name == crate::epochs::CHECKPOINT_FILE_NAME;
+        self.has_removal_offset |= name == super::tombstone_removal::REMOVAL_OFFSET_FILE;
+
+        let Some((base, suffix)) = parse_file_name(name) else {
+            return Ok(());
+        };
+
+        let size = if matches!(suffix, "log" | "index" | "timeindex") {
+            let path = dir.join(name);
+            disk.file_len(&path)
+                .map_err(DiskError::context("measure", &path))?
+        } else {
+            0
+        };
+
+        if suffix == "log" {
+            self.logs.insert(base, size);
+        } else {
+            self.other_file_sizes
+                .insert((base, suffix.to_owned()), size);
+        }
+        Ok(())
+    }
+
+    /// Durably removes the offset index of the segment at `base`, if it is in the listing.
+    fn remove_offset_index(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &Path,
+        base: Offset,
+    ) -> Result<(), DiskError> {
+        let listed = self.other_file_sizes.remove(&(base, "index".to_owned()));
+        if listed.is_none() {
+            return Ok(());
+        }
+
+        let index = segment_file_path(dir, base, "index");
+        disk.remove_file(&index)
+            .map_err(DiskError::context("remove", &index))?;
+        disk.sync_dir(dir).map_err(DiskError::context("sync", dir))
     }
 }
 
@@ -95,26 +147,18 @@ pub(super) fn clean_up_and_list_files(
     disk: &dyn Disk,
     dir: &Path,
 ) -> Result<SegmentFileListing, LogError> {
-    let mut files = SegmentFileListing {
-        logs: BTreeMap::new(),
-        other_file_sizes: BTreeMap::new(),
-        has_epochs: false,
-        has_removal_offset: false,
-        has_segment_list: false,
-    };
-    let len = |name: &str| {
-        let file = dir.join(name);
-        disk.file_len(&file)
-            .map_err(DiskError::context("measure", &file))
-    };
     let mut names = disk
         .list_names(dir)
         .map_err(DiskError::context("list", dir))?;
-    if swap::recover_swap(disk, dir, &names)? {
+
+    let has_recovered_swap = swap::recover_swap(disk, dir, &names)?;
+    if has_recovered_swap {
         names = disk
             .list_names(dir)
             .map_err(DiskError::context("list", dir))?;
     }
+
+    let mut files = SegmentFileListing::default();
     for (name, _) in names {
         if name == super::SEGMENT_LIST_FILE {
             files.has_segment_list = true;
@@ -122,42 +166,18 @@ pub(super) fn clean_up_and_list_files(
         }
 
         // Repeat an interrupted rebuild by removing the offset index, which sorts before the marker.
-        if let Some((base, INDEX_REBUILD_MARKER)) = parse_file_name(&name)
-            && files
-                .other_file_sizes
-                .remove(&(base, "index".to_owned()))
-                .is_some()
-        {
-            let index = dir.join(name.replace(INDEX_REBUILD_MARKER, "index"));
-            disk.remove_file(&index)
-                .map_err(DiskError::context("remove", &index))?;
-            disk.sync_dir(dir)
-                .map_err(DiskError::context("sync", dir))?;
+        if let Some((base, INDEX_REBUILD_MARKER)) = parse_file_name(&name) {
+            files.remove_offset_index(disk, dir, base)?;
         }
+
         if is_temporary_file(&name) {
             let file = dir.join(&name);
             disk.remove_file_if_exists(&file)
                 .map_err(DiskError::context("remove", &file))?;
-            continue;
-        }
-        files.has_epochs |= name == crate::epochs::CHECKPOINT_FILE_NAME;
-        files.has_removal_offset |= name == super::tombstone_removal::REMOVAL_OFFSET_FILE;
-        match parse_file_name(&name) {
-            Some((base, "log")) => {
-                files.logs.insert(base, len(&name)?);
-            }
-            Some((base, suffix)) => {
-                let len = if matches!(suffix, "index" | "timeindex") {
-                    len(&name)?
-                } else {
-                    0
-                };
-                files
-                    .other_file_sizes
-                    .insert((base, suffix.to_owned()), len);
-            }
-            None => {}
+        } else {
+            files.add_file(disk, dir, &name)?;
         }
     }
+
     Ok(files)
 }

@@ -11,12 +11,24 @@ use crate::bulk_sync::BulkSync;
 use crate::commit::{flush_files, flush_names};
 use crate::error::DiskError;
 use crate::file_names::parse_file_name;
-use crate::pending_sync::{FlushScope, PendingLogFlush, PendingLogSync, WriteAheadKey};
+use crate::pending_sync::{
+    FlushScope, PendingLogFlush, PendingLogSync, UnsyncedWrite, WriteAheadKey,
+};
 use crate::producers::SNAPSHOT;
 use crate::write_ahead::WriteAheadLog;
 use std::path::PathBuf;
 use std::sync::Arc;
 use types::{Offset, Uuid};
+
+/// The number of most recent producer snapshots that closing a log keeps.
+const RETAINED_SNAPSHOTS: usize = 2;
+
+/// What happens to a log after a flush.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AfterFlush {
+    StaysOpen,
+    Closes,
+}
 
 impl Log {
     /// Allows this log's data to be made durable through the log directory's write-ahead file, where it is tagged with
@@ -30,7 +42,8 @@ impl Log {
 
     /// Sets whether the log has writes that the next flush must cover.
     pub(super) fn set_unflushed(&mut self, is_unflushed: bool) {
-        if std::mem::replace(&mut self.has_unflushed_writes, is_unflushed) != is_unflushed {
+        if self.has_unflushed_writes != is_unflushed {
+            self.has_unflushed_writes = is_unflushed;
             self.report_flush_state();
         }
     }
@@ -93,56 +106,67 @@ impl Log {
     ///
     /// Fails if a file cannot be reopened, or if replicated batches could not be written.
     pub fn prepare_sync(&mut self) -> Result<Option<PendingLogSync>, DiskError> {
-        let mut writes = Vec::new();
-        let has_no_wal = self.wal.is_none();
+        let writes = self.take_unsynced_writes()?;
+        let dirs = self.take_unsynced_dirs();
+        if writes.is_empty() && dirs.is_empty() {
+            return Ok(None);
+        }
+
+        let mut ticket = PendingLogSync {
+            writes,
+            dirs,
+            end_offset: self.log_end,
+            truncation_count: self.truncation_count,
+            log_dir_truncation_count: 0,
+            key: None,
+            is_low_priority: false,
+            bypasses_wal: false,
+        };
+
+        if let Some((write_ahead, topic_id)) = &self.wal {
+            let key = self.wal_key(*topic_id);
+            ticket.log_dir_truncation_count = write_ahead.truncation_count();
+            ticket.bypasses_wal = write_ahead.should_bypass(&key, ticket.unsynced_bytes());
+            ticket.key = Some(key);
+        }
+
+        Ok(Some(ticket))
+    }
+
+    /// Returns the byte ranges that were appended since the previous call.
+    fn take_unsynced_writes(&mut self) -> Result<Vec<UnsyncedWrite>, DiskError> {
+        // Only a ticket with a write-ahead key can reopen its files.
+        let keep_open = self.wal.is_none();
+
         // Appends go to the last segment, so no segment before a synced one has new data.
         let first = self
             .segments
             .iter()
             .rposition(|segment| segment.is_sync_requested())
             .unwrap_or(0);
+
+        let mut writes = Vec::new();
         for segment in &mut self.segments[first..] {
-            writes.extend(segment.take_unsynced_range(
-                self.disk.as_ref(),
-                &self.partition_dir,
-                has_no_wal,
-            )?);
+            let write =
+                segment.take_unsynced_range(self.disk.as_ref(), &self.partition_dir, keep_open)?;
+            writes.extend(write);
         }
+        Ok(writes)
+    }
+
+    /// Returns the directories whose entries have changed since the previous call.
+    fn take_unsynced_dirs(&mut self) -> Vec<PathBuf> {
         let mut dirs = Vec::new();
-        if std::mem::take(&mut self.dir_entries_dirty) {
+        if self.dir_entries_dirty {
             dirs.push(self.partition_dir.path());
         }
-        if std::mem::take(&mut self.dir_is_new) {
+        if self.dir_is_new {
             dirs.push(self.partition_dir.log_dir().to_path_buf());
         }
-        if writes.is_empty() && dirs.is_empty() {
-            return Ok(None);
-        }
-        let key = self
-            .wal
-            .as_ref()
-            .map(|(_, topic_id)| self.wal_key(*topic_id));
-        let log_dir_truncation_count = self
-            .wal
-            .as_ref()
-            .map_or(0, |(write_ahead, _)| write_ahead.truncation_count());
 
-        let bytes = writes.iter().map(|write| write.end - write.start).sum();
-        let bypasses_wal = match (&self.wal, &key) {
-            (Some((write_ahead, _)), Some(key)) => write_ahead.should_bypass(key, bytes),
-            _ => false,
-        };
-
-        Ok(Some(PendingLogSync {
-            writes,
-            dirs,
-            end_offset: self.log_end,
-            truncation_count: self.truncation_count,
-            log_dir_truncation_count,
-            key,
-            is_low_priority: false,
-            bypasses_wal,
-        }))
+        self.dir_entries_dirty = false;
+        self.dir_is_new = false;
+        dirs
     }
 
     /// Returns the offset up to which the log is durable once the writes listed in `ticket` have been synced to disk.
@@ -151,8 +175,10 @@ impl Log {
     pub fn durable_end_offset(&self, ticket: &PendingLogSync) -> Option<Offset> {
         // If the log is offline, its data may not be durable even though the group commit's sync succeeded. The kernel
         // reports a write error only once, and may have reported it to a separate sync that the log made itself.
-        (ticket.truncation_count == self.truncation_count && self.offline.is_none())
-            .then_some(ticket.end_offset)
+        if self.offline.is_some() || ticket.truncation_count != self.truncation_count {
+            return None;
+        }
+        Some(ticket.end_offset)
     }
 
     /// Writes the indexes, producer snapshot and leader epochs that recovery would otherwise rebuild, and returns what
@@ -162,7 +188,7 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn start_flush(&mut self) -> Result<Option<PendingLogFlush>, DiskError> {
-        self.prepare_flush(false)
+        self.prepare_flush(AfterFlush::StaysOpen)
     }
 
     /// Works like [`Log::start_flush`], but also writes everything needed to skip recovery on the next start.
@@ -171,56 +197,48 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn start_close(&mut self) -> Result<Option<PendingLogFlush>, DiskError> {
-        self.prepare_flush(true)
+        self.prepare_flush(AfterFlush::Closes)
     }
 
-    fn prepare_flush(&mut self, closes: bool) -> Result<Option<PendingLogFlush>, DiskError> {
+    /// Writes the state that a flush persists and returns what must be synced, or `None` if nothing has changed.
+    fn prepare_flush(&mut self, after: AfterFlush) -> Result<Option<PendingLogFlush>, DiskError> {
         if let Some(error) = &self.offline {
             return Err(error.as_ref().clone());
         }
-        let is_touched = self.has_unflushed_writes || (closes && self.needs_write_on_close);
+
+        let closes = after == AfterFlush::Closes;
+        let has_changes = self.has_unflushed_writes || (closes && self.needs_write_on_close);
         self.set_unflushed(false);
-        if !is_touched && !self.dir_entries_dirty {
+        if !has_changes && !self.dir_entries_dirty {
             return Ok(None);
         }
-        self.needs_write_on_close = !closes && (self.needs_write_on_close || is_touched);
-        let disk = Arc::clone(&self.disk);
-        let ActiveSegment {
-            segment,
-            partition_dir,
-        } = self.active_segment();
-        segment.flush_indexes(disk.as_ref(), partition_dir, closes)?;
-        let base = segment.base;
-        self.flushed_segment_bytes = u32::try_from(segment.size).unwrap_or(u32::MAX);
-        self.remaining_deferrals = MAX_DEFERRED_FLUSHES;
-        self.schedule_index_sync(base);
+
+        if closes {
+            self.needs_write_on_close = false;
+        } else if has_changes {
+            self.needs_write_on_close = true;
+        }
+
+        self.flush_active_segment(after)?;
         self.store_producers(self.log_end)?;
         if closes {
             self.delete_old_snapshots()?;
         }
-        let unsynced = std::mem::take(&mut self.unsynced_files);
-        let mut files: Vec<PathBuf> = unsynced
-            .iter()
-            .map(|(base, suffix)| self.partition_dir.segment_file_path(*base, suffix))
-            .collect();
-        for segment in &mut self.segments {
-            if std::mem::take(&mut segment.is_unflushed) {
-                files.push(self.partition_dir.segment_file_path(segment.base, "log"));
-            }
-        }
+
+        let mut files = self.take_unflushed_files();
         let has_pending_rename = std::mem::take(&mut self.epochs_dirty);
         if has_pending_rename {
-            files.push(
-                self.epochs
-                    .write_temp_file(disk.as_ref(), &self.partition_dir.path())?,
-            );
+            let dir = self.partition_dir.path();
+            files.push(self.epochs.write_temp_file(self.disk.as_ref(), &dir)?);
         }
+
         // Do not clear the flags that mark the directory as unsynced. This flush has not synced the directory yet, so a
         // concurrent group commit (shared disk sync) must still do so.
         let mut dirs = vec![self.partition_dir.path()];
         if self.dir_is_new {
             dirs.push(self.partition_dir.log_dir().to_path_buf());
         }
+
         Ok(Some(PendingLogFlush {
             scope: FlushScope::WholeLog,
             files,
@@ -231,6 +249,44 @@ impl Log {
         }))
     }
 
+    /// Writes the buffered batches and index entries of the active segment, and schedules the sync of its indexes.
+    fn flush_active_segment(&mut self, after: AfterFlush) -> Result<(), DiskError> {
+        let disk = Arc::clone(&self.disk);
+        let ActiveSegment {
+            segment,
+            partition_dir,
+        } = self.active_segment();
+
+        match after {
+            AfterFlush::StaysOpen => segment.flush_indexes(disk.as_ref(), partition_dir)?,
+            AfterFlush::Closes => segment.finish_indexes(disk.as_ref(), partition_dir)?,
+        }
+
+        let base = segment.base;
+        self.flushed_segment_bytes = u32::try_from(segment.size).unwrap_or(u32::MAX);
+        self.remaining_deferrals = MAX_DEFERRED_FLUSHES;
+        self.schedule_index_sync(base);
+        Ok(())
+    }
+
+    /// Returns the indexes, snapshots and segments that were written since the previous flush.
+    fn take_unflushed_files(&mut self) -> Vec<PathBuf> {
+        let mut files = Vec::new();
+
+        for (base, suffix) in std::mem::take(&mut self.unsynced_files) {
+            files.push(self.partition_dir.segment_file_path(base, suffix));
+        }
+
+        for segment in &mut self.segments {
+            if segment.is_unflushed {
+                segment.is_unflushed = false;
+                files.push(self.partition_dir.segment_file_path(segment.base, "log"));
+            }
+        }
+
+        files
+    }
+
     /// Renames the temporary files of a flush to their final names. Call this after the files listed in `ticket` are
     /// synced.
     ///
@@ -238,15 +294,19 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn rename_flushed_files(&mut self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
-        if ticket.has_pending_rename && ticket.truncation_count == self.truncation_count {
-            crate::LeaderEpochs::rename_temp_file(self.disk.as_ref(), &self.partition_dir.path())?;
-        } else if ticket.has_pending_rename {
+        if !ticket.has_pending_rename {
+            return Ok(());
+        }
+
+        if ticket.truncation_count != self.truncation_count {
             // A truncation may have written a newer leader epoch checkpoint, or none at all. Leave it to the next
             // flush.
             self.epochs_dirty = true;
             self.require_flush();
+            return Ok(());
         }
-        Ok(())
+
+        crate::LeaderEpochs::rename_temp_file(self.disk.as_ref(), &self.partition_dir.path())
     }
 
     /// Advances the recovery point or the synced offset. Call this after the files and directories of `ticket` are
@@ -305,6 +365,7 @@ impl Log {
     fn complete_pending_flush(&mut self, ticket: Option<PendingLogFlush>) -> Result<(), DiskError> {
         let Some(ticket) = ticket else { return Ok(()) };
         let tickets = std::slice::from_ref(&ticket);
+
         flush_files(self.disk.as_ref(), BulkSync::Sequential, tickets)?;
         self.rename_flushed_files(&ticket)?;
         flush_names(self.disk.as_ref(), BulkSync::Sequential, tickets)?;
@@ -313,24 +374,27 @@ impl Log {
 
     /// Removes all producer snapshots except the latest two and those at segment base offsets.
     fn delete_old_snapshots(&mut self) -> Result<(), DiskError> {
-        let (mut found, dir) = (Vec::new(), self.partition_dir.path());
-        for entry in self
+        let dir = self.partition_dir.path();
+        let entries = self
             .disk
             .list_entries(&dir)
-            .map_err(DiskError::context("list", &dir))?
-        {
-            if let Some((offset, "snapshot")) = parse_file_name(&entry.name) {
-                found.push(offset);
+            .map_err(DiskError::context("list", &dir))?;
+
+        let mut snapshots = Vec::new();
+        for entry in entries {
+            if let Some((offset, SNAPSHOT)) = parse_file_name(&entry.name) {
+                snapshots.push(offset);
             }
         }
-        let keep_from = found.len().saturating_sub(2);
-        for offset in &found[..keep_from] {
+
+        let old_count = snapshots.len().saturating_sub(RETAINED_SNAPSHOTS);
+        for offset in &snapshots[..old_count] {
             if !self.has_segment_at(*offset) {
-                self.remove_file_if_exists(
-                    &self.partition_dir.segment_file_path(*offset, SNAPSHOT),
-                )?;
+                let path = self.partition_dir.segment_file_path(*offset, SNAPSHOT);
+                self.remove_file_if_exists(&path)?;
             }
         }
+
         Ok(())
     }
 

@@ -3,7 +3,16 @@
 use super::Log;
 use crate::error::AppendError;
 use crate::segment::{BatchWrite, WriteMode};
-use types::{Offset, Timestamp};
+use record::BatchHeader;
+use std::ops::Range;
+use types::Timestamp;
+
+/// Whether a replicated batch may start after the log end offset.
+#[derive(Clone, Copy)]
+enum OffsetGaps {
+    Forbidden,
+    Allowed,
+}
 
 impl Log {
     /// Appends replicated batches whose offsets must be contiguous, as in the metadata log.
@@ -12,7 +21,7 @@ impl Log {
     ///
     /// See [`AppendError`]. Batches before the failing one remain in the log.
     pub fn append_as_follower(&mut self, now: Timestamp, bytes: &[u8]) -> Result<(), AppendError> {
-        self.append_replicated(now, bytes, WriteMode::Immediate, |base, end| base == end)
+        self.append_replicated(now, bytes, WriteMode::Immediate, OffsetGaps::Forbidden)
     }
 
     /// Appends like [`Log::append_as_follower`], but allows offset gaps where the leader has removed records. With
@@ -27,7 +36,7 @@ impl Log {
         bytes: &[u8],
         mode: WriteMode,
     ) -> Result<(), AppendError> {
-        self.append_replicated(now, bytes, mode, |base, end| base >= end)
+        self.append_replicated(now, bytes, mode, OffsetGaps::Allowed)
     }
 
     /// Appends replicated batches. All batches for one segment are written together, directly from `bytes`.
@@ -36,35 +45,14 @@ impl Log {
         now: Timestamp,
         bytes: &[u8],
         mode: WriteMode,
-        may_follow: impl Fn(Offset, Offset) -> bool,
+        gaps: OffsetGaps,
     ) -> Result<(), AppendError> {
         self.check_online()?;
+
         let mut unwritten = 0..0;
-        let appended = record::Batches::new(bytes).try_for_each(|batch| {
-            let batch = batch?;
-            batch.verify_crc()?;
-            let header = batch.header;
-            if !may_follow(header.base_offset, self.log_end) {
-                return Err(AppendError::NotContiguous {
-                    expected: self.log_end,
-                    base_offset: header.base_offset,
-                });
-            }
-            let last_epoch = self.epochs.epoch_for_offset(self.log_end.plus(-1));
-            if let Some(current) = last_epoch.filter(|current| *current > header.leader_epoch) {
-                return Err(AppendError::StaleEpoch {
-                    current,
-                    batch_epoch: header.leader_epoch,
-                });
-            }
-            if self.mark_offline_on_error(|log| log.should_roll(now, &header))? {
-                self.write_replicated(&bytes[unwritten.clone()], mode)?;
-                unwritten.start = unwritten.end;
-            }
-            self.write_batch(now, &[batch.bytes()], &header, BatchWrite::ByCaller)?;
-            unwritten.end += header.size;
-            Ok(())
-        });
+        let appended = self.append_deferring_writes(now, bytes, mode, gaps, &mut unwritten);
+
+        // The batches before a rejected one are in the log, so they are written in either case.
         let written = self
             .check_online()
             .and_then(|()| self.write_replicated(&bytes[unwritten], mode));
@@ -75,13 +63,74 @@ impl Log {
                 .segment
                 .mark_write_failed(error.clone());
         }
-        written.and(appended)
+
+        written?;
+        appended
+    }
+
+    /// Appends the batches in `bytes` up to the first invalid one, and writes them only when their segment is rolled.
+    /// Leaves the part of `bytes` that the caller must still write in `unwritten`.
+    fn append_deferring_writes(
+        &mut self,
+        now: Timestamp,
+        bytes: &[u8],
+        mode: WriteMode,
+        gaps: OffsetGaps,
+        unwritten: &mut Range<usize>,
+    ) -> Result<(), AppendError> {
+        for batch in record::Batches::new(bytes) {
+            let batch = batch?;
+            batch.verify_crc()?;
+            let header = batch.header;
+            self.check_follows_log_end(&header, gaps)?;
+
+            let will_roll = self.mark_offline_on_error(|log| log.should_roll(now, &header))?;
+            if will_roll {
+                self.write_replicated(&bytes[unwritten.clone()], mode)?;
+                unwritten.start = unwritten.end;
+            }
+
+            self.write_batch(now, &[batch.bytes()], &header, BatchWrite::ByCaller)?;
+            unwritten.end += header.size;
+        }
+
+        Ok(())
+    }
+
+    /// Checks that a replicated batch continues the log's offsets and leader epochs.
+    fn check_follows_log_end(
+        &self,
+        header: &BatchHeader,
+        gaps: OffsetGaps,
+    ) -> Result<(), AppendError> {
+        let is_valid_base_offset = match gaps {
+            OffsetGaps::Forbidden => header.base_offset == self.log_end,
+            OffsetGaps::Allowed => header.base_offset >= self.log_end,
+        };
+        if !is_valid_base_offset {
+            return Err(AppendError::NotContiguous {
+                expected: self.log_end,
+                base_offset: header.base_offset,
+            });
+        }
+
+        let last_epoch = self.epochs.epoch_for_offset(self.log_end.plus(-1));
+        if let Some(current) = last_epoch
+            && current > header.leader_epoch
+        {
+            return Err(AppendError::StaleEpoch {
+                current,
+                batch_epoch: header.leader_epoch,
+            });
+        }
+        Ok(())
     }
 
     fn write_replicated(&mut self, bytes: &[u8], mode: WriteMode) -> Result<(), AppendError> {
         if bytes.is_empty() {
             return Ok(());
         }
+
         self.mark_offline_on_error(|log| {
             let segment = log
                 .segments

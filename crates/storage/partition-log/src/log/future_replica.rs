@@ -23,7 +23,7 @@ const MOVE_MARKER_FILE: &str = "thalweg.moved";
 pub fn has_move_marker(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
     let file = dir.join(MOVE_MARKER_FILE);
     disk.read(&file)
-        .map(|found| found.is_some())
+        .map(|contents| contents.is_some())
         .map_err(DiskError::context("read", &file))
 }
 
@@ -82,16 +82,22 @@ impl Log {
             self.log_end, old.log_end,
             "the new log must be fully caught up with the old one"
         );
+
         self.partition_dir = dir;
         write_ahead.changes().invalidate_high_watermarks();
         self.wal = Some((write_ahead, topic_id));
         self.config = Arc::clone(&old.config);
+
         self.log_start = self.log_start.max(old.log_start);
         self.truncation_count = old.truncation_count + 1;
         self.producers = std::mem::take(&mut old.producers);
-        self.epochs_dirty |= !old.epoch_pending && self.epochs != old.epochs;
+
+        if !old.epoch_pending && self.epochs != old.epochs {
+            self.epochs_dirty = true;
+        }
         self.epochs.clone_from(&old.epochs);
         self.epoch_pending = old.epoch_pending;
+
         // Compact the new log from the beginning, because some records may have been copied before compaction removed
         // them from the old log. If compaction is no longer enabled, keep the old log's `first_dirty_offset`, whose
         // only purpose is then to indicate that the log may have offset gaps.
@@ -100,6 +106,7 @@ impl Log {
         } else {
             old.first_dirty_offset
         };
+
         self.require_flush();
         self.report_flush_state();
     }

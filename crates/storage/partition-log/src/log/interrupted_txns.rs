@@ -70,16 +70,16 @@ impl Log {
     /// Finds the transactions that are open at the start of each missing segment. Call this after
     /// [`Log::load_producers`] has removed the snapshots that cannot be trusted.
     pub(super) fn find_interrupted_txns(&mut self) -> Result<(), LogError> {
-        let mut found = Vec::new();
+        let mut gaps = Vec::new();
 
-        for at in 0..self.segments.len() {
-            if !self.segments[at].is_missing {
+        for segment_index in 0..self.segments.len() {
+            if !self.segments[segment_index].is_missing {
                 continue;
             }
 
             // A replay works on the log's own producer state.
             let at_log_end = std::mem::take(&mut self.producers);
-            let replayed = self.replay_to_segment(at);
+            let replayed = self.replay_to_segment(segment_index);
             let at_gap = std::mem::replace(&mut self.producers, at_log_end);
 
             let is_known = match replayed {
@@ -89,21 +89,29 @@ impl Log {
                 Err(error) => return Err(error),
             };
 
-            let gap_start = self.segments[at].base;
-            let txns = is_known.then(|| open_transactions(&at_gap, gap_start));
-            found.push(TxnsAtGap { gap_start, txns });
+            let gap_start = self.segments[segment_index].base;
+            let txns = if is_known {
+                Some(open_transactions(&at_gap, gap_start))
+            } else {
+                None
+            };
+            gaps.push(TxnsAtGap { gap_start, txns });
         }
 
-        self.txns_at_gaps = (!found.is_empty()).then(|| Box::new(TxnsAtGaps(found)));
+        self.txns_at_gaps = if gaps.is_empty() {
+            None
+        } else {
+            Some(Box::new(TxnsAtGaps(gaps)))
+        };
         Ok(())
     }
 
-    /// Loads the producer state at the start of segment `at`, from the latest snapshot and the batches after it.
+    /// Loads the producer state at the start of a segment, from the latest snapshot and the batches after it.
     /// Returns whether that state covers the whole log, including the records that only tiered storage has.
-    fn replay_to_segment(&mut self, at: usize) -> Result<bool, LogError> {
-        let with_snapshot = self.load_latest_snapshot_among(0..=at)?;
+    fn replay_to_segment(&mut self, segment_index: usize) -> Result<bool, LogError> {
+        let with_snapshot = self.load_latest_snapshot_among(0..=segment_index)?;
 
-        for earlier in with_snapshot.unwrap_or(0)..at {
+        for earlier in with_snapshot.unwrap_or(0)..segment_index {
             self.replay_segment(earlier, Offset::ZERO..NO_END)?;
         }
 

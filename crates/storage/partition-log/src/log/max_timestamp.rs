@@ -6,13 +6,9 @@
 
 use super::{Log, TimestampLookupResult};
 use crate::error::ReadError;
-use crate::segment::LocatedBatch;
+use crate::segment::{LocatedBatch, MaxTimestamp};
 use std::ops::ControlFlow;
-use std::sync::Arc;
 use types::{Offset, Timestamp};
-
-/// A batch's largest timestamp, and the batch's last offset.
-type TimestampAndOffset = (Timestamp, Offset);
 
 /// Cached progress of the scan through the segment that contains the log start offset.
 #[derive(Debug)]
@@ -20,7 +16,7 @@ pub(super) struct MaxTimestampScan {
     log_start: Offset,
     /// Position of the next batch to scan.
     next_position: u64,
-    max_timestamp: Option<TimestampAndOffset>,
+    max_timestamp: Option<MaxTimestamp>,
 }
 
 impl Log {
@@ -30,114 +26,140 @@ impl Log {
     ///
     /// Fails on a disk error or corrupt data.
     pub fn max_timestamp(&mut self) -> Result<Option<TimestampLookupResult>, ReadError> {
-        let disk = Arc::clone(&self.disk);
-        let first = self
-            .segments
-            .partition_point(|segment| segment.base <= self.log_start)
-            .saturating_sub(1);
-        let mut best: Option<(TimestampAndOffset, usize)> = None;
-        for at in first..self.segments.len() {
-            let newest = if self.segments[at].base < self.log_start {
-                self.max_timestamp_after_log_start(at)?
-            } else {
-                Some(self.segments[at].max_timestamp(disk.as_ref(), &self.partition_dir)?)
-            };
-            let newer = newest.filter(|newest| {
-                newest.0.0 >= 0 && best.is_none_or(|(known, _)| newest.0 > known.0)
-            });
-            best = newer.map(|newest| (newest, at)).or(best);
-        }
-        let Some(((timestamp, offset), at)) = best else {
+        let Some((segment_index, max)) = self.segment_with_max_timestamp()? else {
             return Ok(None);
         };
-        match self.segments[at].locate_by_offset(disk.as_ref(), &self.partition_dir, offset)? {
-            Some(batch) => self.find_record_by_timestamp(at, &batch, timestamp),
+
+        let segment = &mut self.segments[segment_index];
+        match segment.locate_by_offset(self.disk.as_ref(), &self.partition_dir, max.offset)? {
+            Some(batch) => self.find_record_by_timestamp(segment_index, &batch, max.timestamp),
             None => Ok(None),
         }
     }
 
-    /// Finds the largest timestamp in the segment at index `at`, ignoring the records below the log start offset.
+    /// Returns the index of the first segment that has the log's largest timestamp, and that timestamp.
+    fn segment_with_max_timestamp(&mut self) -> Result<Option<(usize, MaxTimestamp)>, ReadError> {
+        let mut newest = None;
+        let mut largest_so_far = Timestamp::NONE;
+
+        for segment_index in self.segment_index_for(self.log_start)..self.segments.len() {
+            let segment_max = if self.segments[segment_index].base < self.log_start {
+                self.max_timestamp_after_log_start(segment_index)?
+            } else {
+                Some(
+                    self.segments[segment_index]
+                        .max_timestamp(self.disk.as_ref(), &self.partition_dir)?,
+                )
+            };
+
+            if let Some(max) = segment_max
+                && max.timestamp > largest_so_far
+            {
+                largest_so_far = max.timestamp;
+                newest = Some((segment_index, max));
+            }
+        }
+
+        Ok(newest)
+    }
+
+    /// Finds the largest timestamp in a segment, ignoring the records below the log start offset.
     fn max_timestamp_after_log_start(
         &mut self,
-        at: usize,
-    ) -> Result<Option<TimestampAndOffset>, ReadError> {
-        let disk = Arc::clone(&self.disk);
-        let segment = &mut self.segments[at];
-        let newest = segment.max_timestamp(disk.as_ref(), &self.partition_dir)?;
-        let batch = segment.locate_by_offset(disk.as_ref(), &self.partition_dir, newest.1)?;
-        if batch.is_some_and(|batch| batch.header.base_offset >= self.log_start) {
-            return Ok(Some(newest));
-        }
-        let mut walked = match self
-            .max_timestamp_scan
-            .take()
-            .filter(|walked| walked.log_start == self.log_start)
+        segment_index: usize,
+    ) -> Result<Option<MaxTimestamp>, ReadError> {
+        let disk = self.disk.as_ref();
+        let segment = &mut self.segments[segment_index];
+
+        let segment_max = segment.max_timestamp(disk, &self.partition_dir)?;
+        let batch = segment.locate_by_offset(disk, &self.partition_dir, segment_max.offset)?;
+        if let Some(batch) = batch
+            && batch.header.base_offset >= self.log_start
         {
-            Some(walked) => walked,
-            None => Box::new(self.scan_from_log_start(at)?),
+            return Ok(Some(segment_max));
+        }
+
+        // The record with the segment's largest timestamp may have been deleted.
+        let mut scan = match self.max_timestamp_scan.take() {
+            Some(cached) if cached.log_start == self.log_start => cached,
+            _ => Box::new(self.scan_from_log_start(segment_index)?),
         };
-        let segment = &mut self.segments[at];
-        segment.scan_for_batch(
-            disk.as_ref(),
-            &self.partition_dir,
-            walked.next_position,
-            |header| {
-                if walked
-                    .max_timestamp
-                    .is_none_or(|(known, _)| header.max_timestamp > known)
-                {
-                    walked.max_timestamp = Some((header.max_timestamp, header.last_offset()));
-                }
-                false
-            },
-        )?;
-        walked.next_position = segment.size;
-        Ok(self.max_timestamp_scan.insert(walked).max_timestamp)
+        self.scan_to_segment_end(segment_index, &mut scan)?;
+
+        let max_timestamp = scan.max_timestamp;
+        self.max_timestamp_scan = Some(scan);
+        Ok(max_timestamp)
+    }
+
+    /// Updates `scan` with the headers of the batches that it has not seen yet.
+    fn scan_to_segment_end(
+        &mut self,
+        segment_index: usize,
+        scan: &mut MaxTimestampScan,
+    ) -> Result<(), ReadError> {
+        let disk = self.disk.as_ref();
+        let segment = &mut self.segments[segment_index];
+
+        segment.scan_for_batch(disk, &self.partition_dir, scan.next_position, |header| {
+            let is_newer = scan
+                .max_timestamp
+                .is_none_or(|max| header.max_timestamp > max.timestamp);
+            if is_newer {
+                scan.max_timestamp = Some(MaxTimestamp::of_batch(header));
+            }
+            false
+        })?;
+
+        scan.next_position = segment.size;
+        Ok(())
     }
 
     /// Starts the scan at the batch that contains the log start offset, ignoring its deleted records.
-    fn scan_from_log_start(&mut self, at: usize) -> Result<MaxTimestampScan, ReadError> {
+    fn scan_from_log_start(&mut self, segment_index: usize) -> Result<MaxTimestampScan, ReadError> {
         let log_start = self.log_start;
-        let disk = Arc::clone(&self.disk);
-        let Some(batch) =
-            self.segments[at].locate_by_offset(disk.as_ref(), &self.partition_dir, log_start)?
-        else {
-            return Ok(MaxTimestampScan {
-                log_start,
-                next_position: self.segments[at].size,
-                max_timestamp: None,
-            });
-        };
-        if batch.header.base_offset >= log_start {
-            return Ok(MaxTimestampScan {
-                log_start,
-                next_position: batch.position,
-                max_timestamp: None,
-            });
-        }
-        let max_timestamp = self
-            .batch_max_timestamp(at, &batch)?
-            .map(|max_timestamp| (max_timestamp, batch.header.last_offset()));
-        Ok(MaxTimestampScan {
+        let segment = &mut self.segments[segment_index];
+        let mut scan = MaxTimestampScan {
             log_start,
-            next_position: batch.position + batch.header.size as u64,
-            max_timestamp,
-        })
+            next_position: segment.size,
+            max_timestamp: None,
+        };
+
+        let first_batch =
+            segment.locate_by_offset(self.disk.as_ref(), &self.partition_dir, log_start)?;
+        let Some(batch) = first_batch else {
+            return Ok(scan);
+        };
+
+        let is_partly_deleted = batch.header.base_offset < log_start;
+        if !is_partly_deleted {
+            scan.next_position = batch.position;
+            return Ok(scan);
+        }
+
+        if let Some(timestamp) = self.batch_max_timestamp(segment_index, &batch)? {
+            let offset = batch.header.last_offset();
+            scan.max_timestamp = Some(MaxTimestamp { timestamp, offset });
+        }
+        scan.next_position = batch.end_position();
+        Ok(scan)
     }
 
     /// Returns the largest timestamp among a batch's records at or after the log start offset.
     fn batch_max_timestamp(
         &mut self,
-        at: usize,
+        segment_index: usize,
         batch: &LocatedBatch,
     ) -> Result<Option<Timestamp>, ReadError> {
-        let (log_start, mut newest) = (self.log_start, None);
-        self.for_each_timestamp(at, batch, |timestamp, offset| {
+        let log_start = self.log_start;
+        let mut newest = None;
+
+        self.for_each_timestamp(segment_index, batch, |timestamp, offset| {
             if offset >= log_start {
                 newest = newest.max(Some(timestamp));
             }
             ControlFlow::Continue(())
         })?;
+
         Ok(newest)
     }
 }

@@ -9,11 +9,11 @@ use super::producer_recovery::NO_END;
 use super::recover::{RecoveryListener, RecoveryStats, RecoveryTracker};
 use super::segment_list::SegmentList;
 use super::tombstone_removal::load_removal_offset;
-use super::{Log, LogOptions, corruption_error};
+use super::{Log, LogOptions, corruption_error, invalid_base_offset_reason};
 use crate::disk::{Disk, OpenMode};
 use crate::epochs::{CHECKPOINT_FILE_NAME, LeaderEpochs};
 use crate::error::{DiskError, LogError, ReadError};
-use crate::index::{OffsetEntry, SparseIndex};
+use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
 use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::segment::{Segment, fits_relative_offset};
 use std::path::Path;
@@ -31,11 +31,13 @@ impl Log {
         let dir = options.partition_dir.path();
         disk.create_dir(&dir)
             .map_err(DiskError::context("create", &dir))?;
+
         let file = options
             .partition_dir
             .segment_file_path(options.log_start, "log");
         disk.open(&file, OpenMode::Truncate)
             .map_err(DiskError::context("create", &file))?;
+
         // A new log has no file contents for a flush to write. Only its directory entries need syncing, and the log's
         // first group commit (shared disk sync) does that.
         Ok(Log {
@@ -95,7 +97,7 @@ impl Log {
         Log::open_with_progress(disk, options, &())
     }
 
-    /// Opens a log like [`Log::open`] and reports recovery progress to `watch`.
+    /// Opens a log like [`Log::open`] and reports recovery progress to `listener`.
     ///
     /// # Errors
     ///
@@ -103,15 +105,14 @@ impl Log {
     pub fn open_with_progress(
         disk: Arc<dyn Disk>,
         options: LogOptions,
-        watch: &dyn RecoveryListener,
+        listener: &dyn RecoveryListener,
     ) -> Result<(Log, RecoveryStats), LogError> {
         let mut files = clean_up_and_list_files(disk.as_ref(), &options.partition_dir.path())?;
-        let checkpointed = [
-            options.synced_end(),
-            options.log_start,
-            options.first_dirty_offset,
-        ];
-        if files.is_never_written() && checkpointed == [Offset::ZERO; 3] {
+
+        let has_checkpointed_offsets = options.synced_end() != Offset::ZERO
+            || options.log_start != Offset::ZERO
+            || options.first_dirty_offset != Offset::ZERO;
+        if files.is_never_written() && !has_checkpointed_offsets {
             return Ok((Log::never_written(disk, options), RecoveryStats::default()));
         }
 
@@ -124,7 +125,7 @@ impl Log {
             list.add_placeholders(&mut segments);
         }
 
-        let (log, recovery) = Log::load(disk, options, &files, segments, watch)?;
+        let (log, recovery) = Log::load(disk, options, &files, segments, listener)?;
         log.reconcile_segment_list(&list)?;
         Ok((log, recovery))
     }
@@ -135,105 +136,125 @@ impl Log {
         options: LogOptions,
         files: &SegmentFileListing,
         segments: Vec<Segment>,
-        watch: &dyn RecoveryListener,
+        listener: &dyn RecoveryListener,
     ) -> Result<(Log, RecoveryStats), LogError> {
         let (epochs, are_epochs_lost) = load_epochs(disk.as_ref(), &options, files)?;
-        let Some(first) = segments.first().map(|segment| segment.base) else {
+        if segments.is_empty() {
             let has_epochs = epochs != LeaderEpochs::default() || are_epochs_lost;
-            return Ok((
-                Log::open_empty(disk, options, files, has_epochs)?,
-                RecoveryStats::default(),
-            ));
-        };
-        let mut log = Log {
-            tombstone_removal_offset: load_removal_offset(
-                disk.as_ref(),
-                &options.partition_dir.path(),
-                files,
-            )?,
-            disk,
-            segments,
-            log_start: options.log_start.max(first),
-            tiered_start: Some(options.log_start)
-                .filter(|start| options.config.tiered && *start < first),
-            remote_end_offset: Offset::ZERO,
-            keeps_uploaded_segments: false,
-            config: options.config,
-            log_end: first,
-            recovery_point: options.recovery_point,
-            synced_offset: options.synced_offset,
-            flushed_segment_bytes: 0,
-            remaining_deferrals: 0,
-            first_dirty_offset: options.first_dirty_offset,
-            producers: ProducerStates::default(),
-            epochs,
-            dir_entries_dirty: false,
-            flushed_snapshot_offset: Offset::NONE,
-            has_high_watermark_advanced: false,
-            truncation_count: 0,
-            txns_at_gaps: None,
-            wal: None,
-            dir_is_new: false,
-            epochs_dirty: false,
-            epoch_pending: false,
-            has_unflushed_writes: !options.had_clean_shutdown,
-            needs_write_on_close: false,
-            unsynced_files: Vec::new(),
-            max_timestamp_scan: None,
-            unlisting: Weak::new(),
-            offline: None,
-            partition_dir: options.partition_dir,
-        };
-        let known_epochs = log.epochs.clone();
-        let mut tally = RecoveryTracker::new(watch);
-        log.load_segments(files, options.had_clean_shutdown, &mut tally)?;
-        let untrusted_from = if options.had_clean_shutdown {
-            None
-        } else {
-            Some(log.recover(files, &mut tally)?)
-        };
-        log.find_end_or_rebuild_indexes(&mut tally)?;
-        if options.had_clean_shutdown {
-            log.check_end_after_clean_shutdown(options.recovery_point, &mut tally)?;
+            let log = Log::open_empty(disk, options, files, has_epochs)?;
+            return Ok((log, RecoveryStats::default()));
         }
+
+        let mut log = Log::with_segments(disk, &options, files, segments, epochs)?;
+        let checkpointed_epochs = log.epochs.clone();
+        let mut tracker = RecoveryTracker::new(listener);
+        let untrusted_from = log.establish_log_end(&options, files, &mut tracker)?;
+
         if log.log_end < options.log_start {
             // The start offset was advanced past records that were lost before they reached the disk. No synced data
             // is missing, because the recovery point is not above the log end offset.
-            tally.recovery.truncated_bytes += log.size_bytes();
+            tracker.recovery.truncated_bytes += log.size_bytes();
             log.reset_to_log_start(options.log_start)?;
             log.segments.shrink_to_fit();
-            return Ok((log, tally.recovery));
+            return Ok((log, tracker.recovery));
         }
+
         log.lower_synced_offsets_to(log.log_end);
         if options.had_clean_shutdown {
             log.recovery_point = log.log_end;
         }
+
+        // An epoch that starts at offset 0 is kept even if the log is empty.
         log.epochs.truncate_from_end(log.log_end.max(Offset(1)));
-        log.epochs_dirty = log.epochs != known_epochs;
+        log.epochs_dirty = log.epochs != checkpointed_epochs;
         if are_epochs_lost {
             log.rebuild_epochs()?;
-            tally.recovery.has_rebuilt_epochs = true;
+            tracker.recovery.has_rebuilt_epochs = true;
         }
-        if let Some(untrusted) = untrusted_from {
-            log.remove_txn_indexes_from(untrusted, files)?;
-        }
-        let replayed_from = log.load_producers(&files.offsets_of(SNAPSHOT), untrusted_from)?;
-        log.find_interrupted_txns()?;
-        if untrusted_from.is_some()
-            && replayed_from == log.log_end
-            && options.recovery_point == log.log_end
-        {
-            log.skip_flush_if_unchanged();
-        }
+
+        log.restore_producer_state(&options, files, untrusted_from)?;
         log.segments.shrink_to_fit();
-        Ok((log, tally.recovery))
+        Ok((log, tracker.recovery))
+    }
+
+    /// Returns a log with the given segments, of which there must be at least one. None of them has been read yet.
+    fn with_segments(
+        disk: Arc<dyn Disk>,
+        options: &LogOptions,
+        files: &SegmentFileListing,
+        segments: Vec<Segment>,
+        epochs: LeaderEpochs,
+    ) -> Result<Log, LogError> {
+        let dir = options.partition_dir.path();
+        let tombstone_removal_offset = load_removal_offset(disk.as_ref(), &dir, files)?;
+
+        let first_base = segments[0].base;
+        let starts_in_tiered_storage = options.config.tiered && options.log_start < first_base;
+
+        Ok(Log {
+            segments,
+            log_start: options.log_start.max(first_base),
+            tiered_start: starts_in_tiered_storage.then_some(options.log_start),
+            log_end: first_base,
+            recovery_point: options.recovery_point,
+            synced_offset: options.synced_offset,
+            first_dirty_offset: options.first_dirty_offset,
+            tombstone_removal_offset,
+            epochs,
+            has_unflushed_writes: !options.had_clean_shutdown,
+            ..Log::never_written(disk, options.clone())
+        })
+    }
+
+    /// Loads the segments, recovers them after a crash, and sets the log end offset. After a crash, returns the offset
+    /// from which producer snapshots and aborted transaction entries cannot be trusted.
+    fn establish_log_end(
+        &mut self,
+        options: &LogOptions,
+        files: &SegmentFileListing,
+        tracker: &mut RecoveryTracker<'_>,
+    ) -> Result<Option<Offset>, LogError> {
+        self.load_segments(files, options.had_clean_shutdown, tracker)?;
+
+        if options.had_clean_shutdown {
+            self.find_end_or_rebuild_indexes(tracker)?;
+            self.check_end_after_clean_shutdown(options.recovery_point, tracker)?;
+            return Ok(None);
+        }
+
+        let untrusted_from = self.recover(files, tracker)?;
+        self.find_end_or_rebuild_indexes(tracker)?;
+        Ok(Some(untrusted_from))
+    }
+
+    /// Restores the producers and their transactions. `untrusted_from` is set only after a crash.
+    fn restore_producer_state(
+        &mut self,
+        options: &LogOptions,
+        files: &SegmentFileListing,
+        untrusted_from: Option<Offset>,
+    ) -> Result<(), LogError> {
+        if let Some(untrusted_from) = untrusted_from {
+            self.remove_txn_indexes_from(untrusted_from, files)?;
+        }
+
+        let replayed_from = self.load_producers(&files.offsets_of(SNAPSHOT), untrusted_from)?;
+        self.find_interrupted_txns()?;
+
+        let was_fully_flushed =
+            replayed_from == self.log_end && options.recovery_point == self.log_end;
+        if untrusted_from.is_some() && was_fully_flushed {
+            self.skip_flush_if_unchanged();
+        }
+        Ok(())
     }
 
     /// Puts a recovered log in the state that its last flush left, unless recovery has changed its files or leader
     /// epochs. The log must end at its recovery point, and its producer state must have needed no replay.
     fn skip_flush_if_unchanged(&mut self) {
         if self.unsynced_files.is_empty() && !self.epochs_dirty {
-            (self.has_unflushed_writes, self.needs_write_on_close) = (false, true);
+            self.has_unflushed_writes = false;
+            self.needs_write_on_close = true;
             self.flushed_snapshot_offset = self.log_end;
         }
     }
@@ -242,26 +263,22 @@ impl Log {
     fn check_end_after_clean_shutdown(
         &mut self,
         closed_at: Offset,
-        tally: &mut RecoveryTracker<'_>,
+        tracker: &mut RecoveryTracker<'_>,
     ) -> Result<(), LogError> {
+        let last = self.segments.len() - 1;
+
         if self.log_end < closed_at {
-            let last = self
-                .segments
-                .last()
-                .expect("a log should have at least one segment");
             let reason = format!(
                 "the log ends at offset {}, but was closed at offset {closed_at}",
                 self.log_end
             );
-            return Err(corruption_error(
-                self.partition_dir.segment_file_path(last.base, "log"),
-                last.size,
-                reason,
-            ));
+            let path = self.segment_path(last, "log");
+            return Err(corruption_error(path, self.segments[last].size, reason));
         }
-        if (Offset(1)..self.log_end).contains(&closed_at) {
+
+        if closed_at > Offset::ZERO && closed_at < self.log_end {
             // The log seems to have grown since it was closed. A scan fails if the last base offset is corrupt.
-            self.rebuild_indexes(self.segments.len() - 1, tally)?;
+            self.rebuild_indexes(last, tracker)?;
         }
         Ok(())
     }
@@ -280,27 +297,25 @@ impl Log {
                 "no segments found, but the log was synced up to offset {synced_offset}: restore the files from a \
                  backup or replica. As a last resort, `thalweg storage salvage` gives up all of its records"
             );
-            return Err(corruption_error(
-                options
-                    .partition_dir
-                    .segment_file_path(options.log_start, "log"),
-                0,
-                reason,
-            ));
+            let path = options
+                .partition_dir
+                .segment_file_path(options.log_start, "log");
+            return Err(corruption_error(path, 0, reason));
         }
+
         // Remove the indexes, producer snapshots and leader epochs left by the log that used to be in this directory,
         // so that the next startup does not load them.
-        let is_stale =
-            |suffix: &str| matches!(suffix, "index" | "timeindex" | "txnindex" | "snapshot");
-        for (offset, suffix) in files
-            .other_file_sizes
-            .keys()
-            .filter(|(_, suffix)| is_stale(suffix))
-        {
-            let file = options.partition_dir.segment_file_path(*offset, suffix);
-            disk.remove_file(&file)
-                .map_err(DiskError::context("remove", &file))?;
+        for (offset, suffix) in files.other_file_sizes.keys() {
+            if matches!(
+                suffix.as_str(),
+                "index" | "timeindex" | "txnindex" | SNAPSHOT
+            ) {
+                let file = options.partition_dir.segment_file_path(*offset, suffix);
+                disk.remove_file(&file)
+                    .map_err(DiskError::context("remove", &file))?;
+            }
         }
+
         Ok(Log {
             epochs_dirty: has_epochs,
             has_unflushed_writes: has_epochs,
@@ -308,126 +323,148 @@ impl Log {
         })
     }
 
+    /// Loads or rebuilds the indexes of the segments that crash recovery does not scan.
     fn load_segments(
         &mut self,
         files: &SegmentFileListing,
-        clean: bool,
-        tally: &mut RecoveryTracker<'_>,
+        had_clean_shutdown: bool,
+        tracker: &mut RecoveryTracker<'_>,
     ) -> Result<(), LogError> {
         let last = self.segments.len() - 1;
 
         // A segment that ends exactly at the recovery point also counts as unflushed. Its records are synced, but its
         // indexes were written later, when the segment rolled, and may not be.
-        let flushed_count = if clean {
+        let flushed_count = if had_clean_shutdown {
             self.segments.len()
         } else {
             self.segments[1..].partition_point(|next| next.base < self.recovery_point)
         };
 
-        let synced_end = if clean { NO_END } else { self.recovery_point };
+        let synced_end = if had_clean_shutdown {
+            NO_END
+        } else {
+            self.recovery_point
+        };
         self.restore_txn_indexes(synced_end, files)?;
 
-        for at in 0..flushed_count {
-            if self.segments[at].is_missing {
+        for segment_index in 0..flushed_count {
+            if self.segments[segment_index].is_missing {
                 continue;
             }
+            self.check_not_emptied(segment_index)?;
 
-            let next = self.segments.get(at + 1).map(|next| next.base);
-            // An empty segment other than the active one indicates corruption, unless compaction may have removed all
-            // its records.
-            if let Some(next) = next
-                && self.segments[at].size == 0
-                && !self.may_have_gap_before(next)
-            {
-                let reason = format!(
-                    "the segment is empty, but the next one starts at offset {next}: restore the file from a backup \
-                     or replica"
-                );
-                return Err(corruption_error(
-                    self.partition_dir
-                        .segment_file_path(self.segments[at].base, "log"),
-                    0,
-                    reason,
-                ));
+            let has_valid_indexes = self.load_indexes(segment_index, files)?;
+            if !has_valid_indexes {
+                self.rebuild_indexes(segment_index, tracker)?;
             }
-            if !self.load_indexes(at, files)? {
-                self.rebuild_indexes(at, tally)?;
-            }
-            if at == last {
-                self.segments[at].restore_bytes_since_index();
+            if segment_index == last {
+                self.segments[segment_index].restore_bytes_since_index();
             }
         }
+
         Ok(())
     }
 
-    /// Loads a segment's indexes. Returns false if they are missing or cannot be trusted.
-    fn load_indexes(&mut self, at: usize, files: &SegmentFileListing) -> Result<bool, LogError> {
-        let base = self.segments[at].base;
-        let len = |suffix: &str| {
-            files
-                .other_file_sizes
-                .get(&(base, suffix.to_owned()))
-                .copied()
+    /// Fails if a closed segment is empty. That indicates corruption, unless compaction may have removed all its
+    /// records.
+    fn check_not_emptied(&self, segment_index: usize) -> Result<(), LogError> {
+        let Some(next) = self.next_segment_base(segment_index) else {
+            return Ok(());
         };
-        let (Some(offsets), Some(times)) = (len("index"), len("timeindex")) else {
+        if self.segments[segment_index].size > 0 || self.may_have_gap_before(next) {
+            return Ok(());
+        }
+
+        let reason = format!(
+            "the segment is empty, but the next one starts at offset {next}: restore the file from a backup or replica"
+        );
+        Err(corruption_error(
+            self.segment_path(segment_index, "log"),
+            0,
+            reason,
+        ))
+    }
+
+    /// Loads a segment's indexes. Returns false if they are missing or cannot be trusted.
+    fn load_indexes(
+        &mut self,
+        segment_index: usize,
+        files: &SegmentFileListing,
+    ) -> Result<bool, LogError> {
+        let base = self.segments[segment_index].base;
+        let Some(offsets_len) = files.file_size(base, "index") else {
             return Ok(false);
         };
+        let Some(times_len) = files.file_size(base, "timeindex") else {
+            return Ok(false);
+        };
+
         let disk = self.disk.as_ref();
-        let offsets: Option<SparseIndex<OffsetEntry>> = SparseIndex::load(
+        let offsets = SparseIndex::<OffsetEntry>::load(
             disk,
-            &self.partition_dir.segment_file_path(base, "index"),
-            offsets,
+            &self.segment_path(segment_index, "index"),
+            offsets_len,
         )?;
-        let times = SparseIndex::load(
+        let times = SparseIndex::<TimeEntry>::load(
             disk,
-            &self.partition_dir.segment_file_path(base, "timeindex"),
-            times,
+            &self.segment_path(segment_index, "timeindex"),
+            times_len,
         )?;
         let (Some(offsets), Some(times)) = (offsets, times) else {
             return Ok(false);
         };
 
-        let segment = &mut self.segments[at];
-        let is_within_segment = offsets
-            .last()
-            .is_none_or(|last| u64::try_from(last.position).is_ok_and(|p| p < segment.size));
+        let size = self.segments[segment_index].size;
+        let is_within_segment = match offsets.last() {
+            Some(last) => last.position >= 0 && last.file_position() < size,
+            None => true,
+        };
 
         // Retention would judge the segment's age by its last batches alone. Only records without timestamps leave the
         // time index empty while the offset index grows.
-        let mut has_lost_times = false;
-        if offsets.last().is_some() && times.last().is_none() {
-            has_lost_times = match segment.first_timestamp(disk, &self.partition_dir) {
-                Ok(first) => first.is_some_and(|time| time.0 >= 0),
-                Err(ReadError::Disk(error)) => return Err(error.into()),
-                // The scrubber reports the corrupt batch.
-                Err(_) => false,
-            };
-            segment.release_resources();
-        }
+        let lacks_time_entries = offsets.last().is_some() && times.last().is_none();
+        let has_lost_times = lacks_time_entries && self.starts_with_timestamp(segment_index)?;
 
-        segment.offsets = offsets;
-        segment.time_index = times;
+        self.segments[segment_index].offsets = offsets;
+        self.segments[segment_index].time_index = times;
         Ok(is_within_segment && !has_lost_times)
+    }
+
+    /// Returns whether the first batch of a segment is readable and has a timestamp. Leaves the file closed.
+    fn starts_with_timestamp(&mut self, segment_index: usize) -> Result<bool, DiskError> {
+        let segment = &mut self.segments[segment_index];
+
+        let has_timestamp = match segment.first_timestamp(self.disk.as_ref(), &self.partition_dir) {
+            Ok(first) => first.is_some_and(|time| time.0 >= 0),
+            Err(ReadError::Disk(error)) => return Err(error),
+            // The scrubber reports the corrupt batch.
+            Err(_) => false,
+        };
+
+        segment.release_resources();
+        Ok(has_timestamp)
     }
 
     /// Sets the log end offset. The search starts at the last index entry, so a corrupt index looks like a corrupt
     /// segment. The index is therefore rebuilt before the segment is reported as corrupt.
     fn find_end_or_rebuild_indexes(
         &mut self,
-        tally: &mut RecoveryTracker<'_>,
+        tracker: &mut RecoveryTracker<'_>,
     ) -> Result<(), LogError> {
         match self.find_end() {
             Err(LogError::Corrupt { .. }) => {
-                self.rebuild_indexes(self.segments.len() - 1, tally)?;
+                self.rebuild_indexes(self.segments.len() - 1, tracker)?;
                 self.find_end()
             }
-            found => found,
+            result => result,
         }
     }
 
     /// Rebuilds the leader epochs from the headers of all batches, and writes the checkpoint file.
     fn rebuild_epochs(&mut self) -> Result<(), LogError> {
-        let (mut epochs, disk) = (LeaderEpochs::default(), self.disk.as_ref());
+        let disk = self.disk.as_ref();
+        let mut epochs = LeaderEpochs::default();
+
         for segment in &mut self.segments {
             let path = self.partition_dir.segment_file_path(segment.base, "log");
             let scanned = segment.scan_for_batch(disk, &self.partition_dir, 0, |header| {
@@ -437,52 +474,49 @@ impl Log {
             scanned.map_err(|error| read_error_to_log_error(error, &path))?;
             segment.release_resources();
         }
+
         epochs.store(disk, &self.partition_dir.path())?;
-        (self.epochs, self.epochs_dirty) = (epochs, false);
+        self.epochs = epochs;
+        self.epochs_dirty = false;
         Ok(())
     }
 
     /// Sets the log end offset from the last batch of the active segment.
     pub(super) fn find_end(&mut self) -> Result<(), LogError> {
-        let disk = Arc::clone(&self.disk);
-        let dir = self.partition_dir.clone();
+        let dir = &self.partition_dir;
         let segment = self
             .segments
             .last_mut()
             .expect("a log should have at least one segment");
-        let mut end = segment.base;
-        let mut position = segment
-            .offsets
-            .last()
-            .map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
-        let log_path = dir.segment_file_path(segment.base, "log");
         let base = segment.base;
-        let misfit = segment.scan_for_batch(disk.as_ref(), &dir, position, |header| {
-            let fits = fits_relative_offset(base, header.last_offset());
-            if fits {
-                (end, position) = (header.next_offset(), position + header.size as u64);
+        let log_path = dir.segment_file_path(base, "log");
+
+        let mut end = base;
+        let mut position = segment.last_indexed_position();
+        let invalid_batch = segment.scan_for_batch(self.disk.as_ref(), dir, position, |header| {
+            if !fits_relative_offset(base, header.last_offset()) {
+                return true;
             }
-            !fits
+
+            end = header.next_offset();
+            position += header.size as u64;
+            false
         });
-        match misfit {
+
+        match invalid_batch {
             Ok(None) => {}
-            Ok(Some(found)) => {
-                let reason = format!(
-                    "batch has invalid base offset {}; the preceding data ends at offset {end}",
-                    found.header.base_offset
-                );
-                return Err(corruption_error(log_path, found.position, reason));
+            Ok(Some(batch)) => {
+                let reason = invalid_base_offset_reason(batch.header.base_offset, end);
+                return Err(corruption_error(log_path, batch.position, reason));
             }
             Err(ReadError::Disk(error)) => return Err(error.into()),
             Err(error) => return Err(corruption_error(log_path, position, error)),
         }
         if position > segment.size {
-            return Err(corruption_error(
-                log_path,
-                position,
-                "the last batch is incomplete, although the log was closed cleanly",
-            ));
+            let reason = "the last batch is incomplete, although the log was closed cleanly";
+            return Err(corruption_error(log_path, position, reason));
         }
+
         segment.release_resources();
         self.log_end = end;
         Ok(())
@@ -502,17 +536,17 @@ fn load_epochs(
     options: &LogOptions,
     files: &SegmentFileListing,
 ) -> Result<(LeaderEpochs, bool), LogError> {
-    let first = files
-        .logs
-        .keys()
-        .next()
-        .copied()
-        .unwrap_or(options.log_start);
-    let can_rebuild = !options.config.tiered || options.log_start >= first;
-    let has_synced_records = options.synced_end() > first.max(options.log_start);
-    let loaded = match files.has_epochs {
-        true => LeaderEpochs::load(disk, &options.partition_dir.path()),
-        false => Ok(LeaderEpochs::default()),
+    let first_base = match files.logs.first_key_value() {
+        Some((base, _)) => *base,
+        None => options.log_start,
+    };
+    let can_rebuild = !options.config.tiered || options.log_start >= first_base;
+    let has_synced_records = options.synced_end() > first_base.max(options.log_start);
+
+    let loaded = if files.has_epochs {
+        LeaderEpochs::load(disk, &options.partition_dir.path())
+    } else {
+        Ok(LeaderEpochs::default())
     };
 
     match loaded {

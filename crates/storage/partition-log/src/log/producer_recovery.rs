@@ -45,53 +45,72 @@ impl Log {
         snapshots: &[Offset],
         untrusted_from: Option<Offset>,
     ) -> Result<Offset, LogError> {
-        let mut from = self.segments[0].base;
-        let mut is_found = false;
-        for offset in snapshots.iter().rev() {
-            let file = self.partition_dir.segment_file_path(*offset, SNAPSHOT);
-            if *offset > self.log_end.min(untrusted_from.unwrap_or(self.log_end)) {
-                // Remove a snapshot whose offset is above the log end offset or above `untrusted_from`. It may describe
-                // truncated batches, whose offsets will be reused.
-                self.remove_file_if_exists(&file)?;
-                continue;
-            }
-            if untrusted_from.is_none() && (is_found || *offset < from) {
-                continue;
-            }
-            match self.read_snapshot(*offset)? {
-                // Remove a snapshot that cannot be parsed, since a crash can leave any snapshot partially written. Even
-                // if the log does not need the file, `storage verify` would report it as corrupt.
-                None => self.remove_file_if_exists(&file)?,
-                Some(_) if is_found || *offset < from => {}
-                Some(states) => {
-                    self.producers = states;
-                    from = *offset;
-                    is_found = true;
-                }
-            }
-        }
+        let from = self.load_latest_trusted_snapshot(snapshots, untrusted_from)?;
+
         if let Some(untrusted) = untrusted_from {
             self.discard_aborted_txns_from(untrusted)?;
         }
+
         if from < self.log_end && !self.config.disabled_checks.skip_producer_replay.is_active() {
             self.replay_producer_state(from, untrusted_from.unwrap_or(self.log_end))?;
         }
         Ok(from)
     }
 
+    /// Loads the latest valid snapshot within the log and returns its offset, or the first segment's base offset if
+    /// there is none. Removes the unusable snapshots that it finds. After a crash, it checks all of them.
+    fn load_latest_trusted_snapshot(
+        &mut self,
+        snapshots: &[Offset],
+        untrusted_from: Option<Offset>,
+    ) -> Result<Offset, DiskError> {
+        let first_base = self.segments[0].base;
+        let trusted_end = self.log_end.min(untrusted_from.unwrap_or(NO_END));
+        let is_after_crash = untrusted_from.is_some();
+
+        let mut loaded_offset = None;
+        for &offset in snapshots.iter().rev() {
+            let file = self.partition_dir.segment_file_path(offset, SNAPSHOT);
+            if offset > trusted_end {
+                // The snapshot may describe truncated batches, whose offsets will be reused.
+                self.remove_file_if_exists(&file)?;
+                continue;
+            }
+
+            let is_needed = loaded_offset.is_none() && offset >= first_base;
+            if !is_needed && !is_after_crash {
+                continue;
+            }
+
+            match self.read_snapshot(offset)? {
+                Some(states) if is_needed => {
+                    self.producers = states;
+                    loaded_offset = Some(offset);
+                }
+                Some(_) => {}
+                // Remove a snapshot that cannot be parsed, since a crash can leave any snapshot partially written. Even
+                // if the log does not need the file, `storage verify` would report it as corrupt.
+                None => self.remove_file_if_exists(&file)?,
+            }
+        }
+
+        Ok(loaded_offset.unwrap_or(first_base))
+    }
+
     /// Discards the aborted transaction index entries at or after offset `untrusted`. The index files of later segments
     /// have been removed or will be replaced, so only the index of the segment that contains `untrusted` is truncated.
     fn discard_aborted_txns_from(&mut self, untrusted: Offset) -> Result<(), LogError> {
-        let first = self
+        let first_untrusted = self
             .segments
             .partition_point(|segment| segment.base < untrusted);
-        self.segments[first..]
-            .iter_mut()
-            .for_each(|segment| segment.has_aborted = false);
-        match first.checked_sub(1) {
-            Some(at) => self.truncate_txn_index(at, untrusted).map_err(Into::into),
-            None => Ok(()),
+
+        for segment in &mut self.segments[first_untrusted..] {
+            segment.has_aborted = false;
         }
+        if first_untrusted > 0 {
+            self.truncate_txn_index(first_untrusted - 1, untrusted)?;
+        }
+        Ok(())
     }
 
     /// Applies the batches from offset `from` to the producer state. Writes the producer snapshots on the way, and
@@ -101,50 +120,45 @@ impl Log {
         from: Offset,
         untrusted_from: Offset,
     ) -> Result<(), LogError> {
-        let first = self
-            .segments
-            .partition_point(|segment| segment.base <= from)
-            .saturating_sub(1);
-
-        for at in first..self.segments.len() {
+        for segment_index in self.segment_index_for(from)..self.segments.len() {
             // This snapshot is missing. It is needed to upload the previous segment, and once that has been deleted.
-            let base = self.segments[at].base;
+            let base = self.segments[segment_index].base;
             if base > from.min(untrusted_from) {
                 self.store_producers(base)?;
             }
 
-            let aborted = self.replay_segment(at, from..NO_END)?;
+            let aborted = self.replay_segment(segment_index, from..NO_END)?;
 
             let has_synced_index = (untrusted_from..self.recovery_point).contains(&base);
             if has_synced_index {
-                self.replace_txn_index(at, &aborted)?;
+                self.replace_txn_index(segment_index, &aborted)?;
                 continue;
             }
 
             for entry in aborted {
                 if entry.last_offset >= untrusted_from {
-                    self.append_aborted(at, entry)?;
+                    self.append_aborted(segment_index, entry)?;
                 }
             }
         }
         Ok(())
     }
 
-    /// Applies the batches of segment `at` within `offsets` to the producer state. Returns the transactions that they
+    /// Applies the batches of a segment within `offsets` to the producer state. Returns the transactions that they
     /// abort.
     pub(super) fn replay_segment(
         &mut self,
-        at: usize,
+        segment_index: usize,
         offsets: Range<Offset>,
     ) -> Result<Vec<TxnEntry>, LogError> {
         let disk = Arc::clone(&self.disk);
         let dir = self.partition_dir.clone();
-        let path = dir.segment_file_path(self.segments[at].base, "log");
+        let path = dir.segment_file_path(self.segments[segment_index].base, "log");
         let to_log_error = |error| read_error_to_log_error(error, &path);
 
         let mut aborted = Vec::new();
         let mut modified_time = None;
-        let mut next = self.segments[at]
+        let mut next = self.segments[segment_index]
             .locate_by_offset(disk.as_ref(), &dir, offsets.start)
             .map_err(to_log_error)?;
 
@@ -152,7 +166,7 @@ impl Log {
             let mut marker = Vec::new();
             if header.has_producer_id() && header.is_control() {
                 marker.resize(header.size, 0);
-                self.segments[at]
+                self.segments[segment_index]
                     .file(disk.as_ref(), &dir)?
                     .read_at(&mut marker, position)
                     .map_err(DiskError::context("read", &path))?;
@@ -175,12 +189,12 @@ impl Log {
             if header.next_offset() >= offsets.end {
                 break;
             }
-            next = self.segments[at]
+            next = self.segments[segment_index]
                 .scan_for_batch(disk.as_ref(), &dir, position + header.size as u64, |_| true)
                 .map_err(to_log_error)?;
         }
 
-        self.segments[at].release_resources();
+        self.segments[segment_index].release_resources();
         Ok(aborted)
     }
 
@@ -195,30 +209,30 @@ impl Log {
         files: &SegmentFileListing,
     ) -> Result<(), LogError> {
         // The producer state describes the segments before this one.
-        let mut replayed = 0;
+        let mut replayed_count = 0;
 
         let count = self
             .segments
             .partition_point(|segment| segment.base < synced_end);
-        for at in 0..count {
-            let segment = &self.segments[at];
+        for segment_index in 0..count {
+            let segment = &self.segments[segment_index];
             let base = segment.base;
             if segment.size == 0 || segment.has_aborted || files.contains(base, "index") {
                 continue;
             }
 
-            let first = self.load_latest_snapshot_among(replayed..=at)?;
-            for earlier in first.unwrap_or(replayed)..at {
+            let with_snapshot = self.load_latest_snapshot_among(replayed_count..=segment_index)?;
+            for earlier in with_snapshot.unwrap_or(replayed_count)..segment_index {
                 self.replay_segment(earlier, Offset::ZERO..synced_end)?;
             }
 
-            let aborted = match self.replay_segment(at, base..synced_end) {
+            let aborted = match self.replay_segment(segment_index, base..synced_end) {
                 // Rebuilding the offset index fails too, and can tell corruption from a legacy format.
                 Err(LogError::Corrupt { .. }) => break,
                 result => result?,
             };
-            self.replace_txn_index(at, &aborted)?;
-            replayed = at + 1;
+            self.replace_txn_index(segment_index, &aborted)?;
+            replayed_count = segment_index + 1;
         }
 
         self.producers = ProducerStates::default();
@@ -231,10 +245,10 @@ impl Log {
         &mut self,
         segments: RangeInclusive<usize>,
     ) -> Result<Option<usize>, DiskError> {
-        for at in segments.rev() {
-            if let Some(states) = self.read_snapshot(self.segments[at].base)? {
+        for segment_index in segments.rev() {
+            if let Some(states) = self.read_snapshot(self.segments[segment_index].base)? {
                 self.producers = states;
-                return Ok(Some(at));
+                return Ok(Some(segment_index));
             }
         }
         Ok(None)

@@ -8,7 +8,6 @@ use crate::segment::LocatedBatch;
 use record::{BatchHeader, BatchView, CompressionScratch, TimestampType};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
-use std::sync::Arc;
 use types::{LeaderEpoch, Offset, Timestamp};
 
 /// Temporary name of the topic ID file until it is synced.
@@ -66,78 +65,119 @@ impl Log {
                 end: self.log_end,
             });
         }
-        let disk = Arc::clone(&self.disk);
+
         let upper = upper.min(self.log_end);
-        let mut at = self
-            .segments
-            .partition_point(|segment| segment.base <= from)
-            .saturating_sub(1);
+        let mut segment_index = self.segment_index_for(from);
         loop {
-            let next_base = self.segments.get(at + 1).map(|next| next.base);
-            let segment = &mut self.segments[at];
-            if let Some(end) = next_base.filter(|_| segment.is_missing) {
-                let base = segment.base;
-                return Err(ReadError::MissingSegment { base, end });
+            if let Some(first) = self.first_batch_in_segment(segment_index, from, upper)? {
+                return self.slice_from_batch(
+                    segment_index,
+                    &first,
+                    upper,
+                    bytes_max,
+                    at_least_one,
+                );
             }
 
-            let found = if from < upper {
-                segment.locate_by_offset(disk.as_ref(), &self.partition_dir, from)?
-            } else {
-                None
-            };
-
-            let is_in_gap = from < upper
-                && found
-                    .as_ref()
-                    .is_none_or(|found| found.header.base_offset > from);
-            if is_in_gap {
-                let segment_end = next_base.unwrap_or(self.log_end);
-                segment.check_gap(disk.as_ref(), &self.partition_dir, from, segment_end)?;
+            match self.next_segment_base(segment_index) {
+                // `from` may be in an offset gap that compaction left at the end of this segment.
+                Some(next_base) if next_base < upper => segment_index += 1,
+                _ => return self.empty_slice(segment_index),
             }
-
-            let Some(first) = found.filter(|found| found.header.base_offset < upper) else {
-                // Continue with the next segment, because `from` may be in an offset gap that compaction left at the
-                // end of this one.
-                if next_base.is_some_and(|base| base < upper) {
-                    at += 1;
-                    continue;
-                }
-                let file = self.segments[at].reader(disk.as_ref(), &self.partition_dir)?;
-                return Ok(SegmentSlice {
-                    file,
-                    segment_base: self.segments[at].base,
-                    position: 0,
-                    len: 0,
-                    page_cache_start_position: 0,
-                    estimated_records: 0,
-                });
-            };
-            let end = if next_base.map_or(upper >= self.log_end, |base| upper >= base) {
-                segment.size
-            } else {
-                segment.end_position_before(disk.as_ref(), &self.partition_dir, upper)?
-            };
-            let available = usize::try_from(end - first.position).unwrap_or(usize::MAX);
-            // If the first batch does not fit and `at_least_one` is false, return nothing, as Kafka does. A partial
-            // first batch would be useless to the client, which simply fetches again.
-            let len = match first.header.size {
-                size if size <= bytes_max => available.min(bytes_max),
-                size if at_least_one => size,
-                _ => 0,
-            };
-            let file = segment.reader(disk.as_ref(), &self.partition_dir)?;
-            let available_offsets =
-                next_base.map_or(upper, |base| base.min(upper)).0 - first.header.base_offset.0;
-            return Ok(SegmentSlice {
-                file,
-                segment_base: segment.base,
-                position: first.position,
-                len,
-                page_cache_start_position: segment.page_cache_start_position(next_base.is_none()),
-                estimated_records: (available_offsets as f64 * len as f64 / available.max(1) as f64)
-                    as u64,
-            });
         }
+    }
+
+    /// Returns the first batch of a segment that reaches `from` and starts below `upper`. Fails if the segment is
+    /// missing, or if corruption is the reason why no batch contains `from`.
+    fn first_batch_in_segment(
+        &mut self,
+        segment_index: usize,
+        from: Offset,
+        upper: Offset,
+    ) -> Result<Option<LocatedBatch>, ReadError> {
+        let next_base = self.next_segment_base(segment_index);
+        let segment = &mut self.segments[segment_index];
+
+        if segment.is_missing
+            && let Some(end) = next_base
+        {
+            let base = segment.base;
+            return Err(ReadError::MissingSegment { base, end });
+        }
+        if from >= upper {
+            return Ok(None);
+        }
+
+        let disk = self.disk.as_ref();
+        let batch = segment.locate_by_offset(disk, &self.partition_dir, from)?;
+
+        let is_in_gap = batch
+            .as_ref()
+            .is_none_or(|batch| batch.header.base_offset > from);
+        if is_in_gap {
+            let segment_end = next_base.unwrap_or(self.log_end);
+            segment.check_gap(disk, &self.partition_dir, from, segment_end)?;
+        }
+
+        Ok(batch.filter(|batch| batch.header.base_offset < upper))
+    }
+
+    /// Returns the part of a segment from the batch `first` up to offset `upper`, with the limits of [`Log::read`].
+    fn slice_from_batch(
+        &mut self,
+        segment_index: usize,
+        first: &LocatedBatch,
+        upper: Offset,
+        bytes_max: usize,
+        at_least_one: bool,
+    ) -> Result<SegmentSlice, ReadError> {
+        let disk = self.disk.as_ref();
+        let is_active = segment_index + 1 == self.segments.len();
+        let segment_end = self.segment_end(segment_index);
+        let segment = &mut self.segments[segment_index];
+
+        let end_position = if upper >= segment_end {
+            segment.size
+        } else {
+            segment.end_position_before(disk, &self.partition_dir, upper)?
+        };
+        let available_bytes = usize::try_from(end_position - first.position).unwrap_or(usize::MAX);
+
+        let len = if first.header.size <= bytes_max {
+            available_bytes.min(bytes_max)
+        } else if at_least_one {
+            first.header.size
+        } else {
+            // Return nothing, as Kafka does. A partial first batch would be useless to the client, which simply
+            // fetches again.
+            0
+        };
+
+        let available_offsets = segment_end.min(upper).0 - first.header.base_offset.0;
+        let estimated_records =
+            available_offsets as f64 * len as f64 / available_bytes.max(1) as f64;
+
+        Ok(SegmentSlice {
+            file: segment.reader(disk, &self.partition_dir)?,
+            segment_base: segment.base,
+            position: first.position,
+            len,
+            page_cache_start_position: segment.page_cache_start_position(is_active),
+            estimated_records: estimated_records as u64,
+        })
+    }
+
+    fn empty_slice(&mut self, segment_index: usize) -> Result<SegmentSlice, ReadError> {
+        let segment = &mut self.segments[segment_index];
+
+        Ok(SegmentSlice {
+            file: segment.reader(self.disk.as_ref(), &self.partition_dir)?,
+            segment_base: segment.base,
+            position: 0,
+            len: 0,
+            page_cache_start_position: 0,
+            estimated_records: 0,
+        })
     }
 
     /// Returns the last complete batch in the first `len` bytes of `slice`, with the number of bytes that precede it
@@ -170,11 +210,9 @@ impl Log {
             let start = start.max(slice.position);
 
             if let Some(last) = segment.last_batch_within(disk, dir, start..limit)? {
-                let preceding = usize::try_from(last.position - slice.position);
-                return Ok(Some((
-                    preceding.expect("the batch is in the slice"),
-                    last.header,
-                )));
+                let preceding_bytes = usize::try_from(last.position - slice.position)
+                    .expect("the batch is in the slice");
+                return Ok(Some((preceding_bytes, last.header)));
             }
 
             limit = start;
@@ -192,67 +230,77 @@ impl Log {
         &mut self,
         time: Timestamp,
     ) -> Result<Option<TimestampLookupResult>, ReadError> {
-        let disk = Arc::clone(&self.disk);
-        let first = self
-            .segments
-            .partition_point(|segment| segment.base <= self.log_start)
-            .saturating_sub(1);
-        for at in first..self.segments.len() {
-            let segment = &mut self.segments[at];
-            let (max, _) = segment.max_timestamp(disk.as_ref(), &self.partition_dir)?;
-            if max < time {
-                continue;
-            }
-            let mut found =
-                segment.locate_by_timestamp(disk.as_ref(), &self.partition_dir, time)?;
-            if found.is_some_and(|batch| batch.header.last_offset() < self.log_start) {
-                // Skip directly past deleted batches instead of reading each one.
-                let left =
-                    segment.locate_by_offset(disk.as_ref(), &self.partition_dir, self.log_start)?;
-                let from = left.map_or(segment.size, |batch| batch.position);
-                found =
-                    segment.scan_for_batch(disk.as_ref(), &self.partition_dir, from, |header| {
-                        header.max_timestamp >= time
-                    })?;
-            }
-            while let Some(batch) = found {
-                if let Some(record) = self.find_record_by_timestamp(at, &batch, time)? {
+        for segment_index in self.segment_index_for(self.log_start)..self.segments.len() {
+            let mut candidate = self.first_batch_for_timestamp(segment_index, time)?;
+
+            while let Some(batch) = candidate {
+                if let Some(record) = self.find_record_by_timestamp(segment_index, &batch, time)? {
                     return Ok(Some(record));
                 }
-                let next = batch.position + batch.header.size as u64;
-                found = self.segments[at].scan_for_batch(
-                    disk.as_ref(),
+
+                candidate = self.segments[segment_index].scan_for_batch(
+                    self.disk.as_ref(),
                     &self.partition_dir,
-                    next,
+                    batch.end_position(),
                     |header| header.max_timestamp >= time,
                 )?;
             }
         }
+
         Ok(None)
+    }
+
+    /// Returns the first batch of a segment whose max timestamp is at least `time`, and that has not been deleted.
+    fn first_batch_for_timestamp(
+        &mut self,
+        segment_index: usize,
+        time: Timestamp,
+    ) -> Result<Option<LocatedBatch>, ReadError> {
+        let disk = self.disk.as_ref();
+        let dir = &self.partition_dir;
+        let segment = &mut self.segments[segment_index];
+
+        if segment.max_timestamp(disk, dir)?.timestamp < time {
+            return Ok(None);
+        }
+
+        let Some(batch) = segment.locate_by_timestamp(disk, dir, time)? else {
+            return Ok(None);
+        };
+        if batch.header.last_offset() >= self.log_start {
+            return Ok(Some(batch));
+        }
+
+        // Skip directly past deleted batches instead of reading each one.
+        let first_retained = segment.locate_by_offset(disk, dir, self.log_start)?;
+        let from = first_retained.map_or(segment.size, |batch| batch.position);
+        segment.scan_for_batch(disk, dir, from, |header| header.max_timestamp >= time)
     }
 
     /// Returns the first record of a batch that has a timestamp at or after `time` and is not below the log start
     /// offset.
     pub(super) fn find_record_by_timestamp(
         &mut self,
-        at: usize,
+        segment_index: usize,
         batch: &LocatedBatch,
         time: Timestamp,
     ) -> Result<Option<TimestampLookupResult>, ReadError> {
         let epoch = batch.header.leader_epoch;
-        if batch.header.timestamp_type() == TimestampType::LogAppendTime
-            && batch.header.base_offset >= self.log_start
-        {
+        let log_start = self.log_start;
+
+        let has_one_timestamp = batch.header.timestamp_type() == TimestampType::LogAppendTime;
+        if has_one_timestamp && batch.header.base_offset >= log_start {
             return Ok(Some(TimestampLookupResult {
                 timestamp: batch.header.max_timestamp,
                 offset: batch.header.base_offset,
                 epoch,
             }));
         }
-        let (log_start, mut found) = (self.log_start, None);
-        self.for_each_timestamp(at, batch, |timestamp, offset| {
+
+        let mut first_match = None;
+        self.for_each_timestamp(segment_index, batch, |timestamp, offset| {
             if timestamp >= time && offset >= log_start {
-                found = Some(TimestampLookupResult {
+                first_match = Some(TimestampLookupResult {
                     timestamp,
                     offset,
                     epoch,
@@ -261,26 +309,27 @@ impl Log {
             }
             ControlFlow::Continue(())
         })?;
-        Ok(found)
+
+        Ok(first_match)
     }
 
     /// Calls `visit` with the timestamp and offset of each record in a batch, until `visit` returns
     /// `ControlFlow::Break`.
     pub(super) fn for_each_timestamp(
         &mut self,
-        at: usize,
+        segment_index: usize,
         batch: &LocatedBatch,
         visit: impl FnMut(Timestamp, Offset) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
+        let log = self.segment_path(segment_index, "log");
+        let file = self.segments[segment_index].file(self.disk.as_ref(), &self.partition_dir)?;
+
         let mut bytes = vec![0; batch.header.size];
-        let log = self
-            .partition_dir
-            .segment_file_path(self.segments[at].base, "log");
-        let file = self.segments[at].file(self.disk.as_ref(), &self.partition_dir)?;
         let read = file
             .read_at(&mut bytes, batch.position)
             .map_err(DiskError::context("read", &log))?;
         let (view, _) = BatchView::parse(&bytes[..read])?;
+
         // As in Kafka, `max.decompressed.message.bytes` limits the size of a single record. The whole batch may be
         // larger, because it is never held in memory fully decompressed.
         view.for_each_timestamp(
@@ -298,14 +347,12 @@ impl Log {
     /// Fails on a disk error.
     pub fn read_slice(&self, slice: &SegmentSlice) -> Result<Vec<u8>, DiskError> {
         let mut bytes = vec![0; slice.len];
-        let read =
-            slice
-                .file
-                .read_at(&mut bytes, slice.position)
-                .map_err(DiskError::lazy_context("read a segment of", || {
-                    self.partition_dir.path()
-                }))?;
-        bytes.truncate(read);
+        let read = slice.file.read_at(&mut bytes, slice.position);
+        let read_len = read.map_err(DiskError::lazy_context("read a segment of", || {
+            self.partition_dir.path()
+        }))?;
+
+        bytes.truncate(read_len);
         Ok(bytes)
     }
 
@@ -343,6 +390,7 @@ impl Log {
     pub fn write_topic_id_temp_file(&mut self, id: types::Uuid) -> Result<PathBuf, DiskError> {
         let temp_path = self.partition_dir.join(TOPIC_ID_TEMP_FILE);
         let text = crate::topic_id::partition_metadata_text(id);
+
         let file = self
             .disk
             .open(&temp_path, OpenMode::Truncate)
@@ -359,13 +407,12 @@ impl Log {
     /// Fails on a disk error.
     pub fn name_topic_id(&mut self) -> Result<(), DiskError> {
         let temp_path = self.partition_dir.join(TOPIC_ID_TEMP_FILE);
+        let path = self
+            .partition_dir
+            .join(crate::topic_id::PARTITION_METADATA_FILE);
+
         self.disk
-            .rename(
-                &temp_path,
-                &self
-                    .partition_dir
-                    .join(crate::topic_id::PARTITION_METADATA_FILE),
-            )
+            .rename(&temp_path, &path)
             .map_err(DiskError::context("rename", &temp_path))?;
         self.dir_entries_dirty = true;
         Ok(())

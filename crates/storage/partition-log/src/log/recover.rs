@@ -7,19 +7,18 @@
 //! This module does not depend on the clock or on how many logs are recovered concurrently.
 
 use super::files::{INDEX_REBUILD_MARKER, SegmentFileListing};
-use super::{Log, corruption_error};
+use super::{Log, corruption_error, invalid_base_offset_reason};
 use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
 use crate::commit::sync_file_if_exists;
 use crate::disk::{DiskFile, OpenMode};
 use crate::epochs::LeaderEpochs;
 use crate::error::{DiskError, LogError, ReadError};
-use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
+use crate::index::{IndexEntry, OffsetEntry, SparseIndex, TimeEntry};
 use crate::removal::{RemovalReason, log_removal};
-use crate::segment::Segment;
+use crate::segment::{MaxTimestamp, Segment};
 use record::BatchHeader;
 use std::path::Path;
-use std::sync::Arc;
-use types::{LeaderEpoch, Offset, Timestamp};
+use types::{LeaderEpoch, Offset};
 
 /// Statistics of the recovery done while opening a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -109,10 +108,39 @@ enum ScanStart {
     InvalidIndexes,
 }
 
-type LoadedIndexes = (
-    Option<SparseIndex<OffsetEntry>>,
-    Option<SparseIndex<TimeEntry>>,
-);
+/// The reason why a segment is scanned.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ScanPurpose {
+    /// The segment may have been written since the last flush. Its leader epochs are rebuilt, and it may be truncated.
+    CrashRecovery,
+    /// The segment has been flushed, so any corruption is an error.
+    IndexRebuild,
+}
+
+/// What a scan does with a segment's index files before it adds entries.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IndexFiles {
+    Keep,
+    /// Creates or empties them.
+    Reset,
+}
+
+/// Reads and validates the batches of the segment file that is being scanned.
+struct BatchReader<'a> {
+    file: &'a dyn DiskFile,
+    path: &'a Path,
+    size: u64,
+    buffer: ScanBuffer,
+}
+
+impl BatchReader<'_> {
+    fn read_batch(&mut self, position: u64) -> Result<BatchHeader, InvalidBatchReason> {
+        self.buffer
+            .read_batch(self.file, self.path, position, self.size)
+    }
+}
+
+type LoadedIndexes = (SparseIndex<OffsetEntry>, SparseIndex<TimeEntry>);
 
 impl Log {
     /// Scans the log above the recovery point and truncates it at the first incomplete or corrupt batch. Returns the
@@ -120,71 +148,101 @@ impl Log {
     pub(super) fn recover(
         &mut self,
         files: &SegmentFileListing,
-        tally: &mut RecoveryTracker<'_>,
+        tracker: &mut RecoveryTracker<'_>,
     ) -> Result<Offset, LogError> {
-        let from = self
-            .segments
-            .partition_point(|segment| segment.base < self.recovery_point)
-            .saturating_sub(1);
-        tally.add_segments(self.segments.len() - from);
-        let mut start = self.find_scan_start(from, files)?;
-        let base = self.segments[from].base;
-        let (start_offset, untrusted) = match &start {
+        let first = self.segment_index_below(self.recovery_point);
+        tracker.add_segments(self.segments.len() - first);
+
+        let mut start = self.find_scan_start(first, files)?;
+        let base = self.segments[first].base;
+        let (start_offset, untrusted_from) = match &start {
             ScanStart::Resumed(scan) => (scan.next_offset, self.recovery_point),
             ScanStart::Beginning | ScanStart::InvalidIndexes => (base, base),
         };
+
         // Rebuild the leader epochs from the scanned batches, because the checkpoint may list epochs whose records were
         // lost.
         let checkpointed_epochs = self.epochs.clone();
         let rebuilt_from = start_offset.max(self.checkpointed_epochs_end());
         self.epochs.truncate_from_end(rebuilt_from);
 
-        let mut at = from;
-        while at < self.segments.len() {
+        let mut segment_index = first;
+        while segment_index < self.segments.len() {
             // The segments after a missing one are intact, so the gap is no reason to remove them.
-            if self.segments[at].is_missing {
-                self.restore_epochs_of_missing_segment(at, &checkpointed_epochs)?;
-                at += 1;
+            if self.segments[segment_index].is_missing {
+                self.restore_epochs_of_missing_segment(segment_index, &checkpointed_epochs)?;
+                segment_index += 1;
                 continue;
             }
 
-            let end = match std::mem::take(&mut start) {
-                ScanStart::Resumed(scan) => self.scan_segment(at, *scan, false, false, tally)?,
-                ScanStart::InvalidIndexes => self.reindex_atomically(at, false, tally)?,
-                ScanStart::Beginning => {
-                    let resets_indexes = !files.has_empty_indexes(self.segments[at].base);
-                    self.scan_segment(at, self.start_scan(at), resets_indexes, false, tally)?
-                }
+            // Only the scan of the first segment can start anywhere but at the beginning.
+            let segment_start = std::mem::take(&mut start);
+            let Some(end) = self.recover_segment(segment_index, segment_start, files, tracker)?
+            else {
+                break;
             };
-            let Some(end) = end else { break };
-            at += 1;
-            self.check_no_synced_data_lost(at, end)?;
+
+            segment_index += 1;
+            self.check_no_synced_data_lost(segment_index, end)?;
+
             // After a crash, a segment may exist although the end of the previous segment was lost. If there is an
             // offset gap that compaction cannot explain, remove all segments after the gap.
-            if self
-                .segments
-                .get(at)
-                .is_some_and(|next| next.base > end && !self.may_have_gap_before(next.base))
+            if let Some(next) = self.segments.get(segment_index)
+                && next.base > end
+                && !self.may_have_gap_before(next.base)
             {
-                tally.recovery.truncated_bytes +=
-                    self.drop_segments_from(at, RemovalReason::IncompleteWrite)?;
+                tracker.recovery.truncated_bytes +=
+                    self.drop_segments_from(segment_index, RemovalReason::IncompleteWrite)?;
             }
         }
-        Ok(untrusted)
+
+        Ok(untrusted_from)
     }
 
-    /// Adds the epochs of `checkpointed` that start in the missing segment at index `at`. No batch is left to show
-    /// them. An epoch that was not checkpointed yet seems to start after the segment.
+    /// Scans one segment after a crash. Returns its end offset, or `None` if the log was truncated in it.
+    fn recover_segment(
+        &mut self,
+        segment_index: usize,
+        start: ScanStart,
+        files: &SegmentFileListing,
+        tracker: &mut RecoveryTracker<'_>,
+    ) -> Result<Option<Offset>, LogError> {
+        let purpose = ScanPurpose::CrashRecovery;
+
+        match start {
+            ScanStart::Resumed(scan) => {
+                self.scan_segment(segment_index, *scan, IndexFiles::Keep, purpose, tracker)
+            }
+            ScanStart::InvalidIndexes => self.reindex_atomically(segment_index, purpose, tracker),
+            ScanStart::Beginning => {
+                let index_files = if files.has_empty_indexes(self.segments[segment_index].base) {
+                    IndexFiles::Keep
+                } else {
+                    IndexFiles::Reset
+                };
+                self.scan_segment(
+                    segment_index,
+                    self.start_scan(segment_index),
+                    index_files,
+                    purpose,
+                    tracker,
+                )
+            }
+        }
+    }
+
+    /// Adds the epochs of `checkpointed` that start in a missing segment. No batch is left to show them. An epoch that
+    /// was not checkpointed yet seems to start after the segment.
     fn restore_epochs_of_missing_segment(
         &mut self,
-        at: usize,
+        segment_index: usize,
         checkpointed: &LeaderEpochs,
     ) -> Result<(), DiskError> {
-        let Some(next) = self.segments.get(at + 1) else {
+        let Some(next) = self.segments.get(segment_index + 1) else {
             return Ok(());
         };
-        let missing_offsets = self.segments[at].base..next.base;
-        let following_epoch = self.first_epoch_after_segment(at)?;
+        let missing_offsets = self.segments[segment_index].base..next.base;
+        let following_epoch = self.first_epoch_after_segment(segment_index)?;
 
         for entry in checkpointed.entries() {
             let is_newer = self.epochs.latest() < Some(entry.epoch);
@@ -198,9 +256,12 @@ impl Log {
         Ok(())
     }
 
-    /// Returns the epoch of the first batch after the segment at index `at`, if there is one and it is readable.
-    fn first_epoch_after_segment(&mut self, at: usize) -> Result<Option<LeaderEpoch>, DiskError> {
-        let mut later = self.segments[at + 1..].iter_mut();
+    /// Returns the epoch of the first batch after a segment, if there is one and it is readable.
+    fn first_epoch_after_segment(
+        &mut self,
+        segment_index: usize,
+    ) -> Result<Option<LeaderEpoch>, DiskError> {
+        let mut later = self.segments[segment_index + 1..].iter_mut();
         let Some(segment) = later.find(|segment| segment.size > 0) else {
             return Ok(None);
         };
@@ -221,18 +282,18 @@ impl Log {
     /// Fails if synced records are missing between `end`, the end offset of the previous segment, and the segment at
     /// index `next`.
     fn check_no_synced_data_lost(&self, next: usize, end: Offset) -> Result<(), LogError> {
-        let next_base = self.segments.get(next).map(|segment| segment.base);
-        let is_below = end < self.synced_offset()
-            && next_base.is_none_or(|base| end < base && !self.may_have_gap_before(base));
-        if !is_below
-            || self
-                .config
-                .disabled_checks
-                .skip_torn_tail_truncation
-                .is_active()
-        {
+        let disabled_checks = self.config.disabled_checks;
+        if end >= self.synced_offset() || disabled_checks.skip_torn_tail_truncation.is_active() {
             return Ok(());
         }
+
+        if let Some(next_segment) = self.segments.get(next) {
+            let is_contiguous = end >= next_segment.base;
+            if is_contiguous || self.may_have_gap_before(next_segment.base) {
+                return Ok(());
+            }
+        }
+
         let segment = &self.segments[next - 1];
         let reason = format!(
             "the segment ends at offset {end}, but the log was synced up to offset {}: restore the file from a \
@@ -247,13 +308,14 @@ impl Log {
     }
 
     /// Starts a scan at the beginning of a segment.
-    fn start_scan(&self, at: usize) -> SegmentScanState {
+    fn start_scan(&self, segment_index: usize) -> SegmentScanState {
         let Segment {
             base,
             size,
             has_aborted,
             ..
-        } = self.segments[at];
+        } = self.segments[segment_index];
+
         let mut segment = Segment::from_dir_listing(base, size);
         segment.has_aborted = has_aborted;
         SegmentScanState {
@@ -266,83 +328,99 @@ impl Log {
     /// Returns where to start scanning the segment that contains the recovery point.
     fn find_scan_start(
         &mut self,
-        at: usize,
+        segment_index: usize,
         files: &SegmentFileListing,
     ) -> Result<ScanStart, LogError> {
-        let Segment {
-            base,
-            size,
-            has_aborted,
-            ..
-        } = self.segments[at];
-        let below = self.recovery_point.0.saturating_sub(base.0);
-        if below <= 0
-            || self.segments[at].is_missing
+        let base = self.segments[segment_index].base;
+        let flushed_offsets = self.recovery_point.0.saturating_sub(base.0);
+        if flushed_offsets <= 0
+            || self.segments[segment_index].is_missing
             || self.config.disabled_checks.skip_index_rebuild.is_active()
         {
             return Ok(ScanStart::Beginning);
         }
-        let len = |suffix: &str| {
-            files
-                .other_file_sizes
-                .get(&(base, suffix.to_owned()))
-                .copied()
-        };
-        let (Some(offsets_len), Some(times_len)) = (len("index"), len("timeindex")) else {
+
+        let Some(offsets_len) = files.file_size(base, "index") else {
             return Ok(ScanStart::InvalidIndexes);
         };
-        let (index, time_index) = (
-            self.partition_dir.segment_file_path(base, "index"),
-            self.partition_dir.segment_file_path(base, "timeindex"),
-        );
-        let disk = Arc::clone(&self.disk);
-        let disk = disk.as_ref();
-        let is_below = |entry: OffsetEntry| i64::from(entry.relative_offset) < below;
-        let offsets = SparseIndex::load_while(disk, &index, offsets_len, is_below)?;
-        let Some(entry) = offsets.last() else {
+        let Some(times_len) = files.file_size(base, "timeindex") else {
+            return Ok(ScanStart::InvalidIndexes);
+        };
+
+        let disk = self.disk.as_ref();
+        let offsets_path = self.segment_path(segment_index, "index");
+        let times_path = self.segment_path(segment_index, "timeindex");
+
+        let mut scan = self.start_scan(segment_index);
+        scan.segment.offsets =
+            SparseIndex::load_while(disk, &offsets_path, offsets_len, |entry: OffsetEntry| {
+                i64::from(entry.relative_offset) < flushed_offsets
+            })?;
+        let Some(last_entry) = scan.segment.offsets.last() else {
             return Ok(ScanStart::Beginning);
         };
-        let is_before = |time: TimeEntry| time.relative_offset <= entry.relative_offset;
-        let times = SparseIndex::load_while(disk, &time_index, times_len, is_before)?;
-        let mut segment = Segment::from_dir_listing(base, size);
-        (segment.offsets, segment.time_index, segment.has_aborted) = (offsets, times, has_aborted);
-        let Some(header) = self.indexed_batch_header(&mut segment, entry)? else {
+        scan.segment.time_index =
+            SparseIndex::load_while(disk, &times_path, times_len, |entry: TimeEntry| {
+                entry.relative_offset <= last_entry.relative_offset
+            })?;
+
+        let Some(mut scan) = self.resume_after_entry(scan.segment, last_entry)? else {
             return Ok(ScanStart::InvalidIndexes);
         };
-        if self
-            .epochs
-            .epoch_for_offset(header.base_offset)
-            .is_none_or(|epoch| epoch != header.leader_epoch)
-        {
-            return Ok(ScanStart::InvalidIndexes);
-        }
-        let newest = match segment.time_index.last() {
-            Some(time) if self.is_valid_time_entry(&mut segment, time, &header)? => (
-                time.timestamp,
-                segment.absolute_offset(time.relative_offset),
-            ),
-            None if header.max_timestamp.0 < 0 => (Timestamp::NONE, base),
-            _ => return Ok(ScanStart::InvalidIndexes),
-        };
-        segment.offsets.truncate_file(disk, &index, offsets_len)?;
+
+        let segment = &mut scan.segment;
+        segment
+            .offsets
+            .truncate_file(disk, &offsets_path, offsets_len)?;
         segment
             .time_index
-            .truncate_file(disk, &time_index, times_len)?;
-        if (
-            segment.offsets.size_bytes(),
-            segment.time_index.size_bytes(),
-        ) != (offsets_len, times_len)
+            .truncate_file(disk, &times_path, times_len)?;
+        if segment.offsets.size_bytes() != offsets_len
+            || segment.time_index.size_bytes() != times_len
         {
             self.schedule_index_sync(base);
         }
+
+        Ok(ScanStart::Resumed(Box::new(scan)))
+    }
+
+    /// Returns the state of a scan that has just passed the batch of `entry`, the last entry of the offset index.
+    /// Returns `None` if that batch, the indexes and the leader epochs are inconsistent.
+    fn resume_after_entry(
+        &self,
+        mut segment: Segment,
+        entry: OffsetEntry,
+    ) -> Result<Option<SegmentScanState>, LogError> {
+        let Some(header) = self.indexed_batch_header(&mut segment, entry)? else {
+            return Ok(None);
+        };
+        if self.epochs.epoch_for_offset(header.base_offset) != Some(header.leader_epoch) {
+            return Ok(None);
+        }
+
+        let max_timestamp = match segment.time_index.last() {
+            Some(time) => {
+                if !self.is_valid_time_entry(&mut segment, time, &header)? {
+                    return Ok(None);
+                }
+                MaxTimestamp {
+                    timestamp: time.timestamp,
+                    offset: segment.absolute_offset(time.relative_offset),
+                }
+            }
+            // A batch with a timestamp would have added an entry to the time index.
+            None if header.max_timestamp.0 >= 0 => return Ok(None),
+            None => MaxTimestamp::none(segment.base),
+        };
+
         segment.offsets.drop_cached_page();
-        segment.resume_indexing_after(&header, newest);
-        let position = u64::try_from(entry.position).unwrap_or(0) + header.size as u64;
-        Ok(ScanStart::Resumed(Box::new(SegmentScanState {
+        segment.resume_indexing_after(&header, max_timestamp);
+
+        Ok(Some(SegmentScanState {
             segment,
-            position,
+            position: entry.file_position() + header.size as u64,
             next_offset: header.next_offset(),
-        })))
+        }))
     }
 
     /// Returns the header of the batch that an index entry points to, if it is valid and matches the entry.
@@ -351,26 +429,25 @@ impl Log {
         segment: &mut Segment,
         entry: OffsetEntry,
     ) -> Result<Option<BatchHeader>, LogError> {
-        let Some(position) = u64::try_from(entry.position)
-            .ok()
-            .filter(|position| *position < segment.size)
-        else {
-            return Ok(None);
+        let position = match u64::try_from(entry.position) {
+            Ok(position) if position < segment.size => position,
+            _ => return Ok(None),
         };
+
         let log_path = self.partition_dir.segment_file_path(segment.base, "log");
-        let (file, size) = (
-            segment.file(self.disk.as_ref(), &self.partition_dir)?,
-            segment.size,
-        );
-        match ScanBuffer::default().read_batch(file.as_ref(), &log_path, position, size) {
-            Ok(header) => {
-                let matches_entry = header.base_offset >= segment.base
-                    && header.last_offset() == segment.absolute_offset(entry.relative_offset);
-                Ok(matches_entry.then_some(header))
+        let file = segment.file(self.disk.as_ref(), &self.partition_dir)?;
+        let mut buffer = ScanBuffer::default();
+        let header = match buffer.read_batch(file.as_ref(), &log_path, position, segment.size) {
+            Ok(header) => header,
+            Err(InvalidBatchReason::Disk(error)) => return Err(error.into()),
+            Err(InvalidBatchReason::Bytes(_) | InvalidBatchReason::LegacyFormat(_)) => {
+                return Ok(None);
             }
-            Err(InvalidBatchReason::Disk(error)) => Err(error.into()),
-            Err(InvalidBatchReason::Bytes(_) | InvalidBatchReason::LegacyFormat(_)) => Ok(None),
-        }
+        };
+
+        let matches_entry = header.base_offset >= segment.base
+            && header.last_offset() == segment.absolute_offset(entry.relative_offset);
+        Ok(matches_entry.then_some(header))
     }
 
     /// Returns whether `time`, the last time index entry, matches an existing batch and has a timestamp at least as
@@ -382,161 +459,190 @@ impl Log {
         header: &BatchHeader,
     ) -> Result<bool, LogError> {
         let offset = segment.absolute_offset(time.relative_offset);
-        match segment.locate_by_offset(self.disk.as_ref(), &self.partition_dir, offset) {
-            Ok(Some(found)) => Ok(found.header.max_timestamp == time.timestamp
-                && found.header.last_offset() == offset
-                && header.max_timestamp <= time.timestamp),
-            Err(ReadError::Disk(error)) => Err(error.into()),
-            Ok(None) | Err(_) => Ok(false),
-        }
+        let batch = match segment.locate_by_offset(self.disk.as_ref(), &self.partition_dir, offset)
+        {
+            Ok(Some(batch)) => batch,
+            Err(ReadError::Disk(error)) => return Err(error.into()),
+            Ok(None) | Err(_) => return Ok(false),
+        };
+
+        let matches_batch =
+            batch.header.max_timestamp == time.timestamp && batch.header.last_offset() == offset;
+        Ok(matches_batch && header.max_timestamp <= time.timestamp)
     }
 
     /// Rebuilds the indexes of an already flushed segment, when its index files are missing or cannot be trusted.
     pub(super) fn rebuild_indexes(
         &mut self,
-        at: usize,
-        tally: &mut RecoveryTracker<'_>,
+        segment_index: usize,
+        tracker: &mut RecoveryTracker<'_>,
     ) -> Result<(), LogError> {
-        self.reindex_atomically(at, true, tally).map(drop)
+        self.reindex_atomically(segment_index, ScanPurpose::IndexRebuild, tracker)
+            .map(drop)
     }
 
     /// Rewrites a segment's indexes with [`Log::scan_segment`]. Recovery trusts index entries below the recovery point,
     /// so a marker file invalidates them until they are complete and synced.
     fn reindex_atomically(
         &mut self,
-        at: usize,
-        flushed: bool,
-        tally: &mut RecoveryTracker<'_>,
+        segment_index: usize,
+        purpose: ScanPurpose,
+        tracker: &mut RecoveryTracker<'_>,
     ) -> Result<Option<Offset>, LogError> {
-        let (Segment { base, size, .. }, scan) = (&self.segments[at], self.start_scan(at));
+        let scan = self.start_scan(segment_index);
+
         // A segment this small has no offset index entry, so lookups scan all of it.
-        if *size <= self.config.index_interval_bytes {
-            return self.scan_segment(at, scan, true, flushed, tally);
+        if scan.segment.size <= self.config.index_interval_bytes {
+            return self.scan_segment(segment_index, scan, IndexFiles::Reset, purpose, tracker);
         }
+
         let dir = self.partition_dir.path();
-        let [marker, indexes @ ..] = [INDEX_REBUILD_MARKER, "timeindex", "index"]
-            .map(|suffix| self.partition_dir.segment_file_path(*base, suffix));
+        let marker = self.segment_path(segment_index, INDEX_REBUILD_MARKER);
+        let time_index = self.segment_path(segment_index, "timeindex");
+        let offset_index = self.segment_path(segment_index, "index");
+
         self.disk
             .open(&marker, OpenMode::Truncate)
             .map_err(DiskError::context("create", &marker))?;
         self.disk
             .sync_dir(&dir)
             .map_err(DiskError::context("sync", &dir))?;
-        let end = self.scan_segment(at, scan, true, flushed, tally)?;
-        indexes
-            .iter()
-            .try_for_each(|index| sync_file_if_exists(self.disk.as_ref(), index))?;
+
+        let end = self.scan_segment(segment_index, scan, IndexFiles::Reset, purpose, tracker)?;
+        sync_file_if_exists(self.disk.as_ref(), &time_index)?;
+        sync_file_if_exists(self.disk.as_ref(), &offset_index)?;
+
         self.disk
             .remove_file(&marker)
             .map_err(DiskError::context("remove", &marker))?;
         Ok(end)
     }
 
-    /// Scans a segment, writes its missing index entries and returns its end offset. If `resets_indexes` is true, first
-    /// creates or empties the index files.
+    /// Scans a segment, writes its missing index entries and returns its end offset.
     ///
     /// If the scan finds corruption at or above the synced offset, truncates the log there and returns `None`. Returns
-    /// an error if the corruption is below the synced offset or if `flushed` is true.
+    /// an error if the corruption is below the synced offset or if the segment has been flushed.
     fn scan_segment(
         &mut self,
-        at: usize,
-        scan: SegmentScanState,
-        resets_indexes: bool,
-        flushed: bool,
-        tally: &mut RecoveryTracker<'_>,
+        segment_index: usize,
+        mut scan: SegmentScanState,
+        index_files: IndexFiles,
+        purpose: ScanPurpose,
+        tracker: &mut RecoveryTracker<'_>,
     ) -> Result<Option<Offset>, LogError> {
-        let SegmentScanState {
-            mut segment,
-            mut position,
-            mut next_offset,
-        } = scan;
-        tally.recovery.rebuilt_segments += 1;
-        let (disk, interval) = (Arc::clone(&self.disk), self.config.index_interval_bytes);
-        let disk = disk.as_ref();
-        let (base, log_path) = (
-            segment.base,
-            self.partition_dir.segment_file_path(segment.base, "log"),
-        );
-        let file = segment.file(disk, &self.partition_dir)?;
-        segment.size = segment
-            .size
-            .max(drop_cache_and_measure(file.as_ref(), &log_path)?);
-        let (size, skips_rebuild) = (
-            segment.size,
-            self.config.disabled_checks.skip_index_rebuild.is_active(),
-        );
-        let as_found = skips_rebuild
-            .then(|| self.load_unverified_indexes(base))
-            .transpose()?;
-        if resets_indexes {
+        tracker.recovery.rebuilt_segments += 1;
+
+        let base = scan.segment.base;
+        let log_path = self.partition_dir.segment_file_path(base, "log");
+        let file = scan.segment.file(self.disk.as_ref(), &self.partition_dir)?;
+        let size_on_disk = drop_cache_and_measure(file.as_ref(), &log_path)?;
+        scan.segment.size = scan.segment.size.max(size_on_disk);
+
+        let unverified_indexes = if self.config.disabled_checks.skip_index_rebuild.is_active() {
+            self.load_unverified_indexes(base)?
+        } else {
+            None
+        };
+        if index_files == IndexFiles::Reset {
             self.reset_index_files(base)?;
         }
-        let (mut window, index_bytes_before) =
-            (ScanBuffer::default(), segment.offsets.size_bytes());
-        while position < size {
-            let header = match window.read_batch(file.as_ref(), &log_path, position, size) {
-                Ok(header) => header,
-                Err(InvalidBatchReason::Disk(error)) => return Err(error.into()),
-                Err(InvalidBatchReason::LegacyFormat(version)) => {
-                    return Err(LogError::LegacyFormat {
-                        path: log_path,
-                        version,
-                    });
-                }
-                Err(InvalidBatchReason::Bytes(reason)) => {
-                    let scan = SegmentScanState {
-                        segment,
-                        position,
-                        next_offset,
-                    };
-                    return self.handle_corruption(at, scan, flushed, &reason, tally);
-                }
-            };
-            let after = position + header.size as u64;
-            let next_base = || match (after < size)
-                .then(|| window.read_batch(file.as_ref(), &log_path, after, size))
-            {
-                Some(Err(InvalidBatchReason::Disk(error))) => Err(error),
-                Some(next) => Ok(next.ok().map(|next| next.base_offset)),
-                None => Ok(self.segments.get(at + 1).map(|next| next.base)),
-            };
-            // The CRC does not cover the base offset, so only its neighbors can reveal that it is corrupt.
-            if !self.is_valid_next_batch(at, &segment, next_offset, &header)
-                || self.is_false_gap(next_offset, &header, next_base)?
-            {
-                let found = header.base_offset;
-                let reason = format!(
-                    "batch has invalid base offset {found}; the preceding data ends at offset {next_offset}"
-                );
-                let scan = SegmentScanState {
-                    segment,
-                    position,
-                    next_offset,
-                };
-                return self.handle_corruption(at, scan, flushed, &reason, tally);
+
+        let index_bytes_before = scan.segment.offsets.size_bytes();
+        let mut reader = BatchReader {
+            file: file.as_ref(),
+            path: &log_path,
+            size: scan.segment.size,
+            buffer: ScanBuffer::default(),
+        };
+        match self.index_batches(segment_index, &mut scan, &mut reader, purpose, tracker) {
+            Ok(()) => {}
+            Err(InvalidBatchReason::Disk(error)) => return Err(error.into()),
+            Err(InvalidBatchReason::LegacyFormat(version)) => {
+                return Err(LogError::LegacyFormat {
+                    path: log_path,
+                    version,
+                });
             }
-            segment.update_indexes(disk, &self.partition_dir, &header, position, interval)?;
-            if !flushed && header.base_offset >= self.checkpointed_epochs_end() {
+            Err(InvalidBatchReason::Bytes(reason)) => {
+                return self.handle_corruption(segment_index, scan, purpose, &reason, tracker);
+            }
+        }
+
+        self.write_scanned_indexes(segment_index, &mut scan.segment, index_bytes_before)?;
+        assert_eq!(scan.position, reader.size, "{}", log_path.display());
+
+        if let Some((offsets, times)) = unverified_indexes {
+            scan.segment.offsets = offsets;
+            scan.segment.time_index = times;
+        }
+        self.segments[segment_index] = scan.segment;
+        tracker.on_segment_scanned();
+        Ok(Some(scan.next_offset))
+    }
+
+    /// Indexes the batches up to the end of the segment. If one is invalid, leaves `scan` at that batch.
+    fn index_batches(
+        &mut self,
+        segment_index: usize,
+        scan: &mut SegmentScanState,
+        reader: &mut BatchReader<'_>,
+        purpose: ScanPurpose,
+        tracker: &mut RecoveryTracker<'_>,
+    ) -> Result<(), InvalidBatchReason> {
+        while scan.position < reader.size {
+            let header = reader.read_batch(scan.position)?;
+
+            // The CRC does not cover the base offset, so only its neighbors can reveal that it is corrupt.
+            if !self.is_valid_next_batch(segment_index, scan, &header)
+                || self.is_false_gap(segment_index, scan, &header, reader)?
+            {
+                let reason = invalid_base_offset_reason(header.base_offset, scan.next_offset);
+                return Err(InvalidBatchReason::Bytes(reason));
+            }
+
+            scan.segment.update_indexes(
+                self.disk.as_ref(),
+                &self.partition_dir,
+                &header,
+                scan.position,
+                self.config.index_interval_bytes,
+            )?;
+
+            let is_epoch_checkpointed = header.base_offset < self.checkpointed_epochs_end();
+            if purpose == ScanPurpose::CrashRecovery && !is_epoch_checkpointed {
                 self.epochs
                     .assign_unverified(header.leader_epoch, header.base_offset);
             }
-            (next_offset, position) = (header.next_offset(), after);
-            tally.recovery.scanned_bytes += header.size as u64;
-            tally.listener.on_bytes_scanned(header.size as u64);
+
+            scan.next_offset = header.next_offset();
+            scan.position += header.size as u64;
+            tracker.recovery.scanned_bytes += header.size as u64;
+            tracker.listener.on_bytes_scanned(header.size as u64);
         }
-        let is_closed = at + 1 < self.segments.len();
-        segment.flush_indexes(disk, &self.partition_dir, is_closed)?;
+
+        Ok(())
+    }
+
+    /// Writes the index entries that a scan has added, and schedules their sync. `index_bytes_before` is the size of
+    /// the offset index before the scan.
+    fn write_scanned_indexes(
+        &mut self,
+        segment_index: usize,
+        segment: &mut Segment,
+        index_bytes_before: u64,
+    ) -> Result<(), DiskError> {
+        let is_closed = segment_index + 1 < self.segments.len();
+        if is_closed {
+            segment.finish_indexes(self.disk.as_ref(), &self.partition_dir)?;
+        } else {
+            segment.flush_indexes(self.disk.as_ref(), &self.partition_dir)?;
+        }
+
         // The active segment's time index grows only together with its offset index.
         if is_closed || segment.offsets.size_bytes() != index_bytes_before {
-            self.schedule_index_sync(base);
+            self.schedule_index_sync(segment.base);
         }
-        assert_eq!(position, size, "{}", log_path.display());
-        if let Some((Some(offsets), Some(times))) = as_found {
-            (segment.offsets, segment.time_index) = (offsets, times);
-        }
-        self.segments[at] = segment;
-        tally.on_segment_scanned();
-        Ok(Some(next_offset))
+        Ok(())
     }
 
     /// Creates or empties the offset index and the time index of the segment at `base`.
@@ -551,100 +657,116 @@ impl Log {
         Ok(())
     }
 
+    /// Returns whether the batch's offsets follow those that were scanned, and fit in the segment.
     fn is_valid_next_batch(
         &self,
-        at: usize,
-        segment: &Segment,
-        expected: Offset,
+        segment_index: usize,
+        scan: &SegmentScanState,
         header: &BatchHeader,
     ) -> bool {
-        header.base_offset >= expected
-            && segment.can_hold_offset(header.last_offset())
-            && self
-                .segments
-                .get(at + 1)
-                .is_none_or(|next| header.last_offset() < next.base)
+        let next_base = self.next_segment_base(segment_index);
+
+        header.base_offset >= scan.next_offset
+            && scan.segment.can_hold_offset(header.last_offset())
+            && next_base.is_none_or(|next_base| header.last_offset() < next_base)
     }
 
-    /// Returns whether the batch starts after `expected` because its base offset is corrupt, and not because compaction
-    /// has removed records. `next_base` returns the base offset of the following batch or segment, if there is one.
+    /// Returns whether the batch starts later than expected because its base offset is corrupt, and not because
+    /// compaction has removed records.
     fn is_false_gap(
         &self,
-        expected: Offset,
+        segment_index: usize,
+        scan: &SegmentScanState,
         header: &BatchHeader,
-        next_base: impl FnOnce() -> Result<Option<Offset>, DiskError>,
+        reader: &mut BatchReader<'_>,
     ) -> Result<bool, DiskError> {
-        if header.base_offset <= expected {
+        if header.base_offset <= scan.next_offset {
             return Ok(false);
         }
-        Ok(match next_base()? {
-            Some(next) => next == expected.plus(i64::from(header.last_offset_delta) + 1),
-            None => {
-                header.next_offset() > self.synced_offset()
-                    && !self.may_have_gap_before(header.base_offset)
+
+        let next_position = scan.position + header.size as u64;
+        let following_base = if next_position < reader.size {
+            match reader.read_batch(next_position) {
+                Ok(following) => Some(following.base_offset),
+                Err(InvalidBatchReason::Disk(error)) => return Err(error),
+                Err(InvalidBatchReason::Bytes(_) | InvalidBatchReason::LegacyFormat(_)) => None,
             }
-        })
+        } else {
+            self.next_segment_base(segment_index)
+        };
+
+        match following_base {
+            Some(following_base) => {
+                let end_without_gap = scan
+                    .next_offset
+                    .plus(i64::from(header.last_offset_delta) + 1);
+                Ok(following_base == end_without_gap)
+            }
+            None => {
+                let ends_above_synced_offset = header.next_offset() > self.synced_offset();
+                Ok(ends_above_synced_offset && !self.may_have_gap_before(header.base_offset))
+            }
+        }
     }
 
     /// Loads the indexes without validating or rebuilding them. This is a deliberate bug, enabled only to check that
     /// the tests detect it.
-    fn load_unverified_indexes(&self, base: Offset) -> Result<LoadedIndexes, LogError> {
-        let len = |suffix: &str| -> Result<u64, LogError> {
-            let file = self.partition_dir.segment_file_path(base, suffix);
-            let found = self
-                .disk
-                .read(&file)
-                .map_err(DiskError::context("read", &file))?;
-            Ok(found.map_or(0, |bytes| bytes.len() as u64))
-        };
-        let offsets = SparseIndex::load(
-            self.disk.as_ref(),
-            &self.partition_dir.segment_file_path(base, "index"),
-            len("index")?,
-        )?;
-        let times = SparseIndex::load(
-            self.disk.as_ref(),
-            &self.partition_dir.segment_file_path(base, "timeindex"),
-            len("timeindex")?,
-        )?;
-        Ok((offsets, times))
+    fn load_unverified_indexes(&self, base: Offset) -> Result<Option<LoadedIndexes>, DiskError> {
+        let offsets = self.load_unverified_index(base, "index")?;
+        let times = self.load_unverified_index(base, "timeindex")?;
+
+        Ok(offsets.zip(times))
+    }
+
+    fn load_unverified_index<E: IndexEntry>(
+        &self,
+        base: Offset,
+        suffix: &str,
+    ) -> Result<Option<SparseIndex<E>>, DiskError> {
+        let path = self.partition_dir.segment_file_path(base, suffix);
+        let contents = self
+            .disk
+            .read(&path)
+            .map_err(DiskError::context("read", &path))?;
+
+        let len = contents.map_or(0, |bytes| bytes.len() as u64);
+        SparseIndex::load(self.disk.as_ref(), &path, len)
     }
 
     /// Handles corruption found by a recovery scan. Truncates the log if the corruption can be a partially written end
     /// of the log, and fails if the data had been synced.
     fn handle_corruption(
         &mut self,
-        at: usize,
-        walk: SegmentScanState,
-        flushed: bool,
+        segment_index: usize,
+        scan: SegmentScanState,
+        purpose: ScanPurpose,
         reason: &str,
-        tally: &mut RecoveryTracker<'_>,
+        tracker: &mut RecoveryTracker<'_>,
     ) -> Result<Option<Offset>, LogError> {
         let SegmentScanState {
             mut segment,
             position,
             next_offset,
-        } = walk;
-        if self
-            .config
-            .disabled_checks
-            .skip_torn_tail_truncation
-            .is_active()
-        {
-            self.segments[at] = segment;
+        } = scan;
+        let base = segment.base;
+
+        let disabled_checks = self.config.disabled_checks;
+        if disabled_checks.skip_torn_tail_truncation.is_active() {
+            self.segments[segment_index] = segment;
             return Ok(None);
         }
-        if flushed || next_offset < self.synced_offset() {
-            return Err(corruption_error(
-                self.partition_dir.segment_file_path(segment.base, "log"),
-                position,
-                reason,
-            ));
+
+        let was_synced = purpose == ScanPurpose::IndexRebuild || next_offset < self.synced_offset();
+        if was_synced {
+            let path = self.partition_dir.segment_file_path(base, "log");
+            return Err(corruption_error(path, position, reason));
         }
-        tally.recovery.truncated_bytes += segment.size - position;
+
         // Durably remove the later segments first. If the truncation came first, a crash in between would leave a gap.
-        tally.recovery.truncated_bytes +=
-            self.drop_segments_from(at + 1, RemovalReason::IncompleteWrite)?;
+        tracker.recovery.truncated_bytes +=
+            self.drop_segments_from(segment_index + 1, RemovalReason::IncompleteWrite)?;
+
+        tracker.recovery.truncated_bytes += segment.size - position;
         log_removal(
             &self.partition_dir.path(),
             next_offset,
@@ -652,9 +774,9 @@ impl Log {
             RemovalReason::IncompleteWrite,
         );
         self.truncate_segment(&mut segment, position)?;
-        segment.flush_indexes(self.disk.as_ref(), &self.partition_dir, false)?;
-        let base = segment.base;
-        self.segments[at] = segment;
+        segment.flush_indexes(self.disk.as_ref(), &self.partition_dir)?;
+
+        self.segments[segment_index] = segment;
         self.schedule_index_sync(base);
         Ok(None)
     }

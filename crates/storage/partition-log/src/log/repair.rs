@@ -139,18 +139,13 @@ impl DamagedSuffix {
     ///
     /// Fails on a disk error.
     pub fn move_to(&self, disk: &dyn Disk, dir: &Path, target: &Path) -> Result<(), DiskError> {
-        let sync = |path: &Path| {
-            disk.sync_dir(path)
-                .map_err(DiskError::context("sync", path))
-        };
+        let log_dir = target
+            .parent()
+            .expect("a partition directory should be in a log directory");
 
         disk.create_dir(target)
             .map_err(DiskError::context("create", target))?;
-        sync(
-            target
-                .parent()
-                .expect("a partition directory should be in a log directory"),
-        )?;
+        sync_dir(disk, log_dir)?;
 
         let mut names = disk
             .list_names(dir)
@@ -164,8 +159,8 @@ impl DamagedSuffix {
             }
         }
 
-        sync(target)?;
-        sync(dir)
+        sync_dir(disk, target)?;
+        sync_dir(disk, dir)
     }
 
     fn contains_file(&self, name: &str) -> bool {
@@ -176,4 +171,8 @@ impl DamagedSuffix {
             None => false,
         }
     }
+}
+
+fn sync_dir(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+    disk.sync_dir(dir).map_err(DiskError::context("sync", dir))
 }

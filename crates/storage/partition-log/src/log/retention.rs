@@ -115,25 +115,21 @@ impl Log {
         Ok(self.unlist_oldest_segments(expired.count)?)
     }
 
+    /// Selects the oldest segments that exceed a retention limit or are below the log start offset.
     fn find_expired_segments(
         &mut self,
         role: RetentionRole,
         now: Timestamp,
         high_watermark: Offset,
     ) -> Result<ExpiredSegments, ReadError> {
-        let mut surplus_bytes = match u64::try_from(self.config.retention_bytes) {
-            Ok(retention_bytes) if self.config.delete => {
-                self.size_bytes().saturating_sub(retention_bytes)
-            }
-            _ => 0,
-        };
+        let mut surplus_bytes = self.bytes_above_retention();
 
         let mut expired = ExpiredSegments::default();
-        for at in 0..self.segments.len() {
-            let end = self.segment_end(at);
-            let size = self.segments[at].size;
-            let is_active = at + 1 == self.segments.len();
-            let is_below_start = self.is_below_log_start(at);
+        for segment_index in 0..self.segments.len() {
+            let end = self.segment_end(segment_index);
+            let size = self.segments[segment_index].size;
+            let is_active = segment_index + 1 == self.segments.len();
+            let is_below_start = self.is_below_log_start(segment_index);
 
             // Stop at an empty segment only if it is the active one. An older segment that compaction emptied is
             // deleted when it expires, so that it does not block retention of the segments after it.
@@ -143,9 +139,10 @@ impl Log {
 
             // The age of a missing segment is unknown, so it expires with the next one. It is no loss if tiered storage
             // has its records.
-            if self.segments[at].is_missing && !is_below_start {
-                if self.config.tiered && end <= self.remote_end_offset && expired.count == at {
-                    expired.count = at + 1;
+            if self.segments[segment_index].is_missing && !is_below_start {
+                let is_uploaded = self.config.tiered && end <= self.remote_end_offset;
+                if is_uploaded && expired.count == segment_index {
+                    expired.count = segment_index + 1;
                 }
                 continue;
             }
@@ -153,7 +150,7 @@ impl Log {
             // As in Kafka, `retention.bytes` deletes a segment only if the log exceeds the limit by at least the
             // segment's size.
             let is_surplus = surplus_bytes > 0 && surplus_bytes >= size;
-            let is_too_old = self.is_too_old(at, role, now)?;
+            let is_too_old = self.is_too_old(segment_index, role, now)?;
             if !is_below_start && !is_surplus && !is_too_old {
                 break;
             }
@@ -169,37 +166,40 @@ impl Log {
             }
 
             surplus_bytes = surplus_bytes.saturating_sub(size);
-            expired.count = at + 1;
+            expired.count = segment_index + 1;
         }
 
         Ok(expired)
     }
 
-    /// Returns whether the segment at index `at` may be deleted because of its age.
+    /// Returns the number of bytes by which the log exceeds `retention.bytes`, if that limit applies.
+    fn bytes_above_retention(&self) -> u64 {
+        match u64::try_from(self.config.retention_bytes) {
+            Ok(retention_bytes) if self.config.delete => {
+                self.size_bytes().saturating_sub(retention_bytes)
+            }
+            _ => 0,
+        }
+    }
+
+    /// Returns whether a segment may be deleted because of its age.
     fn is_too_old(
         &mut self,
-        at: usize,
+        segment_index: usize,
         role: RetentionRole,
         now: Timestamp,
     ) -> Result<bool, ReadError> {
         let has_age_limit = self.config.delete && self.config.retention_ms >= 0;
         let may_use_own_clock = role == RetentionRole::Leader
             || self.config.tiered
-            || self.segment_end(at) <= self.log_start;
+            || self.segment_end(segment_index) <= self.log_start;
         if !has_age_limit || !may_use_own_clock {
             return Ok(false);
         }
 
-        let newest =
-            self.segments[at].largest_timestamp(self.disk.as_ref(), &self.partition_dir)?;
+        let newest = self.segments[segment_index]
+            .largest_timestamp(self.disk.as_ref(), &self.partition_dir)?;
         Ok(now.millis_since(newest) > self.config.retention_ms)
-    }
-
-    /// Returns the offset at which the segment at index `at` ends.
-    fn segment_end(&self, at: usize) -> Offset {
-        let next = self.segments.get(at + 1);
-
-        next.map_or(self.log_end, |next| next.base)
     }
 
     /// Deletes the segments that are entirely below the log start offset. Unlike Kafka, which waits for the next
@@ -227,7 +227,7 @@ impl Log {
 
     fn segment_count_below_log_start(&self) -> usize {
         (0..self.segments.len())
-            .take_while(|at| self.is_below_log_start(*at))
+            .take_while(|segment_index| self.is_below_log_start(*segment_index))
             .count()
     }
 
@@ -245,14 +245,14 @@ impl Log {
         })
     }
 
-    /// Returns whether the segment at index `at` lies entirely below the log start offset and is worth removing. The
+    /// Returns whether a segment lies entirely below the log start offset and is worth removing. The
     /// active segment is worth removing only if it has at least `MIN_BYTES_TO_ROLL_ON_DELETE` bytes.
-    fn is_below_log_start(&self, at: usize) -> bool {
-        match self.segments.get(at + 1) {
+    fn is_below_log_start(&self, segment_index: usize) -> bool {
+        match self.segments.get(segment_index + 1) {
             Some(next) => next.base <= self.log_start,
             None => {
                 self.log_end <= self.log_start
-                    && self.segments[at].size >= MIN_BYTES_TO_ROLL_ON_DELETE
+                    && self.segments[segment_index].size >= MIN_BYTES_TO_ROLL_ON_DELETE
             }
         }
     }
@@ -269,8 +269,10 @@ impl Log {
         if count == self.segments.len() {
             self.roll()?;
         }
-        self.sync_producer_snapshot(self.segments[count].base)?;
-        self.store_epochs_of_deleted_records(self.segments[count].base)?;
+
+        let new_first_base = self.segments[count].base;
+        self.sync_producer_snapshot(new_first_base)?;
+        self.store_epochs_of_deleted_records(new_first_base)?;
         self.begin_removal(0..count, None, reason)?;
 
         let mut dropped: Vec<Segment> = self.segments.drain(..count).collect();
@@ -278,21 +280,20 @@ impl Log {
         let mut paths = Vec::new();
         for segment in &dropped {
             for suffix in ["log", "index", "timeindex", "txnindex", SNAPSHOT] {
-                paths.extend(self.rename_with_deleted_suffix(
-                    self.partition_dir.segment_file_path(segment.base, suffix),
-                )?);
+                paths.extend(self.rename_with_deleted_suffix(segment.base, suffix)?);
             }
         }
         self.dir_entries_dirty = true;
 
-        let first = self.segments[0].base;
-        self.advance_local_start_offset(first);
+        self.advance_local_start_offset(new_first_base);
 
         // Remove only the leader epochs below the first segment's base offset, even if the log start offset is higher.
         // If the node crashes before checkpointing the log start offset, that offset falls back to the first segment's
         // base offset. Also keep the epochs of records in tiered storage, because they identify which remote segments
         // belong to this log.
-        self.epochs_dirty |= self.epochs.truncate_from_start(first.min(self.log_start()));
+        let epochs_start = new_first_base.min(self.log_start());
+        let have_epochs_changed = self.epochs.truncate_from_start(epochs_start);
+        self.epochs_dirty |= have_epochs_changed;
 
         // Until this flush, a crash can leave the epochs of deleted records, or bring back deleted segments. That
         // leaves no gap, because the changes of one directory become durable in order.
@@ -351,13 +352,17 @@ impl Log {
         )
     }
 
+    /// Adds `.deleted` to the name of a segment's file and returns the new path, or `None` if there is no such file.
     pub(super) fn rename_with_deleted_suffix(
         &self,
-        file: PathBuf,
+        base: Offset,
+        suffix: &str,
     ) -> Result<Option<PathBuf>, DiskError> {
+        let file = self.partition_dir.segment_file_path(base, suffix);
         let mut renamed = file.clone().into_os_string();
         renamed.push(".deleted");
         let renamed = PathBuf::from(renamed);
+
         match self.disk.rename(&file, &renamed) {
             Ok(()) => Ok(Some(renamed)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),

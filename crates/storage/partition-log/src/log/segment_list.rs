@@ -80,11 +80,14 @@ impl Log {
             log_removal(&self.partition_dir.path(), start, end, reason);
         }
 
-        let is_unlisted = self.take_durable_list_change().is_some_and(|change| {
-            change.removed.start == start
-                && Some(change.removed.end) == end
-                && change.replacement == replacement
-        });
+        let is_unlisted = match self.take_durable_list_change() {
+            Some(change) => {
+                change.removed.start == start
+                    && Some(change.removed.end) == end
+                    && change.replacement == replacement
+            }
+            None => false,
+        };
         let has_list = self.segments.len() > 1;
         if is_unlisted || !has_list {
             return Ok(());
@@ -168,16 +171,16 @@ impl Log {
         Ok(file)
     }
 
-    /// Makes the list match the segments of a log that has just been opened. `found` is the list before recovery.
-    pub(super) fn reconcile_segment_list(&self, found: &SegmentList) -> Result<(), DiskError> {
+    /// Makes the list match the segments of a log that has just been opened. `loaded` is the list before recovery.
+    pub(super) fn reconcile_segment_list(&self, loaded: &SegmentList) -> Result<(), DiskError> {
         let closed = self.closed_entries();
-        let is_unchanged = found.matches_file && found.entries == closed;
+        let is_unchanged = loaded.matches_file && loaded.entries == closed;
         if is_unchanged {
             return Ok(());
         }
 
         // A log that Kafka wrote has no list yet. Writing it without a sync keeps the first start fast.
-        let is_first_list = found.matches_file && found.entries.is_empty();
+        let is_first_list = loaded.matches_file && loaded.entries.is_empty();
         if is_first_list {
             return self.refresh_segment_list();
         }
@@ -257,6 +260,8 @@ impl SegmentList {
         Ok(())
     }
 
+    /// Compares one closed segment with its listed size. If they differ, updates the list and removes the files that
+    /// no longer apply.
     fn check_size(
         &mut self,
         disk: &dyn Disk,
@@ -273,11 +278,11 @@ impl SegmentList {
 
         // In any other log, recovery and the scrubber recognize the gap, and a crash can cause one.
         let may_have_gap = options.config.is_compacted || next_base <= options.first_dirty_offset;
-        let is_cut = may_have_gap && size < entry.size;
+        let has_shrunk = may_have_gap && size < entry.size;
         let has_grown = entry.size != UNKNOWN_SIZE && size > entry.size;
 
-        let is_emptied =
-            size == 0 && (is_cut || (may_have_gap && has_time_entries(files, entry.base)));
+        let had_records = has_shrunk || (may_have_gap && has_time_entries(files, entry.base));
+        let is_emptied = size == 0 && had_records;
         if is_emptied {
             let path = options.partition_dir.segment_file_path(entry.base, "log");
             disk.remove_file(&path)
@@ -287,7 +292,7 @@ impl SegmentList {
             return Ok(());
         }
 
-        if !is_cut && !has_grown {
+        if !has_shrunk && !has_grown {
             return Ok(());
         }
 
@@ -300,7 +305,7 @@ impl SegmentList {
         // A restored file has the records that counted as missing.
         self.remove_entries_in(entry.base.plus(1)..end);
 
-        if is_cut && end < next_base {
+        if has_shrunk && end < next_base {
             self.add_entry(end);
         }
         Ok(())
@@ -381,9 +386,9 @@ fn read_entries(disk: &dyn Disk, dir: &Path) -> Result<Vec<ListedSegment>, DiskE
 
 /// Returns whether the time index of a segment has entries. That of a segment which compaction has emptied has none.
 fn has_time_entries(files: &SegmentFileListing, base: Offset) -> bool {
-    let bytes = files.other_file_sizes.get(&(base, "timeindex".to_owned()));
-
-    bytes.is_some_and(|bytes| *bytes > 0)
+    files
+        .file_size(base, "timeindex")
+        .is_some_and(|bytes| bytes > 0)
 }
 
 /// Returns the offset after the last batch of `segment`. Returns `None` if the segment is corrupt, which recovery and
@@ -401,9 +406,9 @@ fn find_end(
     });
 
     match scanned {
-        Ok(_) => Ok((segment.base < end && end <= next_base).then_some(end)),
+        Ok(_) if segment.base < end && end <= next_base => Ok(Some(end)),
         Err(ReadError::Disk(error)) => Err(error),
-        Err(_) => Ok(None),
+        Ok(_) | Err(_) => Ok(None),
     }
 }
 
@@ -438,14 +443,17 @@ fn list_entries(segments: &[Segment]) -> Vec<ListedSegment> {
 }
 
 fn apply_change(entries: Vec<ListedSegment>, change: &ListChange) -> Vec<ListedSegment> {
-    let apply = |entry: ListedSegment| {
-        if change.replacement == Some(entry.base) {
-            return Some(ListedSegment::of_unknown_size(entry.base));
-        }
-        (!change.removed.contains(&entry.base)).then_some(entry)
-    };
+    let mut changed = Vec::with_capacity(entries.len());
 
-    entries.into_iter().filter_map(apply).collect()
+    for entry in entries {
+        if change.replacement == Some(entry.base) {
+            changed.push(ListedSegment::of_unknown_size(entry.base));
+        } else if !change.removed.contains(&entry.base) {
+            changed.push(entry);
+        }
+    }
+
+    changed
 }
 
 fn encode(entries: &[ListedSegment]) -> String {
@@ -470,9 +478,8 @@ fn decode(text: &str) -> Vec<ListedSegment> {
 
     let mut entries: Vec<ListedSegment> = Vec::new();
     for entry in lines.map_while(decode_line) {
-        if entries
-            .last()
-            .is_some_and(|previous| previous.base >= entry.base)
+        if let Some(previous) = entries.last()
+            && previous.base >= entry.base
         {
             break;
         }

@@ -82,11 +82,16 @@ impl Log {
     /// which the log has been uploaded.
     pub fn set_tiered(&mut self, from: Offset, to: Offset) {
         if self.config.tiered {
-            self.tiered_start = self
-                .tiered_start
-                .map(|start| start.max(from))
-                .filter(|start| *start < self.log_start);
+            self.advance_tiered_start(from);
             self.remote_end_offset = to;
+        }
+    }
+
+    /// Advances the log start offset in tiered storage to `offset`, and clears it once it reaches the local segments.
+    fn advance_tiered_start(&mut self, offset: Offset) {
+        if let Some(start) = self.tiered_start {
+            let advanced = start.max(offset);
+            self.tiered_start = (advanced < self.log_start).then_some(advanced);
         }
     }
 
@@ -106,14 +111,13 @@ impl Log {
 
     /// Advances the log start offset, whether it is local or in tiered storage.
     pub(super) fn advance_start_offset(&mut self, offset: Offset) {
-        self.tiered_start = self
-            .tiered_start
-            .map(|start| start.max(offset))
-            .filter(|start| *start < self.log_start);
+        self.advance_tiered_start(offset);
         if self.tiered_start.is_none() {
             self.log_start = self.log_start.max(offset);
         }
-        if self.forget_deleted_transactions(self.last_epoch()) {
+
+        let forgot_transactions = self.forget_deleted_transactions(self.last_epoch());
+        if forgot_transactions {
             self.require_flush();
         }
     }
@@ -123,8 +127,9 @@ impl Log {
     pub(super) fn advance_local_start_offset(&mut self, first: Offset) {
         let start = self.log_start();
         self.log_start = self.log_start.max(first);
-        self.tiered_start =
-            Some(start).filter(|start| self.config.tiered && *start < self.log_start);
+
+        let starts_in_tiered_storage = self.config.tiered && start < self.log_start;
+        self.tiered_start = starts_in_tiered_storage.then_some(start);
     }
 
     /// Returns the closed segments that end at or below `upper`, in order.
@@ -133,14 +138,15 @@ impl Log {
     ///
     /// Fails on a disk error or corrupt data.
     pub fn closed_segments(&mut self, upper: Offset) -> Result<Vec<ClosedSegment>, ReadError> {
-        let disk = Arc::clone(&self.disk);
         let mut closed = Vec::new();
-        for at in 1..self.segments.len() {
-            let end = self.segments[at].base;
+
+        for segment_index in 1..self.segments.len() {
+            let end = self.segments[segment_index].base;
             if end > upper {
                 break;
             }
-            let segment = &mut self.segments[at - 1];
+
+            let segment = &mut self.segments[segment_index - 1];
             if segment.is_missing && end <= self.remote_end_offset {
                 continue;
             }
@@ -149,14 +155,15 @@ impl Log {
                 break;
             }
 
-            let (base_offset, last_offset, bytes) = (segment.base, Offset(end.0 - 1), segment.size);
             closed.push(ClosedSegment {
-                base_offset,
-                last_offset,
-                bytes,
-                max_timestamp: segment.largest_timestamp(disk.as_ref(), &self.partition_dir)?,
+                base_offset: segment.base,
+                last_offset: Offset(end.0 - 1),
+                bytes: segment.size,
+                max_timestamp: segment
+                    .largest_timestamp(self.disk.as_ref(), &self.partition_dir)?,
             });
         }
+
         Ok(closed)
     }
 
@@ -166,47 +173,57 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn segment_files(&mut self, first: Offset) -> Result<Option<SegmentFiles>, DiskError> {
-        let at = self
+        let segment_index = self
             .segments
             .partition_point(|segment| segment.base < first);
-        let Some(end) = self.segments.get(at + 1).map(|next| next.base) else {
+        let Some(end) = self.next_segment_base(segment_index) else {
             return Ok(None);
         };
-        let disk = Arc::clone(&self.disk);
-        let segment = &mut self.segments[at];
+        let segment = &mut self.segments[segment_index];
         if segment.base != first {
             return Ok(None);
         }
+
         // Write the indexes before the upload, because recovery may have left their last entries buffered in memory.
-        segment.flush_indexes(disk.as_ref(), &self.partition_dir, false)?;
-        let log = segment.reader(disk.as_ref(), &self.partition_dir)?;
+        segment.flush_indexes(self.disk.as_ref(), &self.partition_dir)?;
+        let log = segment.reader(self.disk.as_ref(), &self.partition_dir)?;
         let has_aborted = segment.has_aborted;
         self.schedule_index_sync(first);
+
         let mut epochs = self.epochs.clone();
         epochs.truncate_from_end(end);
 
-        let open = |base, suffix| {
-            IndexFile::open(
-                disk.as_ref(),
-                self.partition_dir.segment_file_path(base, suffix),
-            )
-        };
-        let open_optional = |base, suffix| match open(base, suffix) {
-            Err(error) if error.is_not_found() => Ok(None),
-            result => result.map(Some),
-        };
-
         // Without its transaction index, the uploaded segment would expose aborted records.
-        let txn_index = has_aborted.then(|| open(first, "txnindex")).transpose()?;
+        let txn_index = if has_aborted {
+            Some(self.open_index_file(first, "txnindex")?)
+        } else {
+            None
+        };
 
         Ok(Some(SegmentFiles {
             log,
-            offset_index: open_optional(first, "index")?,
-            time_index: open_optional(first, "timeindex")?,
-            producer_snapshot: open_optional(end, SNAPSHOT)?,
+            offset_index: self.open_index_file_if_exists(first, "index")?,
+            time_index: self.open_index_file_if_exists(first, "timeindex")?,
+            producer_snapshot: self.open_index_file_if_exists(end, SNAPSHOT)?,
             txn_index,
             epochs: epochs.to_text(),
         }))
+    }
+
+    fn open_index_file(&self, base: Offset, suffix: &str) -> Result<IndexFile, DiskError> {
+        let path = self.partition_dir.segment_file_path(base, suffix);
+        IndexFile::open(self.disk.as_ref(), path)
+    }
+
+    fn open_index_file_if_exists(
+        &self,
+        base: Offset,
+        suffix: &str,
+    ) -> Result<Option<IndexFile>, DiskError> {
+        match self.open_index_file(base, suffix) {
+            Err(error) if error.is_not_found() => Ok(None),
+            result => result.map(Some),
+        }
     }
 
     /// Empties the log and restarts it at `offset`, with the leader epochs and producer state for that offset from
@@ -222,13 +239,11 @@ impl Log {
         epochs_text: &[u8],
         producers: &[u8],
     ) -> Result<(), LogError> {
-        let dir = self.partition_dir.path();
-        let file = dir.join(epochs::CHECKPOINT_FILE_NAME);
-        let snapshot = ProducerStates::from_snapshot(producers);
-        let producers = snapshot.ok_or_else(|| LogError::Malformed {
-            path: self.partition_dir.segment_file_path(offset, SNAPSHOT),
-            reason: "the producer snapshot from tiered storage cannot be parsed".into(),
-        })?;
+        let Some(producers) = ProducerStates::from_snapshot(producers) else {
+            let path = self.partition_dir.segment_file_path(offset, SNAPSHOT);
+            let reason = "the producer snapshot from tiered storage cannot be parsed";
+            return Err(LogError::malformed(path, reason));
+        };
 
         // No local batch can rebuild this state after a crash. Without the producers, an abort marker would abort
         // nothing, and without the epochs, the log would not recognize its remote segments.
@@ -238,16 +253,19 @@ impl Log {
         self.store_producers(offset)?;
         self.sync_producer_snapshot(offset)?;
 
+        let dir = self.partition_dir.path();
+        let file = dir.join(epochs::CHECKPOINT_FILE_NAME);
         self.disk
             .replace_atomically(&file, epochs_text)
             .map_err(DiskError::context("write", &file))?;
         self.epochs = LeaderEpochs::load(self.disk.as_ref(), &dir)?;
-        if self.epochs.truncate_from_end(offset) {
+        let had_later_epochs = self.epochs.truncate_from_end(offset);
+        if had_later_epochs {
             self.epochs.store(self.disk.as_ref(), &dir)?;
         }
 
         self.finish_restart()?;
-        self.tiered_start = Some(log_start).filter(|start| *start < offset);
+        self.tiered_start = (log_start < offset).then_some(log_start);
         Ok(())
     }
 }

@@ -47,14 +47,14 @@ impl Log {
     }
 
     fn store_tombstone_removal_offset(&mut self, offset: Offset) -> Result<(), DiskError> {
-        let (path, mut lines) = (
-            self.partition_dir.join(REMOVAL_OFFSET_FILE),
-            CheckpointBuilder::new(0),
-        );
+        let mut lines = CheckpointBuilder::new(0);
         lines.add_line(format_args!("{offset}"));
+
+        let path = self.partition_dir.join(REMOVAL_OFFSET_FILE);
         self.disk
             .replace_atomically(&path, lines.finish().as_bytes())
             .map_err(DiskError::context("write", &path))?;
+
         self.tombstone_removal_offset = offset;
         Ok(())
     }
@@ -69,12 +69,14 @@ pub(super) fn load_removal_offset(
     if !files.has_removal_offset {
         return Ok(Offset::ZERO);
     }
+
     let path = dir.join(REMOVAL_OFFSET_FILE);
     let Some([offset]) = read_checkpoint_lines::<1>(disk, &path)?.pop() else {
         return Ok(Offset::ZERO);
     };
-    offset.parse().map(Offset).map_err(|_| LogError::Malformed {
-        path,
-        reason: "the offset is not a number".into(),
-    })
+
+    match offset.parse() {
+        Ok(offset) => Ok(Offset(offset)),
+        Err(_) => Err(LogError::malformed(path, "the offset is not a number")),
+    }
 }

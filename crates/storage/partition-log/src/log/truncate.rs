@@ -3,36 +3,40 @@
 use super::files::list_snapshots;
 use super::open::read_error_to_log_error;
 use super::{Log, corruption_error};
+use crate::disk::Disk;
 use crate::epochs::LeaderEpochs;
 use crate::error::{DiskError, LogError, ReadError};
+use crate::partition_dir::PartitionDirPath;
 use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::removal::{RemovalReason, log_removal};
 use crate::segment::Segment;
+use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
 use types::Offset;
 
 impl Log {
-    /// Removes the segments from `at` onward, last first, so that a crash midway leaves no gap in the log. Returns
-    /// their size in bytes.
+    /// Removes the segments from `segment_index` onward, last first, so that a crash midway leaves no gap in the
+    /// log. Returns their size in bytes.
     pub(super) fn drop_segments_from(
         &mut self,
-        at: usize,
+        segment_index: usize,
         reason: RemovalReason,
     ) -> Result<u64, LogError> {
-        if at >= self.segments.len() {
+        if segment_index >= self.segments.len() {
             return Ok(0);
         }
-        self.begin_removal(at..self.segments.len(), None, reason)?;
+        self.begin_removal(segment_index..self.segments.len(), None, reason)?;
 
         // The offsets of a missing segment will be reused, so its aborted transactions must not apply to them.
-        if let Some(last) = self.segments[..at].last().filter(|last| last.is_missing) {
+        if let Some(last) = self.segments[..segment_index].last()
+            && last.is_missing
+        {
             let index = self.partition_dir.segment_file_path(last.base, "txnindex");
             self.remove_file_if_exists(&index)?;
         }
 
         let mut dropped_bytes = 0;
-        for segment in self.segments.split_off(at).into_iter().rev() {
+        for segment in self.segments.split_off(segment_index).into_iter().rev() {
             dropped_bytes += segment.size;
             self.remove_segment(segment)?;
         }
@@ -44,7 +48,9 @@ impl Log {
 
     /// Gives the last segment an empty file if it is a placeholder, because it is about to receive appends.
     fn replace_missing_active_segment(&mut self) -> Result<(), DiskError> {
-        if let Some(last) = self.segments.last_mut().filter(|last| last.is_missing) {
+        if let Some(last) = self.segments.last_mut()
+            && last.is_missing
+        {
             *last = Segment::create(self.disk.as_ref(), &self.partition_dir, last.base)?;
             self.dir_entries_dirty = true;
         }
@@ -54,17 +60,15 @@ impl Log {
     /// Removes a segment's files immediately, even if they are being read, because the truncated offsets will be reused
     /// for other records.
     fn remove_segment(&self, mut segment: Segment) -> Result<(), DiskError> {
-        segment
-            .take_file()
-            .iter()
-            .for_each(|file| file.force_close());
-        ["log", "index", "timeindex", "txnindex", SNAPSHOT]
-            .iter()
-            .try_for_each(|suffix| {
-                self.remove_file_if_exists(
-                    &self.partition_dir.segment_file_path(segment.base, suffix),
-                )
-            })
+        if let Some(file) = segment.take_file() {
+            file.force_close();
+        }
+
+        for suffix in ["log", "index", "timeindex", "txnindex", SNAPSHOT] {
+            let path = self.partition_dir.segment_file_path(segment.base, suffix);
+            self.remove_file_if_exists(&path)?;
+        }
+        Ok(())
     }
 
     /// Empties a log that ends below its checkpointed log start offset, and restarts it at that `offset`, as Kafka
@@ -87,6 +91,7 @@ impl Log {
             self.remove_segment(segment)?;
         }
         self.sync_dir()?;
+
         self.segments.push(last);
         self.unsynced_files.clear();
         self.truncate_fully(offset)
@@ -102,6 +107,7 @@ impl Log {
         position: u64,
     ) -> Result<(), DiskError> {
         segment.truncate(self.disk.as_ref(), &self.partition_dir, position)?;
+
         let log_path = self.partition_dir.segment_file_path(segment.base, "log");
         segment
             .file(self.disk.as_ref(), &self.partition_dir)?
@@ -149,11 +155,7 @@ impl Log {
         if offset <= self.segments[0].base {
             return Offset::ZERO;
         }
-        let at = self
-            .segments
-            .partition_point(|segment| segment.base < offset)
-            .saturating_sub(1);
-        self.segments[at].base
+        self.segments[self.segment_index_below(offset)].base
     }
 
     /// Lowers the recovery point and the synced offset in preparation for a truncation to `offset`. Call this before
@@ -171,23 +173,19 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn sync_after_truncation(&mut self) -> Result<(), DiskError> {
-        let (disk, dir) = (Arc::clone(&self.disk), self.partition_dir.clone());
-        let ends: Vec<Offset> = self
-            .segments
-            .iter()
-            .skip(1)
-            .map(|next| next.base)
-            .chain([self.log_end])
-            .collect();
-        for (segment, end) in self.segments.iter_mut().zip(ends) {
-            if end >= self.recovery_point && !segment.is_missing {
-                let path = dir.segment_file_path(segment.base, "log");
-                segment
-                    .file(disk.as_ref(), &dir)?
-                    .sync_data()
-                    .map_err(DiskError::context("sync", &path))?;
+        for segment_index in 0..self.segments.len() {
+            let is_flushed = self.segment_end(segment_index) < self.recovery_point;
+            if is_flushed || self.segments[segment_index].is_missing {
+                continue;
             }
+
+            let path = self.segment_path(segment_index, "log");
+            let file =
+                self.segments[segment_index].file(self.disk.as_ref(), &self.partition_dir)?;
+            file.sync_data()
+                .map_err(DiskError::context("sync", &path))?;
         }
+
         self.sync_dir()
     }
 
@@ -204,36 +202,31 @@ impl Log {
         if offset >= self.log_end || offset <= self.segments[0].base {
             return Ok(None);
         }
+
+        let disk = self.disk.as_ref();
+        let dir = &self.partition_dir;
+
         // Producer state is replayed from the last snapshot that remains.
-        let (disk, dir) = (self.disk.as_ref(), &self.partition_dir);
         let snapshots = list_snapshots(disk, &dir.path())?;
-        let last_snapshot = snapshots.into_iter().rfind(|at| *at < offset);
+        let last_snapshot = snapshots.into_iter().rfind(|snapshot| *snapshot < offset);
         let from = last_snapshot.unwrap_or(Offset::ZERO);
-        let first = self
-            .segments
-            .partition_point(|segment| segment.base <= from)
-            .saturating_sub(1);
-        for segment in self.segments[first..]
-            .iter_mut()
-            .take_while(|segment| segment.base < offset)
-        {
+
+        let first = self.segment_index_for(from);
+        for segment in &mut self.segments[first..] {
+            if segment.base >= offset {
+                break;
+            }
+
             // After the truncation, these headers will be read from the file.
             segment.clear_tail()?;
 
-            let scanned = segment
-                .locate_by_offset(disk, dir, from)
-                .and_then(|start| match start {
-                    Some(start) => segment.scan_for_batch(disk, dir, start.position, |batch| {
-                        batch.last_offset() >= offset
-                    }),
-                    None => Ok(None),
-                });
-            match scanned {
-                Ok(_) => {}
+            match read_headers(segment, disk, dir, from..offset) {
+                Ok(()) => {}
                 Err(ReadError::Disk(error)) => return Err(error.into()),
                 Err(_) => return Ok(Some(from.max(segment.base))),
             }
         }
+
         Ok(None)
     }
 
@@ -251,34 +244,78 @@ impl Log {
         if offset >= self.log_end {
             return Ok(());
         }
-        let first = self.segments[0].base;
-        if offset < first || (offset == first && self.tiered_start.is_none()) {
-            return self
-                .truncate_fully(self.tiered_start.map_or(offset, |start| start.min(offset)));
+
+        let first_base = self.segments[0].base;
+        let removes_all_segments =
+            offset < first_base || (offset == first_base && self.tiered_start.is_none());
+        if removes_all_segments {
+            let new_start = self.tiered_start.map_or(offset, |start| start.min(offset));
+            return self.truncate_fully(new_start);
         }
-        let at = self
-            .segments
-            .partition_point(|segment| segment.base < offset)
-            .saturating_sub(1);
-        let disk = Arc::clone(&self.disk);
-        let dir = self.partition_dir.clone();
-        let segment = &mut self.segments[at];
-        let (base, log_path) = (segment.base, dir.segment_file_path(segment.base, "log"));
-        let position = if offset == base {
-            0
-        } else {
-            let found = segment.locate_by_offset(disk.as_ref(), &dir, offset);
-            found
-                .map_err(|error| read_error_to_log_error(error, &log_path))?
-                .map_or(segment.size, |found| found.position)
-        };
+
+        let segment_index = self.segment_index_below(offset);
+        let position = self.truncation_position(segment_index, offset)?;
+
         self.truncation_count += 1;
         self.max_timestamp_scan = None;
         self.require_flush();
+        self.truncate_segments(segment_index, position, offset)?;
+
+        self.find_end()?;
+        if self.log_end > offset {
+            // The log still ends above `offset`, so the index must have pointed to the wrong batch. Indexes have no
+            // checksum, so this is the only way to notice the corruption.
+            let reason = format!(
+                "cannot truncate the log to offset {offset}: the offset index points to a batch after that offset"
+            );
+            return Err(corruption_error(
+                self.segment_path(segment_index, "log"),
+                0,
+                reason,
+            ));
+        }
+
+        self.truncate_state_to_log_end(segment_index)
+    }
+
+    /// Returns the position in a segment of the first batch that a truncation to `offset` removes.
+    fn truncation_position(
+        &mut self,
+        segment_index: usize,
+        offset: Offset,
+    ) -> Result<u64, LogError> {
+        let log_path = self.segment_path(segment_index, "log");
+        let segment = &mut self.segments[segment_index];
+        if offset == segment.base {
+            return Ok(0);
+        }
+
+        match segment.locate_by_offset(self.disk.as_ref(), &self.partition_dir, offset) {
+            Ok(Some(batch)) => Ok(batch.position),
+            Ok(None) => Ok(segment.size),
+            Err(error) => Err(read_error_to_log_error(error, &log_path)),
+        }
+    }
+
+    /// Truncates a segment at `position`, where the records from `offset` onward start, and removes the later segments.
+    fn truncate_segments(
+        &mut self,
+        segment_index: usize,
+        position: u64,
+        offset: Offset,
+    ) -> Result<(), LogError> {
+        let base = self.segments[segment_index].base;
         self.record_truncation_in_wal(base, position)?;
-        self.drop_segments_from(at + 1, RemovalReason::Truncation)?;
-        if position < self.segments[at].size {
-            log_removal(&dir.path(), offset, None, RemovalReason::Truncation);
+        self.drop_segments_from(segment_index + 1, RemovalReason::Truncation)?;
+
+        if position < self.segments[segment_index].size {
+            log_removal(
+                &self.partition_dir.path(),
+                offset,
+                None,
+                RemovalReason::Truncation,
+            );
+
             let mut segment = self
                 .segments
                 .pop()
@@ -287,26 +324,27 @@ impl Log {
             self.segments.push(segment);
             truncated?;
         }
+
         self.record_truncation_in_wal(base, position)?;
-        self.find_end()?;
-        if self.log_end > offset {
-            // The log still ends above `offset`, so the index must have pointed to the wrong batch. Indexes have no
-            // checksum, so this is the only way to notice the corruption.
-            let reason = format!(
-                "cannot truncate the log to offset {offset}: the offset index points to a batch after that offset"
-            );
-            return Err(corruption_error(log_path, 0, reason));
-        }
+        Ok(())
+    }
+
+    /// Removes the offsets, leader epochs and producer state that a truncation has left above the log end offset.
+    fn truncate_state_to_log_end(&mut self, last_segment_index: usize) -> Result<(), LogError> {
         self.lower_synced_offsets_to(self.log_end);
         self.log_start = self.log_start.min(self.log_end);
         self.first_dirty_offset = self.first_dirty_offset.min(self.log_end);
         self.forget_uploads_past_log_end();
         self.limit_tombstone_removal_offset()?;
-        if self.epochs.truncate_from_end(self.log_end) {
+
+        let have_epochs_changed = self.epochs.truncate_from_end(self.log_end);
+        if have_epochs_changed {
             self.epochs
                 .store(self.disk.as_ref(), &self.partition_dir.path())?;
         }
-        self.truncate_txn_index(at, self.log_end)?;
+
+        self.truncate_txn_index(last_segment_index, self.log_end)?;
+
         self.producers = ProducerStates::default();
         let snapshots = list_snapshots(self.disk.as_ref(), &self.partition_dir.path())?;
         self.load_producers(&snapshots, None).map(drop)
@@ -335,8 +373,11 @@ impl Log {
         let segment = Segment::create(self.disk.as_ref(), &self.partition_dir, first)?;
         let old = std::mem::replace(&mut self.segments, vec![segment]);
         self.sync_dir()?;
-        old.into_iter()
-            .try_for_each(|segment| self.remove_segment(segment))?;
+
+        for segment in old {
+            self.remove_segment(segment)?;
+        }
+
         self.log_end = first;
         self.lower_synced_offsets_to(first);
         self.dir_entries_dirty = true;
@@ -399,4 +440,20 @@ impl Log {
 
         Ok(self.record_truncation_in_wal(Offset::ZERO, 0)?)
     }
+}
+
+/// Reads the headers of a segment's batches, from the one that reaches the start of `offsets` to the one that reaches
+/// the end.
+fn read_headers(
+    segment: &mut Segment,
+    disk: &dyn Disk,
+    dir: &PartitionDirPath,
+    offsets: Range<Offset>,
+) -> Result<(), ReadError> {
+    if let Some(first) = segment.locate_by_offset(disk, dir, offsets.start)? {
+        segment.scan_for_batch(disk, dir, first.position, |header| {
+            header.last_offset() >= offsets.end
+        })?;
+    }
+    Ok(())
 }

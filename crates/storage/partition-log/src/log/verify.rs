@@ -4,7 +4,7 @@
 //! size of a segment nor the position of a batch, so indexes and readers are unaffected, and an interrupted patch can
 //! be repeated.
 
-use super::{Log, read_marker};
+use super::{Log, invalid_base_offset_reason, read_marker};
 use crate::TxnEntry;
 use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
 use crate::disk::{DiskFile, OpenMode};
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use types::{Offset, ProducerId};
+use types::{LeaderEpoch, Offset, ProducerId};
 
 /// The unit in which a scan restores the page cache to its previous state. It matches the alignment of
 /// [`DiskFile::evict_from_cache`].
@@ -89,6 +89,14 @@ pub enum PatchOutcome {
     Mismatch,
 }
 
+/// The start of a batch in a segment.
+#[derive(Clone, Copy)]
+struct BatchStart {
+    position: u64,
+    /// The offset at which the preceding batch ends.
+    expected_offset: Offset,
+}
+
 /// A verification of one segment's batches that is in progress.
 pub struct SegmentScan {
     file: Arc<dyn DiskFile>,
@@ -106,8 +114,8 @@ pub struct SegmentScan {
     next_offset: Offset,
     /// The offset that was looked up in the index, until the batch at the indexed position has proved the index right.
     unconfirmed_lookup: Option<Offset>,
-    /// The position and expected offset of the previous batch, if an offset gap precedes that batch.
-    after_gap: Option<(u64, Offset)>,
+    /// The start of the previous batch, if an offset gap precedes that batch.
+    after_gap: Option<BatchStart>,
     /// The segment's transaction index by marker offset. `None` if compaction may have rewritten the segment.
     aborted: Option<BTreeMap<Offset, TxnEntry>>,
     /// For each open transaction, the first of its offsets that the scan has seen.
@@ -146,31 +154,41 @@ impl SegmentScan {
     /// Returns the first invalid batch. A batch that cannot be read counts as invalid.
     pub fn verify_next(&mut self, bytes_max: u64) -> Result<u64, Corruption> {
         if self.was_cached.is_empty() {
-            let len = |start: u64| {
-                usize::try_from(self.size - start)
-                    .unwrap_or(usize::MAX)
-                    .min(CACHE_CHUNK_BYTES)
-            };
-            let starts = (0..self.size).step_by(CACHE_CHUNK_BYTES);
-            self.was_cached = starts
-                .map(|start| self.file.is_in_page_cache(start, len(start)))
-                .collect();
+            self.record_page_cache_state();
         }
+
         let mut verified = 0;
         while self.position < self.size && verified < bytes_max {
             let start = self.position;
             verified += self.verify_batch()?;
             self.restore_page_cache(start..self.position);
         }
-        if self.position >= self.size && self.next_offset < self.offsets.end && !self.may_end_early
-        {
+
+        let is_finished = self.position >= self.size;
+        if is_finished && self.next_offset < self.offsets.end && !self.may_end_early {
             let reason = format!(
                 "the segment ends at offset {} instead of {}",
                 self.next_offset, self.offsets.end
             );
-            return Err(self.corruption((self.position, self.next_offset), reason));
+            return Err(self.corruption(self.next_batch_start(), reason));
         }
         Ok(verified)
+    }
+
+    /// Records which chunks of the file are in the page cache.
+    fn record_page_cache_state(&mut self) {
+        for start in (0..self.size).step_by(CACHE_CHUNK_BYTES) {
+            let remaining_bytes = usize::try_from(self.size - start).unwrap_or(usize::MAX);
+            let len = remaining_bytes.min(CACHE_CHUNK_BYTES);
+            self.was_cached.push(self.file.is_in_page_cache(start, len));
+        }
+    }
+
+    fn next_batch_start(&self) -> BatchStart {
+        BatchStart {
+            position: self.position,
+            expected_offset: self.next_offset,
+        }
     }
 
     /// Verifies the next batch and returns its size, or restarts the scan if the index was wrong.
@@ -178,9 +196,12 @@ impl SegmentScan {
         let read = self
             .buffer
             .read_batch(self.file.as_ref(), &self.path, self.position, self.size);
-        if let Some(wanted) = self.unconfirmed_lookup.take() {
+
+        if let Some(lookup_offset) = self.unconfirmed_lookup.take() {
             match &read {
-                Ok(header) if (self.offsets.start..=wanted).contains(&header.base_offset) => {
+                Ok(header)
+                    if (self.offsets.start..=lookup_offset).contains(&header.base_offset) =>
+                {
                     self.next_offset = header.base_offset;
                 }
                 Ok(_) | Err(_) => {
@@ -189,15 +210,9 @@ impl SegmentScan {
                 }
             }
         }
-        let here = (self.position, self.next_offset);
-        let header = read.map_err(|reason| match reason {
-            InvalidBatchReason::Disk(error) => self.corruption(here, error.to_string()),
-            InvalidBatchReason::Bytes(reason) => self.corruption(here, reason),
-            InvalidBatchReason::LegacyFormat(version) => {
-                let path = self.path.clone();
-                self.corruption(here, LogError::LegacyFormat { path, version }.to_string())
-            }
-        })?;
+
+        let start = self.next_batch_start();
+        let header = read.map_err(|reason| self.corruption(start, self.describe(reason)))?;
         self.check_unprotected_fields(&header)?;
         self.check_txn_index(&header)?;
 
@@ -205,45 +220,61 @@ impl SegmentScan {
         self.verified_crc
             .update(bytes.expect("the batch that was just read should be in the buffer"));
 
-        self.after_gap = (header.base_offset > self.next_offset).then_some(here);
+        let follows_gap = header.base_offset > self.next_offset;
+        self.after_gap = follows_gap.then_some(start);
         self.position += header.size as u64;
         self.next_offset = header.next_offset();
         Ok(header.size as u64)
     }
 
+    fn describe(&self, reason: InvalidBatchReason) -> String {
+        match reason {
+            InvalidBatchReason::Disk(error) => error.to_string(),
+            InvalidBatchReason::Bytes(reason) => reason,
+            InvalidBatchReason::LegacyFormat(version) => {
+                let path = self.path.clone();
+                LogError::LegacyFormat { path, version }.to_string()
+            }
+        }
+    }
+
     /// Checks the base offset and the leader epoch, which the CRC does not cover.
     fn check_unprotected_fields(&self, header: &BatchHeader) -> Result<(), Corruption> {
-        let (here, base) = ((self.position, self.next_offset), header.base_offset);
-        if base < self.next_offset
-            || base >= self.offsets.end
-            || header.last_offset() >= self.offsets.end
+        let start = self.next_batch_start();
+        let base = header.base_offset;
+
+        let has_valid_offsets = (self.next_offset..self.offsets.end).contains(&base)
+            && header.last_offset() < self.offsets.end;
+        if !has_valid_offsets {
+            let reason = invalid_base_offset_reason(base, self.next_offset);
+
+            // If the previous batch seemed to follow a gap, its base offset may be the corrupt one.
+            return Err(self.corruption(self.after_gap.unwrap_or(start), reason));
+        }
+
+        if let Some(epoch) = self.epochs.epoch_for_offset(base)
+            && header.leader_epoch != LeaderEpoch::NONE
+            && header.leader_epoch != epoch
         {
             let reason = format!(
-                "batch has invalid base offset {base}; the preceding data ends at offset {}",
-                here.1
+                "batch has leader epoch {}, but epoch {epoch} was expected",
+                header.leader_epoch
             );
-            // If the previous batch seemed to follow a gap, its base offset may be the corrupt one.
-            return Err(self.corruption(self.after_gap.unwrap_or(here), reason));
+            return Err(self.corruption(start, reason));
         }
-        match self.epochs.epoch_for_offset(base) {
-            Some(epoch) if header.leader_epoch.0 != -1 && epoch != header.leader_epoch => {
-                let reason = format!(
-                    "batch has leader epoch {}, but epoch {epoch} was expected",
-                    header.leader_epoch
-                );
-                Err(self.corruption(here, reason))
-            }
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     /// Checks that the transaction index lists an aborted transaction whose records the scan has seen. Without that
     /// entry, `read_committed` consumers receive the records.
     fn check_txn_index(&mut self, header: &BatchHeader) -> Result<(), Corruption> {
-        let is_relevant = header.has_producer_id() && header.last_offset() >= self.log_start;
-        let Some(aborted) = self.aborted.as_ref().filter(|_| is_relevant) else {
+        let Some(aborted) = &self.aborted else {
             return Ok(());
         };
+        if !header.has_producer_id() || header.last_offset() < self.log_start {
+            return Ok(());
+        }
+
         if !header.is_control() {
             if header.is_transactional() && header.record_count > 0 {
                 self.open_txns
@@ -252,6 +283,7 @@ impl SegmentScan {
             }
             return Ok(());
         }
+
         let Some(first) = self.open_txns.remove(&header.producer_id) else {
             return Ok(());
         };
@@ -260,53 +292,64 @@ impl SegmentScan {
                 && entry.first_offset <= first
                 && entry.last_stable_offset <= header.next_offset()
         });
+
         // After an offset gap, the marker's base offset may be what is corrupt.
-        if is_listed || header.base_offset > self.next_offset {
+        let follows_gap = header.base_offset > self.next_offset;
+        if is_listed || follows_gap || !self.is_abort_marker(header) {
             return Ok(());
         }
-        let here = (self.position, self.next_offset);
-        let bytes = self
-            .buffer
-            .read_at(self.file.as_ref(), self.position, header.size, header.size)
-            .ok();
-        let marker = bytes.and_then(|bytes| read_marker(header, &[bytes.get(..header.size)?]));
-        if marker.is_none_or(|(_, commits)| commits) {
-            return Ok(());
-        }
+
         let reason = format!(
             "the .txnindex file has no valid entry for the aborted transaction at offset {first}"
         );
         Err(Corruption {
             kind: CorruptionKind::TxnIndex,
-            ..self.corruption(here, reason)
+            ..self.corruption(self.next_batch_start(), reason)
         })
+    }
+
+    /// Returns whether the control batch that is being verified can be read, and is an abort marker.
+    fn is_abort_marker(&mut self, header: &BatchHeader) -> bool {
+        let read = self
+            .buffer
+            .read_at(self.file.as_ref(), self.position, header.size, header.size);
+        let Some(batch) = read.ok().and_then(|bytes| bytes.get(..header.size)) else {
+            return false;
+        };
+
+        match read_marker(header, &[batch]) {
+            Some((_, is_commit)) => !is_commit,
+            None => false,
+        }
     }
 
     /// Evicts the chunks that end within `range`, unless they were cached before the scan.
     fn restore_page_cache(&self, range: Range<u64>) {
-        let chunk = CACHE_CHUNK_BYTES as u64;
-        let end = if range.end >= self.size {
-            self.size.div_ceil(chunk)
+        let chunk_bytes = CACHE_CHUNK_BYTES as u64;
+        let first_chunk = range.start / chunk_bytes;
+        let end_chunk = if range.end >= self.size {
+            self.size.div_ceil(chunk_bytes)
         } else {
-            range.end / chunk
+            range.end / chunk_bytes
         };
-        let is_cold =
-            |at: &u64| usize::try_from(*at).is_ok_and(|at| self.was_cached.get(at) == Some(&false));
-        for at in (range.start / chunk..end).filter(is_cold) {
-            self.file.evict_from_cache(at * chunk, CACHE_CHUNK_BYTES);
+
+        for chunk in first_chunk..end_chunk {
+            let index = usize::try_from(chunk).unwrap_or(usize::MAX);
+            if self.was_cached.get(index) == Some(&false) {
+                self.file
+                    .evict_from_cache(chunk * chunk_bytes, CACHE_CHUNK_BYTES);
+            }
         }
     }
 
-    fn corruption(&self, (position, offset): (u64, Offset), reason: String) -> Corruption {
-        let (segment, closed_size) = (self.offsets.start, self.is_closed.then_some(self.size));
-        let truncation_count = self.truncation_count;
+    fn corruption(&self, batch: BatchStart, reason: String) -> Corruption {
         Corruption {
-            segment,
-            position,
-            offset,
+            segment: self.offsets.start,
+            position: batch.position,
+            offset: batch.expected_offset,
             reason,
-            closed_size,
-            truncation_count,
+            closed_size: self.is_closed.then_some(self.size),
+            truncation_count: self.truncation_count,
             kind: CorruptionKind::Batch,
         }
     }
@@ -354,56 +397,61 @@ impl Log {
     /// Fails if the segment or its index cannot be opened.
     pub fn start_verification(&mut self, from: Offset) -> Result<Option<SegmentScan>, DiskError> {
         // An offline log may have no segment.
-        let from = from.max(
-            self.segments
-                .first()
-                .map_or(self.log_end, |first| first.base),
-        );
+        let first_base = self
+            .segments
+            .first()
+            .map_or(self.log_end, |first| first.base);
+        let from = from.max(first_base);
         if from >= self.log_end || self.offline.is_some() {
             return Ok(None);
         }
-        let mut at = self
-            .segments
-            .partition_point(|segment| segment.base <= from)
-            .saturating_sub(1);
+
         // Missing segments are reported when the log is opened. The active segment is never one of them.
-        while self.segments[at].is_missing {
-            at += 1;
+        let mut segment_index = self.segment_index_for(from);
+        while self.segments[segment_index].is_missing {
+            segment_index += 1;
         }
 
-        let next_base = self.segments.get(at + 1).map(|next| next.base);
-        let may_end_early = next_base.is_none_or(|next| self.may_have_gap_before(next));
-        let is_original = !self.may_have_gap_before(next_base.unwrap_or(self.log_end));
-        let aborted = is_original.then(|| self.read_txn_index(at)).transpose()?;
-        let segment = &mut self.segments[at];
-        segment.write_buffered()?;
-        let size = segment.size;
-        // Start at an earlier batch, because an indexed batch that is corrupt cannot be told from a corrupt index.
-        let indexed = match from > segment.base {
-            true => segment.indexed_position_for_offset(
-                self.disk.as_ref(),
-                &self.partition_dir,
-                from.plus(-1),
-            )?,
-            false => 0,
+        self.open_segment_scan(segment_index, from).map(Some)
+    }
+
+    /// Opens a segment for a verification that starts at or shortly before offset `from`.
+    fn open_segment_scan(
+        &mut self,
+        segment_index: usize,
+        from: Offset,
+    ) -> Result<SegmentScan, DiskError> {
+        let offsets = self.segments[segment_index].base..self.segment_end(segment_index);
+        let is_closed = segment_index + 1 < self.segments.len();
+
+        let may_be_compacted = self.may_have_gap_before(offsets.end);
+        let aborted = if may_be_compacted {
+            None
+        } else {
+            Some(self.read_txn_index(segment_index)?)
         };
-        let position = if indexed < size { indexed } else { 0 };
-        let path = self.partition_dir.segment_file_path(segment.base, "log");
-        Ok(Some(SegmentScan {
-            file: self
-                .disk
-                .open(&path, OpenMode::Read)
-                .map_err(DiskError::context("open", &path))?,
+
+        self.segments[segment_index].write_buffered()?;
+        let position = self.verification_start_position(segment_index, from)?;
+
+        let path = self.segment_path(segment_index, "log");
+        let file = self
+            .disk
+            .open(&path, OpenMode::Read)
+            .map_err(DiskError::context("open", &path))?;
+
+        Ok(SegmentScan {
+            file,
             path,
-            offsets: segment.base..next_base.unwrap_or(self.log_end),
+            next_offset: offsets.start,
+            offsets,
             log_start: self.log_start,
-            size,
-            is_closed: next_base.is_some(),
-            may_end_early,
+            size: self.segments[segment_index].size,
+            is_closed,
+            may_end_early: !is_closed || may_be_compacted,
             epochs: self.epochs.clone(),
             truncation_count: self.truncation_count,
             position,
-            next_offset: segment.base,
             unconfirmed_lookup: (position > 0).then_some(from),
             after_gap: None,
             aborted,
@@ -411,22 +459,45 @@ impl Log {
             buffer: ScanBuffer::default(),
             verified_crc: RunningCrc32c::default(),
             was_cached: Vec::new(),
-        }))
+        })
     }
 
-    /// Returns the transaction index of segment `at` by marker offset.
-    fn read_txn_index(&self, at: usize) -> Result<BTreeMap<Offset, TxnEntry>, DiskError> {
-        if !self.segments[at].has_aborted {
+    /// Returns the position of an indexed batch before offset `from`, or 0 if the segment has none.
+    fn verification_start_position(
+        &mut self,
+        segment_index: usize,
+        from: Offset,
+    ) -> Result<u64, DiskError> {
+        let segment = &mut self.segments[segment_index];
+        if from <= segment.base {
+            return Ok(0);
+        }
+
+        // Start at an earlier batch, because an indexed batch that is corrupt cannot be told from a corrupt index.
+        let indexed = segment.indexed_position_for_offset(
+            self.disk.as_ref(),
+            &self.partition_dir,
+            from.plus(-1),
+        )?;
+        Ok(if indexed < segment.size { indexed } else { 0 })
+    }
+
+    /// Returns the transaction index of a segment by marker offset.
+    fn read_txn_index(
+        &self,
+        segment_index: usize,
+    ) -> Result<BTreeMap<Offset, TxnEntry>, DiskError> {
+        if !self.segments[segment_index].has_aborted {
             return Ok(BTreeMap::new());
         }
-        let path = self
-            .partition_dir
-            .segment_file_path(self.segments[at].base, "txnindex");
+
+        let path = self.segment_path(segment_index, "txnindex");
         let bytes = self
             .disk
             .read(&path)
             .map_err(DiskError::context("read", &path))?
             .unwrap_or_default();
+
         Ok(TxnEntry::parse_all(&bytes)
             .map(|entry| (entry.last_offset, entry))
             .collect())
@@ -448,23 +519,24 @@ impl Log {
         self.corrupt_segment(corruption).is_some()
     }
 
+    /// Returns the index of the segment that has `corruption`, or `None` if that no longer applies.
     fn corrupt_segment(&self, corruption: &Corruption) -> Option<usize> {
-        let at = self
+        let segment_index = self
             .segments
             .binary_search_by_key(&corruption.segment, |segment| segment.base)
             .ok()?;
-        if corruption.kind == CorruptionKind::MissingSegment {
-            let is_needed = |offsets: Range<Offset>| offsets.start == corruption.segment;
-            return self.missing_segments().any(is_needed).then_some(at);
-        }
 
-        let is_same = corruption
-            .closed_size
-            .is_none_or(|size| size == self.segments[at].size);
-        // A truncation does not shorten a closed segment without changing its size.
-        let is_kept = corruption.closed_size.is_some()
-            || corruption.truncation_count == self.truncation_count;
-        (is_same && is_kept).then_some(at)
+        let still_applies = if corruption.kind == CorruptionKind::MissingSegment {
+            self.missing_segments()
+                .any(|offsets| offsets.start == corruption.segment)
+        } else if let Some(closed_size) = corruption.closed_size {
+            // A truncation does not shorten a closed segment without changing its size.
+            closed_size == self.segments[segment_index].size
+        } else {
+            corruption.truncation_count == self.truncation_count
+        };
+
+        still_applies.then_some(segment_index)
     }
 
     /// Overwrites corrupt batches with their copies in `fetched`, which holds another replica's batches from
@@ -479,66 +551,87 @@ impl Log {
         fetched: &[u8],
     ) -> Result<PatchOutcome, DiskError> {
         // A transaction index cannot be fetched. It is written again when the replica is rebuilt.
-        let can_patch = self.offline.is_none() && corruption.kind != CorruptionKind::TxnIndex;
-        let Some(at) = self.corrupt_segment(corruption).filter(|_| can_patch) else {
+        if self.offline.is_some() || corruption.kind == CorruptionKind::TxnIndex {
+            return Ok(PatchOutcome::Mismatch);
+        }
+        let Some(segment_index) = self.corrupt_segment(corruption) else {
             return Ok(PatchOutcome::Mismatch);
         };
-        if self.segments[at].is_missing {
-            return Ok(self.check_source_of_missing_segment(at, fetched));
+        if self.segments[segment_index].is_missing {
+            return Ok(self.check_source_of_missing_segment(segment_index, fetched));
         }
 
-        let path = self
-            .partition_dir
-            .segment_file_path(corruption.segment, "log");
-        let file = self.segments[at].file(self.disk.as_ref(), &self.partition_dir)?;
-        self.segments[at].clear_tail()?;
+        let file = self.segments[segment_index].file(self.disk.as_ref(), &self.partition_dir)?;
+        self.segments[segment_index].clear_tail()?;
 
-        let (mut position, mut next_offset) = (corruption.position, corruption.offset);
-        let (mut outcome, mut written) = (PatchOutcome::Mismatch, 0);
-        for batch in Batches::new(fetched) {
-            let Some(batch) = batch.ok().filter(|batch| batch.verify_crc().is_ok()) else {
-                if outcome == PatchOutcome::Mismatch && !ends_after_valid_batches(fetched) {
-                    outcome = PatchOutcome::SourceCorrupt;
-                }
-                break;
-            };
-            let mut local = vec![0; batch.header.size];
-            // An unreadable sector is repaired by writing it, so treat its contents as unknown.
-            let read = file.read_at(&mut local, position).unwrap_or(0);
-            let local = &local[..read];
-            if !self.belongs_at((at, position, next_offset), &batch, local) {
-                match outcome {
-                    // The other replica may have batches that compaction has removed from this log.
-                    PatchOutcome::Mismatch | PatchOutcome::SourceCorrupt => continue,
-                    PatchOutcome::Patched(_) => break,
-                }
-            }
-            if local != batch.bytes() {
-                let write = file
-                    .write_all_at(&[batch.bytes()], position)
-                    .map_err(DiskError::context("repair", &path));
-                write.inspect_err(|error| self.mark_offline(error.clone()))?;
-                written += batch.header.size;
-            } else if position > corruption.position {
-                break;
-            }
-            outcome = PatchOutcome::Patched(written);
-            (position, next_offset) = (
-                position + batch.header.size as u64,
-                batch.header.next_offset(),
-            );
-        }
-        if written > 0 {
-            let synced = file.sync_data().map_err(DiskError::context("sync", &path));
-            synced.inspect_err(|error| self.mark_offline(error.clone()))?;
-        }
-        Ok(outcome)
+        self.overwrite_batches(segment_index, file.as_ref(), corruption, fetched)
+            .inspect_err(|error| self.mark_offline(error.clone()))
     }
 
-    /// Returns whether the replica that sent `fetched` can replace the missing segment `at`. A segment cannot be
+    /// Writes the batches of `fetched` over the local ones from the corrupt batch onward, until one is intact or does
+    /// not belong there. Syncs the file if anything was written.
+    fn overwrite_batches(
+        &self,
+        segment_index: usize,
+        file: &dyn DiskFile,
+        corruption: &Corruption,
+        fetched: &[u8],
+    ) -> Result<PatchOutcome, DiskError> {
+        let path = self.segment_path(segment_index, "log");
+        let mut target = BatchStart {
+            position: corruption.position,
+            expected_offset: corruption.offset,
+        };
+        let mut has_match = false;
+        let mut written_bytes = 0;
+
+        for batch in Batches::new(fetched) {
+            let batch = match batch {
+                Ok(batch) if batch.verify_crc().is_ok() => batch,
+                _ if has_match || ends_after_valid_batches(fetched) => break,
+                _ => return Ok(PatchOutcome::SourceCorrupt),
+            };
+
+            let local = read_or_empty(file, target.position, batch.header.size);
+            if !self.belongs_at(segment_index, target, &batch, &local) {
+                if has_match {
+                    break;
+                }
+                // The other replica may have batches that compaction has removed from this log.
+                continue;
+            }
+
+            if local != batch.bytes() {
+                file.write_all_at(&[batch.bytes()], target.position)
+                    .map_err(DiskError::context("repair", &path))?;
+                written_bytes += batch.header.size;
+            } else if has_match {
+                break;
+            }
+
+            has_match = true;
+            target.position += batch.header.size as u64;
+            target.expected_offset = batch.header.next_offset();
+        }
+
+        if !has_match {
+            return Ok(PatchOutcome::Mismatch);
+        }
+        if written_bytes > 0 {
+            file.sync_data()
+                .map_err(DiskError::context("sync", &path))?;
+        }
+        Ok(PatchOutcome::Patched(written_bytes))
+    }
+
+    /// Returns whether the replica that sent `fetched` can replace a missing segment. A segment cannot be
     /// patched, so the best outcome is a mismatch, after which the replica fetches the end of its log again.
-    fn check_source_of_missing_segment(&self, at: usize, fetched: &[u8]) -> PatchOutcome {
-        let end = self.segments[at + 1].base;
+    fn check_source_of_missing_segment(
+        &self,
+        segment_index: usize,
+        fetched: &[u8],
+    ) -> PatchOutcome {
+        let end = self.segments[segment_index + 1].base;
         let first = Batches::new(fetched).next().and_then(Result::ok);
         let has_skipped_segment = first.is_some_and(|batch| batch.header.base_offset >= end);
 
@@ -549,37 +642,54 @@ impl Log {
         }
     }
 
-    /// Returns whether `batch` is the batch that was written at `position` of segment `at`, where `local` is now stored
-    /// and the preceding batch ends at `offset`.
+    /// Returns whether `batch` is the batch that was written at `target` in a segment, where `local` is now stored.
     fn belongs_at(
         &self,
-        (at, position, offset): (usize, u64, Offset),
+        segment_index: usize,
+        target: BatchStart,
         batch: &BatchView<'_>,
         local: &[u8],
     ) -> bool {
-        let (header, end) = (
-            &batch.header,
-            self.segments
-                .get(at + 1)
-                .map_or(self.log_end, |next| next.base),
-        );
+        let header = &batch.header;
+        let end = self.segment_end(segment_index);
         let epoch = self
             .epochs
             .epoch_for_offset(header.base_offset.max(self.log_start));
-        let fits = (offset..end).contains(&header.base_offset)
+
+        let fits = (target.expected_offset..end).contains(&header.base_offset)
             && header.last_offset() < end
-            && position + header.size as u64 <= self.segments[at].size
+            && target.position + header.size as u64 <= self.segments[segment_index].size
             && epoch == Some(header.leader_epoch);
-        let is_equal = |range: Range<usize>| local.get(range.clone()) == batch.bytes().get(range);
-        let is_same_batch = is_equal(CRC_FIELD) || is_equal(CRC_FIELD.end..header.size);
+        if !fits {
+            return false;
+        }
+
+        let has_same_crc = local.get(CRC_FIELD) == batch.bytes().get(CRC_FIELD);
+        let after_crc = CRC_FIELD.end..header.size;
+        if has_same_crc || local.get(after_crc.clone()) == batch.bytes().get(after_crc) {
+            return true;
+        }
+
         // Without compaction, all replicas store the same bytes for an offset of a leader epoch.
         let is_original = !self.may_have_gap_before(end)
-            && header.base_offset == offset
+            && header.base_offset == target.expected_offset
             && header.record_count.checked_sub(1) == Some(header.last_offset_delta);
-        let is_local_valid =
-            || BatchView::parse(local).is_ok_and(|(local, _)| local.verify_crc().is_ok());
-        fits && (is_same_batch || is_original && !is_local_valid())
+        is_original && !is_valid_batch(local)
     }
+}
+
+/// Reads up to `len` bytes at `position`. An unreadable sector is repaired by writing it, so its contents count as
+/// unknown, and the result is empty.
+fn read_or_empty(file: &dyn DiskFile, position: u64, len: usize) -> Vec<u8> {
+    let mut bytes = vec![0; len];
+    let read_len = file.read_at(&mut bytes, position).unwrap_or(0);
+
+    bytes.truncate(read_len);
+    bytes
+}
+
+fn is_valid_batch(bytes: &[u8]) -> bool {
+    BatchView::parse(bytes).is_ok_and(|(batch, _)| batch.verify_crc().is_ok())
 }
 
 /// Returns whether `bytes` holds at least one batch, and only valid batches except for a partial last one.

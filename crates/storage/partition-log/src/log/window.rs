@@ -6,12 +6,14 @@
 //! arrives.
 
 use super::Log;
+use crate::disk::Disk;
 use crate::error::{AppendError, ReadError};
-use crate::producers::{ProducerBatch, ProducerStateError};
+use crate::partition_dir::PartitionDirPath;
+use crate::producers::{MissingBatches, ProducerBatch, ProducerStateError};
+use crate::segment::Segment;
 use record::BatchHeader;
 use std::collections::VecDeque;
-use std::sync::Arc;
-use types::{Offset, ProducerEpoch, ProducerId};
+use types::{Offset, ProducerId};
 
 /// Maximum number of bytes before a producer's last batch that are searched for its earlier batches. A short search is
 /// enough, because batches that were in flight together are close to each other in the log.
@@ -24,96 +26,121 @@ impl Log {
         &mut self,
         header: &BatchHeader,
     ) -> Result<Option<ProducerBatch>, AppendError> {
-        match self.producers.validate_batch(header) {
-            Err(ProducerStateError::OutOfOrderSequence { id, .. })
-                if self.complete_window(id)? =>
-            {
-                Ok(self.producers.validate_batch(header)?)
+        let validated = self.producers.validate_batch(header);
+
+        if let Err(ProducerStateError::OutOfOrderSequence { id, .. }) = validated {
+            let was_incomplete = self.complete_window(id)?;
+            if was_incomplete {
+                return Ok(self.producers.validate_batch(header)?);
             }
-            checked => Ok(checked?),
         }
+
+        Ok(validated?)
     }
 
     /// Completes a producer's deduplication window (its last five batches) by reading the missing batches from the log.
     /// Returns false if none were missing. The log is read at most once per producer.
     fn complete_window(&mut self, id: ProducerId) -> Result<bool, AppendError> {
-        let Some((epoch, upper, missing)) = self.producers.partial_dedup_window(id) else {
+        let Some(missing) = self.producers.partial_dedup_window(id) else {
             return Ok(false);
         };
-        let earlier = self
-            .producer_batches_before(id, epoch, upper, missing)
-            .map_err(|error| match error {
-                ReadError::Disk(error) => {
-                    self.mark_offline(error.clone());
-                    AppendError::Offline(error)
-                }
-                ReadError::Corrupt(error) => AppendError::CorruptLog(error),
+
+        let earlier = match self.find_missing_batches(id, missing) {
+            Ok(earlier) => earlier,
+            Err(ReadError::Disk(error)) => {
+                self.mark_offline(error.clone());
+                return Err(AppendError::Offline(error));
+            }
+            Err(ReadError::Corrupt(error)) => return Err(AppendError::CorruptLog(error)),
+            Err(
                 ReadError::OutOfRange { .. }
                 | ReadError::MissingSegment { .. }
-                | ReadError::TxnIndexMismatch(_) => {
-                    unreachable!("only reads by offset and compaction have these errors")
-                }
-            })?;
+                | ReadError::TxnIndexMismatch(_),
+            ) => {
+                unreachable!("only reads by offset and compaction have these errors")
+            }
+        };
+
         self.producers
             .backfill_dedup_window(id, earlier.into_iter());
         Ok(true)
     }
 
-    /// Returns up to `missing` of the most recent batches that the producer wrote in the given epoch before offset
-    /// `upper`, oldest first.
-    fn producer_batches_before(
+    /// Searches the log backward for the batches that a producer's window lacks, and returns them oldest first.
+    fn find_missing_batches(
         &mut self,
         id: ProducerId,
-        epoch: ProducerEpoch,
-        upper: Offset,
-        missing: usize,
+        missing: MissingBatches,
     ) -> Result<VecDeque<BatchHeader>, ReadError> {
-        let disk = Arc::clone(&self.disk);
-        let mut found: VecDeque<BatchHeader> = VecDeque::new();
-        let mut budget = MAX_LOOKBACK_BYTES;
-        let lower = self
+        let disk = self.disk.as_ref();
+        let dir = &self.partition_dir;
+
+        let cluster_start = self
             .epochs
-            .last_cluster_change(upper)
+            .last_cluster_change(missing.before)
             .unwrap_or(Offset::ZERO);
-        let last = self
+        let is_producers_batch = |header: &BatchHeader| {
+            header.producer_id == id
+                && header.producer_epoch == missing.epoch
+                && !header.is_control()
+                && header.base_offset >= cluster_start
+        };
+
+        let mut batches = VecDeque::new();
+        let mut budget_bytes = MAX_LOOKBACK_BYTES;
+        let segment_count = self
             .segments
-            .partition_point(|segment| segment.base < upper);
-        for segment in self.segments[..last].iter_mut().rev() {
-            let end = segment.end_position_before(disk.as_ref(), &self.partition_dir, upper)?;
-            let from = segment.indexed_position_before(
-                disk.as_ref(),
-                &self.partition_dir,
-                end.saturating_sub(budget),
-            )?;
-            budget = budget.saturating_sub(end - from);
-            let mut in_segment = VecDeque::new();
-            let is_one = |header: &BatchHeader| {
-                header.producer_id == id
-                    && header.producer_epoch == epoch
-                    && !header.is_control()
-                    && header.base_offset >= lower
+            .partition_point(|segment| segment.base < missing.before);
+        for segment in self.segments[..segment_count].iter_mut().rev() {
+            let end = segment.end_position_before(disk, dir, missing.before)?;
+            let from =
+                segment.indexed_position_before(disk, dir, end.saturating_sub(budget_bytes))?;
+            budget_bytes = budget_bytes.saturating_sub(end - from);
+
+            let still_missing = MissingBatches {
+                count: missing.count - batches.len(),
+                ..missing
             };
-            let mut position = from;
-            while let Some(batch) =
-                segment.scan_for_batch(disk.as_ref(), &self.partition_dir, position, |header| {
-                    header.base_offset >= upper || is_one(header)
-                })?
-            {
-                if batch.header.base_offset >= upper {
-                    break;
-                }
-                position = batch.position + batch.header.size as u64;
-                in_segment.push_back(batch.header);
-                if in_segment.len() + found.len() > missing {
-                    in_segment.pop_front();
-                }
-            }
-            in_segment.extend(found);
-            found = in_segment;
-            if found.len() >= missing || budget == 0 {
+            let mut earlier =
+                last_matching_batches(segment, disk, dir, from, still_missing, is_producers_batch)?;
+            earlier.extend(batches);
+            batches = earlier;
+
+            if batches.len() >= missing.count || budget_bytes == 0 {
                 break;
             }
         }
-        Ok(found)
+
+        Ok(batches)
     }
+}
+
+/// Scans a segment from position `from` up to offset `missing.before`. Returns the last `missing.count` batches that
+/// satisfy `is_match`, oldest first.
+fn last_matching_batches(
+    segment: &mut Segment,
+    disk: &dyn Disk,
+    dir: &PartitionDirPath,
+    from: u64,
+    missing: MissingBatches,
+    is_match: impl Fn(&BatchHeader) -> bool,
+) -> Result<VecDeque<BatchHeader>, ReadError> {
+    let is_match_or_end =
+        |header: &BatchHeader| header.base_offset >= missing.before || is_match(header);
+
+    let mut batches = VecDeque::new();
+    let mut position = from;
+    while let Some(batch) = segment.scan_for_batch(disk, dir, position, is_match_or_end)? {
+        if batch.header.base_offset >= missing.before {
+            break;
+        }
+        position = batch.end_position();
+
+        batches.push_back(batch.header);
+        if batches.len() > missing.count {
+            batches.pop_front();
+        }
+    }
+
+    Ok(batches)
 }

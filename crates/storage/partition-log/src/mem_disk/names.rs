@@ -33,8 +33,12 @@ struct Dir {
 
 fn apply_change(names: &mut BTreeMap<String, DirEntryTarget>, change: &UnsyncedDirChange) {
     match change {
-        UnsyncedDirChange::Put(name, node) => drop(names.insert(name.clone(), *node)),
-        UnsyncedDirChange::Remove(name) => drop(names.remove(name)),
+        UnsyncedDirChange::Put(name, node) => {
+            names.insert(name.clone(), *node);
+        }
+        UnsyncedDirChange::Remove(name) => {
+            names.remove(name);
+        }
         UnsyncedDirChange::Rename(from, to) => {
             if let Some(node) = names.remove(from) {
                 names.insert(to.clone(), node);
@@ -47,6 +51,27 @@ impl Dir {
     fn apply_unsynced_change(&mut self, change: UnsyncedDirChange) {
         apply_change(&mut self.visible, &change);
         self.unsynced.push(change);
+    }
+
+    fn sync(&mut self) {
+        self.durable.clone_from(&self.visible);
+        self.unsynced.clear();
+    }
+
+    /// Returns the durable entries with a random prefix of the unsynced changes applied.
+    fn entries_after_power_loss(&self, rng: &mut SeededRng) -> BTreeMap<String, DirEntryTarget> {
+        let change_count = self.unsynced.len();
+        let surviving_count = match rng.below(4) {
+            0 => 0,
+            1 => change_count,
+            _ => rng.below(change_count as u64 + 1) as usize,
+        };
+
+        let mut entries = self.durable.clone();
+        for change in &self.unsynced[..surviving_count] {
+            apply_change(&mut entries, change);
+        }
+        entries
     }
 }
 
@@ -85,17 +110,17 @@ impl DirectoryTree {
             let Component::Normal(name) = part else {
                 continue;
             };
-            let DirEntryTarget::Dir(at) = node else {
+            let DirEntryTarget::Dir(index) = node else {
                 return None;
             };
-            node = *self.dirs[at].visible.get(&*name.to_string_lossy())?;
+            node = *self.dirs[index].visible.get(&*name.to_string_lossy())?;
         }
         Some(node)
     }
 
     fn dir_index(&self, path: &Path) -> io::Result<usize> {
         match self.get(path) {
-            Some(DirEntryTarget::Dir(at)) => Ok(at),
+            Some(DirEntryTarget::Dir(index)) => Ok(index),
             _ => Err(not_found_error(path)),
         }
     }
@@ -106,62 +131,79 @@ impl DirectoryTree {
 
     /// Returns the indexes of all files under a directory, recursively.
     pub(super) fn files_below(&self, path: &Path) -> io::Result<BTreeSet<usize>> {
-        let (mut files, mut dirs) = (BTreeSet::new(), vec![self.dir_index(path)?]);
-        while let Some(at) = dirs.pop() {
-            for node in self.dirs[at].visible.values() {
-                match node {
-                    DirEntryTarget::File(number) => drop(files.insert(*number)),
-                    DirEntryTarget::Dir(at) => dirs.push(*at),
+        let mut files = BTreeSet::new();
+        let mut unvisited_dirs = vec![self.dir_index(path)?];
+
+        while let Some(index) = unvisited_dirs.pop() {
+            for node in self.dirs[index].visible.values() {
+                match *node {
+                    DirEntryTarget::File(inode) => {
+                        files.insert(inode);
+                    }
+                    DirEntryTarget::Dir(subdir) => unvisited_dirs.push(subdir),
                 }
             }
         }
+
         Ok(files)
     }
 
     /// Checks that the parent directory of `path` exists.
     pub(super) fn check_parent_exists(&self, path: &Path) -> io::Result<()> {
-        self.dir_index(split_path(path)?.0).map(drop)
+        let (parent, _) = split_path(path)?;
+        self.dir_index(parent).map(drop)
     }
 
     pub(super) fn put(&mut self, path: &Path, node: DirEntryTarget) -> io::Result<()> {
         let (dir, name) = split_path(path)?;
-        let at = self.dir_index(dir)?;
-        self.dirs[at].apply_unsynced_change(UnsyncedDirChange::Put(name, node));
+        let index = self.dir_index(dir)?;
+        self.dirs[index].apply_unsynced_change(UnsyncedDirChange::Put(name, node));
         Ok(())
     }
 
     /// Creates a directory and any missing parents.
     pub(super) fn create_dir(&mut self, path: &Path) -> io::Result<()> {
-        let mut above: Vec<&Path> = path.ancestors().collect();
-        above.reverse();
-        for dir in above {
+        let ancestors: Vec<&Path> = path.ancestors().collect();
+
+        for dir in ancestors.into_iter().rev() {
             match self.get(dir) {
                 Some(DirEntryTarget::Dir(_)) => {}
                 Some(DirEntryTarget::File(_)) => {
                     return Err(io::Error::other(format!("{} is a file", dir.display())));
                 }
-                None => {
-                    let at = self.dirs.len();
-                    self.dirs.push(Dir::default());
-                    self.put(dir, DirEntryTarget::Dir(at))?;
-                    if dir.parent() == Some(Path::new("/")) {
-                        self.sync(Path::new("/"))?;
-                    }
-                }
+                None => self.add_dir(dir)?,
             }
+        }
+        Ok(())
+    }
+
+    /// Adds an empty directory to its parent, which must exist.
+    fn add_dir(&mut self, path: &Path) -> io::Result<()> {
+        let index = self.dirs.len();
+        self.dirs.push(Dir::default());
+        self.put(path, DirEntryTarget::Dir(index))?;
+
+        let is_mount_point = path.parent() == Some(Path::new("/"));
+        if is_mount_point {
+            self.sync(Path::new("/"))?;
         }
         Ok(())
     }
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let node = self.get(from).ok_or_else(|| not_found_error(from))?;
-        let ((from_dir, from_name), (to_dir, to_name)) = (split_path(from)?, split_path(to)?);
-        let (old, new) = (self.dir_index(from_dir)?, self.dir_index(to_dir)?);
-        if old == new {
-            self.dirs[old].apply_unsynced_change(UnsyncedDirChange::Rename(from_name, to_name));
+
+        let (from_parent, from_name) = split_path(from)?;
+        let (to_parent, to_name) = split_path(to)?;
+        let from_dir = self.dir_index(from_parent)?;
+        let to_dir = self.dir_index(to_parent)?;
+
+        if from_dir == to_dir {
+            self.dirs[from_dir]
+                .apply_unsynced_change(UnsyncedDirChange::Rename(from_name, to_name));
         } else {
-            self.dirs[new].apply_unsynced_change(UnsyncedDirChange::Put(to_name, node));
-            self.dirs[old].apply_unsynced_change(UnsyncedDirChange::Remove(from_name));
+            self.dirs[to_dir].apply_unsynced_change(UnsyncedDirChange::Put(to_name, node));
+            self.dirs[from_dir].apply_unsynced_change(UnsyncedDirChange::Remove(from_name));
         }
         Ok(())
     }
@@ -175,19 +217,14 @@ impl DirectoryTree {
 
     fn remove(&mut self, path: &Path) -> io::Result<()> {
         let (dir, name) = split_path(path)?;
-        let at = self.dir_index(dir)?;
-        self.dirs[at].apply_unsynced_change(UnsyncedDirChange::Remove(name));
+        let index = self.dir_index(dir)?;
+        self.dirs[index].apply_unsynced_change(UnsyncedDirChange::Remove(name));
         Ok(())
     }
 
     /// Removes a directory's entries one by one, and then the directory itself.
     pub(super) fn remove_dir_all(&mut self, path: &Path) -> io::Result<()> {
-        let names: Vec<(String, DirEntryTarget)> = self
-            .list(path)?
-            .iter()
-            .map(|(name, node)| (name.clone(), *node))
-            .collect();
-        for (name, node) in names {
+        for (name, node) in self.list(path)?.clone() {
             match node {
                 DirEntryTarget::File(_) => self.remove(&path.join(name))?,
                 DirEntryTarget::Dir(_) => self.remove_dir_all(&path.join(name))?,
@@ -197,19 +234,15 @@ impl DirectoryTree {
     }
 
     pub(super) fn sync(&mut self, path: &Path) -> io::Result<()> {
-        let at = self.dir_index(path)?;
-        self.sync_dir_by_index(at);
+        let index = self.dir_index(path)?;
+        self.dirs[index].sync();
         Ok(())
     }
 
-    fn sync_dir_by_index(&mut self, at: usize) {
-        let dir = &mut self.dirs[at];
-        dir.durable.clone_from(&dir.visible);
-        dir.unsynced.clear();
-    }
-
     pub(super) fn sync_all(&mut self) {
-        (0..self.dirs.len()).for_each(|at| self.sync_dir_by_index(at));
+        for dir in &mut self.dirs {
+            dir.sync();
+        }
     }
 
     /// Returns the directory tree as it would be after a power loss. The `file` callback is given the index of a file,
@@ -224,39 +257,33 @@ impl DirectoryTree {
         after
     }
 
+    /// Adds what survives of the directory at `index` to `after`, recursively. Returns the index of the copy.
     fn copy_surviving_entries(
         &self,
-        at: usize,
+        index: usize,
         rng: &mut SeededRng,
         file: &mut dyn FnMut(&mut SeededRng, usize) -> usize,
         after: &mut DirectoryTree,
     ) -> usize {
-        let dir = &self.dirs[at];
-        let all = dir.unsynced.len();
-        let surviving = match rng.below(4) {
-            0 => 0,
-            1 => all,
-            _ => rng.below(all as u64 + 1) as usize,
-        };
-        let mut names = dir.durable.clone();
-        dir.unsynced[..surviving]
-            .iter()
-            .for_each(|change| apply_change(&mut names, change));
-        let number = after.dirs.len();
+        let mut names = self.dirs[index].entries_after_power_loss(rng);
+
+        let copy_index = after.dirs.len();
         after.dirs.push(Dir::default());
+
         for node in names.values_mut() {
             *node = match *node {
-                DirEntryTarget::File(at) => DirEntryTarget::File(file(rng, at)),
-                DirEntryTarget::Dir(at) => {
-                    DirEntryTarget::Dir(self.copy_surviving_entries(at, rng, file, after))
+                DirEntryTarget::File(inode) => DirEntryTarget::File(file(rng, inode)),
+                DirEntryTarget::Dir(subdir) => {
+                    DirEntryTarget::Dir(self.copy_surviving_entries(subdir, rng, file, after))
                 }
             };
         }
-        after.dirs[number] = Dir {
+
+        after.dirs[copy_index] = Dir {
             visible: names.clone(),
             durable: names,
             unsynced: Vec::new(),
         };
-        number
+        copy_index
     }
 }

@@ -3,11 +3,11 @@
 //! descriptor, or else after a pause.
 
 use super::{FileLimitedDisk, lock_unpoisoned};
-use crate::disk::{DiskFile, OpenMode};
+use crate::disk::{DiskFile, OpenFile, OpenMode};
 use rustix::io::Errno;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 /// The number of spare descriptors. They let a node that has no idle segment write its checkpoints and logs.
@@ -54,36 +54,44 @@ impl FileLimitedDisk {
         if result.is_ok() {
             self.refill_spares();
         }
+
         while let Err(error) = &result
-            && matches!(
-                Errno::from_io_error(error),
-                Some(Errno::MFILE | Errno::NFILE)
-            )
+            && lacks_descriptors(error)
         {
             if let Some(spares) = &self.spares {
                 (spares.report)(error);
             }
-            let close_spare =
-                |spares: &SpareDescriptors| lock_unpoisoned(&spares.files).pop().is_some();
-            if !self.close_idle_segment() && !self.spares.as_ref().is_some_and(close_spare) {
+
+            let has_freed = self.free_descriptor();
+            if !has_freed {
                 std::thread::sleep(RETRY_BACKOFF);
             }
             result = operation();
         }
+
         result
     }
 
-    /// Closes one segment that nobody is reading. Returns `false` if there is none.
-    fn close_idle_segment(&self) -> bool {
+    /// Closes an idle segment, or else a spare descriptor. Returns `false` if there is neither.
+    fn free_descriptor(&self) -> bool {
+        if let Some(segment) = self.find_idle_segment() {
+            segment.close();
+            return true;
+        }
+
+        match &self.spares {
+            Some(spares) => lock_unpoisoned(&spares.files).pop().is_some(),
+            None => false,
+        }
+    }
+
+    /// Returns an open segment that has no readers, if there is one.
+    fn find_idle_segment(&self) -> Option<Arc<OpenFile>> {
         let clock = lock_unpoisoned(&self.clock);
         let (newer, older) = clock.files.split_at(clock.clock_hand);
-        let mut files = older
-            .iter()
-            .chain(newer)
-            .filter_map(std::sync::Weak::upgrade);
-        let idle = files.find(|file| !file.is_closed() && !file.is_read());
-        drop(clock);
-        idle.inspect(|file| file.close()).is_some()
+
+        let mut files = older.iter().chain(newer).filter_map(Weak::upgrade);
+        files.find(|file| !file.is_closed() && !file.is_read())
     }
 
     fn refill_spares(&self) {
@@ -96,4 +104,11 @@ impl FileLimitedDisk {
             files.push(file);
         }
     }
+}
+
+fn lacks_descriptors(error: &io::Error) -> bool {
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::MFILE | Errno::NFILE)
+    )
 }

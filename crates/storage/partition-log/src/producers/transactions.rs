@@ -51,6 +51,7 @@ impl ProducerStates {
                 has_epoch_per_txn,
             }));
         };
+
         if epoch < entry.epoch {
             return Err(ProducerStateError::Fenced {
                 id,
@@ -58,15 +59,19 @@ impl ProducerStates {
                 batch_epoch: epoch,
             });
         }
-        let is_known = entry.epoch == epoch && entry.txn_first_offset.is_some();
-        let last_marker_offset = entry.last_marker_offset.0;
-        Ok((!is_known).then_some(TxnVerificationGuard {
-            last_marker_offset,
+
+        let is_already_open = entry.epoch == epoch && entry.txn_first_offset.is_some();
+        if is_already_open {
+            return Ok(None);
+        }
+
+        Ok(Some(TxnVerificationGuard {
+            last_marker_offset: entry.last_marker_offset.0,
             has_epoch_per_txn,
         }))
     }
 
-    /// Validates a transactional batch. Either its transaction must already be open in this log, or `new` must be a
+    /// Validates a transactional batch. Either its transaction must already be open in this log, or `guard` must be a
     /// verification guard for a transaction that has not ended since the guard was created.
     ///
     /// # Errors
@@ -75,16 +80,19 @@ impl ProducerStates {
     pub fn check_transaction(
         &self,
         header: &BatchHeader,
-        new: Option<TxnVerificationGuard>,
+        guard: Option<TxnVerificationGuard>,
     ) -> Result<(), ProducerStateError> {
-        if self.validate_batch(header)?.is_some() {
+        let is_duplicate = self.validate_batch(header)?.is_some();
+        if is_duplicate {
             return Ok(());
         }
+
         let id = header.producer_id;
-        self.verify_transaction(id, header.producer_epoch, new)?;
-        let has_nonzero_start =
-            new.is_some_and(|new| new.has_epoch_per_txn) && header.base_sequence != 0;
-        if has_nonzero_start && !self.producers.contains_key(&id) {
+        self.verify_transaction(id, header.producer_epoch, guard)?;
+
+        // `validate_batch` accepts any sequence number from an unknown producer.
+        let must_start_at_zero = guard.is_some_and(|guard| guard.has_epoch_per_txn);
+        if must_start_at_zero && header.base_sequence != 0 && !self.producers.contains_key(&id) {
             return Err(ProducerStateError::OutOfOrderSequence {
                 id,
                 last_sequence: -1,
@@ -95,7 +103,7 @@ impl ProducerStates {
     }
 
     /// Checks that a producer's transaction may write to this log. Either the transaction has already written to the
-    /// log, or `new` is a verification guard and the transaction has not ended since the guard was created.
+    /// log, or `guard` is a verification guard and the transaction has not ended since the guard was created.
     ///
     /// # Errors
     ///
@@ -104,19 +112,22 @@ impl ProducerStates {
         &self,
         id: ProducerId,
         epoch: ProducerEpoch,
-        new: Option<TxnVerificationGuard>,
+        guard: Option<TxnVerificationGuard>,
     ) -> Result<(), ProducerStateError> {
-        let Some(now) = self.new_transaction(id, epoch, false)? else {
+        let Some(current) = self.new_transaction(id, epoch, false)? else {
             return Ok(());
         };
+        let Some(guard) = guard else {
+            return Err(ProducerStateError::NoTransaction { id });
+        };
+
         // If a marker has been written since the transaction was verified, the transaction has normally ended.
         //
         // The exception is a producer whose epoch is bumped for every transaction. If its transaction had ended, the
         // epoch check above would have fenced the producer. The new marker must therefore belong to the previous
         // transaction, which the coordinator completes before it admits the next one.
-        let is_verified = new.is_some_and(|then| {
-            then.has_epoch_per_txn || then.last_marker_offset == now.last_marker_offset
-        });
+        let is_verified =
+            guard.has_epoch_per_txn || guard.last_marker_offset == current.last_marker_offset;
         if is_verified {
             Ok(())
         } else {
@@ -124,8 +135,8 @@ impl ProducerStates {
         }
     }
 
-    /// Validates a transaction marker. Returns true if it must be written, and false if it is a duplicate. `raised` is
-    /// true if the marker's producer epoch was bumped above the epoch that the transaction used.
+    /// Validates a transaction marker. Returns true if it must be written, and false if it is a duplicate.
+    /// `is_epoch_bumped` is true if the marker's producer epoch was bumped above the epoch that the transaction used.
     ///
     /// # Errors
     ///
@@ -136,11 +147,12 @@ impl ProducerStates {
         id: ProducerId,
         epoch: ProducerEpoch,
         coordinator_epoch: i32,
-        raised: bool,
+        is_epoch_bumped: bool,
     ) -> Result<bool, ProducerStateError> {
         let Some(entry) = self.producers.get(&id) else {
             return Ok(true);
         };
+
         if epoch < entry.epoch {
             return Err(ProducerStateError::Fenced {
                 id,
@@ -149,15 +161,16 @@ impl ProducerStates {
             });
         }
         if coordinator_epoch < entry.coordinator_epoch {
-            let current = entry.coordinator_epoch;
             return Err(ProducerStateError::CoordinatorFenced {
                 id,
-                current,
+                current: entry.coordinator_epoch,
                 marker_coordinator_epoch: coordinator_epoch,
             });
         }
+
         // If the log already has the bumped epoch, this marker was already written, and writing it again could end the
         // next transaction.
-        Ok(!(raised && epoch == entry.epoch))
+        let is_duplicate = is_epoch_bumped && epoch == entry.epoch;
+        Ok(!is_duplicate)
     }
 }

@@ -73,7 +73,11 @@ impl Segment {
 
         // A log that takes no part in group commits keeps its dirty position. Only a flush syncs its data.
         let awaits_sync = self.first_dirty_position.is_some() && self.is_unflushed;
-        let Some(file) = self.open_file().filter(|_| !awaits_sync) else {
+        if awaits_sync {
+            return;
+        }
+
+        let Some(file) = self.open_file() else {
             return;
         };
 
@@ -224,10 +228,12 @@ impl Segment {
     ) -> Result<Option<UnsyncedWrite>, DiskError> {
         self.check_no_write_failed()?;
 
-        let dirty_from = self.first_dirty_position.take();
-        let Some(start) = dirty_from.filter(|start| *start < self.size) else {
+        let Some(start) = self.first_dirty_position.take() else {
             return Ok(None);
         };
+        if start >= self.size {
+            return Ok(None);
+        }
 
         let file = match self.open_file() {
             Some(open) if !keep_open => Arc::clone(open),

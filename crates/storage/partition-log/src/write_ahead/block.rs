@@ -2,6 +2,7 @@
 //! block.
 
 use super::ALIGNMENT_BYTES;
+use crate::big_endian::{u32_at, u64_at};
 use crate::error::DiskError;
 use crate::pending_sync::{UnsyncedWrite, WriteAheadKey};
 use record::crc32c;
@@ -52,38 +53,26 @@ impl WalControlRecord {
 
     /// Parses the two copies of the control record at the start of the file, and returns the latest valid one.
     pub(super) fn read(file: &[u8]) -> Option<WalControlRecord> {
-        let slot = |at: usize| {
-            let bytes = file.get(at..at + CONTROL_BYTES)?;
-            let (body, crc) = bytes.split_at(CONTROL_BYTES - 4);
-            let is_valid = body.starts_with(CONTROL_MAGIC) && crc32c(body).to_be_bytes() == crc;
-            is_valid.then(|| WalControlRecord {
-                sequence: read_u64(body, 8),
-                first_live_generation: read_u64(body, 16),
-                wal_region_bytes: read_u64(body, 24),
-            })
-        };
         CONTROL_SLOT_POSITIONS
-            .map(|at| slot(at as usize))
             .into_iter()
-            .flatten()
+            .filter_map(|position| Self::read_slot(file, position as usize))
             .max_by_key(|control| control.sequence)
     }
-}
 
-fn read_u64(bytes: &[u8], at: usize) -> u64 {
-    u64::from_be_bytes(
-        bytes[at..at + 8]
-            .try_into()
-            .expect("the slice should be eight bytes"),
-    )
-}
+    /// Parses the copy of the control record at `position`. Returns `None` if it is missing or invalid.
+    fn read_slot(file: &[u8], position: usize) -> Option<WalControlRecord> {
+        let bytes = file.get(position..position + CONTROL_BYTES)?;
+        let (body, crc) = bytes.split_at(CONTROL_BYTES - 4);
+        if !body.starts_with(CONTROL_MAGIC) || crc32c(body).to_be_bytes() != crc {
+            return None;
+        }
 
-fn read_u32(bytes: &[u8], at: usize) -> u32 {
-    u32::from_be_bytes(
-        bytes[at..at + 4]
-            .try_into()
-            .expect("the slice should be four bytes"),
-    )
+        Some(WalControlRecord {
+            sequence: u64_at(body, 8),
+            first_live_generation: u64_at(body, 16),
+            wal_region_bytes: u64_at(body, 24),
+        })
+    }
 }
 
 /// Starts an empty block, reusing `buffer`.
@@ -98,9 +87,11 @@ pub(super) fn seal_block(buffer: &mut [u8], generation: u64, block: u64) {
     buffer[..8].copy_from_slice(BLOCK_MAGIC);
     buffer[8..16].copy_from_slice(&generation.to_be_bytes());
     buffer[16..24].copy_from_slice(&block.to_be_bytes());
+
     let len = u32::try_from(buffer.len())
         .expect("a group commit should be smaller than a write-ahead area");
     buffer[24..CRC_POSITION].copy_from_slice(&len.to_be_bytes());
+
     let crc = checksum(buffer);
     buffer[CRC_POSITION..HEADER_BYTES].copy_from_slice(&crc.to_be_bytes());
 }
@@ -120,10 +111,12 @@ fn put_record_header(
 ) {
     buffer.push(kind);
     buffer.extend_from_slice(&key.topic_id.0.to_be_bytes());
+
     let len =
         u16::try_from(key.dir_name.len()).expect("a directory name should be at most 255 bytes");
     buffer.extend_from_slice(&len.to_be_bytes());
     buffer.extend_from_slice(key.dir_name.as_bytes());
+
     buffer.extend_from_slice(&base.0.to_be_bytes());
     buffer.extend_from_slice(&position.to_be_bytes());
 }
@@ -135,24 +128,24 @@ pub(super) fn put_data_record(
     write: &UnsyncedWrite,
     read: impl FnOnce(&mut [u8]) -> Result<Option<usize>, DiskError>,
 ) -> Result<(), DiskError> {
-    let record_at = buffer.len();
+    let record_start = buffer.len();
     put_record_header(buffer, KIND_DATA, key, write.base, write.start);
 
-    let len_at = buffer.len();
-    let bytes_at = len_at + 4;
+    let len_start = buffer.len();
+    let data_start = len_start + size_of::<u32>();
     let len = u32::try_from(write.end - write.start).expect("a write should fit in a region");
-    buffer.resize(bytes_at + len as usize, 0);
+    buffer.resize(data_start + len as usize, 0);
 
-    let Some(read_len) = read(&mut buffer[bytes_at..])? else {
-        buffer.truncate(record_at);
+    let Some(read_len) = read(&mut buffer[data_start..])? else {
+        buffer.truncate(record_start);
         return Ok(());
     };
 
     // The read returns fewer bytes if the log was truncated after the pending sync was created. This is safe, because
     // the truncation is also recorded in the write-ahead file.
-    buffer.truncate(bytes_at + read_len);
+    buffer.truncate(data_start + read_len);
     let read_len = u32::try_from(read_len).expect("a read should not exceed its buffer");
-    buffer[len_at..bytes_at].copy_from_slice(&read_len.to_be_bytes());
+    buffer[len_start..data_start].copy_from_slice(&read_len.to_be_bytes());
     Ok(())
 }
 
@@ -204,10 +197,10 @@ impl BlockHeader {
         }
 
         Some(Self {
-            generation: read_u64(header, 8),
-            number: read_u64(header, 16),
-            len: read_u32(header, 24).into(),
-            crc: read_u32(header, CRC_POSITION),
+            generation: u64_at(header, 8),
+            number: u64_at(header, 16),
+            len: u32_at(header, 24).into(),
+            crc: u32_at(header, CRC_POSITION),
         })
     }
 
@@ -246,38 +239,44 @@ pub(super) struct Record<'a> {
 
 /// Parses the records of a block. Returns `None` for malformed bytes, which an intact block never contains.
 pub(super) fn parse_records(mut bytes: &[u8]) -> Option<Vec<Record<'_>>> {
-    fn take_bytes<'a>(bytes: &mut &'a [u8], len: usize) -> Option<&'a [u8]> {
-        let (head, tail) = bytes.split_at_checked(len)?;
-        *bytes = tail;
-        Some(head)
-    }
     let mut records = Vec::new();
     while !bytes.is_empty() {
-        let kind = take_bytes(&mut bytes, 1)?[0];
-        let topic_id = Uuid(u128::from_be_bytes(
-            take_bytes(&mut bytes, 16)?.try_into().ok()?,
-        ));
-        let len = u16::from_be_bytes(take_bytes(&mut bytes, 2)?.try_into().ok()?);
-        let dir_name = std::str::from_utf8(take_bytes(&mut bytes, usize::from(len))?).ok()?;
-        let base = Offset(i64::from_be_bytes(
-            take_bytes(&mut bytes, 8)?.try_into().ok()?,
-        ));
-        let position = read_u64(take_bytes(&mut bytes, 8)?, 0);
-        let len = u32::from_be_bytes(take_bytes(&mut bytes, 4)?.try_into().ok()?);
-        let data = take_bytes(&mut bytes, len as usize)?;
-        let change = match kind {
-            KIND_DATA => RecordOperation::Bytes(data),
-            KIND_TRUNCATION => RecordOperation::Truncation,
-            KIND_PREV_BLOCK_COUNT => RecordOperation::PrevBlockCount,
-            _ => return None,
-        };
-        records.push(Record {
-            topic_id,
-            dir_name,
-            base,
-            position,
-            change,
-        });
+        records.push(take_record(&mut bytes)?);
     }
     Some(records)
+}
+
+/// Parses the record at the start of `bytes`, and advances `bytes` past it.
+fn take_record<'a>(bytes: &mut &'a [u8]) -> Option<Record<'a>> {
+    let [kind] = take_array(bytes)?;
+    let topic_id = Uuid(u128::from_be_bytes(take_array(bytes)?));
+
+    let name_len = u16::from_be_bytes(take_array(bytes)?);
+    let dir_name = std::str::from_utf8(bytes.split_off(..usize::from(name_len))?).ok()?;
+
+    let base = Offset(i64::from_be_bytes(take_array(bytes)?));
+    let position = u64::from_be_bytes(take_array(bytes)?);
+
+    let data_len = u32::from_be_bytes(take_array(bytes)?);
+    let data = bytes.split_off(..data_len as usize)?;
+
+    let change = match kind {
+        KIND_DATA => RecordOperation::Bytes(data),
+        KIND_TRUNCATION => RecordOperation::Truncation,
+        KIND_PREV_BLOCK_COUNT => RecordOperation::PrevBlockCount,
+        _ => return None,
+    };
+
+    Some(Record {
+        topic_id,
+        dir_name,
+        base,
+        position,
+        change,
+    })
+}
+
+/// Returns the first `N` bytes, and advances `bytes` past them.
+fn take_array<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+    bytes.split_off(..N)?.try_into().ok()
 }

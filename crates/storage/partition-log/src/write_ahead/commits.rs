@@ -54,11 +54,10 @@ impl CommitTracker {
     pub(super) fn wait_for_current_commits(&self) {
         let mut state = self.lock();
         let last_number = state.last_number;
+
         state.waiting_threads += 1;
-        while state
-            .in_progress
-            .first()
-            .is_some_and(|oldest| *oldest <= last_number)
+        while let Some(&oldest) = state.in_progress.first()
+            && oldest <= last_number
         {
             state = self
                 .commit_ended
@@ -70,7 +69,9 @@ impl CommitTracker {
 
     pub(super) fn record_start(&self, now: MonotonicTime) {
         let mut state = self.lock();
-        let interval = now.since(std::mem::replace(&mut state.last_start, now));
+        let interval = now.since(state.last_start);
+        state.last_start = now;
+
         for (streak, max_interval) in state.streaks.iter_mut().zip(MAX_BUSY_INTERVALS) {
             *streak = if interval <= max_interval {
                 streak.saturating_add(1)
@@ -82,7 +83,14 @@ impl CommitTracker {
 
     /// Returns whether commits are frequent enough that one of `files` segments is cheaper in the write-ahead file.
     pub(super) fn is_busy_for(&self, files: usize) -> bool {
-        self.lock().streaks[usize::from(files > 1)] >= BUSY_THRESHOLD_COMMITS
+        let [streak_for_one, streak_for_two] = self.lock().streaks;
+        let streak = if files > 1 {
+            streak_for_two
+        } else {
+            streak_for_one
+        };
+
+        streak >= BUSY_THRESHOLD_COMMITS
     }
 
     /// Locks the state. Mutex poisoning is ignored, because the state is always consistent.

@@ -125,6 +125,7 @@ fn read_block<'r>(
     Ok(is_accepted.then_some(block))
 }
 
+/// Finds the consecutive intact blocks at the start of `region`. Finds none if their generation is below `live_from`.
 fn scan_region(
     reader: &mut WalReader,
     region: Range<u64>,
@@ -185,9 +186,9 @@ fn check_no_later_block(
 
     for start in (scan.rest.start..end).step_by(ALIGNMENT_BYTES as usize) {
         let space = start..end;
-        let header = read_header(reader, &space)?;
-        let Some(header) = header.filter(|header| header.generation >= live_from) else {
-            continue;
+        let header = match read_header(reader, &space)? {
+            Some(header) if header.generation >= live_from => header,
+            _ => continue,
         };
 
         if read_block(reader, &space, &header, true)?.is_some() {
@@ -206,33 +207,36 @@ fn check_no_later_block(
     Ok(())
 }
 
-/// Checks that no blocks are missing from `before`, if it is the older of the two generations of blocks in the file.
+/// Checks that no blocks are missing from `other`, if it is the older of the two generations of blocks in the file.
 /// The newer generation records how many there should be. All of them were durable when the newer generation started,
 /// so a missing block indicates corruption.
 fn check_prev_generation_complete(
     file: &Path,
     scan: &RegionScan,
-    before: &RegionScan,
+    other: &RegionScan,
     live_from: u64,
 ) -> Result<(), LogError> {
     let is_prev_generation_live = scan.generation > live_from;
-    let Some(expected) = scan.prev_block_count.filter(|_| is_prev_generation_live) else {
+    if !is_prev_generation_live {
+        return Ok(());
+    }
+    let Some(expected) = scan.prev_block_count else {
         return Ok(());
     };
 
-    let found = if before.generation == scan.generation - 1 {
-        before.blocks.len() as u64
+    let intact = if other.generation == scan.generation - 1 {
+        other.blocks.len() as u64
     } else {
         0
     };
-    if found == expected {
+    if intact == expected {
         return Ok(());
     }
 
     let reason = format!(
-        "found {found} intact blocks, but later blocks indicate that {expected} were written"
+        "found {intact} intact blocks, but later blocks indicate that {expected} were written"
     );
-    Err(corruption_error(file, before.rest.start, &reason))
+    Err(corruption_error(file, other.rest.start, &reason))
 }
 
 pub(super) fn corruption_error(file: &Path, position: u64, reason: &str) -> LogError {

@@ -179,6 +179,7 @@ pub(super) fn replay_with_optional_checks(
 }
 
 impl Replay<'_> {
+    /// Writes the live blocks of the file to their segments, one window at a time.
     fn restore_file(&mut self, reader: &mut WalReader) -> Result<(), LogError> {
         let live = find_live_blocks(reader, self.verify)?;
         let windows = split_into_windows(&live);
@@ -189,7 +190,10 @@ impl Replay<'_> {
         for (index, window) in windows.iter().enumerate() {
             let mut plan = plan_window(self.read_records(reader, window)?);
 
-            for truncation in truncations.iter().filter(|found| found.window > index) {
+            for truncation in truncations
+                .iter()
+                .filter(|truncation| truncation.window > index)
+            {
                 let log = (truncation.dir_name.as_str(), truncation.topic_id);
                 if let Some(writes) = plan.get_mut(&log) {
                     apply_truncation(writes, truncation.base, truncation.position);
@@ -206,6 +210,7 @@ impl Replay<'_> {
         Ok(())
     }
 
+    /// Returns the truncation records of all `windows`, in write order.
     fn find_truncations(
         &self,
         reader: &mut WalReader,
@@ -267,6 +272,7 @@ impl Replay<'_> {
         Ok(records)
     }
 
+    /// Restores the writes of one log to those of its segments that still exist.
     fn restore_log(
         &mut self,
         dir_name: &str,
@@ -276,10 +282,10 @@ impl Replay<'_> {
         let dir = PartitionDirPath::new(&self.log_dir, dir_name);
 
         let bases = match self.listings.entry((Arc::clone(dir.name()), topic_id)) {
-            Entry::Occupied(known) => Arc::clone(known.get()),
-            Entry::Vacant(new) => {
+            Entry::Occupied(listed) => Arc::clone(listed.get()),
+            Entry::Vacant(vacant) => {
                 let bases = list_segments(self.disk, &dir.path(), topic_id)?;
-                Arc::clone(new.insert(bases.into()))
+                Arc::clone(vacant.insert(bases.into()))
             }
         };
 
@@ -292,6 +298,7 @@ impl Replay<'_> {
         Ok(())
     }
 
+    /// Restores `writes` to a segment in order. After a write is rejected, restores nothing more to that segment.
     fn restore_segment(
         &mut self,
         dir: &PartitionDirPath,
@@ -380,7 +387,7 @@ fn plan_window(records: Vec<Record<'_>>) -> WindowPlan<'_> {
 
 /// Discards the bytes of `log` at and after `position` in the segment with base offset `base`.
 fn apply_truncation(log: &mut LogWrites<'_>, base: Offset, position: u64) {
-    log.retain(|known, _| *known <= base);
+    log.retain(|segment_base, _| *segment_base <= base);
 
     let Some(writes) = log.get_mut(&base) else {
         return;

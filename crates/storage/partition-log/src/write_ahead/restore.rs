@@ -35,14 +35,30 @@ pub(super) struct RestoreTarget<'d> {
     next_base: Option<Offset>,
     file: Arc<dyn DiskFile>,
     len: u64,
-    /// The file position of a known batch boundary, and the lowest base offset that a batch starting there may have.
-    known_boundary: (u64, Offset),
+    known_boundary: BatchBoundary,
+}
+
+/// A place in a segment where one batch ends and the next can start.
+#[derive(Clone, Copy)]
+struct BatchBoundary {
+    position: u64,
+    /// The lowest base offset that a batch starting there may have.
+    min_offset: Offset,
+}
+
+impl BatchBoundary {
+    fn segment_start(base: Offset) -> Self {
+        Self {
+            position: 0,
+            min_offset: base,
+        }
+    }
 }
 
 /// What a [`RestoreTarget`] has learned about its segment, so that the next one need not scan the same batches.
 #[derive(Clone, Copy)]
 pub(super) struct RestoreCursor {
-    known_boundary: (u64, Offset),
+    known_boundary: BatchBoundary,
 }
 
 /// The outcome of restoring one write.
@@ -62,6 +78,14 @@ enum BoundaryCheck {
     Mismatch(String),
     /// The preceding batches are corrupt, so it is unknown whether the position is a batch boundary.
     Corrupt,
+}
+
+/// What a segment already holds where a write belongs.
+enum ExistingData {
+    /// This many bytes at the start of the write are present as intact batches.
+    Prefix(usize),
+    /// A different intact batch, with this base offset.
+    OtherBatch(Offset),
 }
 
 impl<'d> RestoreTarget<'d> {
@@ -86,6 +110,11 @@ impl<'d> RestoreTarget<'d> {
         }
 
         let len = file.len().map_err(DiskError::context("measure", &log))?;
+        let known_boundary = match cursor {
+            Some(cursor) => cursor.known_boundary,
+            None => BatchBoundary::segment_start(base),
+        };
+
         Ok(Self {
             disk,
             dir: dir.clone(),
@@ -94,7 +123,7 @@ impl<'d> RestoreTarget<'d> {
             next_base,
             file,
             len,
-            known_boundary: cursor.map_or((0, base), |cursor| cursor.known_boundary),
+            known_boundary,
         })
     }
 
@@ -130,30 +159,33 @@ impl<'d> RestoreTarget<'d> {
         position: u64,
         data: &[u8],
     ) -> Result<RestoreOutcome, LogError> {
-        let least = match self.check_boundary(position)? {
+        let min_offset = match self.check_boundary(position)? {
             BoundaryCheck::AtBatchBoundary(offset) => Some(offset),
             BoundaryCheck::Mismatch(reason) => return Ok(RestoreOutcome::Rejected(reason)),
             // Restore the data without checking its offsets against those of the preceding batches. Those batches are
             // corrupt, so nothing after them can be read, and no readable record can be overwritten.
             BoundaryCheck::Corrupt => None,
         };
-        if let Some(reason) = self.find_offset_conflict(data, least) {
+
+        if let Some(reason) = self.find_offset_conflict(data, min_offset) {
             return Ok(RestoreOutcome::Rejected(reason));
         }
-        let present_len = match self.already_present_bytes(
+
+        let present_len = match self.compare_with_existing(
             position,
             data,
-            least.unwrap_or(self.base),
+            min_offset.unwrap_or(self.base),
         )? {
-            Ok(present_len) => present_len,
-            Err(header) => {
+            ExistingData::Prefix(len) => len,
+            ExistingData::OtherBatch(base_offset) => {
                 let reason = format!(
-                    "the segment already has a different intact batch, with base offset {}, at or after byte {position}",
-                    header.base_offset
+                    "the segment already has a different intact batch, with base offset {base_offset}, at or after \
+                     byte {position}"
                 );
                 return Ok(RestoreOutcome::Rejected(reason));
             }
         };
+
         self.write(position + present_len as u64, &data[present_len..])
             .map(RestoreOutcome::BytesWritten)
     }
@@ -161,146 +193,179 @@ impl<'d> RestoreTarget<'d> {
     /// Walks the segment's batch headers to check whether `position` is a batch boundary.
     fn check_boundary(&mut self, position: u64) -> Result<BoundaryCheck, LogError> {
         let mut segment = Segment::from_dir_listing(self.base, self.len);
-        if self.known_boundary.0 > position {
-            self.known_boundary = (0, self.base);
+        if self.known_boundary.position > position {
+            self.known_boundary = BatchBoundary::segment_start(self.base);
         }
-        if self.known_boundary.0 == 0 {
+        if self.known_boundary.position == 0 {
             self.known_boundary = self.indexed_batch_before(&mut segment, position)?;
         }
-        let (mut at, mut offset) = self.known_boundary;
-        let walked = segment.scan_for_batch(self.disk, &self.dir, at, |header| {
-            if at >= position || header.base_offset < offset {
+
+        let mut reached = self.known_boundary;
+        let scanned = segment.scan_for_batch(self.disk, &self.dir, reached.position, |header| {
+            if reached.position >= position || header.base_offset < reached.min_offset {
                 return true;
             }
-            at += header.size as u64;
-            offset = header.next_offset();
+
+            reached.position += header.size as u64;
+            reached.min_offset = header.next_offset();
             false
         });
-        match walked {
-            Err(ReadError::Disk(error)) => Err(error.into()),
-            Ok(Some(found)) if at < position => Ok(BoundaryCheck::Mismatch(format!(
-                "batch has invalid base offset {}; the preceding data ends at offset {offset}, byte {at}",
-                found.header.base_offset
-            ))),
-            // A write beyond the end of the file would leave a hole, which recovery may skip by using the index.
-            Err(_) if at < position && position <= self.len => Ok(BoundaryCheck::Corrupt),
-            Ok(_) | Err(_) if at == position => {
-                self.known_boundary = (at, offset);
-                Ok(BoundaryCheck::AtBatchBoundary(offset))
-            }
-            Ok(_) | Err(_) => Ok(BoundaryCheck::Mismatch(if at < position {
-                format!("the log ends at byte {at}, before byte {position}")
-            } else {
-                format!("no batch starts at byte {position}")
-            })),
+        if let Err(ReadError::Disk(error)) = scanned {
+            return Err(error.into());
         }
+
+        if reached.position == position {
+            self.known_boundary = reached;
+            return Ok(BoundaryCheck::AtBatchBoundary(reached.min_offset));
+        }
+
+        let reason = match scanned {
+            _ if reached.position > position => format!("no batch starts at byte {position}"),
+            Ok(Some(batch)) => format!(
+                "batch has invalid base offset {}; the preceding data ends at offset {}, byte {}",
+                batch.header.base_offset, reached.min_offset, reached.position
+            ),
+            // A write beyond the end of the file would leave a hole, which recovery may skip by using the index.
+            Err(_) if position <= self.len => return Ok(BoundaryCheck::Corrupt),
+            Ok(None) | Err(_) => format!(
+                "the log ends at byte {}, before byte {position}",
+                reached.position
+            ),
+        };
+        Ok(BoundaryCheck::Mismatch(reason))
     }
 
-    /// Returns the position and offset from which to scan toward `position`. This is the last batch before `position`
-    /// that has an offset index entry, or the start of the segment if that entry is missing or invalid.
+    /// Returns the boundary from which to scan toward `position`. This is the last batch before `position` that has an
+    /// offset index entry, or the start of the segment if that entry is missing or invalid.
     fn indexed_batch_before(
         &self,
         segment: &mut Segment,
         position: u64,
-    ) -> Result<(u64, Offset), LogError> {
-        let start = (0, self.base);
-        let index = self.dir.segment_file_path(self.base, "index");
-        let Some(bytes) = self
+    ) -> Result<BatchBoundary, LogError> {
+        let start = BatchBoundary::segment_start(self.base);
+
+        let path = self.dir.segment_file_path(self.base, "index");
+        let contents = self
             .disk
-            .read(&index)
-            .map_err(DiskError::context("read", &index))?
-        else {
+            .read(&path)
+            .map_err(DiskError::context("read", &path))?;
+        let Some(bytes) = contents else {
             return Ok(start);
         };
-        let position_of = |entry: OffsetEntry| u64::try_from(entry.position).unwrap_or(0);
-        let before = SparseIndex::load_while(self.disk, &index, bytes.len() as u64, |entry| {
-            position_of(entry) < position
-        })?;
-        let Some(entry) = before.last() else {
+
+        let is_before = |entry: OffsetEntry| entry.file_position() < position;
+        let index = SparseIndex::load_while(self.disk, &path, bytes.len() as u64, is_before)?;
+        let Some(entry) = index.last() else {
             return Ok(start);
         };
-        let offset = segment.absolute_offset(entry.relative_offset);
-        let found = segment.scan_for_batch(self.disk, &self.dir, position_of(entry), |_| true);
-        match found {
+
+        let indexed_offset = segment.absolute_offset(entry.relative_offset);
+        match segment.scan_for_batch(self.disk, &self.dir, entry.file_position(), |_| true) {
+            Ok(Some(batch)) if batch.header.last_offset() == indexed_offset => Ok(BatchBoundary {
+                position: batch.position,
+                min_offset: batch.header.base_offset,
+            }),
             Err(ReadError::Disk(error)) => Err(error.into()),
-            Ok(Some(found)) if found.header.last_offset() == offset => {
-                Ok((found.position, found.header.base_offset))
-            }
             _ => Ok(start),
         }
     }
 
-    /// Checks that the offsets of the batches in `data` are at least `least` and below the next segment's base offset.
-    /// Returns a description of the conflict if they are not.
-    fn find_offset_conflict(&self, data: &[u8], least: Option<Offset>) -> Option<String> {
-        let batches: Vec<BatchHeader> = batch_headers(data);
-        let (first, last) = (batches.first()?.base_offset, batches.last()?.last_offset());
-        if least.is_some_and(|least| first < least) {
+    /// Checks that the offsets of the batches in `data` are at least `min_offset` and below the next segment's base
+    /// offset. Returns a description of the conflict if they are not.
+    fn find_offset_conflict(&self, data: &[u8], min_offset: Option<Offset>) -> Option<String> {
+        let batches = batch_headers(data);
+        let first_offset = batches.first()?.base_offset;
+        let last_offset = batches.last()?.last_offset();
+
+        if let Some(min_offset) = min_offset
+            && first_offset < min_offset
+        {
             return Some(format!(
-                "offset {first} overlaps preceding data that ends at offset {}",
-                least.unwrap_or(first)
+                "offset {first_offset} overlaps preceding data that ends at offset {min_offset}"
             ));
         }
-        let next = self.next_base.filter(|next| last >= *next)?;
-        Some(format!(
-            "offset {last} belongs to the segment that starts at offset {next}"
-        ))
+
+        if let Some(next_base) = self.next_base
+            && last_offset >= next_base
+        {
+            return Some(format!(
+                "offset {last_offset} belongs to the segment that starts at offset {next_base}"
+            ));
+        }
+        None
     }
 
-    /// Returns how many bytes of `data` are already present at `position` as intact batches, or the header of a
-    /// different intact batch found there.
-    fn already_present_bytes(
+    /// Compares `data` with the intact batches at `position`, the first of which may not start below `min_offset`.
+    fn compare_with_existing(
         &self,
         position: u64,
         data: &[u8],
-        mut least: Offset,
-    ) -> Result<Result<usize, BatchHeader>, LogError> {
-        let (mut window, mut existing) = (ScanBuffer::default(), Vec::new());
+        mut min_offset: Offset,
+    ) -> Result<ExistingData, LogError> {
+        let mut buffer = ScanBuffer::default();
+        let mut existing = Vec::new();
         let mut present_len = 0;
+
         while present_len < data.len() {
-            let at = position + present_len as u64;
-            if at >= self.len {
+            let batch_position = position + present_len as u64;
+            let Some(header) = self.read_intact_batch(&mut buffer, batch_position)? else {
                 break;
-            }
-            let header = match window.read_batch(self.file.as_ref(), &self.log, at, self.len) {
-                Ok(header) => header,
-                Err(InvalidBatchReason::Disk(error)) => return Err(error.into()),
-                // The batch was only partially written, so no record after it can be read.
-                Err(InvalidBatchReason::Bytes(_)) => break,
-                Err(InvalidBatchReason::LegacyFormat(version)) => {
-                    let path = self.log.clone();
-                    return Err(LogError::LegacyFormat { path, version });
-                }
             };
+
             // A base offset that is too low also indicates a partial write, even if the CRC is valid. The CRC does not
             // cover the base offset, and a sector boundary can fall right after that field.
-            if header.base_offset < least {
+            if header.base_offset < min_offset {
                 break;
             }
-            least = header.next_offset();
+            min_offset = header.next_offset();
+
             // Compare no more bytes than `data` has. Its last batch can be incomplete if the log was truncated while
             // the data was being copied to the write-ahead file.
             let len = header.size.min(data.len() - present_len);
             existing.resize(len, 0);
-            let read = self
+            let read_len = self
                 .file
-                .read_at(&mut existing, at)
+                .read_at(&mut existing, batch_position)
                 .map_err(DiskError::context("read", &self.log))?;
-            if existing[..read] != data[present_len..present_len + len] {
-                return Ok(Err(header));
+
+            if existing[..read_len] != data[present_len..present_len + len] {
+                return Ok(ExistingData::OtherBatch(header.base_offset));
             }
             present_len += len;
         }
-        Ok(Ok(present_len))
+
+        Ok(ExistingData::Prefix(present_len))
+    }
+
+    /// Returns the header of the batch at `position`, or `None` if the segment has no intact batch there.
+    fn read_intact_batch(
+        &self,
+        buffer: &mut ScanBuffer,
+        position: u64,
+    ) -> Result<Option<BatchHeader>, LogError> {
+        if position >= self.len {
+            return Ok(None);
+        }
+
+        match buffer.read_batch(self.file.as_ref(), &self.log, position, self.len) {
+            Ok(header) => Ok(Some(header)),
+            Err(InvalidBatchReason::Disk(error)) => Err(error.into()),
+            // The batch was only partially written, so no record after it can be read.
+            Err(InvalidBatchReason::Bytes(_)) => Ok(None),
+            Err(InvalidBatchReason::LegacyFormat(version)) => {
+                let path = self.log.clone();
+                Err(LogError::LegacyFormat { path, version })
+            }
+        }
     }
 }
 
 /// Returns the headers of the batches that start in `data`. The last batch may be incomplete.
 fn batch_headers(mut data: &[u8]) -> Vec<BatchHeader> {
-    let mut found = Vec::new();
+    let mut headers = Vec::new();
     while let Ok(header) = BatchHeader::parse(data) {
-        found.push(header);
+        headers.push(header);
         data = data.get(header.size..).unwrap_or_default();
     }
-    found
+    headers
 }

@@ -128,7 +128,8 @@ impl WriteAheadLog {
             return Ok(());
         };
 
-        let elapsed = now.since(*retirement.started_at.get_or_insert(now));
+        let started_at = *retirement.started_at.get_or_insert(now);
+        let elapsed = now.since(started_at);
         let due_count = self.due_segment_count(retirement.segments.len(), elapsed);
 
         if due_count < retirement.segments.len() {
@@ -177,12 +178,17 @@ impl WriteAheadLog {
             return Ok(true);
         };
 
-        while !self.advance_retirement_of(generation)? {
-            if !pause(STEP_INTERVAL) {
+        loop {
+            let is_retired = self.advance_retirement_of(generation)?;
+            if is_retired {
+                return Ok(true);
+            }
+
+            let should_continue = pause(STEP_INTERVAL);
+            if !should_continue {
                 return Ok(false);
             }
         }
-        Ok(true)
     }
 
     /// Returns the newest generation that has data of a segment below `end` in the partition directory `dir_name`.
@@ -205,12 +211,10 @@ impl WriteAheadLog {
             *in_progress = self.switch_regions()?;
         }
 
-        let Some(retirement) = in_progress
-            .as_mut()
-            .filter(|retirement| retirement.generation <= generation)
-        else {
+        let retirement = match in_progress.as_mut() {
+            Some(retirement) if retirement.generation <= generation => retirement,
             // Another thread has completed it.
-            return Ok(true);
+            _ => return Ok(true),
         };
 
         let segment_count = retirement.segments.len();
@@ -356,7 +360,8 @@ impl WriteAheadLog {
             // The segment was deleted in the meantime. Make the deletion durable instead. Otherwise a power loss could
             // bring the segment back without its end, and recovery would drop all later segments.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                if !sync_dir_if_exists(disk, &dir)? {
+                let dir_exists = sync_dir_if_exists(disk, &dir)?;
+                if !dir_exists {
                     disk.sync_dir(&self.root)
                         .map_err(DiskError::context("sync", &self.root))?;
                 }

@@ -96,7 +96,7 @@ impl TailCache {
     }
 
     fn try_claim(&self, bytes: usize) -> bool {
-        let claim = |used: usize| Some(used + bytes).filter(|total| *total <= self.max_bytes);
+        let claim = |used: usize| (used + bytes <= self.max_bytes).then_some(used + bytes);
 
         self.used_bytes
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim)
@@ -170,8 +170,13 @@ impl Tail {
         (dir, base): (&PartitionDirPath, Offset),
         len: usize,
     ) -> Option<Self> {
+        if len > MAX_WRITE_BYTES {
+            return None;
+        }
+
         let capacity = capacity_for(len);
-        if len > MAX_WRITE_BYTES || !cache.try_claim(LISTED_FILE_BYTES + capacity) {
+        let is_claimed = cache.try_claim(LISTED_FILE_BYTES + capacity);
+        if !is_claimed {
             return None;
         }
 

@@ -35,15 +35,16 @@ pub(super) fn is_cached(file: &File, position: u64, len: usize) -> Option<bool> 
     if len == 0 || IS_UNSUPPORTED.load(Ordering::Relaxed) {
         return None;
     }
-    let page = u64::try_from(rustix::param::page_size()).unwrap_or(PAGE_BYTES_MIN);
+
     let range = CachestatRange {
         offset: position,
         len: len as u64,
     };
     let mut counts = PageCacheStats::default();
+
     // SAFETY: both pointers refer to live values with the layout that the kernel documents, and the kernel does not
     // retain either pointer after the call.
-    let done = unsafe {
+    let result = unsafe {
         libc::syscall(
             SYS_CACHESTAT,
             file.as_raw_fd(),
@@ -52,10 +53,13 @@ pub(super) fn is_cached(file: &File, position: u64, len: usize) -> Option<bool> 
             0_u32,
         )
     };
-    if done != 0 {
+    if result != 0 {
         IS_UNSUPPORTED.store(true, Ordering::Relaxed);
         return None;
     }
-    let pages = (position + len as u64).div_ceil(page) - position / page;
-    Some(counts.cached_pages >= pages)
+
+    let page_bytes = u64::try_from(rustix::param::page_size()).unwrap_or(PAGE_BYTES_MIN);
+    let first_page = position / page_bytes;
+    let end_page = (position + len as u64).div_ceil(page_bytes);
+    Some(counts.cached_pages >= end_page - first_page)
 }

@@ -35,8 +35,8 @@ struct Quota {
 
 /// Returns whether two paths are on one file system. A path that does not exist is where it would be created.
 #[must_use]
-pub fn is_same_file_system(one: &Path, other: &Path) -> bool {
-    let device = device_of(one);
+pub fn is_same_file_system(path: &Path, other: &Path) -> bool {
+    let device = device_of(path);
     device.is_some() && device == device_of(other)
 }
 

@@ -28,23 +28,26 @@ static DEVICE_BY_FILE: Mutex<BTreeMap<PathBuf, u64>> = Mutex::new(BTreeMap::new(
 
 /// Implements [`crate::Disk::set_aside_space`].
 pub(super) fn set_aside(dir: &Path, bytes: u64) -> io::Result<()> {
-    let (path, device) = (dir.join(FILE_NAME), std::fs::metadata(dir)?.dev());
+    let path = dir.join(FILE_NAME);
+    let device = std::fs::metadata(dir)?.dev();
+
     // Ignore poisoning: the map is always consistent.
     DEVICE_BY_FILE
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .insert(path.clone(), device);
+
     if bytes == 0 {
         return Ok(());
     }
+
     let file = OpenOptions::new()
         .write(true)
         .create(true)
         .truncate(false)
         .open(path)?;
-    Ok(rustix::io::retry_on_intr(|| {
-        rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, bytes)
-    })?)
+    rustix::io::retry_on_intr(|| rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, bytes))?;
+    Ok(())
 }
 
 /// Runs `operation`, which creates `path`. Repeats it for as long as the disk is full and emergency space is left.
@@ -53,37 +56,55 @@ pub(super) fn retry_if_full<T>(
     operation: impl Fn() -> io::Result<T>,
 ) -> io::Result<T> {
     loop {
-        match operation() {
-            Err(error) if is_out_of_space(&error) && device_of(path).is_some_and(release) => {}
-            done => return done,
+        let error = match operation() {
+            Err(error) if is_out_of_space(&error) => error,
+            result => return result,
+        };
+
+        let has_released_space = device_of(path).is_some_and(release);
+        if !has_released_space {
+            return Err(error);
         }
     }
 }
 
 /// Releases some emergency space on the file system of `file`. Returns false if there is none.
 pub(super) fn release_for_file(file: &File) -> bool {
-    file.metadata().is_ok_and(|found| release(found.dev()))
+    file.metadata()
+        .is_ok_and(|metadata| release(metadata.dev()))
 }
 
 fn release(device: u64) -> bool {
     let files = DEVICE_BY_FILE
         .lock()
         .unwrap_or_else(PoisonError::into_inner);
-    // A file that cannot be shrunk has no space to give. The caller then reports that the disk is full.
-    files
-        .iter()
-        .any(|(path, on_device)| *on_device == device && shrink(path).unwrap_or(false))
+
+    for (path, file_device) in files.iter() {
+        if *file_device != device {
+            continue;
+        }
+
+        // A file that cannot be shrunk has no space to give. The caller then reports that the disk is full.
+        let has_shrunk = shrink(path).unwrap_or(false);
+        if has_shrunk {
+            return true;
+        }
+    }
+    false
 }
 
+/// Shortens an emergency space file by one step. Returns false if it is empty.
 fn shrink(path: &Path) -> io::Result<bool> {
     let file = OpenOptions::new().write(true).open(path)?;
     let len = file.metadata()?.len();
-    if len > 0 {
-        file.set_len(len.saturating_sub(RELEASE_STEP_BYTES))?;
-        // A journaling file system reuses the blocks only after the truncation is committed.
-        file.sync_all()?;
+    if len == 0 {
+        return Ok(false);
     }
-    Ok(len > 0)
+
+    file.set_len(len.saturating_sub(RELEASE_STEP_BYTES))?;
+    // A journaling file system reuses the blocks only after the truncation is committed.
+    file.sync_all()?;
+    Ok(true)
 }
 
 #[cfg(test)]

@@ -12,12 +12,18 @@ use std::path::Path;
 
 /// Number of bytes by which a file that is being removed is truncated at a time.
 const TRUNCATE_STEP_BYTES: u64 = 1 << 20;
+/// The unit in which `stat(2)` counts the blocks of a file.
+const STAT_BLOCK_BYTES: u64 = 512;
 
 /// Removes a file.
 pub(super) fn remove_file(path: &Path) -> io::Result<()> {
     let large = open_if_large(path);
     std::fs::remove_file(path)?;
-    large.map_or(Ok(()), |file| free_blocks(&file))
+
+    match large {
+        Some(file) => free_blocks(&file),
+        None => Ok(()),
+    }
 }
 
 /// Removes a directory and its contents.
@@ -34,28 +40,27 @@ pub(super) fn remove_dir_all(path: &Path) -> io::Result<()> {
 /// Opens the file for incremental truncation if it is larger than `TRUNCATE_STEP_BYTES`. Returns `None` if the file is
 /// smaller or not writable, in which case it is removed all at once.
 fn open_if_large(path: &Path) -> Option<File> {
-    let allocated = std::fs::symlink_metadata(path)
-        .ok()
-        .filter(|file| file.is_file())?
-        .blocks()
-        * 512;
-    if allocated > TRUNCATE_STEP_BYTES {
-        OpenOptions::new().write(true).open(path).ok()
-    } else {
-        None
+    let metadata = std::fs::symlink_metadata(path).ok()?;
+    if !metadata.is_file() || metadata.blocks() * STAT_BLOCK_BYTES <= TRUNCATE_STEP_BYTES {
+        return None;
     }
+
+    OpenOptions::new().write(true).open(path).ok()
 }
 
 /// Frees the blocks of an unlinked file by truncating it in small steps. Does nothing if the file still has another
 /// hard link, for example from a backup.
 fn free_blocks(file: &File) -> io::Result<()> {
-    let left = file.metadata()?;
-    if left.nlink() > 0 {
+    let metadata = file.metadata()?;
+    if metadata.nlink() > 0 {
         return Ok(());
     }
-    (0..left.len().div_ceil(TRUNCATE_STEP_BYTES))
-        .rev()
-        .try_for_each(|step| file.set_len(step * TRUNCATE_STEP_BYTES))
+
+    let step_count = metadata.len().div_ceil(TRUNCATE_STEP_BYTES);
+    for step in (0..step_count).rev() {
+        file.set_len(step * TRUNCATE_STEP_BYTES)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

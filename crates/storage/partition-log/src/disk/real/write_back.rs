@@ -20,14 +20,15 @@ pub(super) fn write_back(
     len: u64,
     flags: libc::c_uint,
 ) -> io::Result<()> {
-    let (position, len) = (
-        position.try_into().map_err(io::Error::other)?,
-        len.try_into().map_err(io::Error::other)?,
-    );
+    let position = position.try_into().map_err(io::Error::other)?;
+    let len = len.try_into().map_err(io::Error::other)?;
+
     // SAFETY: the call takes no pointers, and the descriptor is open for as long as `file` is borrowed.
-    if unsafe { libc::sync_file_range(file.as_raw_fd(), position, len, flags) } == 0 {
+    let result = unsafe { libc::sync_file_range(file.as_raw_fd(), position, len, flags) };
+    if result == 0 {
         return Ok(());
     }
+
     let error = io::Error::last_os_error();
     if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) {
         Ok(())
