@@ -52,25 +52,33 @@ impl CacheAllowance {
     /// Returns whether `len` loaded bytes may stay cached, and counts them if so. Unknown memory counts as short.
     fn admit(&mut self, len: u64, sample: impl FnOnce() -> Option<MemoryUsage>) -> bool {
         if self.bytes_until_sample == 0 {
-            (self.free_bytes, self.displaced_bytes_max) = sample().map_or((0, 0), |usage| {
-                let reserve = usage.limit_bytes / FREE_RESERVE_DIVISOR;
-                (
-                    usage.free_bytes.saturating_sub(reserve),
-                    usage.available_bytes / DISPLACEMENT_DIVISOR,
-                )
-            });
+            self.update_limits(sample());
             self.bytes_until_sample = SAMPLE_INTERVAL_BYTES;
         }
         self.bytes_until_sample = self.bytes_until_sample.saturating_sub(len);
+
         if len <= self.free_bytes {
             self.free_bytes -= len;
             return true;
         }
+
         let may_displace = self.displaced_bytes + len <= self.displaced_bytes_max;
         if may_displace {
             self.displaced_bytes += len;
         }
         may_displace
+    }
+
+    fn update_limits(&mut self, usage: Option<MemoryUsage>) {
+        let Some(usage) = usage else {
+            self.free_bytes = 0;
+            self.displaced_bytes_max = 0;
+            return;
+        };
+
+        let reserve_bytes = usage.limit_bytes / FREE_RESERVE_DIVISOR;
+        self.free_bytes = usage.free_bytes.saturating_sub(reserve_bytes);
+        self.displaced_bytes_max = usage.available_bytes / DISPLACEMENT_DIVISOR;
     }
 }
 
@@ -142,13 +150,14 @@ impl ColdReadPrefetcher {
         position: u64,
         len: usize,
     ) -> Option<PrefetchFuture> {
-        let done = Arc::new(Notify::new());
+        let read_completed = Arc::new(Notify::new());
         let range = PrefetchRange {
             file: Arc::clone(file),
             position,
             len,
-            read_completed: Arc::clone(&done),
+            read_completed: Arc::clone(&read_completed),
         };
+
         let mut queue = self.queue.lock();
         if queue.is_closed {
             return None;
@@ -156,9 +165,10 @@ impl ColdReadPrefetcher {
         queue.ranges.push_back(range);
         drop(queue);
         self.workers.wake();
-        let pin_guard = Arc::clone(&done);
+
+        let pin_guard = Arc::clone(&read_completed);
         Some(Box::pin(RangeReadFuture {
-            notified: Box::pin(async move { done.notified().await }),
+            notified: Box::pin(async move { read_completed.notified().await }),
             _pin_guard: pin_guard,
         }))
     }
@@ -171,6 +181,7 @@ impl ColdReadPrefetcher {
         };
         let has_more = !queue.ranges.is_empty();
         drop(queue);
+
         if has_more {
             self.workers.wake();
         }
@@ -178,26 +189,32 @@ impl ColdReadPrefetcher {
         true
     }
 
+    /// Loads a range and notifies its connection. If memory is short, evicts older ranges to make up for it.
     fn read_range(&self, range: PrefetchRange) {
         range.file.read_ahead(range.position, range.len);
         range.read_completed.notify_one();
-        if self
+
+        let may_stay_cached = self
             .allowance
             .lock()
-            .admit(range.len as u64, self.memory_usage)
-        {
+            .admit(range.len as u64, self.memory_usage);
+        if may_stay_cached {
             return;
         }
+
         let mut prefetched = self.prefetched.lock();
         prefetched.bytes += range.len;
         prefetched.ranges.push_back(range);
-        let least = prefetched
+        let excess_ranges = prefetched
             .ranges
             .len()
             .saturating_sub(MAX_PREFETCHED_RANGES);
-        let behind = prefetched.remove_oldest(MAX_PREFETCHED_BYTES, least);
+        let evicted = prefetched.remove_oldest(MAX_PREFETCHED_BYTES, excess_ranges);
         drop(prefetched);
-        behind.iter().for_each(PrefetchRange::evict_from_page_cache);
+
+        for range in &evicted {
+            range.evict_from_page_cache();
+        }
     }
 
     /// Lets cold reads displace another share of the page cache. The interval between calls bounds the rate at which
@@ -210,10 +227,13 @@ impl ColdReadPrefetcher {
     /// This also releases the file handles that those ranges hold.
     pub fn evict_unused(&self) {
         let mut prefetched = self.prefetched.lock();
-        let all = prefetched.ranges.len();
-        let behind = prefetched.remove_oldest(0, all);
+        let range_count = prefetched.ranges.len();
+        let evicted = prefetched.remove_oldest(0, range_count);
         drop(prefetched);
-        behind.iter().for_each(PrefetchRange::evict_from_page_cache);
+
+        for range in &evicted {
+            range.evict_from_page_cache();
+        }
     }
 
     /// Stops the reader threads. Call this when no connection waits for a range anymore.
@@ -235,17 +255,19 @@ impl PrefetchRange {
 
 impl PrefetchedRanges {
     /// Removes and returns the oldest prefetched ranges. Stops once the remaining ranges total at most `bytes_max`
-    /// bytes and at least `least` ranges have been examined. A range that is still waiting to be sent is moved to the
-    /// back of the queue instead of being removed.
-    fn remove_oldest(&mut self, bytes_max: usize, least: usize) -> Vec<PrefetchRange> {
+    /// bytes and at least `min_examined` ranges have been examined. A range that is still waiting to be sent is moved
+    /// to the back of the queue instead of being removed.
+    fn remove_oldest(&mut self, bytes_max: usize, min_examined: usize) -> Vec<PrefetchRange> {
         let mut removed = Vec::new();
+
         for examined in 0..self.ranges.len() {
-            if self.bytes <= bytes_max && examined >= least {
+            if self.bytes <= bytes_max && examined >= min_examined {
                 break;
             }
             let Some(range) = self.ranges.pop_front() else {
                 break;
             };
+
             if range.is_awaiting_send() {
                 self.ranges.push_back(range);
             } else {
@@ -253,6 +275,7 @@ impl PrefetchedRanges {
                 removed.push(range);
             }
         }
+
         removed
     }
 }

@@ -52,6 +52,14 @@ const HEAVY_COMMIT_BYTES: u64 = 256 << 10;
 /// A function that syncs the data of one commit, and reports how. See [`partition_log::try_group_commit`].
 type SyncFunction<'f> = &'f dyn Fn(&[PendingLogSync]) -> Result<SyncMethod, DiskError>;
 
+/// The thread that finishes a commit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FinishingThread {
+    /// A thread in [`Committer::run`], which inspects the queue next.
+    SyncThread,
+    Other,
+}
+
 /// A participant in group commit (a disk sync shared by many partitions), such as a partition with unsynced data in
 /// this log directory.
 ///
@@ -101,28 +109,44 @@ impl GroupCommit {
                 return Vec::new();
             }
         };
-        let SelectedCommit {
-            members,
-            pending_syncs,
-            ..
-        } = &mut self.selected;
+
+        let members = std::mem::take(&mut self.selected.members);
+        let tickets = std::mem::take(&mut self.selected.pending_syncs);
+
         let mut unfinished = Vec::new();
-        for (member, mut ticket) in std::mem::take(members)
-            .into_iter()
-            .zip(std::mem::take(pending_syncs))
-        {
-            if are_writes_durable && ticket.dirs.is_empty() {
-                members.push(member);
-                pending_syncs.push(ticket);
-                continue;
-            }
-            if are_writes_durable {
+        for (member, mut ticket) in members.into_iter().zip(tickets) {
+            if !are_writes_durable {
+                unfinished.push((member, ticket));
+            } else if ticket.dirs.is_empty() {
+                self.selected.members.push(member);
+                self.selected.pending_syncs.push(ticket);
+            } else {
                 ticket.writes.clear();
+                unfinished.push((member, ticket));
             }
-            unfinished.push((member, ticket));
         }
+
         unfinished
     }
+
+    /// Returns whether the commit has waited for the disk, and succeeded.
+    fn has_synced(&self) -> bool {
+        match self.outcome {
+            Ok(SyncMethod::Files | SyncMethod::WalSynced | SyncMethod::WalSyncedExceptDirs) => true,
+            Ok(SyncMethod::NothingToSync | SyncMethod::Declined) | Err(_) => false,
+        }
+    }
+}
+
+/// The members that a commit has claimed, but does not sync.
+#[derive(Default)]
+struct SkippedMembers {
+    /// The members that have nothing to sync.
+    clean: Vec<Member>,
+    /// The members whose writes are too large for a shared commit.
+    large: Vec<(Member, PendingLogSync)>,
+    /// The members for which the commit had no room.
+    postponed: Vec<Member>,
 }
 
 /// Syncs the partitions of one log directory to disk in batches (group commit). An append adds its partition to a
@@ -197,7 +221,10 @@ impl Committer {
 
     fn push_members(&self, members: Vec<Member>, is_awaited: bool) {
         let mut queue = self.queue.lock();
-        queue.has_waiters |= is_awaited && !members.is_empty();
+        if is_awaited && !members.is_empty() {
+            queue.has_waiters = true;
+        }
+
         if queue.dirty_members.is_empty() {
             queue.dirty_members = members;
         } else {
@@ -210,11 +237,14 @@ impl Committer {
     fn unlock_and_wake(&self, mut queue: MutexGuard<'_, CommitQueue>) {
         self.oldest_commit
             .store(queue.oldest_commit().unwrap_or(0), Ordering::Relaxed);
-        let (is_closing, wakes) = (queue.is_closing, queue.take_wakeup());
+
+        let is_closing = queue.is_closing;
+        let should_wake_one = queue.take_wakeup();
         drop(queue);
+
         if is_closing {
             self.wakeup.notify_all();
-        } else if wakes {
+        } else if should_wake_one {
             self.wakeup.notify_one();
         }
     }
@@ -232,16 +262,20 @@ impl Committer {
         lost: &dyn Fn(&DiskError),
     ) {
         let mut queue = self.queue.lock();
-        if queue.is_shared_commit_running() || queue.last_commit_duration > INLINE_COMMIT_THRESHOLD
-        {
+
+        let is_disk_slow = queue.last_commit_duration > INLINE_COMMIT_THRESHOLD;
+        if queue.is_shared_commit_running() || is_disk_slow {
             drop(queue);
-            return self.enqueue_all(members);
+            self.enqueue_all(members);
+            return;
         }
+
         queue.dirty_members.extend(members);
         let now = self.now();
         let Some(selected) = queue.select_shared(now) else {
             return;
         };
+
         let mut commit = self.begin(queue, selected, now);
         commit.sync(sync);
         self.finish_commit(commit, lost);
@@ -254,7 +288,7 @@ impl Committer {
         let mut queue = self.queue.lock();
         queue
             .timers
-            .retain(|(_, known)| !Arc::ptr_eq(known, &member));
+            .retain(|(_, timer_member)| !Arc::ptr_eq(timer_member, &member));
         queue.timers.push((at, member));
         self.unlock_and_wake(queue);
     }
@@ -283,7 +317,10 @@ impl Committer {
 
     /// Returns a number that identifies the oldest commit in progress, if there is one. Never blocks.
     pub(crate) fn oldest_commit(&self) -> Option<u64> {
-        Some(self.oldest_commit.load(Ordering::Relaxed)).filter(|id| *id > 0)
+        match self.oldest_commit.load(Ordering::Relaxed) {
+            0 => None,
+            id => Some(id),
+        }
     }
 
     /// Reports a log directory failure that was detected outside a group commit, such as a failed write. Every later
@@ -318,7 +355,7 @@ impl Committer {
         while self.wait_for_work() {
             if let Some(mut commit) = self.start_commit() {
                 commit.sync(sync);
-                self.finish(commit, lost, true);
+                self.finish(commit, lost, FinishingThread::SyncThread);
             }
         }
         self.queue.lock().threads.started -= 1;
@@ -328,43 +365,58 @@ impl Committer {
     /// queue is empty and no commit is in progress.
     fn wait_for_work(&self) -> bool {
         let mut queue = self.queue.lock();
+
         loop {
             let is_due = |due: MonotonicTime| queue.is_closing || due <= self.now();
             if queue.has_ready_work() || queue.next_deadline().is_some_and(is_due) {
                 return true;
             }
+
             queue.threads.is_inspection_pending = false;
             if queue.is_closing && queue.oldest_commit().is_none() {
                 return false;
             }
-            queue.threads.sleeping += 1;
-            if let Some(due) = queue.unwatched_deadline() {
-                queue.threads.alarm = Some(due);
-                let _timed_out = self.wakeup.wait_for(&mut queue, due.since(self.now()));
-                queue.threads.alarm.take_if(|alarm| *alarm == due);
-            } else {
-                self.wakeup.wait(&mut queue);
-            }
-            queue.threads.sleeping -= 1;
+
+            self.sleep(&mut queue);
         }
+    }
+
+    /// Waits to be woken, or for the next deadline unless another thread is already waiting for it.
+    fn sleep(&self, queue: &mut MutexGuard<'_, CommitQueue>) {
+        queue.threads.sleeping += 1;
+
+        if let Some(deadline) = queue.unwatched_deadline() {
+            queue.threads.alarm = Some(deadline);
+            let _timed_out = self.wakeup.wait_for(queue, deadline.since(self.now()));
+
+            // Another thread may have set an earlier alarm meanwhile.
+            if queue.threads.alarm == Some(deadline) {
+                queue.threads.alarm = None;
+            }
+        } else {
+            self.wakeup.wait(queue);
+        }
+
+        queue.threads.sleeping -= 1;
     }
 
     /// Starts the next commit. Returns `None` if there is nothing to sync, or if all that is left must wait for a
     /// commit in progress.
     pub fn start_commit(&self) -> Option<GroupCommit> {
-        let (mut queue, now) = (self.queue.lock(), self.now());
-        let is_closing = queue.is_closing;
-        let due: Vec<_> = queue
-            .timers
-            .extract_if(.., |(at, _)| *at <= now || is_closing)
-            .collect();
-        if !due.is_empty() {
+        let mut queue = self.queue.lock();
+        let now = self.now();
+
+        let expired_timers = queue.take_expired_timers(now);
+        if !expired_timers.is_empty() {
             queue.threads.is_inspection_pending = true;
             MutexGuard::unlocked(&mut queue, || {
-                due.into_iter().for_each(|(at, member)| member.on_timer(at))
+                for (deadline, member) in expired_timers {
+                    member.on_timer(deadline);
+                }
             });
         }
         queue.threads.is_inspection_pending = false;
+
         let selected = queue.select(now)?;
         Some(self.begin(queue, selected, now))
     }
@@ -376,134 +428,165 @@ impl Committer {
         selected: SelectedCommit,
         now: MonotonicTime,
     ) -> GroupCommit {
-        let outcome = queue
-            .failure
-            .clone()
-            .map_or(Ok(SyncMethod::NothingToSync), Err);
+        let outcome = match &queue.failure {
+            Some(error) => Err(error.clone()),
+            None => Ok(SyncMethod::NothingToSync),
+        };
         self.unlock_and_wake(queue);
+
         let mut commit = GroupCommit {
             selected,
             bytes: 0,
             outcome,
             started_at: now,
         };
+
+        // A separate commit already has its data.
         if commit.outcome.is_ok() && commit.selected.kind != CommitKind::Separate {
-            self.collect_pending_syncs(&mut commit);
+            let skipped = self.collect_pending_syncs(&mut commit);
+            self.hand_over(&mut commit.selected, skipped);
         }
         commit
     }
 
-    /// Asks each member of `commit` for the data that it needs synced, and passes large writes on to separate commits.
-    /// If that leaves nothing, `commit` becomes one of those, which saves a thread switch.
-    fn collect_pending_syncs(&self, commit: &mut GroupCommit) {
-        let GroupCommit {
-            selected,
-            bytes,
-            outcome,
-            ..
-        } = commit;
+    /// Asks the members of `commit` for the data that they need synced, until the commit is full. Returns those that
+    /// it will not sync. After an error, all remaining members stay in the commit, which reports it to them.
+    fn collect_pending_syncs(&self, commit: &mut GroupCommit) -> SkippedMembers {
+        let selected = &mut commit.selected;
         let mut candidates = std::mem::take(&mut selected.members).into_iter();
-        let (mut clean, mut large) = (Vec::new(), Vec::new());
-        while *bytes < MAX_SHARED_COMMIT_BYTES
+        let mut skipped = SkippedMembers::default();
+
+        while commit.bytes < MAX_SHARED_COMMIT_BYTES
             && let Some(member) = candidates.next()
         {
             match member.take_pending_sync(self) {
-                Ok(None) => clean.push(member),
+                Ok(None) => skipped.clean.push(member),
                 Ok(Some(ticket)) if selected.kind == CommitKind::Shared && ticket.is_large() => {
-                    large.push((member, ticket));
+                    skipped.large.push((member, ticket));
                 }
                 Ok(Some(ticket)) => {
-                    *bytes += ticket.unsynced_bytes();
+                    commit.bytes += ticket.unsynced_bytes();
                     selected.members.push(member);
                     selected.pending_syncs.push(ticket);
                 }
                 Err(error) => {
-                    *outcome = Err(error);
+                    commit.outcome = Err(error);
                     selected.members.push(member);
                     selected.members.extend(candidates.by_ref());
                 }
             }
         }
-        if clean.is_empty() && large.is_empty() && candidates.as_slice().is_empty() {
+
+        skipped.postponed.extend(candidates);
+        skipped
+    }
+
+    /// Releases the members that `selected` has skipped, and passes large writes on to separate commits. If that leaves
+    /// nothing, `selected` becomes one of those, which saves a thread switch.
+    fn hand_over(&self, selected: &mut SelectedCommit, skipped: SkippedMembers) {
+        let SkippedMembers {
+            clean,
+            large,
+            postponed,
+        } = skipped;
+        if clean.is_empty() && large.is_empty() && postponed.is_empty() {
             return;
         }
+
         let mut queue = self.queue.lock();
-        clean.iter().for_each(|member| queue.release(member));
-        queue.put_back(candidates.collect());
+        for member in &clean {
+            queue.release(member);
+        }
+        queue.put_back(postponed);
+
         let has_only_large = selected.members.is_empty() && !large.is_empty();
-        large
-            .into_iter()
-            .for_each(|(member, ticket)| queue.push_separate(member, ticket));
+        for (member, ticket) in large {
+            queue.push_separate(member, ticket);
+        }
         if has_only_large && let Some(separate) = queue.select_separate() {
             queue.end(selected.id);
             *selected = separate;
         }
+
         self.unlock_and_wake(queue);
     }
 
     /// Ends a commit and reports the result of its disk sync to each partition. Partitions that still have something to
     /// sync are passed on to separate commits instead.
     pub fn finish_commit(&self, commit: GroupCommit, lost: &dyn Fn(&DiskError)) {
-        self.finish(commit, lost, false);
+        self.finish(commit, lost, FinishingThread::Other);
     }
 
-    /// Implements [`Committer::finish_commit`]. `is_own_thread` is set if the caller inspects the queue next.
-    fn finish(&self, mut commit: GroupCommit, lost: &dyn Fn(&DiskError), is_own_thread: bool) {
+    /// Implements [`Committer::finish_commit`].
+    fn finish(&self, mut commit: GroupCommit, lost: &dyn Fn(&DiskError), thread: FinishingThread) {
         let unfinished = commit.take_unfinished();
-        let GroupCommit {
-            selected,
-            bytes,
-            outcome,
-            started_at,
-        } = commit;
-        let SelectedCommit {
-            id,
-            kind,
-            members,
-            pending_syncs,
-        } = selected;
+
         let mut queue = self.queue.lock();
-        let has_synced = !matches!(
-            outcome,
-            Ok(SyncMethod::NothingToSync | SyncMethod::Declined) | Err(_)
-        );
-        if let Err(error) = outcome {
-            queue.failure.get_or_insert(error);
+        if let Err(error) = &commit.outcome {
+            queue.failure.get_or_insert_with(|| error.clone());
         }
         let failure = queue.failure.clone();
-        let was_reported = std::mem::replace(&mut queue.is_failure_reported, failure.is_some());
-        if !pending_syncs.is_empty() {
-            let duration = self.now().since(started_at);
-            queue.last_commit_duration = duration;
-            if has_synced {
-                queue.sync_totals.add_commit(duration, bytes);
-            }
-        }
-        queue.end(id);
-        members.iter().for_each(|member| queue.release(member));
-        if kind == CommitKind::Shared && bytes >= HEAVY_COMMIT_BYTES {
-            queue.threads.wanted = usize::MAX;
-        } else if kind == CommitKind::Shared && is_own_thread && unfinished.is_empty() {
-            queue.threads.is_inspection_pending = true;
-        }
-        unfinished
-            .into_iter()
-            .for_each(|(member, ticket)| queue.push_separate(member, ticket));
+        let was_reported = queue.is_failure_reported;
+        queue.is_failure_reported = failure.is_some();
+
+        self.record_duration(&mut queue, &commit);
+        end_commit(&mut queue, &commit, unfinished, thread);
         self.unlock_and_wake(queue);
+
         // The commit succeeds only if the log directory has never had a disk error, whether in this sync or elsewhere.
         // After any error, a successful sync no longer proves that the data is durable.
-        let Some(error) = failure else {
-            return members
-                .into_iter()
-                .zip(&pending_syncs)
-                .for_each(|(member, ticket)| member.on_sync_complete(ticket));
-        };
-        if !was_reported {
-            lost(&error);
+        let selected = commit.selected;
+        if let Some(error) = failure {
+            if !was_reported {
+                lost(&error);
+            }
+            for member in &selected.members {
+                member.on_disk_failure(self, &error);
+            }
+            return;
         }
-        members
-            .iter()
-            .for_each(|member| member.on_disk_failure(self, &error));
+
+        for (member, ticket) in selected.members.into_iter().zip(&selected.pending_syncs) {
+            member.on_sync_complete(ticket);
+        }
+    }
+
+    fn record_duration(&self, queue: &mut CommitQueue, commit: &GroupCommit) {
+        if commit.selected.pending_syncs.is_empty() {
+            return;
+        }
+
+        let duration = self.now().since(commit.started_at);
+        queue.last_commit_duration = duration;
+        if commit.has_synced() {
+            queue.sync_totals.add_commit(duration, commit.bytes);
+        }
+    }
+}
+
+/// Releases the members of `commit`, queues separate commits for the `unfinished` ones, and decides whether `thread` or
+/// another one starts the next shared commit.
+fn end_commit(
+    queue: &mut CommitQueue,
+    commit: &GroupCommit,
+    unfinished: Vec<(Member, PendingLogSync)>,
+    thread: FinishingThread,
+) {
+    queue.end(commit.selected.id);
+    for member in &commit.selected.members {
+        queue.release(member);
+    }
+
+    if commit.selected.kind == CommitKind::Shared {
+        if commit.bytes >= HEAVY_COMMIT_BYTES {
+            queue.threads.wanted = usize::MAX;
+        } else if thread == FinishingThread::SyncThread && unfinished.is_empty() {
+            queue.threads.is_inspection_pending = true;
+        }
+    }
+
+    for (member, ticket) in unfinished {
+        queue.push_separate(member, ticket);
     }
 }
 

@@ -94,10 +94,8 @@ impl Flusher {
     /// Requests [`FlushTasks::continue_pass`] if a pass is in progress and its next batch is due.
     pub fn request_due_batch(&self, now: MonotonicTime) {
         let mut state = self.state.lock();
-        if state
-            .pass
-            .as_ref()
-            .is_some_and(|pass| pass.next_batch_at <= now)
+        if let Some(pass) = &state.pass
+            && pass.next_batch_at <= now
         {
             state.tasks.continue_pass = true;
             self.wakeup.notify_one();
@@ -130,11 +128,13 @@ impl Flusher {
     pub fn request_log_start_checkpoint(&self) -> oneshot::Receiver<bool> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
+
         let waiters = &mut state.checkpoint_waiters;
         if waiters.len() == waiters.capacity() {
             waiters.retain(|waiter| !waiter.is_closed());
         }
         waiters.push(sender);
+
         state.tasks.checkpoint_log_start_offsets = true;
         self.wakeup.notify_one();
         receiver
@@ -144,38 +144,44 @@ impl Flusher {
     /// batch is due immediately.
     pub fn start_pass(&self, logs: Vec<WriteAheadKey>, now: MonotonicTime, duration: Duration) {
         let mut state = self.state.lock();
-        if state.pass.is_none() {
-            state.idle_passes = if logs.is_empty() {
-                state.idle_passes + 1
-            } else {
-                0
-            };
-            let batches = u32::try_from(logs.len().div_ceil(FLUSH_BATCH_LOGS)).unwrap_or(u32::MAX);
-            let batch_interval = duration / batches.max(1);
-            state.pass = Some(FlushPass {
-                remaining_logs: logs,
-                batch_interval,
-                next_batch_at: now,
-            });
+        if state.pass.is_some() {
+            return;
         }
+
+        if logs.is_empty() {
+            state.idle_passes += 1;
+        } else {
+            state.idle_passes = 0;
+        }
+
+        let batches = u32::try_from(logs.len().div_ceil(FLUSH_BATCH_LOGS)).unwrap_or(u32::MAX);
+        let batch_interval = duration / batches.max(1);
+        state.pass = Some(FlushPass {
+            remaining_logs: logs,
+            batch_interval,
+            next_batch_at: now,
+        });
     }
 
     /// Returns the next batch of the pass in progress, if it is due.
     pub fn take_due_batch(&self, now: MonotonicTime) -> Option<FlushBatch> {
         let mut state = self.state.lock();
-        let pass = state
-            .pass
-            .as_mut()
-            .filter(|pass| pass.next_batch_at <= now)?;
+        let pass = state.pass.as_mut()?;
+        if now < pass.next_batch_at {
+            return None;
+        }
         pass.next_batch_at = pass.next_batch_at.plus(pass.batch_interval);
+
         let remaining = pass.remaining_logs.len().saturating_sub(FLUSH_BATCH_LOGS);
         let logs = pass.remaining_logs.split_off(remaining);
-        if remaining == 0 {
+        let is_last = remaining == 0;
+        if is_last {
             state.pass = None;
         }
+
         Some(FlushBatch {
             logs,
-            is_last: remaining == 0,
+            is_last,
             idle_passes: state.idle_passes,
         })
     }
@@ -198,6 +204,7 @@ impl Flusher {
                 return;
             }
             drop(state);
+
             self.run_once(&carry_out);
         }
     }
@@ -211,15 +218,20 @@ impl Flusher {
         let mut tasks = std::mem::take(&mut state.tasks);
         let waiters = std::mem::take(&mut state.checkpoint_waiters);
         drop(state);
-        if std::mem::take(&mut tasks.checkpoint_log_start_offsets) {
-            let done = carry_out(FlushTasks {
+
+        if tasks.checkpoint_log_start_offsets {
+            tasks.checkpoint_log_start_offsets = false;
+            let has_succeeded = carry_out(FlushTasks {
                 checkpoint_log_start_offsets: true,
                 ..FlushTasks::default()
             });
+
             for waiter in waiters {
-                let _unheard = waiter.send(done);
+                // The request may have stopped waiting.
+                let _unheard = waiter.send(has_succeeded);
             }
         }
+
         if tasks != FlushTasks::default() {
             carry_out(tasks);
         }

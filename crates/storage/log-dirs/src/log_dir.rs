@@ -140,11 +140,12 @@ impl LogDirHandle {
     pub fn mark_partition_removed(&self, tp: &TopicPartition) {
         let mut removed = self.removed_partitions.lock();
         self.wal.changes().invalidate_high_watermarks();
+
         let was_compacted = self.compacted_partitions.lock().contains(tp);
-        for name in CHECKPOINTS_WITHOUT_TOPIC_ID
-            .into_iter()
-            .filter(|name| was_compacted || *name != checkpoint_name::CLEANER_CHECKPOINT_FILE)
-        {
+        for name in CHECKPOINTS_WITHOUT_TOPIC_ID {
+            if name == checkpoint_name::CLEANER_CHECKPOINT_FILE && !was_compacted {
+                continue;
+            }
             removed.entry(name).or_default().insert(tp.clone());
         }
     }
@@ -182,9 +183,11 @@ impl LogDirHandle {
         is_needed: impl Fn(&BTreeSet<TopicPartition>) -> bool,
     ) -> Result<(), LogError> {
         let mut all_removed = self.removed_partitions.lock();
+
         for name in CHECKPOINTS_WITHOUT_TOPIC_ID {
-            let Some(removed) = all_removed.get(name).filter(|removed| is_needed(removed)) else {
-                continue;
+            let removed = match all_removed.get(name) {
+                Some(removed) if is_needed(removed) => removed,
+                _ => continue,
             };
 
             let mut checkpoint = self.load_checkpoint(name)?;
@@ -216,7 +219,9 @@ impl LogDirHandle {
 
         let mut is_changed = false;
         for key in [tp, &OffsetCheckpoint::synced_offset_key(tp)] {
-            if let Some(stored) = checkpoint.0.get_mut(key).filter(|stored| **stored > offset) {
+            if let Some(stored) = checkpoint.0.get_mut(key)
+                && *stored > offset
+            {
                 *stored = offset;
                 is_changed = true;
             }
@@ -261,14 +266,11 @@ impl LogDirHandle {
         topic_id: Uuid,
         from: Offset,
     ) -> Result<(), DiskError> {
-        self.wal.record_truncation(
-            &WriteAheadKey {
-                dir_name: tp.to_string().into(),
-                topic_id,
-            },
-            from,
-            0,
-        )
+        let key = WriteAheadKey {
+            dir_name: tp.to_string().into(),
+            topic_id,
+        };
+        self.wal.record_truncation(&key, from, 0)
     }
 
     /// Calls `build` to collect the offsets of the current partitions, and writes them to the checkpoint file `name`.
@@ -278,14 +280,20 @@ impl LogDirHandle {
         build: impl FnOnce() -> OffsetCheckpoint,
     ) -> Result<OffsetCheckpoint, DiskError> {
         self.wal.check_not_failed()?;
+
         let mut removed = self.removed_partitions.lock();
         let checkpoint = build();
+
         let mut delta = self.high_watermark_delta.lock();
         let stored = self.dir.store_checkpoint(name, &checkpoint);
         if name == checkpoint_name::HIGH_WATERMARK {
-            *delta = stored.is_ok().then(|| CheckpointDelta::new(&checkpoint));
+            *delta = match stored {
+                Ok(()) => Some(CheckpointDelta::new(&checkpoint)),
+                Err(_) => None,
+            };
         }
         stored?;
+
         removed.remove(name);
         if name == checkpoint_name::CLEANER_CHECKPOINT_FILE {
             *self.compacted_partitions.lock() = checkpoint.0.keys().cloned().collect();
@@ -302,22 +310,28 @@ impl LogDirHandle {
         collect: impl FnOnce() -> Vec<(TopicPartition, Offset)>,
     ) -> Result<bool, DiskError> {
         self.wal.check_not_failed()?;
+
         // Collect under the lock, so that no offset is older than the checkpoint that a truncation has written.
         let _checkpoints = self.removed_partitions.lock();
         let advanced = collect();
-        let is_valid = !self.wal.changes().take_high_watermarks_invalid();
+        let needs_full_checkpoint = self.wal.changes().take_high_watermarks_invalid();
+        if needs_full_checkpoint {
+            return Ok(false);
+        }
+
         let mut delta = self.high_watermark_delta.lock();
-        match delta
-            .as_mut()
-            .filter(|_| is_valid)
-            .map(|delta| delta.on_interval(advanced))
-        {
-            None | Some(CheckpointUpdate::Full) => Ok(false),
-            Some(CheckpointUpdate::Nothing) => Ok(true),
-            Some(CheckpointUpdate::Delta(entries)) => self
-                .dir
-                .store_checkpoint(checkpoint_name::HIGH_WATERMARK_DELTA, entries)
-                .map(|()| true),
+        let Some(delta) = delta.as_mut() else {
+            return Ok(false);
+        };
+
+        match delta.on_interval(advanced) {
+            CheckpointUpdate::Full => Ok(false),
+            CheckpointUpdate::Nothing => Ok(true),
+            CheckpointUpdate::Delta(entries) => {
+                self.dir
+                    .store_checkpoint(checkpoint_name::HIGH_WATERMARK_DELTA, entries)?;
+                Ok(true)
+            }
         }
     }
 
@@ -376,9 +390,9 @@ impl LogDirHandle {
     /// directory offline.
     pub fn mark_offline_on_disk_error<T>(
         &self,
-        done: Result<T, impl Into<LogError>>,
+        result: Result<T, impl Into<LogError>>,
     ) -> Result<T, LogError> {
-        done.map_err(Into::into).inspect_err(|error| {
+        result.map_err(Into::into).inspect_err(|error| {
             if let LogError::Disk(error) = error {
                 self.report_failure(error);
             }

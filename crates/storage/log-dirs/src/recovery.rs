@@ -70,10 +70,9 @@ impl RecoveryProgress {
 
     /// Returns a one-line status for the readiness probe.
     pub fn status_line(&self) -> String {
-        let (logs, done) = (
-            self.logs.load(Ordering::Relaxed),
-            self.recovered_log_count.load(Ordering::Relaxed),
-        );
+        let logs = self.logs.load(Ordering::Relaxed);
+        let done = self.recovered_log_count.load(Ordering::Relaxed);
+
         if done < logs {
             format!("recovering {done} of {logs} logs")
         } else {
@@ -87,11 +86,10 @@ impl RecoveryProgress {
         if logs == 0 {
             return;
         }
+
         let elapsed_ms = self.clock.monotonic().since(self.started_at).as_millis();
-        let (walked_bytes, truncated_bytes) = (
-            self.scanned_bytes.load(Ordering::Relaxed),
-            self.truncated_bytes.load(Ordering::Relaxed),
-        );
+        let walked_bytes = self.scanned_bytes.load(Ordering::Relaxed);
+        let truncated_bytes = self.truncated_bytes.load(Ordering::Relaxed);
         tracing::info!(
             logs,
             walked_bytes,
@@ -103,20 +101,20 @@ impl RecoveryProgress {
 
     fn log_if_due(&self) {
         let now = self.clock.monotonic();
+
         // Skip logging if another thread holds the lock, because that thread will log the progress message if one is
         // due.
-        let Some(mut next) = self.next_log_at.try_lock() else {
+        let Some(mut next_log_at) = self.next_log_at.try_lock() else {
             return;
         };
-        if now < *next {
+        if now < *next_log_at {
             return;
         }
-        *next = now.plus_millis(PROGRESS_LOG_INTERVAL_MS);
-        drop(next);
-        let (logs, done) = (
-            self.logs.load(Ordering::Relaxed),
-            self.recovered_log_count.load(Ordering::Relaxed),
-        );
+        *next_log_at = now.plus_millis(PROGRESS_LOG_INTERVAL_MS);
+        drop(next_log_at);
+
+        let logs = self.logs.load(Ordering::Relaxed);
+        let done = self.recovered_log_count.load(Ordering::Relaxed);
         let segments_left = self.metrics.remaining_segments_to_recover.get();
         let walked_bytes = self.scanned_bytes.load(Ordering::Relaxed);
         tracing::info!(done, logs, segments_left, walked_bytes, "recovering logs");
@@ -130,9 +128,11 @@ impl RecoveryListener for RecoveryProgress {
 
     fn on_bytes_scanned(&self, bytes: u64) {
         let before = self.scanned_bytes.fetch_add(bytes, Ordering::Relaxed);
-        if before / PROGRESS_CHECK_INTERVAL_BYTES
-            != (before + bytes) / PROGRESS_CHECK_INTERVAL_BYTES
-        {
+        let after = before + bytes;
+
+        let has_crossed_interval =
+            before / PROGRESS_CHECK_INTERVAL_BYTES != after / PROGRESS_CHECK_INTERVAL_BYTES;
+        if has_crossed_interval {
             self.log_if_due();
         }
     }

@@ -156,6 +156,7 @@ impl DiskSpaceBudget {
             }
             _ => (u64::MAX, 0),
         };
+
         self.free_inodes.store(to_signed(free), Ordering::Relaxed);
         self.reserved_inodes
             .store(to_signed(reserved), Ordering::Relaxed);
@@ -172,18 +173,18 @@ impl DiskSpaceBudget {
         if self.reserve_bytes == 0 {
             return;
         }
+
         let free_bytes =
             to_signed(usable_bytes).saturating_sub(self.unwritten_bytes.load(Ordering::Relaxed));
         self.free_bytes.store(free_bytes, Ordering::Relaxed);
 
-        let (margin_bytes, margin_inodes) = if self.is_full() {
-            (
-                self.resume_margin_bytes(),
-                self.reserved_inodes.load(Ordering::Relaxed) / 16,
-            )
-        } else {
-            (0, 0)
-        };
+        let mut margin_bytes = 0;
+        let mut margin_inodes = 0;
+        if self.is_full() {
+            margin_bytes = self.resume_margin_bytes();
+            margin_inodes = self.reserved_inodes.load(Ordering::Relaxed) / 16;
+        }
+
         let lacks_bytes = free_bytes.saturating_sub(self.reserve_bytes) <= to_signed(margin_bytes);
         let lacks_inodes = self.spare_inodes(1) <= margin_inodes;
         self.is_full
@@ -198,15 +199,14 @@ impl DiskSpaceBudget {
     /// Returns how many bytes `writer` may write now.
     pub fn available_bytes(&self, writer: DiskWriter) -> u64 {
         let divisor = writer.reserve_divisor();
-        if (divisor == 1 && self.is_full()) || self.spare_inodes(divisor) <= 0 {
+        let leaves_whole_reserve = divisor == 1;
+        if (leaves_whole_reserve && self.is_full()) || self.spare_inodes(divisor) <= 0 {
             return 0;
         }
-        u64::try_from(
-            self.free_bytes
-                .load(Ordering::Relaxed)
-                .saturating_sub(self.reserve_bytes / divisor),
-        )
-        .unwrap_or(0)
+
+        let free_bytes = self.free_bytes.load(Ordering::Relaxed);
+        let spare_bytes = free_bytes.saturating_sub(self.reserve_bytes / divisor);
+        u64::try_from(spare_bytes).unwrap_or(0)
     }
 
     /// Returns whether a paused writer has enough space to continue for a while.
@@ -279,13 +279,15 @@ impl DiskSpaceBudget {
 
     /// Claims `bytes` that `writer` will write over a longer time. Returns `None` if the writer must pause instead.
     pub fn try_reserve(&self, writer: DiskWriter, bytes: u64) -> Option<SpaceReservation<'_>> {
-        self.try_claim(writer, bytes).then(|| {
-            self.unwritten_bytes
-                .fetch_add(to_signed(bytes), Ordering::Relaxed);
-            SpaceReservation {
-                budget: self,
-                unwritten_bytes: to_signed(bytes),
-            }
+        if !self.try_claim(writer, bytes) {
+            return None;
+        }
+
+        self.unwritten_bytes
+            .fetch_add(to_signed(bytes), Ordering::Relaxed);
+        Some(SpaceReservation {
+            budget: self,
+            unwritten_bytes: to_signed(bytes),
         })
     }
 

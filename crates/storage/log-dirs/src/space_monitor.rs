@@ -30,42 +30,85 @@ impl SpaceMonitor {
         budget: &DiskSpaceBudget,
         space: DiskSpace,
     ) {
-        let usable_bytes = space.usable_bytes;
-        let usable_inodes = space.inodes.map(|inodes| inodes.usable);
-
         let was_full = budget.is_full();
         budget.update_inodes(space.inodes);
-        budget.update(usable_bytes);
+        budget.update(space.usable_bytes);
         self.refill_emergency_space(dir, budget);
-        let (dir, reserve_bytes) = (dir.path().display(), budget.reserve_bytes());
-        if (was_full || budget.is_full()) && !self.is_logged_as_full && now >= self.next_full_log_at
-        {
-            (self.is_logged_as_full, self.next_full_log_at) =
-                (true, now.plus_millis(FULL_LOG_INTERVAL_MS));
-            tracing::error!(%dir, usable_bytes, reserve_bytes, usable_inodes, "disk nearly full; rejecting produce requests until space is freed");
+
+        let is_or_was_full = was_full || budget.is_full();
+        if is_or_was_full {
+            self.log_full(now, dir, budget, space);
         }
-        if !budget.is_full() && std::mem::take(&mut self.is_logged_as_full) {
-            tracing::info!(%dir, usable_bytes, "disk space available again; accepting produce requests and resuming replication");
+
+        let dir = dir.path().display();
+        if self.is_logged_as_full && !budget.is_full() {
+            self.is_logged_as_full = false;
+            tracing::info!(
+                %dir,
+                usable_bytes = space.usable_bytes,
+                "disk space available again; accepting produce requests and resuming replication"
+            );
         }
+
+        let reserve_bytes = budget.reserve_bytes();
         for writer in budget.take_paused_writers() {
             // Omit the free space, so that the log limiter recognizes repeated lines.
-            tracing::warn!(%dir, writer, reserve_bytes, "writes paused for lack of disk space; they resume when space is freed");
+            tracing::warn!(
+                %dir,
+                writer,
+                reserve_bytes,
+                "writes paused for lack of disk space; they resume when space is freed"
+            );
         }
     }
 
-    fn refill_emergency_space(&mut self, dir: &LogDir, budget: &DiskSpaceBudget) {
-        let bytes = EMERGENCY_BYTES_MAX.min(budget.reserve_bytes() / 16);
-        self.has_emergency_space &= !budget.is_full();
-        // Wait for twice the size, so that the allocation does not make the disk full again.
-        if self.has_emergency_space
-            || bytes == 0
-            || budget.available_bytes(DiskWriter::Producer) < 2 * bytes
-        {
+    /// Logs that the disk is full, unless the last message said so or such a message was logged recently.
+    fn log_full(
+        &mut self,
+        now: MonotonicTime,
+        dir: &LogDir,
+        budget: &DiskSpaceBudget,
+        space: DiskSpace,
+    ) {
+        if self.is_logged_as_full || now < self.next_full_log_at {
             return;
         }
+        self.is_logged_as_full = true;
+        self.next_full_log_at = now.plus_millis(FULL_LOG_INTERVAL_MS);
+
+        tracing::error!(
+            dir = %dir.path().display(),
+            usable_bytes = space.usable_bytes,
+            reserve_bytes = budget.reserve_bytes(),
+            usable_inodes = space.inodes.map(|inodes| inodes.usable),
+            "disk nearly full; rejecting produce requests until space is freed"
+        );
+    }
+
+    /// Allocates the emergency space if that has not happened since the disk was last full.
+    fn refill_emergency_space(&mut self, dir: &LogDir, budget: &DiskSpaceBudget) {
+        if budget.is_full() {
+            self.has_emergency_space = false;
+        }
+
+        let bytes = EMERGENCY_BYTES_MAX.min(budget.reserve_bytes() / 16);
+        if self.has_emergency_space || bytes == 0 {
+            return;
+        }
+
+        // Wait for twice the size, so that the allocation does not make the disk full again.
+        if budget.available_bytes(DiskWriter::Producer) < 2 * bytes {
+            return;
+        }
+
         self.has_emergency_space = true;
         if let Err(error) = dir.disk().set_aside_space(dir.path(), bytes) {
-            tracing::warn!(dir = %dir.path().display(), bytes, %error, "failed to allocate emergency disk space; the log dir goes offline if another program fills its disk");
+            tracing::warn!(
+                dir = %dir.path().display(),
+                bytes,
+                %error,
+                "failed to allocate emergency disk space; the log dir goes offline if another program fills its disk"
+            );
         }
     }
 }

@@ -43,7 +43,10 @@ impl OperationTracker {
 
     /// Returns a number that identifies the operation in progress, if there is one.
     pub(crate) fn current(&self) -> Option<u64> {
-        Some(self.state.load(Ordering::Relaxed)).filter(|state| state % 2 == 1)
+        let state = self.state.load(Ordering::Relaxed);
+        let is_in_progress = state % 2 == 1;
+
+        is_in_progress.then_some(state)
     }
 }
 
@@ -107,49 +110,65 @@ impl StallDetector {
     /// Processes a sample that was taken `elapsed` after the previous one.
     pub fn observe(&mut self, elapsed: Duration, operations: DiskOperations) -> Option<StallEvent> {
         let slow_threshold = self.timeout / 4;
+
         // A long gap between samples means that the whole process was paused, which is not the disk's fault.
         let elapsed = elapsed.min(slow_threshold);
-        for ((duration, before), now) in self
-            .durations
-            .iter_mut()
-            .zip(self.operations.0)
-            .zip(operations.0)
-        {
-            *duration = if now.is_some() && now == before {
-                *duration + elapsed
-            } else {
-                Duration::ZERO
-            };
-        }
-        self.operations = operations;
-        let longest = self.durations[0].max(self.durations[1]);
+        let longest = self.update_durations(elapsed, operations);
+
         let is_slow = longest >= slow_threshold;
-        self.since_slow = if is_slow {
-            Duration::ZERO
+        if is_slow {
+            self.since_slow = Duration::ZERO;
         } else {
-            self.since_slow + elapsed
-        };
+            self.since_slow += elapsed;
+        }
         if !self.is_stalled() {
             self.since_previous_stall = self.since_previous_stall.saturating_add(elapsed);
         }
+
+        match self.state {
+            DiskState::Healthy if is_slow => {
+                self.state = DiskState::Slow;
+                Some(StallEvent::Slow)
+            }
+            DiskState::Slow if !is_slow => {
+                self.state = DiskState::Healthy;
+                None
+            }
+            DiskState::Slow if longest >= self.timeout => {
+                self.state = DiskState::Stalled;
+                Some(StallEvent::Stalled)
+            }
+            DiskState::Stalled if !is_slow && self.may_recover() => {
+                self.state = DiskState::Healthy;
+                self.since_previous_stall = Duration::ZERO;
+                Some(StallEvent::Recovered)
+            }
+            DiskState::Healthy | DiskState::Slow | DiskState::Stalled => None,
+        }
+    }
+
+    /// Adds `elapsed` to the operations that are still in progress since the previous sample. Returns the duration of
+    /// the longest one.
+    fn update_durations(&mut self, elapsed: Duration, operations: DiskOperations) -> Duration {
+        for (index, operation) in operations.0.into_iter().enumerate() {
+            let is_still_running = operation.is_some() && operation == self.operations.0[index];
+            if is_still_running {
+                self.durations[index] += elapsed;
+            } else {
+                self.durations[index] = Duration::ZERO;
+            }
+        }
+
+        self.operations = operations;
+        self.durations[0].max(self.durations[1])
+    }
+
+    /// Returns whether a stall may end. One that follows another soon may end only after a time without slow
+    /// operations.
+    fn may_recover(&self) -> bool {
         let is_repeated =
             self.since_previous_stall < self.timeout.saturating_mul(REPEAT_WINDOW_TIMEOUTS);
-        let (state, event) = match self.state {
-            DiskState::Healthy if is_slow => (DiskState::Slow, Some(StallEvent::Slow)),
-            DiskState::Slow if !is_slow => (DiskState::Healthy, None),
-            DiskState::Slow if longest >= self.timeout => {
-                (DiskState::Stalled, Some(StallEvent::Stalled))
-            }
-            DiskState::Stalled
-                if !is_slow && (!is_repeated || self.since_slow >= self.timeout / 2) =>
-            {
-                self.since_previous_stall = Duration::ZERO;
-                (DiskState::Healthy, Some(StallEvent::Recovered))
-            }
-            DiskState::Healthy | DiskState::Slow | DiskState::Stalled => (self.state, None),
-        };
-        self.state = state;
-        event
+        !is_repeated || self.since_slow >= self.timeout / 2
     }
 }
 

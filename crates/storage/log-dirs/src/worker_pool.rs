@@ -76,8 +76,10 @@ impl WorkerPool {
     /// Waits for the runs that are in progress, and drops the job.
     pub fn close(&self) {
         let mut state = self.0.state.lock();
-        let (job, handles) = (state.job.take(), std::mem::take(&mut state.handles));
+        let job = state.job.take();
+        let handles = std::mem::take(&mut state.handles);
         drop(state);
+
         self.0.wakeup.notify_all();
         for handle in handles {
             if handle.join().is_err() {
@@ -92,15 +94,16 @@ impl WorkerPool {
         if state.job.is_none() || !state.can_run_job() {
             return;
         }
-        if state.live_threads > state.busy_threads {
+
+        let has_idle_thread = state.live_threads > state.busy_threads;
+        if has_idle_thread {
             self.0.wakeup.notify_one();
             return;
         }
+
         let shared = Arc::clone(&self.0);
-        match std::thread::Builder::new()
-            .name(state.thread_name.clone())
-            .spawn(move || shared.run_thread())
-        {
+        let builder = std::thread::Builder::new().name(state.thread_name.clone());
+        match builder.spawn(move || shared.run_thread()) {
             Ok(handle) => {
                 state.live_threads += 1;
                 state.handles.retain(|earlier| !earlier.is_finished());
@@ -114,9 +117,11 @@ impl WorkerPool {
 }
 
 impl SharedPool {
+    /// Runs the job whenever there is work. Returns when the pool is closed, or after [`IDLE_TIMEOUT`] without work.
     fn run_thread(&self) {
         let mut state = self.state.lock();
         let mut has_timed_out = false;
+
         while let Some(job) = state.job.clone() {
             if state.can_run_job() {
                 has_timed_out = false;
@@ -131,6 +136,7 @@ impl SharedPool {
                 has_timed_out = self.wakeup.wait_for(&mut state, IDLE_TIMEOUT).timed_out();
             }
         }
+
         state.live_threads -= 1;
     }
 }

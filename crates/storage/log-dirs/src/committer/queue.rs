@@ -94,27 +94,27 @@ fn address(member: &Member) -> usize {
 impl CommitQueue {
     pub(super) fn push_priority(&mut self, member: Member) {
         self.priority_members.push(member);
+
         // The thread that is about to inspect the queue may first have to notify other members.
         self.threads.is_inspection_pending = false;
-        if self.threads.sleeping == 0
-            && self
-                .running
-                .iter()
-                .any(|(_, kind)| *kind != CommitKind::Priority)
-        {
+
+        let has_other_commit = self
+            .running
+            .iter()
+            .any(|(_, kind)| *kind != CommitKind::Priority);
+        if self.threads.sleeping == 0 && has_other_commit {
             self.threads.wanted = self.threads.wanted.max(self.threads.started + 1);
         }
     }
 
     /// Queues a separate commit for a claimed member.
     pub(super) fn push_separate(&mut self, member: Member, ticket: PendingLogSync) {
-        self.separate_syncs.push_back((
-            member,
-            PendingLogSync {
-                bypasses_wal: true,
-                ..ticket
-            },
-        ));
+        let ticket = PendingLogSync {
+            bypasses_wal: true,
+            ..ticket
+        };
+        self.separate_syncs.push_back((member, ticket));
+
         let commits = self.separate_syncs.len() + self.running_count(CommitKind::Separate);
         self.threads.wanted = self.threads.wanted.max(commits + RESERVED_THREADS);
     }
@@ -127,22 +127,17 @@ impl CommitQueue {
     }
 
     fn select_priority(&mut self) -> Option<SelectedCommit> {
-        let at = self.next_priority_index()?;
-        let mut members = vec![self.priority_members.remove(at)];
-        let id = self.start(CommitKind::Priority);
-        members.retain(|member| self.try_claim(member, id));
-        Some(SelectedCommit {
-            id,
-            kind: CommitKind::Priority,
-            members,
-            pending_syncs: Vec::new(),
-        })
+        let index = self.next_priority_index()?;
+        let member = self.priority_members.remove(index);
+
+        Some(self.start_with_members(CommitKind::Priority, vec![member]))
     }
 
     pub(super) fn select_separate(&mut self) -> Option<SelectedCommit> {
         if !self.can_start_separate() {
             return None;
         }
+
         let (member, ticket) = self.separate_syncs.pop_front()?;
         let id = self.start(CommitKind::Separate);
         Some(SelectedCommit {
@@ -153,43 +148,71 @@ impl CommitQueue {
         })
     }
 
+    /// Selects a shared commit of all members that are due at `now`, unless one is running or nothing is due.
     pub(super) fn select_shared(&mut self, now: MonotonicTime) -> Option<SelectedCommit> {
-        let is_closing = self.is_closing;
-        let is_due = |at: MonotonicTime| at <= now || is_closing;
-        let is_deferred_due = self
-            .deferred_deadline
-            .is_some_and(|at| is_due(at) || self.failure.is_some());
-        let is_scheduled_due = self
-            .scheduled_members
-            .keys()
-            .next()
-            .is_some_and(|at| is_due(*at));
-        if self.is_shared_commit_running()
-            || !(self.has_shared_work() || is_deferred_due || is_scheduled_due)
-        {
+        if self.is_shared_commit_running() {
             return None;
         }
+
+        let is_deferred_due = match self.deferred_deadline {
+            Some(deadline) => self.is_due(deadline, now) || self.failure.is_some(),
+            None => false,
+        };
+        let has_work =
+            self.has_shared_work() || is_deferred_due || self.has_due_scheduled_members(now);
+        if !has_work {
+            return None;
+        }
+
         let mut members = std::mem::take(&mut self.dirty_members);
         self.has_waiters = false;
+
         if is_deferred_due {
             members.append(&mut self.deferred_members);
             self.deferred_deadline = None;
         }
-        while let Some(due) = self
-            .scheduled_members
-            .first_entry()
-            .filter(|due| is_due(*due.key()))
+
+        while self.has_due_scheduled_members(now)
+            && let Some((_, scheduled)) = self.scheduled_members.pop_first()
         {
-            members.extend(due.remove());
+            members.extend(scheduled);
         }
-        let id = self.start(CommitKind::Shared);
+
+        Some(self.start_with_members(CommitKind::Shared, members))
+    }
+
+    fn is_due(&self, deadline: MonotonicTime, now: MonotonicTime) -> bool {
+        deadline <= now || self.is_closing
+    }
+
+    fn has_due_scheduled_members(&self, now: MonotonicTime) -> bool {
+        let earliest = self.scheduled_members.keys().next();
+        earliest.is_some_and(|deadline| self.is_due(*deadline, now))
+    }
+
+    /// Removes and returns the timers that have expired at `now`, or all of them if the queue is closing.
+    pub(super) fn take_expired_timers(
+        &mut self,
+        now: MonotonicTime,
+    ) -> Vec<(MonotonicTime, Member)> {
+        let is_closing = self.is_closing;
+
+        self.timers
+            .extract_if(.., |(deadline, _)| *deadline <= now || is_closing)
+            .collect()
+    }
+
+    /// Starts a commit of those `members` that it can claim.
+    fn start_with_members(&mut self, kind: CommitKind, mut members: Vec<Member>) -> SelectedCommit {
+        let id = self.start(kind);
         members.retain(|member| self.try_claim(member, id));
-        Some(SelectedCommit {
+
+        SelectedCommit {
             id,
-            kind: CommitKind::Shared,
+            kind,
             members,
             pending_syncs: Vec::new(),
-        })
+        }
     }
 
     fn start(&mut self, kind: CommitKind) -> u64 {
@@ -200,7 +223,7 @@ impl CommitQueue {
 
     /// Records that commit `id` is no longer in progress. The caller must release its members or pass them on.
     pub(super) fn end(&mut self, id: u64) {
-        self.running.retain(|(known, _)| *known != id);
+        self.running.retain(|(running_id, _)| *running_id != id);
     }
 
     /// Claims `member` for a commit. Returns false if it is already claimed, by this commit or by an earlier one.
@@ -223,22 +246,25 @@ impl CommitQueue {
 
     /// Ends the claim on `member`, and queues it again if a commit has had to skip it.
     pub(super) fn release(&mut self, member: &Member) {
-        if self
-            .claims
-            .remove(&address(member))
-            .is_some_and(|claim| claim.is_requested_again)
-        {
+        let claim = self.claims.remove(&address(member));
+        if claim.is_some_and(|claim| claim.is_requested_again) {
             self.dirty_members.push(Arc::clone(member));
         }
     }
 
     /// Releases the members that a shared commit had no room for, and puts them first in the queue.
     pub(super) fn put_back(&mut self, mut members: Vec<Member>) {
-        if !members.is_empty() {
-            members.iter().for_each(|member| self.release(member));
-            members.append(&mut self.dirty_members);
-            (self.dirty_members, self.has_waiters) = (members, true);
+        if members.is_empty() {
+            return;
         }
+
+        for member in &members {
+            self.release(member);
+        }
+
+        members.append(&mut self.dirty_members);
+        self.dirty_members = members;
+        self.has_waiters = true;
     }
 
     /// Removes and returns all queued members, so that the caller can drop them without holding a lock.
@@ -253,6 +279,7 @@ impl CommitQueue {
                 .into_values()
                 .flatten(),
         );
+
         self.claims.clear();
         self.deferred_deadline = None;
         all
@@ -270,7 +297,7 @@ impl CommitQueue {
     fn running_count(&self, kind: CommitKind) -> usize {
         self.running
             .iter()
-            .filter(|(_, known)| *known == kind)
+            .filter(|(_, running_kind)| *running_kind == kind)
             .count()
     }
 
@@ -291,9 +318,12 @@ impl CommitQueue {
 
     /// Returns whether there are members to sync or a disk failure to report, regardless of the time.
     fn has_shared_work(&self) -> bool {
-        !self.dirty_members.is_empty()
-            || (self.failure.is_some()
-                && (!self.is_failure_reported || self.deferred_deadline.is_some()))
+        if !self.dirty_members.is_empty() {
+            return true;
+        }
+
+        let has_deferred_members = self.deferred_deadline.is_some();
+        self.failure.is_some() && (!self.is_failure_reported || has_deferred_members)
     }
 
     /// Returns whether a commit can start regardless of the time.
@@ -309,27 +339,34 @@ impl CommitQueue {
         if self.is_shared_commit_running() {
             return None;
         }
-        let scheduled = self.scheduled_members.keys().next().copied();
-        self.timers
-            .iter()
-            .map(|(at, _)| *at)
-            .chain(self.deferred_deadline)
-            .chain(scheduled)
+
+        let next_timer = self.timers.iter().map(|(deadline, _)| *deadline).min();
+        let next_scheduled = self.scheduled_members.keys().next().copied();
+
+        [next_timer, self.deferred_deadline, next_scheduled]
+            .into_iter()
+            .flatten()
             .min()
     }
 
     /// Returns the next deadline, unless a sleeping thread will already wake in time for it.
     pub(super) fn unwatched_deadline(&self) -> Option<MonotonicTime> {
-        self.next_deadline()
-            .filter(|due| self.threads.alarm.is_none_or(|alarm| *due < alarm))
+        let deadline = self.next_deadline()?;
+
+        match self.threads.alarm {
+            Some(alarm) if alarm <= deadline => None,
+            _ => Some(deadline),
+        }
     }
 
     /// Returns whether the caller must wake one sleeping thread, and if so records that it does.
     pub(super) fn take_wakeup(&mut self) -> bool {
-        let wakes = self.threads.sleeping > 0
-            && !self.threads.is_inspection_pending
-            && (self.has_ready_work() || self.unwatched_deadline().is_some());
-        self.threads.is_inspection_pending |= wakes;
-        wakes
+        if self.threads.sleeping == 0 || self.threads.is_inspection_pending {
+            return false;
+        }
+
+        let needs_thread = self.has_ready_work() || self.unwatched_deadline().is_some();
+        self.threads.is_inspection_pending = needs_thread;
+        needs_thread
     }
 }
