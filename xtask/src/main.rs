@@ -14,6 +14,7 @@ mod external_tools;
 mod fuzz;
 mod kafka_tests;
 mod kubernetes;
+mod mutants;
 mod nightly;
 mod package;
 mod prerequisites;
@@ -38,7 +39,7 @@ usage: cargo xtask TASK [ARGUMENT..]
 
   every commit:     test, ci, tidy, libraries
   long checks:      nightly, sim, fuzz, crash, soak, upgrade, mirroring, rust-client, engines, object-stores,
-                    certificates, containers, kubernetes
+                    certificates, containers, kubernetes, mutants
   comparisons:      diff, migration, kafka-tests, sql-diff, view-diff, view-tpch, bench, measurements
   other checks:     advisories, workflows
   generated files:  codegen, book, console-libraries
@@ -103,6 +104,7 @@ fn run(root: &Path, task: &str, args: &[String]) -> Result<(), String> {
         "nightly" => nightly::run(root, &words),
         "sim" => simulate(&steps, &words),
         "fuzz" => fuzz::run(root, args),
+        "mutants" => mutants::run(root, &words),
         "crash" => run_harness("crash", &[]),
         "soak" => run_harness("crash", &["--soak"]),
         "upgrade" => upgrade::run(root, &words),

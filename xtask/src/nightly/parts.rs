@@ -59,7 +59,7 @@ const SIMULATIONS: [(&str, u64); 17] = [
     ("--swarm", 24),
 ];
 
-pub(super) static PARTS: [Part; 31] = [
+pub(super) static PARTS: [Part; 32] = [
     Part {
         name: "simulator",
         description: "every kind of simulation",
@@ -95,6 +95,13 @@ pub(super) static PARTS: [Part; 31] = [
                 "PROPTEST_RNG_SEED={seed} cargo xtask test workspace"
             )]
         },
+    },
+    Part {
+        name: "mutants",
+        description: "a random sample of slips in Raft, replication, the log and transactions",
+        build: Build::Own,
+        schedule: Schedule::Once,
+        commands: |Round { seed, .. }| vec![format!("cargo xtask mutants --seed {seed}")],
     },
     Part {
         name: "fuzz-inputs",
