@@ -7,9 +7,10 @@
 //! Because clients can increase the number of series by creating topics and groups, the number of series is capped.
 //! Series beyond the cap are omitted and counted.
 
-use crate::format::{MetricKind, write_metric_header};
+use crate::format::{MetricFamily, MetricKind, Sample, Series};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fmt::{Display, Write};
+use std::fmt::Display;
 
 /// A metric that is published under the name that another Kafka exporter, such as `kafka_exporter`, uses for it.
 #[derive(Clone, Copy, Debug)]
@@ -45,19 +46,18 @@ pub struct ServiceStatus {
 
 impl Display for ServiceStatus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "{}: {}",
-            self.name,
-            if self.is_up { "up" } else { "down" }
-        )?;
-        self.pid
-            .iter()
-            .try_for_each(|pid| write!(f, ", pid {pid}"))?;
+        let state = if self.is_up { "up" } else { "down" };
+        write!(f, "{}: {state}", self.name)?;
+
+        if let Some(pid) = self.pid {
+            write!(f, ", pid {pid}")?;
+        }
         write!(f, ", {} restarts", self.restarts)?;
-        self.last_failure
-            .iter()
-            .try_for_each(|reason| write!(f, ", last exit: {reason}"))
+
+        if let Some(reason) = &self.last_failure {
+            write!(f, ", last exit: {reason}")?;
+        }
+        Ok(())
     }
 }
 
@@ -147,8 +147,8 @@ exported! {
 #[derive(Debug)]
 pub struct PrometheusWriter {
     text: String,
-    /// The metric that was written last.
-    last_metric: &'static str,
+    /// The metric that was written last. It is encoded once the next one starts, because it may still get more series.
+    last_metric: Option<MetricFamily>,
     remaining_series: usize,
     omitted_series: u64,
 }
@@ -159,7 +159,7 @@ impl PrometheusWriter {
     pub fn new(series_max: usize) -> Self {
         Self {
             text: String::new(),
-            last_metric: "",
+            last_metric: None,
             remaining_series: series_max,
             omitted_series: 0,
         }
@@ -175,19 +175,18 @@ impl PrometheusWriter {
     pub fn write<'v, const N: usize>(
         &mut self,
         name: &str,
-        series: impl IntoIterator<Item = ([&'v dyn Display; N], impl Display)>,
+        series: impl IntoIterator<Item = ([&'v dyn Display; N], impl Into<Sample>)>,
     ) {
         let row = EXPORTED
             .iter()
             .find(|row| row.name == name)
             .unwrap_or_else(|| panic!("{name} is not in the table of exported metrics"));
-        let mut series = series.into_iter().peekable();
-        if series.peek().is_some() && self.remaining_series > 0 && self.last_metric != row.name {
-            write_metric_header(&mut self.text, row.name, row.kind, row.help);
-            self.last_metric = row.name;
-        }
-        for (values, number) in series {
-            self.write_series(name, row.labels.iter().copied().zip(values), number);
+
+        self.start_metric(Cow::Borrowed(row.name), row.kind, row.help);
+
+        for (label_values, sample) in series {
+            let label_names = row.labels.iter().map(|name| Cow::Borrowed(*name));
+            self.add_series(label_names.zip(label_values), sample.into());
         }
     }
 
@@ -198,56 +197,67 @@ impl PrometheusWriter {
         metric: &ClientMetricName,
         series: &BTreeMap<ClientMetricLabels, f64>,
     ) {
-        if self.remaining_series > 0 {
-            write_metric_header(
-                &mut self.text,
-                &metric.0,
-                MetricKind::Gauge,
-                "A client metric pushed to the broker (KIP-714).",
-            );
-        }
-        for (labels, value) in series {
-            self.write_series(
-                &metric.0,
-                labels
-                    .0
-                    .iter()
-                    .map(|(key, value)| (key.as_str(), value as &dyn Display)),
-                value,
-            );
+        let help = "A client metric pushed to the broker (KIP-714).";
+        self.start_metric(Cow::Owned(metric.0.clone()), MetricKind::Gauge, help);
+
+        for (ClientMetricLabels(labels), value) in series {
+            let labels = labels
+                .iter()
+                .map(|(name, value)| (Cow::Owned(name.clone()), value as &dyn Display));
+            self.add_series(labels, Sample::from(*value));
         }
     }
 
-    fn write_series<'v>(
+    /// Returns the text and the number of omitted series.
+    #[must_use]
+    pub fn finish(mut self) -> (String, u64) {
+        self.encode_last_metric();
+        (self.text, self.omitted_series)
+    }
+
+    fn start_metric(&mut self, name: Cow<'static, str>, kind: MetricKind, help: &'static str) {
+        if let Some(last) = &self.last_metric
+            && last.name == name
+        {
+            return;
+        }
+
+        self.encode_last_metric();
+        self.last_metric = Some(MetricFamily {
+            name,
+            kind,
+            help,
+            series: Vec::new(),
+        });
+    }
+
+    fn add_series<'v>(
         &mut self,
-        name: &str,
-        labels: impl Iterator<Item = (&'v str, &'v dyn Display)>,
-        number: impl Display,
+        labels: impl Iterator<Item = (Cow<'static, str>, &'v dyn Display)>,
+        sample: Sample,
     ) {
         if self.remaining_series == 0 {
             self.omitted_series += 1;
             return;
         }
         self.remaining_series -= 1;
-        self.text.push_str(name);
-        let mut opening = '{';
-        for (label, value) in labels {
-            write!(
-                self.text,
-                "{opening}{label}=\"{}\"",
-                EscapedLabelValue(value)
-            )
-            .expect("writing to a string cannot fail");
-            opening = ',';
-        }
-        let closing = if opening == '{' { "" } else { "}" };
-        writeln!(self.text, "{closing} {number}").expect("writing to a string cannot fail");
+
+        let labels = labels
+            .map(|(name, value)| (name, value.to_string()))
+            .collect();
+        let metric = self
+            .last_metric
+            .as_mut()
+            .expect("a metric has been started");
+        metric.series.push(Series { labels, sample });
     }
 
-    /// Returns the text and the number of omitted series.
-    #[must_use]
-    pub fn finish(self) -> (String, u64) {
-        (self.text, self.omitted_series)
+    fn encode_last_metric(&mut self) {
+        if let Some(metric) = self.last_metric.take()
+            && !metric.series.is_empty()
+        {
+            metric.write_to(&mut self.text);
+        }
     }
 }
 
@@ -297,22 +307,6 @@ fn sanitize_name(name: &str) -> String {
     name.chars()
         .map(|c| if c.is_ascii_alphanumeric() { c } else { '_' })
         .collect()
-}
-
-/// Displays a Prometheus label value with special characters escaped. This is needed because values such as group names
-/// may contain any character.
-struct EscapedLabelValue<'a>(&'a dyn Display);
-
-impl Display for EscapedLabelValue<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let text = self.0.to_string();
-        text.chars().try_for_each(|c| match c {
-            '\\' => f.write_str("\\\\"),
-            '"' => f.write_str("\\\""),
-            '\n' => f.write_str("\\n"),
-            c => f.write_char(c),
-        })
-    }
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
 //! Metrics and logging.
 //!
 //! All metrics are defined in one catalog. Their values are plain atomics that callers access directly, so an update
-//! costs one relaxed atomic add and no lookup by name or label. No Prometheus client library is used, because the text
-//! format is simple and a label lookup on every request would be expensive. The node-wide metrics that
-//! every request updates have a copy per thread ([`Sharded`]), and a scrape adds these up.
+//! costs one relaxed atomic add and no lookup by name or label. The node-wide metrics that every request updates have a
+//! copy per thread ([`Sharded`]). A scrape adds these up, and `prometheus-client` encodes the result.
 
 mod catalog;
 mod exporter_compat;
@@ -20,7 +19,7 @@ pub use catalog::{CATALOG, MetricDefinition, render_markdown_tables};
 pub use exporter_compat::{
     ClientMetricLabels, ClientMetricName, EXPORTED, ExportedMetric, PrometheusWriter, ServiceStatus,
 };
-pub use format::MetricKind;
+pub use format::{MetricKind, Sample};
 pub use logs::{
     LogFormat, LogLevels, ROOT_LOGGER, STATE_DUMP_LOG_TARGET, change_log_levels, init_logs,
     truncate_and_escape,

@@ -20,11 +20,11 @@ pub use share_groups::ShareMetrics;
 pub use tiered_storage::TieredStorageMetrics;
 pub use transactions::TransactionMetrics;
 
-use crate::catalog::{CATALOG, MetricDefinition};
-use crate::format::write_metric_header;
+use crate::catalog::CATALOG;
+use crate::format::{MetricFamily, Sample, Series};
 use crate::sharded::{Sharded, ShardedCounter};
+use requests::ApiNames;
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -34,6 +34,8 @@ pub const BUCKET_BOUNDS_US: [u64; 15] = [
     50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
     1_000_000, 5_000_000,
 ];
+
+const MICROS_PER_SECOND: f64 = 1e6;
 
 /// The number of durations in each bucket of a histogram.
 type BucketCounts = [u64; BUCKET_BOUNDS_US.len() + 1];
@@ -92,14 +94,16 @@ impl LabeledGauge {
         values.insert(name, i64::try_from(value).unwrap_or(i64::MAX));
     }
 
-    fn render(&self, out: &mut String, metric: &str, label: &str) {
+    fn series(&self, label: &'static str) -> Vec<Series> {
         let values = self
             .0
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner);
-        for (name, value) in &*values {
-            write_sample(out, metric, &format!("{label}=\"{name}\""), value);
-        }
+
+        values
+            .iter()
+            .map(|(name, value)| Series::new(&[(label, name)], *value))
+            .collect()
     }
 }
 
@@ -144,43 +148,19 @@ impl Histogram {
             .fetch_add(other.sum_us.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
-    fn render(&self, out: &mut String, name: &str, label: &str) {
-        let mut total = 0;
-        for (bucket, bound) in self
+    fn sample(&self) -> Sample {
+        let finite_bounds = BUCKET_BOUNDS_US.map(|bound_us| bound_us as f64 / MICROS_PER_SECOND);
+        let bounds = finite_bounds.into_iter().chain([f64::INFINITY]);
+        let counts = self
             .buckets
             .iter()
-            .zip(BUCKET_BOUNDS_US.iter().map(Some).chain([None]))
-        {
-            total += bucket.load(Ordering::Relaxed);
-            let bound = bound.map_or("+Inf".to_owned(), |us| format!("{}", *us as f64 / 1e6));
-            write_sample(
-                out,
-                &format!("{name}_bucket"),
-                &format!("{label}{}le=\"{bound}\"", label_separator(label)),
-                total,
-            );
+            .map(|bucket| bucket.load(Ordering::Relaxed));
+
+        Sample::Histogram {
+            sum: self.sum_us.load(Ordering::Relaxed) as f64 / MICROS_PER_SECOND,
+            buckets: bounds.zip(counts).collect(),
         }
-        write_sample(
-            out,
-            &format!("{name}_sum"),
-            label,
-            self.sum_us.load(Ordering::Relaxed) as f64 / 1e6,
-        );
-        write_sample(out, &format!("{name}_count"), label, total);
     }
-}
-
-fn label_separator(label: &str) -> &'static str {
-    if label.is_empty() { "" } else { "," }
-}
-
-fn write_sample(out: &mut String, name: &str, label: &str, value: impl std::fmt::Display) {
-    let written = if label.is_empty() {
-        writeln!(out, "{name} {value}")
-    } else {
-        writeln!(out, "{name}{{{label}}} {value}")
-    };
-    written.expect("writing to a string cannot fail");
 }
 
 /// Log compaction metrics.
@@ -324,50 +304,51 @@ impl Metrics {
 
     /// Renders all metrics in Prometheus text format. `api` maps an API key to its name.
     #[must_use]
-    pub fn render(&self, api: &dyn Fn(i16) -> Option<&'static str>) -> String {
+    pub fn render(&self, api: ApiNames<'_>) -> String {
         let mut out = String::new();
+
         for row in CATALOG {
-            write_metric_header(&mut out, row.name, row.kind, row.help);
-            self.render_metric(&mut out, row, api);
+            let family = MetricFamily {
+                name: row.name.into(),
+                kind: row.kind,
+                help: row.help,
+                series: self.series(row.name, api),
+            };
+            family.write_to(&mut out);
         }
+
         out
     }
 
-    fn render_metric(
-        &self,
-        out: &mut String,
-        row: &MetricDefinition,
-        api: &dyn Fn(i16) -> Option<&'static str>,
-    ) {
-        match row.name {
-            "thalweg_event_loop_busy_seconds_total" => self.event_loops.render(out, row.name),
-            "thalweg_commit_seconds" => self.commit_seconds.render(out, row.name, ""),
-            "thalweg_limit_hits_total" => self.limits.render(out, row),
+    /// Reads the metric `name` from the part that has it.
+    fn series(&self, name: &str, api: ApiNames<'_>) -> Vec<Series> {
+        self.node_series(name)
+            .or_else(|| self.requests.series(name, api))
+            .or_else(|| self.groups.series(name))
+            .or_else(|| self.transactions.series(name))
+            .or_else(|| self.share_groups.series(name))
+            .or_else(|| self.replicas.metric_value(name).map(Series::single))
+            .or_else(|| self.tiered_storage.metric_value(name).map(Series::single))
+            .unwrap_or_else(|| Series::single(self.scalar_value(name)))
+    }
+
+    fn node_series(&self, name: &str) -> Option<Vec<Series>> {
+        let series = match name {
+            "thalweg_event_loop_busy_seconds_total" => self.event_loops.series(),
+            "thalweg_commit_seconds" => Series::single(self.commit_seconds.sample()),
+            "thalweg_limit_hits_total" => self.limits.series(),
             "thalweg_startup_seconds" => {
-                write_sample(out, row.name, "", self.startup_us.get() as f64 / 1e6)
+                Series::single(self.startup_us.get() as f64 / MICROS_PER_SECOND)
             }
-            _ if self.requests.render_metric(out, row, api) => {}
-            _ if self.groups.render_metric(out, row)
-                || self.transactions.render_metric(out, row) => {}
-            _ if self.share_groups.render_metric(out, row) => {}
-            name => {
-                let value = self
-                    .replicas
-                    .metric_value(name)
-                    .or_else(|| self.tiered_storage.metric_value(name));
-                write_sample(
-                    out,
-                    name,
-                    "",
-                    value.unwrap_or_else(|| self.scalar_value(name)),
-                );
-            }
-        }
+            _ => return None,
+        };
+        Some(series)
     }
 
     fn scalar_value(&self, name: &str) -> i64 {
         let counter = |counter: &Counter| i64::try_from(counter.get()).unwrap_or(i64::MAX);
         let sharded = |counter: &ShardedCounter| i64::try_from(counter.get()).unwrap_or(i64::MAX);
+
         match name {
             "thalweg_dropped_series" => self.omitted_series.get(),
             "thalweg_received_bytes_total" => sharded(&self.received_bytes),

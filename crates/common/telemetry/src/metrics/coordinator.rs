@@ -1,7 +1,7 @@
 //! Partition metrics common to all coordinators.
 
-use super::{Gauge, Histogram, LabeledGauge, write_sample};
-use crate::catalog::MetricDefinition;
+use super::{Gauge, Histogram, LabeledGauge};
+use crate::format::Series;
 
 /// Metrics of a coordinator's partitions.
 #[derive(Debug, Default)]
@@ -19,28 +19,17 @@ pub struct CoordinatorMetrics {
 }
 
 impl CoordinatorMetrics {
-    /// Writes the metric defined by `row` to `out`, if its name is `prefix` followed by the name of one of this
-    /// struct's metrics. Returns whether the metric was written.
-    pub(super) fn render_metric(
-        &self,
-        out: &mut String,
-        row: &MetricDefinition,
-        prefix: &str,
-    ) -> bool {
-        match row.name.strip_prefix(prefix) {
-            Some("partitions") => {
-                self.partitions
-                    .render(out, row.name, row.label.unwrap_or_default())
-            }
-            Some("waiting_requests") => {
-                write_sample(out, row.name, "", self.waiting_requests.get())
-            }
-            Some("load_seconds") => self.load_seconds.render(out, row.name, ""),
-            Some("append_seconds") => self.append_seconds.render(out, row.name, ""),
-            Some("commit_seconds") => self.commit_seconds.render(out, row.name, ""),
-            _ => return false,
-        }
-        true
+    /// Reads the metric `name`, if that is `prefix` followed by the name of one of this struct's metrics.
+    pub(super) fn series(&self, name: &str, prefix: &str) -> Option<Vec<Series>> {
+        let series = match name.strip_prefix(prefix)? {
+            "partitions" => self.partitions.series("state"),
+            "waiting_requests" => Series::single(self.waiting_requests.get()),
+            "load_seconds" => Series::single(self.load_seconds.sample()),
+            "append_seconds" => Series::single(self.append_seconds.sample()),
+            "commit_seconds" => Series::single(self.commit_seconds.sample()),
+            _ => return None,
+        };
+        Some(series)
     }
 
     /// Sets every metric to a nonzero value, so that a test can check that it is rendered.

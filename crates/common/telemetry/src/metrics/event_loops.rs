@@ -3,7 +3,7 @@
 //! A loop is busy whenever it does not wait for events. Unlike CPU time, this includes blocking system calls and the
 //! wait for a free core, which delay the loop's other connections just as much.
 
-use super::write_sample;
+use crate::format::Series;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -25,11 +25,11 @@ impl EventLoopMetrics {
         usage
     }
 
-    pub(super) fn render(&self, out: &mut String, metric: &str) {
-        for (name, usage) in &*lock(&self.0) {
-            let label = format!("thread=\"{name}\"");
-            write_sample(out, metric, &label, usage.busy_time().as_secs_f64());
-        }
+    pub(super) fn series(&self) -> Vec<Series> {
+        lock(&self.0)
+            .iter()
+            .map(|(name, usage)| Series::new(&[("thread", name)], usage.busy_time().as_secs_f64()))
+            .collect()
     }
 }
 
@@ -96,8 +96,9 @@ mod tests {
         usage.on_busy();
         clock.advance(500);
 
-        let mut text = String::new();
-        loops.render(&mut text, "busy");
-        assert_eq!(text, "busy{thread=\"loop-0\"} 1.5\n");
+        assert_eq!(
+            loops.series(),
+            [crate::format::Series::new(&[("thread", &"loop-0")], 1.5)]
+        );
     }
 }

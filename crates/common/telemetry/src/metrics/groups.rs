@@ -4,8 +4,8 @@
 //! read it. The time spent handling a request is included in `thalweg_request_seconds`.
 
 use super::coordinator::CoordinatorMetrics;
-use super::{Counter, Gauge, LabeledGauge, write_sample};
-use crate::catalog::MetricDefinition;
+use super::{Counter, Gauge, LabeledGauge};
+use crate::format::Series;
 
 /// The group coordinator's metrics.
 #[derive(Debug, Default)]
@@ -40,42 +40,27 @@ pub struct GroupMetrics {
 }
 
 impl GroupMetrics {
-    /// Writes the metric defined by `row` to `out` if it is a group coordinator metric. Returns whether the metric was
-    /// written.
-    pub(super) fn render_metric(&self, out: &mut String, row: &MetricDefinition) -> bool {
-        let label = row.label.unwrap_or_default();
-        match row.name {
-            "thalweg_classic_groups" => self.classic_groups.render(out, row.name, label),
-            "thalweg_consumer_groups" => self.consumer_groups.render(out, row.name, label),
-            "thalweg_streams_groups" => self.streams_groups.render(out, row.name, label),
-            "thalweg_share_groups" => self.share_groups.render(out, row.name, label),
-            "thalweg_group_offsets" => write_sample(out, row.name, "", self.offsets.get()),
-            "thalweg_group_rebalances_total" => {
-                for (name, count) in [
-                    ("classic", &self.classic_rebalances),
-                    ("consumer", &self.consumer_rebalances),
-                    ("streams", &self.streams_rebalances),
-                    ("share", &self.share_rebalances),
-                ] {
-                    write_sample(out, row.name, &format!("{label}=\"{name}\""), count.get());
-                }
-            }
-            "thalweg_offset_commits_total" => {
-                write_sample(out, row.name, "", self.offset_commits.get())
-            }
-            "thalweg_offset_expirations_total" => {
-                write_sample(out, row.name, "", self.offset_expirations.get())
-            }
-            "thalweg_offset_deletions_total" => {
-                write_sample(out, row.name, "", self.offset_deletions.get())
-            }
-            _ => {
-                return self
-                    .coordinator
-                    .render_metric(out, row, "thalweg_group_coordinator_");
-            }
-        }
-        true
+    /// Reads the metric `name`, if it is a group coordinator metric.
+    pub(super) fn series(&self, name: &str) -> Option<Vec<Series>> {
+        let series = match name {
+            "thalweg_classic_groups" => self.classic_groups.series("state"),
+            "thalweg_consumer_groups" => self.consumer_groups.series("state"),
+            "thalweg_streams_groups" => self.streams_groups.series("state"),
+            "thalweg_share_groups" => self.share_groups.series("state"),
+            "thalweg_group_offsets" => Series::single(self.offsets.get()),
+            "thalweg_group_rebalances_total" => vec![
+                Series::new(&[("type", &"classic")], self.classic_rebalances.get()),
+                Series::new(&[("type", &"consumer")], self.consumer_rebalances.get()),
+                Series::new(&[("type", &"streams")], self.streams_rebalances.get()),
+                Series::new(&[("type", &"share")], self.share_rebalances.get()),
+            ],
+            "thalweg_offset_commits_total" => Series::single(self.offset_commits.get()),
+            "thalweg_offset_expirations_total" => Series::single(self.offset_expirations.get()),
+            "thalweg_offset_deletions_total" => Series::single(self.offset_deletions.get()),
+            _ => return self.coordinator.series(name, "thalweg_group_coordinator_"),
+        };
+
+        Some(series)
     }
 
     /// Sets every metric to a nonzero value, so that a test can check that it is rendered.

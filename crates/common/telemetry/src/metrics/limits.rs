@@ -1,7 +1,7 @@
 //! Counts each time that a node reaches one of its hard limits, and logs the first time.
 
-use super::{Counter, write_sample};
-use crate::catalog::MetricDefinition;
+use super::Counter;
+use crate::format::Series;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A hard limit of a node. The guide's sizing page lists the values.
@@ -128,16 +128,16 @@ impl LimitMetrics {
         }
     }
 
-    pub(super) fn render(&self, out: &mut String, row: &MetricDefinition) {
-        let label = row.label.unwrap_or_default();
-        for limit in HardLimit::ALL {
-            write_sample(
-                out,
-                row.name,
-                &format!("{label}=\"{}\"", limit.label()),
-                self.hits[limit as usize].get(),
-            );
-        }
+    pub(super) fn series(&self) -> Vec<Series> {
+        HardLimit::ALL
+            .into_iter()
+            .map(|limit| {
+                Series::new(
+                    &[("limit", &limit.label())],
+                    self.hits[limit as usize].get(),
+                )
+            })
+            .collect()
     }
 }
 

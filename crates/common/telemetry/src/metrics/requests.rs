@@ -2,8 +2,8 @@
 //!
 //! Clients cannot create series: all unknown API keys share one, and so do all unknown error codes.
 
-use super::{BucketCounts, Counter, Histogram, write_sample};
-use crate::catalog::MetricDefinition;
+use super::{BucketCounts, Counter, Histogram};
+use crate::format::{Sample, Series};
 use crate::sharded::Sharded;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -251,44 +251,51 @@ impl RequestMetrics {
         Histogram::bucket_counts(self.totals(kind.slot()).iter().map(|total| &total.seconds))
     }
 
-    /// Writes the metric defined by `row` to `out` if it is a request metric. Returns whether it is one.
-    pub(super) fn render_metric(
-        &self,
-        out: &mut String,
-        row: &MetricDefinition,
-        api_names: ApiNames<'_>,
-    ) -> bool {
-        let by_api = (0..SLOT_COUNT).filter_map(|slot| {
-            let total = self.totals(slot)?;
-            Some((api_label(RequestKind::from_slot(slot), api_names), total))
-        });
-
-        match row.name {
+    /// Reads the metric `name`, if it is a request metric.
+    pub(super) fn series(&self, name: &str, api_names: ApiNames<'_>) -> Option<Vec<Series>> {
+        let series = match name {
             "thalweg_requests_total" => {
-                by_api.for_each(|(label, total)| {
-                    write_sample(out, row.name, &label, total.seconds.count())
-                });
+                self.series_by_api(api_names, |total| total.seconds.count().into())
             }
             "thalweg_request_errors_total" => {
-                by_api.for_each(|(label, total)| {
-                    write_sample(out, row.name, &label, total.errors.get())
-                });
+                self.series_by_api(api_names, |total| total.errors.get().into())
             }
             "thalweg_request_seconds" => {
-                by_api.for_each(|(label, total)| total.seconds.render(out, row.name, &label));
+                self.series_by_api(api_names, |total| total.seconds.sample())
             }
-            "thalweg_request_phase_seconds" => self.render_phases(out, row.name, api_names),
-            "thalweg_response_errors_total" => self.render_error_codes(out, row.name, api_names),
-            _ => return false,
-        }
-        true
+            "thalweg_request_phase_seconds" => self.phase_series(api_names),
+            "thalweg_response_errors_total" => self.error_code_series(api_names),
+            _ => return None,
+        };
+        Some(series)
     }
 
-    fn render_phases(&self, out: &mut String, name: &str, api_names: ApiNames<'_>) {
+    /// Returns a series for each API that has had a request.
+    fn series_by_api(
+        &self,
+        api_names: ApiNames<'_>,
+        read: fn(&ApiMetrics) -> Sample,
+    ) -> Vec<Series> {
+        let mut series = Vec::new();
+
+        for slot in 0..SLOT_COUNT {
+            if let Some(total) = self.totals(slot) {
+                let api = RequestKind::from_slot(slot).name(api_names);
+                series.push(Series::new(&[("api", &api)], read(&total)));
+            }
+        }
+
+        series
+    }
+
+    fn phase_series(&self, api_names: ApiNames<'_>) -> Vec<Series> {
+        let mut series = Vec::new();
+
         for (kind, shards) in KINDS_WITH_PHASES.into_iter().zip(&self.phases) {
             let Some(shards) = shards.get() else {
                 continue;
             };
+            let api = kind.name(api_names);
 
             for phase in RequestPhase::ALL {
                 let total = Histogram::default();
@@ -297,25 +304,30 @@ impl RequestMetrics {
                     .for_each(|shard| total.merge(&shard[phase as usize]));
 
                 if total.count() > 0 {
-                    let labels =
-                        format!("{},phase=\"{}\"", api_label(kind, api_names), phase.name());
-                    total.render(out, name, &labels);
+                    series.push(Series::new(
+                        &[("api", &api), ("phase", &phase.name())],
+                        total.sample(),
+                    ));
                 }
             }
         }
+
+        series
     }
 
-    fn render_error_codes(&self, out: &mut String, name: &str, api_names: ApiNames<'_>) {
+    fn error_code_series(&self, api_names: ApiNames<'_>) -> Vec<Series> {
         let counts = self
             .error_codes
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
 
+        let mut series = Vec::new();
         for ((slot, code), count) in counts {
-            let api = api_label(RequestKind::from_slot(slot), api_names);
-            write_sample(out, name, &format!("{api},error=\"{code}\""), count);
+            let api = RequestKind::from_slot(slot).name(api_names);
+            series.push(Series::new(&[("api", &api), ("error", &code)], count));
         }
+        series
     }
 
     /// Returns the sum of all threads' metrics for a slot, or `None` if it has had no request.
@@ -327,10 +339,6 @@ impl RequestMetrics {
         }
         Some(total)
     }
-}
-
-fn api_label(kind: RequestKind, api_names: ApiNames<'_>) -> String {
-    format!("api=\"{}\"", kind.name(api_names))
 }
 
 #[cfg(test)]
@@ -388,9 +396,9 @@ mod tests {
 
         let text = metrics.render(&|_| Some("Metadata"));
         for (name, value) in [
-            ("requests_total", 4),
-            ("request_errors_total", 4),
-            ("request_seconds_sum", 2),
+            ("requests_total", "4"),
+            ("request_errors_total", "4"),
+            ("request_seconds_sum", "2.0"),
         ] {
             assert!(
                 text.contains(&format!("\nthalweg_{name}{{api=\"Metadata\"}} {value}\n")),

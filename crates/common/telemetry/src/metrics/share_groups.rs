@@ -1,8 +1,8 @@
 //! Share group metrics: the records that this node delivers to share consumers, and the state of the share coordinator.
 
 use super::coordinator::CoordinatorMetrics;
-use super::{Counter, Gauge, write_sample};
-use crate::catalog::MetricDefinition;
+use super::{Counter, Gauge};
+use crate::format::Series;
 
 /// Metrics of share groups.
 #[derive(Debug, Default)]
@@ -26,39 +26,21 @@ pub struct ShareMetrics {
 }
 
 impl ShareMetrics {
-    /// Writes the metric defined by `row` to `out` if it is a share group metric. Returns whether the metric was
-    /// written.
-    pub(super) fn render_metric(&self, out: &mut String, row: &MetricDefinition) -> bool {
-        let label = row.label.unwrap_or_default();
-        match row.name {
-            "thalweg_share_sessions" => write_sample(out, row.name, "", self.sessions.get()),
-            "thalweg_share_deliveries_total" => {
-                write_sample(out, row.name, "", self.deliveries.get())
-            }
-            "thalweg_share_acknowledgements_total" => {
-                write_sample(out, row.name, "", self.acknowledgements.get())
-            }
-            "thalweg_share_expired_locks_total" => {
-                write_sample(out, row.name, "", self.expired_locks.get())
-            }
-            "thalweg_share_partition_rewinds_total" => {
-                write_sample(out, row.name, "", self.rewinds.get())
-            }
-            "thalweg_share_dead_letters_total" => {
-                for (name, count) in [
-                    ("written", &self.dead_letters_written),
-                    ("lost", &self.dead_letters_lost),
-                ] {
-                    write_sample(out, row.name, &format!("{label}=\"{name}\""), count.get());
-                }
-            }
-            _ => {
-                return self
-                    .coordinator
-                    .render_metric(out, row, "thalweg_share_coordinator_");
-            }
-        }
-        true
+    /// Reads the metric `name`, if it is a share group metric.
+    pub(super) fn series(&self, name: &str) -> Option<Vec<Series>> {
+        let series = match name {
+            "thalweg_share_sessions" => Series::single(self.sessions.get()),
+            "thalweg_share_deliveries_total" => Series::single(self.deliveries.get()),
+            "thalweg_share_acknowledgements_total" => Series::single(self.acknowledgements.get()),
+            "thalweg_share_expired_locks_total" => Series::single(self.expired_locks.get()),
+            "thalweg_share_partition_rewinds_total" => Series::single(self.rewinds.get()),
+            "thalweg_share_dead_letters_total" => vec![
+                Series::new(&[("outcome", &"written")], self.dead_letters_written.get()),
+                Series::new(&[("outcome", &"lost")], self.dead_letters_lost.get()),
+            ],
+            _ => return self.coordinator.series(name, "thalweg_share_coordinator_"),
+        };
+        Some(series)
     }
 
     /// Sets every metric to a nonzero value, so that a test can check that it is rendered.

@@ -1,8 +1,8 @@
 //! The transaction coordinator's metrics.
 
 use super::coordinator::CoordinatorMetrics;
-use super::{Counter, Gauge, LabeledGauge, write_sample};
-use crate::catalog::MetricDefinition;
+use super::{Counter, Gauge, LabeledGauge};
+use crate::format::Series;
 
 /// The transaction coordinator's metrics.
 #[derive(Debug, Default)]
@@ -22,32 +22,25 @@ pub struct TransactionMetrics {
 }
 
 impl TransactionMetrics {
-    /// Writes the metric defined by `row` to `out` if it is a transaction coordinator metric. Returns whether the
-    /// metric was written.
-    pub(super) fn render_metric(&self, out: &mut String, row: &MetricDefinition) -> bool {
-        let label = row.label.unwrap_or_default();
-        match row.name {
-            "thalweg_transactional_ids" => self.ids.render(out, row.name, label),
-            "thalweg_transactions_total" => {
-                for (name, count) in [("commit", &self.commits), ("abort", &self.aborts)] {
-                    write_sample(out, row.name, &format!("{label}=\"{name}\""), count.get());
-                }
-            }
-            "thalweg_transaction_timeouts_total" => {
-                write_sample(out, row.name, "", self.timeouts.get())
-            }
+    /// Reads the metric `name`, if it is a transaction coordinator metric.
+    pub(super) fn series(&self, name: &str) -> Option<Vec<Series>> {
+        let series = match name {
+            "thalweg_transactional_ids" => self.ids.series("state"),
+            "thalweg_transactions_total" => vec![
+                Series::new(&[("outcome", &"commit")], self.commits.get()),
+                Series::new(&[("outcome", &"abort")], self.aborts.get()),
+            ],
+            "thalweg_transaction_timeouts_total" => Series::single(self.timeouts.get()),
             "thalweg_oldest_transaction_age_seconds" => {
-                write_sample(out, row.name, "", self.oldest_age_ms.get() as f64 / 1e3)
+                Series::single(self.oldest_age_ms.get() as f64 / 1e3)
             }
             _ => {
-                return self.coordinator.render_metric(
-                    out,
-                    row,
-                    "thalweg_transaction_coordinator_",
-                );
+                return self
+                    .coordinator
+                    .series(name, "thalweg_transaction_coordinator_");
             }
-        }
-        true
+        };
+        Some(series)
     }
 
     /// Sets every metric to a nonzero value, so that a test can check that it is rendered.

@@ -84,11 +84,11 @@ fn phases_add_up_to_the_time_in_the_node() {
     assert_eq!(
         fixture.samples("thalweg_request_phase_seconds_sum"),
         [
-            r#"{api="Produce",phase="queue"} 1"#,
-            r#"{api="Produce",phase="append"} 2"#,
-            r#"{api="Produce",phase="sync"} 3"#,
-            r#"{api="Produce",phase="replication"} 4"#,
-            r#"{api="Produce",phase="send"} 5"#,
+            r#"{api="Produce",phase="queue"} 1.0"#,
+            r#"{api="Produce",phase="append"} 2.0"#,
+            r#"{api="Produce",phase="sync"} 3.0"#,
+            r#"{api="Produce",phase="replication"} 4.0"#,
+            r#"{api="Produce",phase="send"} 5.0"#,
         ]
     );
 }
@@ -105,7 +105,7 @@ fn request_of_a_client_that_gives_up_is_measured() {
     let samples = fixture.samples("thalweg_request_phase_seconds_sum");
     assert_eq!(
         samples.last().map(String::as_str),
-        Some(r#"{api="Produce",phase="sync"} 30"#)
+        Some(r#"{api="Produce",phase="sync"} 30.0"#)
     );
 }
 

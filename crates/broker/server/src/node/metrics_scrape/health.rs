@@ -61,6 +61,6 @@ fn write_stalled_replicas(broker: &Broker, out: &mut PrometheusWriter) {
 
     out.write(
         "thalweg_stalled_replicas",
-        stalled.iter().map(|(cause, count)| ([cause as _], count)),
+        stalled.iter().map(|(cause, count)| ([cause as _], *count)),
     );
 }
