@@ -66,7 +66,7 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<(), String> {
 
     let mut weak_packages = Vec::new();
     for package in &options.packages {
-        let score = score(&outcomes, package);
+        let score = score(&outcomes, package, &sample);
         println!(
             "{package}: {} caught, {} survived",
             score.caught, score.survived
@@ -222,11 +222,15 @@ fn exact_pattern(text: &str) -> String {
     pattern + "$"
 }
 
-fn score(outcomes: &Value, package: &str) -> Score {
+/// Counts only the mutants in `sample`. cargo-mutants 27.1 also tests every mutant that deletes a field from a struct
+/// expression, whatever the name filter says.
+fn score(outcomes: &Value, package: &str, sample: &[String]) -> Score {
     let mut score = Score::default();
 
     for outcome in outcomes["outcomes"].as_array().into_iter().flatten() {
-        if outcome["scenario"]["Mutant"]["package"] != package {
+        let mutant = &outcome["scenario"]["Mutant"];
+        let is_in_sample = sample.iter().any(|name| mutant["name"] == *name);
+        if mutant["package"] != package || !is_in_sample {
             continue;
         }
 
@@ -259,26 +263,31 @@ mod tests {
     }
 
     #[test]
-    fn score_leaves_out_other_packages_and_mutants_that_do_not_compile() {
-        let outcome = |package, summary| json!({"scenario": {"Mutant": {"package": package}}, "summary": summary});
+    fn score_counts_only_sampled_mutants_of_the_package_that_compile() {
+        let outcome = |package, name, summary| {
+            let mutant = json!({"package": package, "name": name});
+            json!({"scenario": {"Mutant": mutant}, "summary": summary})
+        };
         let outcomes = json!({"outcomes": [
             {"scenario": "Baseline", "summary": "Success"},
-            outcome("a", "CaughtMutant"),
-            outcome("a", "Timeout"),
-            outcome("a", "Unviable"),
-            outcome("a", "MissedMutant"),
-            outcome("b", "MissedMutant"),
+            outcome("a", "drawn", "CaughtMutant"),
+            outcome("a", "drawn", "Timeout"),
+            outcome("a", "drawn", "Unviable"),
+            outcome("a", "drawn", "MissedMutant"),
+            outcome("a", "not drawn", "MissedMutant"),
+            outcome("b", "drawn", "MissedMutant"),
         ]});
+        let score_of = |package| score(&outcomes, package, &["drawn".to_owned()]);
 
         assert_eq!(
-            score(&outcomes, "a"),
+            score_of("a"),
             Score {
                 caught: 2,
                 survived: 1
             }
         );
-        assert!(score(&outcomes, "a").is_sufficient());
-        assert!(!score(&outcomes, "b").is_sufficient());
-        assert!(!score(&outcomes, "untested").is_sufficient());
+        assert!(score_of("a").is_sufficient());
+        assert!(!score_of("b").is_sufficient());
+        assert!(!score_of("untested").is_sufficient());
     }
 }
