@@ -348,7 +348,9 @@ fn validate_chunk_index(index: &ChunkIndex) -> Result<(), ManifestError> {
             if *stored_bytes < chunk_bytes || *last_stored_bytes < last_chunk_bytes {
                 return Err(ManifestError::ChunksTooSmall);
             }
-            if *stored_bytes > chunk_bytes + MAX_CHUNK_OVERHEAD_BYTES {
+
+            let max_stored_bytes = chunk_bytes + MAX_CHUNK_OVERHEAD_BYTES;
+            if *stored_bytes > max_stored_bytes || *last_stored_bytes > max_stored_bytes {
                 return Err(ManifestError::ChunksTooLarge);
             }
         }

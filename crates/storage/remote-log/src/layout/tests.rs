@@ -168,6 +168,10 @@ fn inconsistent_manifest_is_rejected() {
             "\"transformedChunkSize\":1024",
             "\"transformedChunkSize\":18446744073709551615",
         ),
+        (
+            "\"finalTransformedChunkSize\":996",
+            "\"finalTransformedChunkSize\":4096",
+        ),
         ("\"transaction\"", "\"other\""),
     ] {
         let bad = good.replace(from, to);
