@@ -426,7 +426,7 @@ impl MetadataQuorum {
             RaftOutput::Load { from, snapshot } => {
                 tracing::info!(
                     snapshot = snapshot.file_name(),
-                    start_offset = %from,
+                    leader = %from,
                     "loading metadata from the leader's snapshot"
                 );
                 self.fetch_snapshot_chunk(inner, from, snapshot, 0);
