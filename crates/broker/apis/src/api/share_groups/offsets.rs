@@ -425,7 +425,13 @@ fn rejected_topic_result(
     requested: AlterShareGroupOffsetsRequestTopic<'static>,
     error: &ApiError,
 ) -> AlterShareGroupOffsetsResponseTopic<'static> {
-    let topic = image.topics().by_name(&requested.topic_name);
+    // The ID would reveal to an unauthorized caller that the topic exists.
+    let topic = if error.code == ErrorCode::TopicAuthorizationFailed {
+        None
+    } else {
+        image.topics().by_name(&requested.topic_name)
+    };
+
     let partitions = requested
         .partitions
         .iter()
@@ -608,5 +614,35 @@ fn topic_deletion_result(
         error_code: error.map_or(0, |error| error.code.code()),
         error_message: error.and_then(error_message),
         ..DeleteShareGroupOffsetsResponseTopic::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use metadata::MetadataChanges;
+    use protocol::messages::topic_record::TopicRecord;
+    use protocol::metadata_record::MetadataRecord;
+
+    #[test]
+    fn denied_change_does_not_reveal_the_topic_id() {
+        let record = MetadataRecord::Topic(TopicRecord {
+            name: "t".into(),
+            topic_id: Uuid(7),
+            ..TopicRecord::default()
+        });
+        let mut image = MetadataImage::default();
+        image.apply(&record, &mut MetadataChanges::default());
+
+        let returned_id = |code| {
+            let requested = AlterShareGroupOffsetsRequestTopic {
+                topic_name: "t".into(),
+                ..Default::default()
+            };
+            rejected_topic_result(&image, requested, &ApiError::new(code, "")).topic_id
+        };
+
+        assert_eq!(returned_id(ErrorCode::TopicAuthorizationFailed), Uuid::ZERO);
+        assert_eq!(returned_id(ErrorCode::InvalidRequest), Uuid(7));
     }
 }
