@@ -7,6 +7,7 @@ pub mod api;
 pub mod authentication;
 pub mod request;
 
+use crate::request::broker_watches::BrokerWatches;
 use api::records::fetch::{DelayedFollowerFetches, FetchSessions};
 use authentication::Authentication;
 use coordinator_runtime::Coordinators;
@@ -18,7 +19,6 @@ use remote_log_runtime::RemoteLogManager;
 use replica_fetcher::ReplicaFetcherManager;
 use request::authorization::Authorization;
 use request::client_telemetry::ClientTelemetryStore;
-use request::liveness::BrokerWatches;
 use request::recently_fenced::RecentlyFencedBrokers;
 use request::sample_history::SampleHistory;
 use request::schemas::RecordSchemas;

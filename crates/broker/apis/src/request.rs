@@ -4,11 +4,14 @@
 pub mod audit;
 pub mod authorization;
 pub(crate) mod awaited_commits;
+pub mod broker_watches;
 pub(crate) mod caller;
 pub(crate) mod change_authorization;
 pub mod change_logging;
 pub mod client_telemetry;
+pub(crate) mod identity;
 pub(crate) mod impersonation;
+pub(crate) mod item_limit;
 pub(crate) mod last_fetch;
 pub(crate) mod leadership_check;
 pub mod liveness;

@@ -3,15 +3,17 @@
 //! A request is sent again if its response is lost or the controller changes, so that clients do not notice an
 //! election. Every attempt carries the same ID, by which the controller executes the request at most once.
 
-use crate::api::envelope;
+use crate::api::envelope_codec;
 use crate::request::caller::Caller;
 use crate::request::change_authorization::authorize_records;
 use crate::request::change_logging;
 use controller::{ControllerRequest, VersionedRecord};
 use metadata::MetadataImage;
+use network::Reply;
 use node_context::NodeContext;
 use protocol::wire::{Encode, Request, Response};
 use raft_runtime::{PendingResponse, RequestAttempt, RequestCaller, unknown_outcome_error};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -318,10 +320,85 @@ where
         return context.controller.forward(version, request, timeout).await;
     }
 
-    let envelope = envelope::wrap_request(caller, attempt, version, request)?;
+    let envelope = envelope_codec::wrap_request(caller, attempt, version, request)?;
     let response = context
         .controller
         .forward(ENVELOPE_VERSION, &envelope, timeout)
         .await?;
-    envelope::unwrap_response::<R>(version, &response)
+    envelope_codec::unwrap_response::<R>(version, &response)
+}
+
+/// Sends a request to the controller and replies with its response.
+pub(super) fn reply_via_controller<R>(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    timeout_ms: i32,
+    request: R,
+) -> Reply
+where
+    R: ControllerRequest + Encode + 'static,
+    R::Response<'static>: Response,
+{
+    let context = Arc::clone(context);
+    let caller = caller.clone();
+
+    Reply::Deferred(Box::pin(async move {
+        let result =
+            send_to_controller(&context, &caller, timeout_ms, caller.version(), &request).await;
+        caller.encode_delayed_result(&request, result)
+    }))
+}
+
+/// Like [`reply_via_controller`], but for a request in which this node may already have rejected some items. `accepted`
+/// is the request with only the remaining items. If it is `None`, all items were rejected and nothing is sent to the
+/// controller. `finish` adds the errors for the rejected items to the response.
+pub(super) fn forward_accepted_items<R>(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    timeout_ms: i32,
+    accepted: Option<R>,
+    finish: impl FnOnce(&Caller, &mut R::Response<'static>) + 'static,
+) -> Reply
+where
+    R: ControllerRequest + Encode + 'static,
+    R::Response<'static>: Response + Default,
+{
+    let context = Arc::clone(context);
+    let caller = caller.clone();
+
+    Reply::Deferred(Box::pin(async move {
+        let version = caller.version();
+        let mut response = match &accepted {
+            Some(request) => send_to_controller(&context, &caller, timeout_ms, version, request)
+                .await
+                .unwrap_or_else(|error| request.error_response(version, &error)),
+            None => R::Response::default(),
+        };
+
+        finish(&caller, &mut response);
+        caller.encode_delayed(&response)
+    }))
+}
+
+/// The timeout for a leader election or reassignment request whose own timeout is zero or negative. Kafka also executes
+/// such requests instead of failing them.
+const FALLBACK_REQUEST_TIMEOUT_MS: i32 = 30_000;
+
+/// Forwards a leader election or partition reassignment request to the controller.
+pub(super) fn forward_with_fallback_timeout<R>(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    timeout_ms: i32,
+    request: R,
+) -> Reply
+where
+    R: ControllerRequest + Encode + 'static,
+    R::Response<'static>: Response,
+{
+    let timeout_ms = if timeout_ms > 0 {
+        timeout_ms
+    } else {
+        FALLBACK_REQUEST_TIMEOUT_MS
+    };
+    reply_via_controller(context, caller, timeout_ms, request)
 }

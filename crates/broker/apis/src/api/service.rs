@@ -2,7 +2,7 @@
 
 use crate::Broker;
 use crate::api::dispatch;
-use crate::request::caller::{AuthenticationMethod, Principal};
+use crate::request::identity::{AuthenticationMethod, Principal};
 use crate::request::session::{EventLoopState, Session};
 use crate::request::throttle::{QuotaUsage, RequestAccounting};
 use crate::request::trace::RequestTrace;

@@ -5,7 +5,8 @@
 
 use super::KnownUsers;
 use crate::Broker;
-use crate::request::caller::{AuthenticationMethod, Caller};
+use crate::request::caller::Caller;
+use crate::request::identity::AuthenticationMethod;
 use crate::request::reply_to::ReplyTo;
 use crate::request::sasl_state::VerifiedLogin;
 use crate::request::session::Session;

@@ -12,7 +12,8 @@
 
 mod buffer;
 
-use crate::request::caller::{Caller, PrincipalAndHost};
+use crate::request::caller::Caller;
+use crate::request::identity::PrincipalAndHost;
 use authorizer::{Operation, Resource};
 use buffer::{AuditBuffer, LineKind};
 use config::NodeConfig;

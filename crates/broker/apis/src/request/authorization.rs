@@ -5,7 +5,8 @@
 //! node has applied the change.
 
 use crate::request::audit::{AuditEvent, AuditLog};
-use crate::request::caller::{Caller, Identity, Principal};
+use crate::request::caller::Caller;
+use crate::request::identity::{Identity, Principal};
 use crate::request::impersonation::{IMPERSONATION_USERS, Impersonators};
 use arc_swap::ArcSwap;
 use authorizer::{

@@ -3,7 +3,7 @@
 //! An impersonator needs no credentials of the user, so by default only the nodes may do it, for their services. A
 //! broker does not know the principals of the other nodes, and recognizes them by what its configuration implies.
 
-use crate::request::caller::{AuthenticationMethod, Identity};
+use crate::request::identity::{AuthenticationMethod, Identity};
 use authorizer::SuperUsers;
 use config::{CERTIFICATE_ONLY_USERS, NodeConfig, SecurityProtocol};
 use types::ConfigError;
@@ -104,7 +104,7 @@ impl NodeCriteria {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::caller::Principal;
+    use crate::request::identity::Principal;
     use config::Properties;
 
     const NODE: &str = "process.roles=broker,controller

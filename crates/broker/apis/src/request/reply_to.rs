@@ -1,6 +1,5 @@
 //! Holds the request header fields that are needed to encode a response: the API key, version and correlation ID.
 
-use crate::request::caller::Caller;
 use network::{FileRange, FileSplice, OutgoingResponse, ProtocolError, Reply};
 use protocol::wire::{Response, Writer};
 use protocol::{ApiKey, frame};
@@ -70,27 +69,5 @@ impl ReplyTo {
             throttle_time_offset: writer.throttle_time_offset,
             send_observer: None,
         })
-    }
-}
-
-/// Waits until `reply` resolves to a response. If the connection must be closed instead, logs the reason and returns
-/// `None`.
-pub(crate) async fn await_response(caller: &Caller, mut reply: Reply) -> Option<OutgoingResponse> {
-    while let Reply::Blocking(undecided) = reply {
-        reply = undecided.await;
-    }
-
-    match reply {
-        Reply::Blocking(_) => unreachable!("a blocking reply should already have been resolved"),
-        Reply::RespondAndClose(..) => {
-            unreachable!("only a failed authentication closes the connection after its response")
-        }
-        Reply::Ready(outgoing) => Some(outgoing),
-        Reply::Deferred(pending) => pending.await,
-        Reply::NoResponse => None,
-        Reply::Close(reason) => {
-            tracing::warn!(%caller, %reason, "closing connection");
-            None
-        }
     }
 }

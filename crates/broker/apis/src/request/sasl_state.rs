@@ -1,6 +1,6 @@
 //! The SASL state of a connection.
 
-use crate::request::caller::AuthenticationMethod;
+use crate::request::identity::AuthenticationMethod;
 use auth::SaslServer;
 use network::ProtocolError;
 use protocol::ApiKey;

@@ -1,7 +1,8 @@
 //! Per-connection state, and the state shared by all connections of an event loop.
 
 use crate::request::authorization::Authorization;
-use crate::request::caller::{AuthenticationMethod, Caller, Identity, Principal, PrincipalAndHost};
+use crate::request::caller::Caller;
+use crate::request::identity::{AuthenticationMethod, Identity, Principal, PrincipalAndHost};
 use crate::request::last_fetch::{LastFetch, LastFetchSlot, RememberedPartitions};
 use crate::request::reply_to::ReplyTo;
 use crate::request::sasl_state::{SaslSessionState, VerifiedLogin};

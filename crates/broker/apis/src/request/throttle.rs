@@ -5,7 +5,8 @@
 //! waiting. If no quotas are configured, enforcement costs only one flag check. A client to which no quota applies
 //! takes no lock that other event loops use.
 
-use crate::request::caller::{Caller, Identity};
+use crate::request::caller::Caller;
+use crate::request::identity::Identity;
 use config::NodeConfig;
 use metadata::MetadataImage;
 use network::{ConnectionThrottle, OutgoingResponse, Reply};
@@ -313,7 +314,7 @@ fn strict_mutation_quota_min_version(key: ApiKey) -> Option<i16> {
 #[cfg(test)]
 mod tests {
     use super::ClientQuotaManager;
-    use crate::request::caller::{AuthenticationMethod, Identity, Principal};
+    use crate::request::identity::{AuthenticationMethod, Identity, Principal};
     use quota::{Entity, EntityKind, QuotaType};
     use types::MonotonicTime;
 

@@ -9,7 +9,7 @@
 //! the response has been sent, or when it is dropped because the connection has closed. The second case matters: a
 //! client disconnects from precisely those requests that are too slow for it.
 
-use crate::request::caller::Identity;
+use crate::request::identity::Identity;
 use crate::request::throttle::RequestAccounting;
 use network::SendObserver;
 use protocol::ApiKey;

@@ -1,7 +1,7 @@
 //! DescribeAcls, CreateAcls and DeleteAcls. If no authorizer is configured, these APIs return the same error as in
 //! Kafka. MirrorMaker continues after that error, whereas it treats a closed connection as a failure.
 
-use crate::api::reply_via_controller;
+use crate::api::forwarding::reply_via_controller;
 use crate::request::authorization::acl_from_record;
 use crate::request::caller::Caller;
 use authorizer::AclFilter;

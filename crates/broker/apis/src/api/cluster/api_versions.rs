@@ -2,7 +2,8 @@
 //! features.
 
 use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
-use crate::request::caller::{Caller, PrincipalAndHost};
+use crate::request::caller::Caller;
+use crate::request::identity::PrincipalAndHost;
 use crate::request::reply_to::ReplyTo;
 use crate::request::session::Session;
 use metadata::MetadataImage;

@@ -75,7 +75,7 @@ pub(crate) fn restore_metadata(
         return caller.reply_error(&request, &error);
     }
 
-    crate::api::reply_via_controller(context, caller, TIMEOUT_MS, request.into_owned())
+    crate::api::forwarding::reply_via_controller(context, caller, TIMEOUT_MS, request.into_owned())
 }
 
 fn tiered_storage(broker: &Broker) -> Result<Arc<RemoteLogManager>, ApiError> {

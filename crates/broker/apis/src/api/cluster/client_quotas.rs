@@ -1,6 +1,6 @@
 //! DescribeClientQuotas and AlterClientQuotas (KIP-546).
 
-use crate::api::reply_via_controller;
+use crate::api::forwarding::reply_via_controller;
 use crate::request::caller::Caller;
 use metadata::{MetadataImage, QuotaEntity};
 use network::Reply;

@@ -23,7 +23,7 @@ pub(crate) fn alter(
     caller: &Caller,
     request: AlterUserScramCredentialsRequest<'_>,
 ) -> Reply {
-    crate::api::reply_via_controller(context, caller, TIMEOUT_MS, request.into_owned())
+    crate::api::forwarding::reply_via_controller(context, caller, TIMEOUT_MS, request.into_owned())
 }
 
 /// Describes the credentials of the requested users, or of all users if the request lists none.

@@ -4,8 +4,9 @@
 //! other tokens. See attack S36 in `docs/internals/attacks.md`.
 
 use crate::Broker;
-use crate::api::reply_via_controller;
-use crate::request::caller::{AuthenticationMethod, Caller};
+use crate::api::forwarding::reply_via_controller;
+use crate::request::caller::Caller;
+use crate::request::identity::AuthenticationMethod;
 use authorizer::{Operation, Principal, Resource, ResourceType};
 use network::Reply;
 use protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;

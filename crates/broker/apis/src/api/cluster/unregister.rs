@@ -15,7 +15,7 @@ pub(crate) fn handle_unregister_broker(
     caller: &Caller,
     request: UnregisterBrokerRequest,
 ) -> Reply {
-    crate::api::reply_via_controller(context, caller, TIMEOUT_MS, request)
+    crate::api::forwarding::reply_via_controller(context, caller, TIMEOUT_MS, request)
 }
 
 pub(crate) fn handle_unregister_controller(
@@ -23,5 +23,5 @@ pub(crate) fn handle_unregister_controller(
     caller: &Caller,
     request: UnregisterControllerRequest,
 ) -> Reply {
-    crate::api::reply_via_controller(context, caller, TIMEOUT_MS, request)
+    crate::api::forwarding::reply_via_controller(context, caller, TIMEOUT_MS, request)
 }

@@ -1,7 +1,7 @@
 //! UpdateFeatures (KIP-584, KIP-1022): raises or lowers finalized feature levels.
 
+use crate::api::forwarding::reply_via_controller;
 use crate::api::forwarding::send_to_controller;
-use crate::api::reply_via_controller;
 use crate::request::caller::Caller;
 use metadata::KRAFT_VERSION;
 use network::Reply;

@@ -4,7 +4,7 @@
 use super::describe_configs::resource;
 use super::{acl_resource, connections, loggers};
 use crate::Broker;
-use crate::api::forward_accepted_items;
+use crate::api::forwarding::forward_accepted_items;
 use crate::request::caller::Caller;
 use crate::request::change_authorization::authorize_config_value;
 use crate::request::change_logging;

@@ -13,22 +13,24 @@
 
 mod commit_wait;
 mod schemas;
+mod target;
 mod transactions;
 
 use crate::Broker;
+use crate::api::records::produce::target::CURRENT_LEADER_MIN_VERSION;
+use crate::api::records::produce::target::{
+    ProduceError, ProduceTarget, ProduceTargetResult, iter_partition_data,
+};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use commit_wait::{CommitWait, PendingAck};
-use coordinator_core::ProducerIdAndEpoch;
 use network::Reply;
 use node_context::NodeContext;
 use partition::ReplicaManager;
 use partition::partition::{AppendOutcome, Partition};
-use partition_log::TxnVerificationGuard;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::{
-    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
-    ProduceResponse, TopicProduceResponse,
+    NodeEndpoint, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
 };
 use protocol::wire::Records;
 use record::{BatchValidationConfig, MAX_DECOMPRESSED_BATCH_BYTES};
@@ -36,14 +38,12 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::task::Poll;
 use telemetry::RequestPhase;
-use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Offset};
+use types::{ApiError, ErrorCode, Offset};
 
 /// The first version that allows zstd batches (KIP-110).
 const ZSTD_MIN_VERSION: i16 = 7;
 /// The first version that identifies topics by ID.
 const TOPIC_IDS_MIN_VERSION: i16 = 13;
-/// The first version whose response includes leaders and their endpoints.
-const CURRENT_LEADER_MIN_VERSION: i16 = 10;
 /// The client ID with which Kafka's own tools may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 const ACKS_ALL: i16 = -1;
@@ -54,22 +54,6 @@ const ATTRIBUTES_LOW_BYTE_OFFSET: usize = 22;
 const CODEC_MASK: u8 = 0x07;
 const ZSTD: u8 = 4;
 const TRANSACTIONAL_FLAG_MASK: u8 = 0x10;
-
-/// The partition that one batch is appended to, and the results of the transaction and schema checks that run before
-/// the append.
-struct ProduceTarget {
-    partition: Arc<Partition>,
-    /// Set if the batch is the first of its transaction in this partition.
-    new_transaction: Option<TxnVerificationGuard>,
-    /// The batch's transaction, if the coordinator has not yet confirmed that the transaction includes this partition.
-    unverified_txn: Option<ProducerIdAndEpoch>,
-    /// Set if a record names a schema that is not registered for the topic.
-    schema_error: Option<Box<record::BatchRejection>>,
-}
-
-/// The partition to append a batch to, or the reason why the batch cannot be appended. A slice of these results has one
-/// entry per batch, in request order.
-type ProduceTargetResult = Result<ProduceTarget, ProduceError>;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceRequest<'_>) -> Reply {
     let manager = &broker.replica_manager;
@@ -132,15 +116,6 @@ fn append_after_remote_checks(
             &mut targets.into_iter(),
         )
     }))
-}
-
-fn iter_partition_data<'r, 'b>(
-    request: &'r ProduceRequest<'b>,
-) -> impl Iterator<Item = &'r PartitionProduceData<'b>> {
-    request
-        .topic_data
-        .iter()
-        .flat_map(|topic| &topic.partition_data)
 }
 
 /// Authorizes each topic, and finds the partition of each batch.
@@ -413,25 +388,6 @@ fn batch_attributes(data: &PartitionProduceData<'_>) -> u8 {
     }
 }
 
-/// The reason one partition's batch was not appended.
-struct ProduceError {
-    error: ApiError,
-    record_errors: Vec<(u32, String)>,
-    log_start_offset: Offset,
-    leader: Option<(NodeId, LeaderEpoch)>,
-}
-
-impl From<ApiError> for ProduceError {
-    fn from(error: ApiError) -> Self {
-        Self {
-            error,
-            record_errors: Vec::new(),
-            log_start_offset: Offset::NONE,
-            leader: None,
-        }
-    }
-}
-
 fn check_acks(acks: i16) -> Result<(), ApiError> {
     if (-1..=1).contains(&acks) {
         return Ok(());
@@ -494,16 +450,6 @@ fn find_partition(
     }
 
     Ok(partition)
-}
-
-impl From<record::BatchRejection> for ProduceError {
-    fn from(rejection: record::BatchRejection) -> Self {
-        let error = ApiError::new(rejection.code, rejection.message);
-        Self {
-            record_errors: rejection.record_errors,
-            ..Self::from(error)
-        }
-    }
 }
 
 struct AppendedBatch {
@@ -686,42 +632,5 @@ fn partition_success_response(
         log_append_time_ms: append_info.log_append_time.0,
         log_start_offset: append_info.log_start_offset.0,
         ..PartitionProduceResponse::default()
-    }
-}
-
-impl ProduceError {
-    fn into_response(self, index: i32, version: i16) -> PartitionProduceResponse<'static> {
-        let record_errors =
-            self.record_errors
-                .into_iter()
-                .map(|(index, message)| BatchIndexAndErrorMessage {
-                    batch_index: i32::try_from(index).unwrap_or(i32::MAX),
-                    batch_index_error_message: Some(Cow::Owned(message)),
-                    ..BatchIndexAndErrorMessage::default()
-                });
-
-        let current_leader = match self.leader {
-            Some((leader, epoch)) if version >= CURRENT_LEADER_MIN_VERSION => LeaderIdAndEpoch {
-                leader_id: leader.0,
-                leader_epoch: epoch.0,
-                ..LeaderIdAndEpoch::default()
-            },
-            _ => LeaderIdAndEpoch {
-                leader_id: -1,
-                leader_epoch: -1,
-                ..LeaderIdAndEpoch::default()
-            },
-        };
-
-        PartitionProduceResponse {
-            index,
-            error_code: self.error.code.code(),
-            base_offset: -1,
-            log_start_offset: self.log_start_offset.0,
-            record_errors: record_errors.collect(),
-            error_message: Some(self.error.message),
-            current_leader,
-            ..PartitionProduceResponse::default()
-        }
     }
 }

@@ -30,9 +30,10 @@ pub(crate) fn handle(
         .iter()
         .map(|topic| topic.partitions.len().max(1))
         .sum();
-    if let Err(reason) =
-        crate::api::check_item_count(&coordinators.context.metrics.limits, item_count)
-    {
+    if let Err(reason) = crate::request::item_limit::check_item_count(
+        &coordinators.context.metrics.limits,
+        item_count,
+    ) {
         return Reply::Close(reason.into());
     }
 

@@ -1,6 +1,7 @@
 //! ShareFetch: processes a member's acknowledgements and acquires new records for it. Waits for `min_bytes`, as Fetch
 //! does.
 
+mod plan;
 mod read;
 mod response;
 mod tiered;
@@ -8,9 +9,9 @@ mod tiered;
 use super::acknowledgements::{AcknowledgeResults, AcknowledgingMember, PendingShareAcks};
 use super::{check_partition, share_partition_key, validate_group_member};
 use crate::Broker;
+use crate::api::share_groups::fetch::plan::{ShareFetchPlan, ShareFetchTarget};
 use crate::request::caller::Caller;
 use crate::request::session::Session;
-use coordinator_runtime::share_partitions::{HostedSharePartition, ShareGroupSettings};
 use metadata::MetadataImage;
 use network::{ConnectionContext, Reply};
 use partition::partition::{PartitionEvent, WakeupSignal};
@@ -20,36 +21,14 @@ use read::{AcquireAttempt, RecordAcquirer};
 use remote_log_runtime as tiers;
 use share_coordinator::partition::{Acknowledgement, AcquireMode, AcquireRequest};
 use share_coordinator::sessions::{FINAL_EPOCH, INITIAL_EPOCH, TopicIdPartition};
-use std::borrow::Cow;
 use std::sync::Arc;
 use tiered::RemoteRead;
-use types::{ApiError, ErrorCode, MonotonicTime};
+use types::{ApiError, ErrorCode};
 
 /// The KIP-1206 acquire mode in which a member never gets more records than it requested.
 const RECORD_LIMIT: i8 = 1;
 /// The maximum number of tiered storage reads per request. Everything read stays in memory until the response is sent.
 const MAX_REMOTE_READS: usize = 8;
-
-/// A partition that a member reads.
-struct ShareFetchTarget {
-    topic_partition: TopicIdPartition,
-    share_partition: Result<Arc<HostedSharePartition>, ApiError>,
-}
-
-/// The state of a ShareFetch request after its share session has been opened or looked up.
-struct ShareFetchPlan {
-    group: Arc<str>,
-    settings: ShareGroupSettings,
-    targets: Vec<ShareFetchTarget>,
-    acquire_request: AcquireRequest,
-    bytes_min: usize,
-    bytes_max: usize,
-    deadline: MonotonicTime,
-    /// Whether the request opens the session, in which case the response lists all partitions.
-    opens_session: bool,
-    /// Whether the session closes once the response is ready.
-    closes_session: bool,
-}
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
@@ -62,7 +41,9 @@ pub(crate) fn handle(
         .iter()
         .map(|topic| topic.partitions.len().max(1))
         .sum();
-    if let Err(reason) = crate::api::check_item_count(&broker.context.metrics.limits, item_count) {
+    if let Err(reason) =
+        crate::request::item_limit::check_item_count(&broker.context.metrics.limits, item_count)
+    {
         return Reply::Close(reason.into());
     }
 
@@ -452,9 +433,4 @@ impl Drop for WatchGuard<'_> {
             share_partition.unwatch(self.signal);
         }
     }
-}
-
-/// Returns the error's message, unless it is empty.
-fn non_empty_message(error: &ApiError) -> Option<Cow<'static, str>> {
-    Some(error.message.clone()).filter(|message| !message.is_empty())
 }

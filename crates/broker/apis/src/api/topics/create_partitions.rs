@@ -1,6 +1,6 @@
 //! CreatePartitions (KIP-195): increases a topic's partition count. The count cannot be decreased.
 
-use crate::api::forward_accepted_items;
+use crate::api::forwarding::forward_accepted_items;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;

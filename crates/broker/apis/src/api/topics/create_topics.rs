@@ -1,7 +1,7 @@
 //! CreateTopics (KIP-4, KIP-195, KIP-525), and the automatic topic creation triggered by Metadata.
 
 use crate::Broker;
-use crate::api::forward_accepted_items;
+use crate::api::forwarding::forward_accepted_items;
 use crate::api::forwarding::send_to_controller;
 use crate::api::groups::find_coordinator::{CoordinatorType, ensure_internal_topic};
 use crate::request::caller::Caller;

@@ -1,6 +1,6 @@
 //! DeleteTopics (KIP-516): by name, or by id since version 6.
 
-use crate::api::forward_accepted_items;
+use crate::api::forwarding::forward_accepted_items;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use metadata::MetadataImage;

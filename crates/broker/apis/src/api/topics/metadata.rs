@@ -81,7 +81,9 @@ fn build_reply(
     visibility: BrokerVisibility,
 ) -> Reply {
     let topic_count = request.topics.as_ref().map_or(0, Vec::len);
-    if let Err(reason) = crate::api::check_item_count(&broker.context.metrics.limits, topic_count) {
+    if let Err(reason) =
+        crate::request::item_limit::check_item_count(&broker.context.metrics.limits, topic_count)
+    {
         return Reply::Close(reason.into());
     }
 

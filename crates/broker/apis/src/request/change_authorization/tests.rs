@@ -1,7 +1,8 @@
 use super::authorize_records;
 use crate::ClientQuotaManager;
 use crate::request::authorization::Authorization;
-use crate::request::caller::{AuthenticationMethod, Caller, Principal};
+use crate::request::caller::Caller;
+use crate::request::identity::{AuthenticationMethod, Principal};
 use crate::request::reply_to::ReplyTo;
 use crate::request::session::{EventLoopState, Session};
 use authorizer::{Operation, PatternType, Permission, ResourceType};

@@ -5,7 +5,7 @@ use super::state_change_log::StateChangeLog;
 use crate::node::environment::NodeEnvironment;
 use apis::authentication::Authentication;
 use apis::request::authorization::Authorization;
-use apis::request::liveness::BrokerWatches;
+use apis::request::broker_watches::BrokerWatches;
 use apis::request::recently_fenced::RecentlyFencedBrokers;
 use apis::request::throttle;
 use apis::request::throttle::ClientQuotaManager;

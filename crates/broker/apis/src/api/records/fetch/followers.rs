@@ -5,8 +5,6 @@
 //! first acks=all write could wait for `replica.fetch.wait.max.ms`. Apache Kafka returns an empty response to a nudge,
 //! and its followers never send one.
 
-use super::plan::FetchPlan;
-use crate::Broker;
 use parking_lot::Mutex;
 use partition::partition::WakeupSignal;
 use std::sync::Arc;
@@ -14,54 +12,61 @@ use types::NodeId;
 
 /// The follower fetches that are waiting for records. Their number is bounded by the limits on connections and on
 /// pipelined requests.
-#[derive(Default)]
-pub struct DelayedFollowerFetches(Mutex<Vec<(NodeId, Arc<WakeupSignal>)>>);
+#[derive(Clone, Default)]
+pub struct DelayedFollowerFetches(Arc<Mutex<Vec<DelayedFetch>>>);
+
+struct DelayedFetch {
+    follower: NodeId,
+    signal: Arc<WakeupSignal>,
+}
+
+impl DelayedFollowerFetches {
+    /// Registers a follower's fetch that is about to wait for `signal`.
+    pub(super) fn register(
+        &self,
+        follower: NodeId,
+        signal: &Arc<WakeupSignal>,
+    ) -> DelayedFetchGuard {
+        self.0.lock().push(DelayedFetch {
+            follower,
+            signal: Arc::clone(signal),
+        });
+
+        DelayedFetchGuard {
+            fetches: self.clone(),
+            signal: Arc::clone(signal),
+        }
+    }
+
+    /// Completes a follower's delayed fetches.
+    pub(super) fn complete(&self, follower: NodeId) {
+        let waiting = self.0.lock();
+
+        for fetch in waiting.iter() {
+            if fetch.follower == follower {
+                fetch.signal.mark_needs_recheck();
+                fetch.signal.notify_one();
+            }
+        }
+    }
+}
 
 /// A guard that keeps a delayed follower fetch registered until the guard is dropped.
 pub(super) struct DelayedFetchGuard {
-    broker: Arc<Broker>,
+    fetches: DelayedFollowerFetches,
     signal: Arc<WakeupSignal>,
 }
 
 impl Drop for DelayedFetchGuard {
     fn drop(&mut self) {
-        let mut waiting = self.broker.delayed_follower_fetches.0.lock();
+        let mut waiting = self.fetches.0.lock();
 
         // Remove only one entry, because the fetches of a session share their signal.
         let position = waiting
             .iter()
-            .position(|(_, signal)| Arc::ptr_eq(signal, &self.signal));
+            .position(|fetch| Arc::ptr_eq(&fetch.signal, &self.signal));
         if let Some(position) = position {
             waiting.swap_remove(position);
-        }
-    }
-}
-
-/// Registers a follower fetch that is about to wait. Returns `None` for a consumer fetch.
-pub(super) fn register_delayed_fetch(
-    broker: &Arc<Broker>,
-    plan: &FetchPlan,
-) -> Option<DelayedFetchGuard> {
-    let follower = plan.follower?.node;
-    let signal = plan.session.signal();
-
-    let DelayedFollowerFetches(waiting) = &broker.delayed_follower_fetches;
-    waiting.lock().push((follower, Arc::clone(signal)));
-
-    Some(DelayedFetchGuard {
-        broker: Arc::clone(broker),
-        signal: Arc::clone(signal),
-    })
-}
-
-/// Completes a follower's delayed fetches.
-pub(super) fn complete_delayed_fetches(broker: &Broker, follower: NodeId) {
-    let waiting = broker.delayed_follower_fetches.0.lock();
-
-    for (node, signal) in waiting.iter() {
-        if *node == follower {
-            signal.mark_needs_recheck();
-            signal.notify_one();
         }
     }
 }

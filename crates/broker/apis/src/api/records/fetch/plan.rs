@@ -297,7 +297,7 @@ fn start_session_fetch(
         session,
         to_read,
         removed,
-    } = sessions::start_fetch(broker, id, client, request)?;
+    } = sessions::start_fetch(&broker.sessions, &broker.context, id, client, request)?;
 
     for key in &removed {
         if let Ok(partition) = find_partition(broker, key) {

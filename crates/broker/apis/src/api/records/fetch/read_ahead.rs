@@ -46,7 +46,7 @@ pub(super) fn handle_continuation(
         let time_left = deadline.since(broker.context.clock.monotonic());
         request.max_wait_ms = i32::try_from(time_left.as_millis()).unwrap_or(i32::MAX);
 
-        match super::read_or_wait(&broker, &caller, None, &request) {
+        match super::wait::read_or_wait(&broker, &caller, None, &request) {
             Reply::Ready(response) => Some(response),
             Reply::Deferred(response) => response.await,
             reply => {

@@ -1,10 +1,10 @@
 //! Builds a Fetch response for the partitions that the fetch session must report. Records are sent as file ranges,
 //! except for small ones, which are copied into the response.
 
-use super::FetchAttempt;
 use super::plan::{FetchPlan, FetchTarget};
 use super::sessions::SessionUse;
 use crate::Broker;
+use crate::api::records::fetch::attempt::FetchAttempt;
 use crate::request::caller::Caller;
 use log_dirs::SegmentFile;
 use network::{FileRange, OutgoingResponse, ProtocolError};

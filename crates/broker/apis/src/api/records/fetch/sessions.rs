@@ -5,9 +5,9 @@
 //!
 //! A consumer that does not ask for a session gets the same savings from its connection's [`LastFetch`].
 
-use crate::Broker;
 use crate::request::last_fetch::{LastFetch, OwnedSignal};
 use crate::request::session::Session;
+use node_context::NodeContext;
 use parking_lot::Mutex;
 use partition::partition::WakeupSignal;
 use replication::{
@@ -223,21 +223,22 @@ pub(super) fn start_remembered_fetch(
 /// # Errors
 /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
 pub(super) fn start_fetch(
-    broker: &Broker,
+    sessions: &FetchSessions,
+    context: &NodeContext,
     id: i32,
     client: FetchClient,
     request: SessionRequest,
 ) -> Result<StartedFetch, ErrorCode> {
     if request.epoch == INITIAL_EPOCH || request.epoch == FINAL_EPOCH {
-        return Ok(start_full_fetch(broker, id, client, request));
+        return Ok(start_full_fetch(sessions, context, id, client, request));
     }
 
     if request.has_overlong_name() {
         return Err(ErrorCode::FetchSessionIdNotFound);
     }
 
-    let now = broker.context.clock.monotonic();
-    let shared = broker.sessions.0.lock().get(now, id).cloned();
+    let now = context.clock.monotonic();
+    let shared = sessions.0.lock().get(now, id).cloned();
     let shared = shared.ok_or(ErrorCode::FetchSessionIdNotFound)?;
 
     let mut state = shared.state.lock();
@@ -247,13 +248,13 @@ pub(super) fn start_fetch(
     let partition_count = state.partition_count();
 
     if partition_count == 0 {
-        close(broker, id);
+        close(sessions, id);
         return Ok(StartedFetch::sessionless(Vec::new()));
     }
 
     if partition_count != previous_count {
         // If the added partitions do not fit, the session is evicted, and the client sends a full fetch.
-        let fits = update_cache(broker, |cache| {
+        let fits = update_cache(sessions, context, |cache| {
             cache.resize(now, id, client, partition_count)
         });
         if !fits {
@@ -281,13 +282,14 @@ pub(super) fn start_fetch(
 
 /// Closes the client's previous session, if any. Creates a new one if the client asks for it and the table has room.
 fn start_full_fetch(
-    broker: &Broker,
+    sessions: &FetchSessions,
+    context: &NodeContext,
     previous_id: i32,
     client: FetchClient,
     request: SessionRequest,
 ) -> StartedFetch {
     if previous_id != 0 {
-        close(broker, previous_id);
+        close(sessions, previous_id);
     }
 
     if request.epoch != INITIAL_EPOCH || request.has_overlong_name() {
@@ -298,10 +300,10 @@ fn start_full_fetch(
         state: Mutex::new(FetchSession::new(request.uses_topic_ids, request.context)),
         signal: OwnedSignal::default(),
     });
-    let now = broker.context.clock.monotonic();
+    let now = context.clock.monotonic();
 
     let mut state = shared.state.lock();
-    let inserted = update_cache(broker, |cache| {
+    let inserted = update_cache(sessions, context, |cache| {
         cache.insert(now, client, request.partitions.len(), Arc::clone(&shared))
     });
     let Some(id) = inserted else {
@@ -310,7 +312,7 @@ fn start_full_fetch(
 
     // Correct the session's size, because the request may list a partition several times.
     let to_read = state.add_initial_partitions(request.partitions);
-    update_cache(broker, |cache| {
+    update_cache(sessions, context, |cache| {
         cache.resize(now, id, client, state.partition_count())
     });
     let epoch = state.epoch();
@@ -344,29 +346,30 @@ fn start_sessionless_fetch(request: SessionRequest) -> StartedFetch {
     StartedFetch::sessionless(to_read)
 }
 
-fn close(broker: &Broker, id: i32) {
+fn close(sessions: &FetchSessions, id: i32) {
     // Free the session after releasing the table's lock.
-    let _closed = broker.sessions.0.lock().remove(id);
+    let _closed = sessions.0.lock().remove(id);
 }
 
 /// Changes the table, and counts the evictions and denials that result.
 fn update_cache<T>(
-    broker: &Broker,
+    sessions: &FetchSessions,
+    context: &NodeContext,
     change: impl FnOnce(&mut FetchSessionCache<Arc<SharedSession>>) -> T,
 ) -> T {
-    let mut cache = broker.sessions.0.lock();
+    let mut cache = sessions.0.lock();
     let result = change(&mut cache);
     let counters = cache.take_counters();
     drop(cache);
 
     if counters != SessionCounters::default() {
-        let sessions = &broker.context.metrics.fetch_sessions;
-        sessions.evictions.add(counters.evictions);
-        sessions
+        let metrics = &context.metrics.fetch_sessions;
+        metrics.evictions.add(counters.evictions);
+        metrics
             .denials
             .add(counters.slot_denials + counters.partition_denials);
 
-        let limits = &broker.context.metrics.limits;
+        let limits = &context.metrics.limits;
         limits.record(HardLimit::FetchSessionSlots, counters.slot_denials);
         limits.record(
             HardLimit::FetchSessionPartitions,

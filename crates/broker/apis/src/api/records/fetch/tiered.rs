@@ -3,9 +3,9 @@
 //! All remote reads run concurrently, off this event loop. If the store takes longer than `remote.fetch.max.wait.ms`,
 //! the consumer gets no remote records, and its next fetch finds them in the cache.
 
-use super::FetchAttempt;
 use super::plan::{FetchPlan, FetchTarget};
 use crate::Broker;
+use crate::api::records::fetch::attempt::FetchAttempt;
 use network::TimerPool;
 use partition::partition::Isolation;
 use remote_log_runtime as tiers;

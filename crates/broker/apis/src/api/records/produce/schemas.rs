@@ -3,8 +3,8 @@
 //! A producer may use a schema immediately after registering it on another node. Before rejecting a batch, this node
 //! therefore reads the schema registry's topic to the end and checks the batch again.
 
-use super::{ProduceTargetResult, iter_partition_data};
 use crate::Broker;
+use crate::api::records::produce::target::{ProduceTargetResult, iter_partition_data};
 use crate::request::caller::Caller;
 use crate::request::schemas::RecordValidator;
 use partition::partition::Partition;

@@ -3,7 +3,7 @@
 //! If the coordinator did not know about the partition, it would never write a commit or abort marker there, and
 //! `read_committed` consumers would wait forever.
 
-use super::{ProduceTargetResult, iter_partition_data};
+use crate::api::records::produce::target::{ProduceTargetResult, iter_partition_data};
 use crate::api::transactions::add_or_verify::{TxnPartitionsToAdd, add_or_verify_partitions};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};

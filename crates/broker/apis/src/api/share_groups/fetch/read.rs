@@ -1,8 +1,8 @@
 //! Reads the log for a share group member and acquires the records found.
 
 use super::tiered::RemoteRead;
-use super::{ShareFetchPlan, ShareFetchTarget};
 use crate::api::share_groups::NO_WAKEUP;
+use crate::api::share_groups::fetch::plan::{ShareFetchPlan, ShareFetchTarget};
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::share_partitions::HostedSharePartition;
 use partition::partition::{ReadOutcome, ReadRequest};

@@ -2,8 +2,8 @@
 //! acknowledgements.
 
 use super::read::{AcquireAttempt, AcquiredBatches, BatchSource};
-use super::{ShareFetchPlan, ShareFetchTarget, non_empty_message};
 use crate::api::share_groups::acknowledgements::AcknowledgeResults;
+use crate::api::share_groups::fetch::plan::{ShareFetchPlan, ShareFetchTarget};
 use crate::request::caller::Caller;
 use log_dirs::SegmentFile;
 use network::{FileRange, OutgoingResponse, ProtocolError};
@@ -238,4 +238,9 @@ fn set_acknowledge_error(
         data.acknowledge_error_code = error.code.code();
         data.acknowledge_error_message = non_empty_message(&error);
     }
+}
+
+/// Returns the error's message, unless it is empty.
+pub(super) fn non_empty_message(error: &ApiError) -> Option<Cow<'static, str>> {
+    Some(error.message.clone()).filter(|message| !message.is_empty())
 }

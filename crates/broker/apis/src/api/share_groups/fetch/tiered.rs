@@ -1,7 +1,7 @@
 //! Share group reads of records that exist only in tiered storage.
 
-use super::ShareFetchPlan;
 use crate::Broker;
+use crate::api::share_groups::fetch::plan::ShareFetchPlan;
 use crate::request::caller::Caller;
 use remote_log_runtime as tiers;
 use remote_log_runtime::{RemoteReadRequest, TieredRecords, wait_max};
