@@ -172,18 +172,20 @@ impl Client {
             .filter(|address| !address.is_empty())
             .map(str::to_owned)
             .collect();
+
         if addresses.is_empty() {
             return Err(Error::config(
                 "bootstrap.servers",
                 "a bootstrap address (HOST:PORT) is required",
             ));
         }
-        if let Some(bad) = addresses.iter().find(|address| !is_host_and_port(address)) {
+        if let Some(malformed) = addresses.iter().find(|address| !is_host_and_port(address)) {
             return Err(Error::config(
                 "bootstrap.servers",
-                format!("`{}` is not HOST:PORT", bad.escape_debug()),
+                format!("`{}` is not HOST:PORT", malformed.escape_debug()),
             ));
         }
+
         let inner = ClientInner {
             bootstrap: addresses,
             options,
@@ -200,6 +202,7 @@ impl Client {
         let client = Client {
             inner: Arc::new(inner),
         };
+
         client.refresh_metadata(Some(&[]), false).await?;
         Ok(client)
     }
@@ -247,11 +250,14 @@ impl Client {
         if let Some(channel) = self.open_channel(pool, node) {
             return Ok(channel);
         }
+
+        // Another caller may open the connection while this one waits for the lock.
         let connect_lock = self.connect_lock(pool, node);
         let _connecting = connect_lock.lock().await;
         if let Some(channel) = self.open_channel(pool, node) {
             return Ok(channel);
         }
+
         let metadata = self.metadata();
         let broker = metadata.brokers.get(&node).ok_or_else(|| {
             Error::broker(
@@ -260,6 +266,7 @@ impl Client {
                 None,
             )
         })?;
+
         match self.connect_to_broker(&metadata, broker).await {
             Ok(channel) => {
                 self.inner
@@ -271,15 +278,9 @@ impl Client {
             Err(Error::AdvertisedUnreachable(advertised)) => {
                 // If the cluster has only one broker and we have an open connection, the broker is clearly running. In
                 // that case its advertised address must be wrong, so retrying cannot help.
-                let runs = metadata.brokers.len() == 1
-                    && self
-                        .inner
-                        .channels
-                        .lock()
-                        .values()
-                        .any(|channel| !channel.is_closed());
+                let is_broker_running = metadata.brokers.len() == 1 && self.has_open_channel();
                 Err(Error::AdvertisedUnreachable(AdvertisedUnreachable {
-                    is_broker_running: runs,
+                    is_broker_running,
                     ..advertised
                 }))
             }
@@ -287,21 +288,25 @@ impl Client {
         }
     }
 
+    fn has_open_channel(&self) -> bool {
+        let channels = self.inner.channels.lock();
+        channels.values().any(|channel| !channel.is_closed())
+    }
+
     /// Returns a pool's connection to a broker if it is open. Also drops the connections that are no longer needed.
     fn open_channel(&self, pool: PoolId, node: i32) -> Option<Channel> {
         let mut channels = self.inner.channels.lock();
-        for left in std::mem::take(&mut *self.inner.released_pools.lock()) {
-            while let Some(key) = channels
-                .range((left, i32::MIN)..=(left, i32::MAX))
-                .next()
-                .map(|(key, _)| *key)
-            {
+
+        for released in std::mem::take(&mut *self.inner.released_pools.lock()) {
+            let pool_keys = (released, i32::MIN)..=(released, i32::MAX);
+            while let Some((&key, _)) = channels.range(pool_keys.clone()).next() {
                 channels.remove(&key);
             }
         }
         if self.is_channel_cleanup_due() {
             channels.retain(|_, channel| !channel.is_closed());
         }
+
         channels
             .get(&(pool, node))
             .filter(|channel| !channel.is_closed())
@@ -321,6 +326,7 @@ impl Client {
     fn connect_lock(&self, pool: PoolId, node: i32) -> Arc<ConnectLock> {
         let mut locks = self.inner.connect_locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
+
         let lock = locks
             .get(&(pool, node))
             .and_then(Weak::upgrade)
@@ -332,17 +338,17 @@ impl Client {
     /// Returns whether it is time to remove closed connections from `channels`. Without this periodic cleanup, a
     /// connection that was closed for being idle would stay in the map as long as its pool exists.
     fn is_channel_cleanup_due(&self) -> bool {
-        let mut swept_at = self.inner.last_channel_cleanup_at.lock();
-        let is_due = self
-            .inner
-            .options
-            .channel
-            .idle_max
-            .is_some_and(|idle_max| swept_at.elapsed() >= idle_max);
-        if is_due {
-            *swept_at = Instant::now();
+        let Some(idle_max) = self.inner.options.channel.idle_max else {
+            return false;
+        };
+
+        let mut last_cleanup_at = self.inner.last_channel_cleanup_at.lock();
+        if last_cleanup_at.elapsed() < idle_max {
+            return false;
         }
-        is_due
+
+        *last_cleanup_at = Instant::now();
+        true
     }
 
     /// Connects to a broker at its advertised address. Logs a warning if the attempt is slow and the client has never
@@ -367,49 +373,56 @@ impl Client {
             .known_reachable_addresses
             .lock()
             .contains(&address);
-        let advertised = |reason: String| AdvertisedUnreachable {
+        let unreachable = |reason: String| AdvertisedUnreachable {
             broker: broker.id,
             address: address.clone(),
             metadata_source: metadata.source_address.clone(),
             reason,
             is_broker_running: false,
         };
-        let mut connecting = pin!(Channel::connect(
-            &address,
-            self.inner.options.channel.clone()
-        ));
+
+        let options = self.inner.options.channel.clone();
+        let mut connecting = pin!(Channel::connect(&address, options));
         let connected = tokio::select! {
             biased;
             connected = &mut connecting => connected,
             () = tokio::time::sleep(CONNECT_WARNING_DELAY), if !was_reached => {
-                tracing::warn!("{}", advertised(format!("no response for {} s", CONNECT_WARNING_DELAY.as_secs())));
+                let reason = format!("no response for {} s", CONNECT_WARNING_DELAY.as_secs());
+                tracing::warn!("{}", unreachable(reason));
                 connecting.await
             }
         };
+
         match connected {
             Ok(channel) => {
-                let mut reached = self.inner.known_reachable_addresses.lock();
-                reached.retain(|known| {
-                    metadata
-                        .brokers
-                        .values()
-                        .any(|broker| broker.address() == *known)
-                });
-                reached.insert(broker.address());
+                self.remember_reachable(metadata, broker);
                 Ok(channel)
             }
             Err(ChannelError::Connect { reason, .. }) if !was_reached => {
-                Err(Error::AdvertisedUnreachable(advertised(reason)))
+                Err(Error::AdvertisedUnreachable(unreachable(reason)))
             }
             // The connection was accepted and then closed. A service other than a Kafka broker may be listening at the
             // advertised address.
             Err(ChannelError::Closed { reason, .. }) if !was_reached => {
-                Err(Error::AdvertisedUnreachable(advertised(format!(
-                    "no broker responded at that address: {reason}"
-                ))))
+                let reason = format!("no broker responded at that address: {reason}");
+                Err(Error::AdvertisedUnreachable(unreachable(reason)))
             }
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Records that `broker` was reached, and forgets the addresses that no broker advertises anymore.
+    fn remember_reachable(&self, metadata: &ClusterMetadata, broker: &BrokerNode) {
+        let is_advertised = |address: &String| {
+            metadata
+                .brokers
+                .values()
+                .any(|node| node.address() == *address)
+        };
+
+        let mut reachable = self.inner.known_reachable_addresses.lock();
+        reachable.retain(is_advertised);
+        reachable.insert(broker.address());
     }
 
     /// Returns a connection to the broker with a user-supplied ID. If the cluster has no such broker, fails immediately
@@ -421,6 +434,7 @@ impl Client {
         if !self.metadata().brokers.contains_key(&node) {
             self.refresh_metadata(Some(&[]), false).await?;
         }
+
         let metadata = self.metadata();
         if !metadata.brokers.contains_key(&node) {
             let known: Vec<String> = metadata.brokers.keys().map(i32::to_string).collect();
@@ -429,6 +443,7 @@ impl Client {
                 known.join(", ")
             )));
         }
+
         self.channel(PoolId::SHARED, node).await
     }
 
@@ -441,21 +456,16 @@ impl Client {
     }
 
     async fn find_any_channel(&self) -> Result<Channel, Error> {
-        let open = {
-            let channels = self.inner.channels.lock();
-            channels
-                .iter()
-                .find(|((pool, _), channel)| *pool == PoolId::SHARED && !channel.is_closed())
-                .map(|(_, c)| c.clone())
-        };
-        if let Some(channel) = open {
+        if let Some(channel) = self.any_open_shared_channel() {
             return Ok(channel);
         }
+
         for node in self.metadata().brokers.keys() {
             if let Ok(channel) = self.channel(PoolId::SHARED, *node).await {
                 return Ok(channel);
             }
         }
+
         let mut last_error = String::new();
         for address in &self.inner.bootstrap {
             match Channel::connect(address, self.inner.options.channel.clone()).await {
@@ -469,10 +479,22 @@ impl Client {
                 Err(error) => last_error = error.to_string(),
             }
         }
+
         Err(Error::Unreachable {
             bootstrap: self.inner.bootstrap.join(","),
             last_error,
         })
+    }
+
+    fn any_open_shared_channel(&self) -> Option<Channel> {
+        let channels = self.inner.channels.lock();
+
+        for ((pool, _), channel) in channels.iter() {
+            if *pool == PoolId::SHARED && !channel.is_closed() {
+                return Some(channel.clone());
+            }
+        }
+        None
     }
 
     /// Drops the connections of the shared pool, so that later admin requests open new ones. Call this after abandoning
@@ -490,9 +512,9 @@ impl Client {
     /// # Errors
     /// Fails if the node cannot be reached.
     pub async fn controller_channel(&self) -> Result<Channel, Error> {
-        let known = self.metadata();
-        if known.brokers.contains_key(&known.controller_id) {
-            match self.channel(PoolId::SHARED, known.controller_id).await {
+        let cached = self.metadata();
+        if cached.brokers.contains_key(&cached.controller_id) {
+            match self.channel(PoolId::SHARED, cached.controller_id).await {
                 Ok(channel) => return Ok(channel),
                 // The controller may have changed.
                 Err(error) => {
@@ -501,10 +523,12 @@ impl Client {
             }
             self.refresh_metadata(Some(&[]), false).await?;
         }
+
         let metadata = self.metadata();
         if metadata.brokers.contains_key(&metadata.controller_id) {
             return self.channel(PoolId::SHARED, metadata.controller_id).await;
         }
+
         self.any_channel().await
     }
 
@@ -553,14 +577,15 @@ impl Client {
         topics: Option<&[&str]>,
         create: bool,
     ) -> Result<Vec<(String, types::ErrorCode)>, Error> {
-        if channel.broker_versions(ApiKey::Metadata).is_none()
-            && channel.broker_versions(ApiKey::Vote).is_some()
-        {
+        let is_controller_listener = channel.broker_versions(ApiKey::Metadata).is_none()
+            && channel.broker_versions(ApiKey::Vote).is_some();
+        if is_controller_listener {
             let address = channel.address();
             return Err(Error::Invalid(format!(
                 "{address} is a controller listener: specify a broker address instead"
             )));
         }
+
         // Version 4 is the first that can disable topic auto-creation. Every broker since 0.11 supports it.
         let version = channel.negotiate_version::<MetadataRequest<'_>>(4..=i16::MAX)?;
         let named = |name: &&str| MetadataRequestTopic {
@@ -572,6 +597,7 @@ impl Client {
             allow_auto_topic_creation: create,
             ..MetadataRequest::default()
         };
+
         let frame = channel.send(&request, version).await?;
         let response = frame.decode()?;
         Error::check_error_code("cannot describe the cluster", response.error_code, None)?;
@@ -640,20 +666,18 @@ impl Client {
     pub async fn refresh_topic(&self, topic: &str, create: bool) -> Result<TopicMetadata, Error> {
         let mut retry = self.new_retry_state();
         loop {
-            match self.try_refresh_topic(topic, create).await {
-                Ok(found) => return Ok(found),
-                Err(error)
-                    if !create
-                        && error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) =>
-                {
-                    return Err(error);
-                }
-                Err(error) => {
-                    retry
-                        .back_off(&format!("cannot describe topic {topic}"), error)
-                        .await?
-                }
+            let error = match self.try_refresh_topic(topic, create).await {
+                Ok(metadata) => return Ok(metadata),
+                Err(error) => error,
+            };
+
+            let is_unknown = error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
+            if is_unknown && !create {
+                return Err(error);
             }
+
+            let context = format!("cannot describe topic {topic}");
+            retry.back_off(&context, error).await?;
         }
     }
 
@@ -666,6 +690,7 @@ impl Client {
                 None,
             ));
         }
+
         let found = self.metadata().topics.get(topic).cloned();
         found.ok_or_else(|| Error::empty_response(&format!("cannot describe topic {topic}")))
     }
@@ -675,22 +700,19 @@ impl Client {
     /// # Errors
     /// Fails if the partition does not exist or has no leader in time.
     pub async fn leader(&self, topic: &str, partition: i32) -> Result<i32, Error> {
-        if let Some(known) = self.metadata().partition(topic, partition)
-            && known.leader >= 0
+        if let Some(cached) = self.metadata().partition(topic, partition)
+            && let Some(leader) = cached.known_leader()
         {
-            return Ok(known.leader);
+            return Ok(leader);
         }
+
         let mut retry = self.new_retry_state();
         loop {
             match self.find_leader(topic, partition).await {
                 Ok(leader) => return Ok(leader),
                 Err(error) => {
-                    retry
-                        .back_off(
-                            &format!("cannot find the leader of {topic}-{partition}"),
-                            error,
-                        )
-                        .await?
+                    let context = format!("cannot find the leader of {topic}-{partition}");
+                    retry.back_off(&context, error).await?;
                 }
             }
         }
@@ -710,19 +732,23 @@ impl Client {
         send: impl Fn(Channel) -> F,
     ) -> Result<T, Error> {
         let attempt = async || {
-            let result = match self.leader(topic, partition).await {
-                Ok(node) => match self.channel(PoolId::SHARED, node).await {
-                    Ok(channel) => send(channel).await,
-                    Err(error) => Err(error),
-                },
+            let result = match self.leader_channel(topic, partition).await {
+                Ok(channel) => send(channel).await,
                 Err(error) => Err(error),
             };
+
             if result.is_err() {
                 self.invalidate_topic(topic);
             }
             result
         };
+
         self.with_retries(context, attempt).await
+    }
+
+    async fn leader_channel(&self, topic: &str, partition: i32) -> Result<Channel, Error> {
+        let leader = self.leader(topic, partition).await?;
+        self.channel(PoolId::SHARED, leader).await
     }
 
     /// Removes a topic from the metadata cache, so that its leaders are looked up again.
@@ -770,20 +796,15 @@ impl Client {
 }
 
 fn leader_of(topic: &TopicMetadata, partition: i32) -> Result<i32, Error> {
-    let found = topic
-        .partitions
-        .iter()
-        .find(|known| known.partition == partition);
-    let name = &topic.name;
-    let found = found.ok_or_else(|| Error::unknown_partition(topic, partition))?;
-    match found.leader {
-        0.. => Ok(found.leader),
-        _ => Err(Error::broker(
-            format!("{name}-{partition}"),
-            types::ErrorCode::LeaderNotAvailable.code(),
-            None,
-        )),
-    }
+    let mut partitions = topic.partitions.iter();
+    let Some(metadata) = partitions.find(|metadata| metadata.partition == partition) else {
+        return Err(Error::unknown_partition(topic, partition));
+    };
+
+    metadata.known_leader().ok_or_else(|| {
+        let context = format!("{}-{partition}", topic.name);
+        Error::broker(context, types::ErrorCode::LeaderNotAvailable.code(), None)
+    })
 }
 
 /// Returns the backoff of an operation that has been failing for `elapsed`. It adds about an eighth to an outage.
@@ -814,6 +835,7 @@ impl RetryState {
                 last_error: error.to_string(),
             });
         }
+
         tracing::debug!(%error, "{context}; retrying");
         tokio::time::sleep(self.backoff).await;
         self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
@@ -822,10 +844,11 @@ impl RetryState {
 }
 
 fn is_host_and_port(address: &str) -> bool {
-    let parts = address.rsplit_once(':');
-    parts.is_some_and(|(host, port)| {
-        !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok()
-    })
+    let Some((host, port)) = address.rsplit_once(':') else {
+        return false;
+    };
+
+    !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok()
 }
 
 #[cfg(test)]

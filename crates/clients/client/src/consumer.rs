@@ -201,7 +201,8 @@ impl Consumer {
         let mut metrics = self.totals.clone();
 
         for assigned in self.fetcher.partitions() {
-            let (topic, partition) = assigned.key.clone();
+            let topic = Arc::clone(&assigned.key.topic);
+            let partition = assigned.key.partition.0;
             let position = assigned.position;
             let end = self.end(&topic, partition).filter(|end| *end >= 0);
 
@@ -287,26 +288,27 @@ impl Consumer {
     fn count_consumed(&mut self, polled: &[PartitionRecords]) {
         for records in polled {
             self.totals.bytes_consumed += records.bytes().len() as u64;
-            self.totals.discontinuities += u64::from(records.discontinuity.is_some());
+            if records.discontinuity.is_some() {
+                self.totals.discontinuities += 1;
+            }
         }
     }
 
     fn check_leader_deadline(&self, poll_started_at: Instant) -> Result<(), Error> {
-        let timeout = self.client.options().api_timeout;
+        let Some((leaderless_since, partition)) = self.fetcher.longest_leaderless() else {
+            return Ok(());
+        };
 
-        match self.fetcher.longest_leaderless() {
-            Some((since, (topic, partition)))
-                if since.max(poll_started_at).elapsed() >= timeout =>
-            {
-                Err(Error::Deadline {
-                    context: format!("cannot find the leader of {topic}-{partition}"),
-                    millis: timeout.as_millis(),
-                    last_error: "the partition is offline or deleted, or no broker responds"
-                        .to_owned(),
-                })
-            }
-            _ => Ok(()),
+        let timeout = self.client.options().api_timeout;
+        if leaderless_since.max(poll_started_at).elapsed() < timeout {
+            return Ok(());
         }
+
+        Err(Error::Deadline {
+            context: format!("cannot find the leader of {partition}"),
+            millis: timeout.as_millis(),
+            last_error: "the partition is offline or deleted, or no broker responds".to_owned(),
+        })
     }
 
     /// Starts the requests that the fetcher plans, and returns when to call this again.
@@ -402,12 +404,12 @@ impl Consumer {
         let isolation = self.isolation();
 
         self.requests.spawn(async move {
-            let (topic, partition) = &reset.key;
-            let found = client
-                .list_offset(topic, *partition, reset.timestamp, isolation)
+            let key = &reset.key;
+            let result = client
+                .list_offset(&key.topic, key.partition.0, reset.timestamp, isolation)
                 .await;
 
-            Response::Reset(reset, found.map(|(offset, _)| offset))
+            Response::Reset(reset, result.map(|(offset, _)| offset))
         });
     }
 
@@ -425,7 +427,9 @@ impl Consumer {
         match response {
             Response::Fetch(fetch, result) => {
                 self.totals.fetches += 1;
-                self.totals.fetches_failed += u64::from(result.is_err());
+                if result.is_err() {
+                    self.totals.fetches_failed += 1;
+                }
                 self.fetcher.on_fetch_result(now, &fetch, result);
             }
             Response::SharedLongPoll(fetch) => self.fetcher.end_fetch(&fetch),

@@ -7,6 +7,9 @@ use std::borrow::Cow;
 
 /// First FindCoordinator version that takes a list of keys (KIP-699).
 const BATCHED_KEYS_MIN_VERSION: i16 = 4;
+/// The values of FindCoordinator's `key_type`.
+const GROUP_KEY_TYPE: i8 = 0;
+const TRANSACTION_KEY_TYPE: i8 = 1;
 
 /// The coordinator type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,15 +30,16 @@ impl Client {
         coordinator_kind: CoordinatorKind,
         key: &str,
     ) -> Result<i32, Error> {
-        let (key_type, label) = match coordinator_kind {
-            CoordinatorKind::Group => (0, "group"),
-            CoordinatorKind::Transactions => (1, "transactional id"),
+        // FindCoordinator version 0 can look up only group coordinators.
+        let (key_type, min_version, label) = match coordinator_kind {
+            CoordinatorKind::Group => (GROUP_KEY_TYPE, 0, "group"),
+            CoordinatorKind::Transactions => (TRANSACTION_KEY_TYPE, 1, "transactional id"),
         };
+
         let channel = self.any_channel().await?;
-        // FindCoordinator version 0 can look up only group coordinators, so a transaction coordinator lookup needs at
-        // least version 1.
-        let version = channel
-            .negotiate_version::<FindCoordinatorRequest<'_>>(i16::from(key_type)..=i16::MAX)?;
+        let version =
+            channel.negotiate_version::<FindCoordinatorRequest<'_>>(min_version..=i16::MAX)?;
+
         let mut request = FindCoordinatorRequest {
             key_type,
             ..FindCoordinatorRequest::default()
@@ -45,25 +49,22 @@ impl Client {
         } else {
             request.key = Cow::Borrowed(key);
         }
+
         let frame = channel.send(&request, version).await?;
         let response = frame.decode()?;
-        let (code, message, node) = match response.coordinators.first() {
-            Some(found) => (
-                found.error_code,
-                found.error_message.as_deref(),
-                found.node_id,
-            ),
-            None => (
-                response.error_code,
-                response.error_message.as_deref(),
-                response.node_id,
-            ),
+
+        // Only a response to a batched request has a list of coordinators.
+        let context = format!("cannot find the coordinator of {label} {key}");
+        let node = if let Some(coordinator) = response.coordinators.first() {
+            let message = coordinator.error_message.as_deref();
+            Error::check_error_code(context, coordinator.error_code, message)?;
+            coordinator.node_id
+        } else {
+            let message = response.error_message.as_deref();
+            Error::check_error_code(context, response.error_code, message)?;
+            response.node_id
         };
-        Error::check_error_code(
-            format!("cannot find the coordinator of {label} {key}"),
-            code,
-            message,
-        )?;
+
         if !self.metadata().brokers.contains_key(&node) {
             self.refresh_metadata(Some(&[]), false).await?;
         }

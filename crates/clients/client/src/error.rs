@@ -156,14 +156,20 @@ impl Error {
     /// Creates an error from a broker's error code. A code unknown to Kafka 4.4 becomes UNKNOWN_SERVER_ERROR, with the
     /// number in the message.
     pub(crate) fn broker(context: impl Into<String>, code: i16, message: Option<&str>) -> Error {
-        let known = ErrorCode::from_code(code);
-        let message = match (known, message) {
-            (None, _) => Some(format!("error code {code}")),
-            (Some(_), message) => message.filter(|text| !text.is_empty()).map(str::to_owned),
+        let (code, message) = match ErrorCode::from_code(code) {
+            Some(known_code) => (
+                known_code,
+                message.filter(|text| !text.is_empty()).map(str::to_owned),
+            ),
+            None => (
+                ErrorCode::UnknownServerError,
+                Some(format!("error code {code}")),
+            ),
         };
+
         Error::Broker {
             context: context.into(),
-            code: known.unwrap_or(ErrorCode::UnknownServerError),
+            code,
             message,
         }
     }

@@ -1,7 +1,5 @@
 //! Types used by both `Client` and the consumers.
 
-use std::sync::Arc;
-
 /// The isolation level (`isolation.level`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Isolation {
@@ -39,5 +37,3 @@ pub enum Discontinuity {
         position: i64,
     },
 }
-
-pub(crate) type TopicPartitionKey = (Arc<str>, i32);

@@ -15,7 +15,7 @@ use crate::admin::TopicPartition;
 use crate::client::Client;
 use crate::consumer::{Consumer, GroupMetadata, PartitionRecords, ReadPosition, Start};
 use crate::error::Error;
-use crate::metrics::ConsumerMetrics;
+use crate::metrics::{ConsumerMetrics, PartitionMetrics};
 use futures_util::Stream;
 use handoff::{Change, Handoff, Partitions, SharedHandoff, wait_until};
 use offsets::{LogPosition, Positions};
@@ -211,7 +211,8 @@ impl GroupConsumer {
     }
 
     fn is_commit_due(&self, now: Instant) -> bool {
-        self.next_commit_at.is_some_and(|at| at <= now)
+        self.next_commit_at
+            .is_some_and(|commit_at| commit_at <= now)
     }
 
     /// Moves the positions back to the records that [`GroupConsumer::next_record`] has not returned.
@@ -246,8 +247,10 @@ impl GroupConsumer {
             let advanced = tokio::time::timeout(turn, self.advance(&handoff)).await;
             self.check_in();
 
-            if let Some(event) = advanced.unwrap_or(Ok(None))? {
-                return Ok(event);
+            match advanced {
+                Ok(Ok(Some(event))) => return Ok(event),
+                Ok(Err(error)) => return Err(error),
+                Ok(Ok(None)) | Err(_) => {}
             }
         }
     }
@@ -333,8 +336,8 @@ impl GroupConsumer {
     fn give_up(&mut self, handoff: &SharedHandoff, partitions: Partitions) {
         self.start_commit(handoff, partitions.clone());
 
-        for key in &partitions {
-            self.consumer.unassign(&key.0, key.1);
+        for key @ (topic, partition) in &partitions {
+            self.consumer.unassign(topic, *partition);
             self.assigned.remove(key);
         }
     }
@@ -358,8 +361,8 @@ impl GroupConsumer {
             return positions;
         }
 
-        for (key, assigned_topic_id) in &self.assigned {
-            let Some(read) = self.consumer.read_position(&key.0, key.1) else {
+        for (key @ (topic, partition), assigned_topic_id) in &self.assigned {
+            let Some(read) = self.consumer.read_position(topic, *partition) else {
                 continue;
             };
 
@@ -418,15 +421,18 @@ impl GroupConsumer {
         let mut offsets = BTreeMap::new();
 
         for (key, position) in positions {
+            let (topic, partition) = &key;
+            let has_topic_id = position.topic_id != Uuid::ZERO;
+
             let start = ReadPosition {
                 offset: position.offset,
                 leader_epoch: position.leader_epoch,
-                topic_id: Some(position.topic_id).filter(|id| *id != Uuid::ZERO),
+                topic_id: has_topic_id.then_some(position.topic_id),
             };
-            self.consumer.assign_at(&key.0, key.1, start);
+            self.consumer.assign_at(topic, *partition, start);
 
             self.first_topic_ids
-                .entry(key.0.clone())
+                .entry(topic.clone())
                 .or_insert(position.topic_id);
 
             self.assigned.insert(key.clone(), position.topic_id);
@@ -531,13 +537,17 @@ impl GroupConsumer {
         let mut metrics = self.consumer.metrics();
 
         for (topic, partition, offset) in self.buffer.first_offsets() {
-            let mut partitions = metrics.partitions.iter_mut();
-            let found = partitions.find(|one| *one.topic == *topic && one.partition == partition);
+            let is_buffered = |entry: &&mut PartitionMetrics| {
+                *entry.topic == *topic && entry.partition == partition
+            };
+            let Some(entry) = metrics.partitions.iter_mut().find(is_buffered) else {
+                continue;
+            };
 
-            if let Some(found) = found {
-                found.lag = found.lag.map(|lag| lag + (found.position - offset));
-                found.position = offset;
+            if let Some(lag) = &mut entry.lag {
+                *lag += entry.position - offset;
             }
+            entry.position = offset;
         }
 
         metrics

@@ -74,10 +74,22 @@ impl TopicMetadata {
     /// Each of these events can give an offset to another record, even if the topic keeps its ID.
     #[must_use]
     pub fn generation(&self) -> u32 {
-        let epochs = self.partitions.iter().map(|one| one.leader_epoch);
+        let epochs = self
+            .partitions
+            .iter()
+            .map(|partition| partition.leader_epoch);
         let highest = epochs.fold(0, i32::max);
 
         (highest / LeaderEpoch::CLUSTER_GAP).unsigned_abs()
+    }
+
+    /// Returns the smallest replica count among the partitions, because a partition that is being reassigned lists both
+    /// its old and its new replicas.
+    fn replication_factor(&self) -> Option<usize> {
+        self.partitions
+            .iter()
+            .map(|partition| partition.replicas.len())
+            .min()
     }
 }
 
@@ -101,30 +113,22 @@ impl ClusterMetadata {
     #[must_use]
     pub fn partition(&self, topic: &str, partition: i32) -> Option<&PartitionMetadata> {
         let partitions = &self.topics.get(topic)?.partitions;
-        partitions
-            .binary_search_by_key(&partition, |known| known.partition)
-            .ok()
-            .map(|at| &partitions[at])
+        let index = partitions
+            .binary_search_by_key(&partition, |metadata| metadata.partition)
+            .ok()?;
+
+        Some(&partitions[index])
     }
 
     /// Returns the highest replication factor among the known topics in `topics`.
     #[must_use]
     pub fn replication_factor<'t>(&self, topics: impl IntoIterator<Item = &'t str>) -> Option<i16> {
-        // Use the smallest replica count among a topic's partitions, because a partition that is being reassigned lists
-        // both its old and its new replicas.
-        let of_topic = |name| {
-            self.topics
-                .get(name)?
-                .partitions
-                .iter()
-                .map(|partition| partition.replicas.len())
-                .min()
-        };
-        topics
-            .into_iter()
-            .filter_map(of_topic)
-            .max()
-            .and_then(|factor| i16::try_from(factor).ok())
+        let known_topics = topics.into_iter().filter_map(|name| self.topics.get(name));
+        let highest = known_topics
+            .filter_map(TopicMetadata::replication_factor)
+            .max()?;
+
+        i16::try_from(highest).ok()
     }
 
     /// Returns the name of the topic with this ID, if known.
@@ -144,22 +148,22 @@ impl ClusterMetadata {
     ) -> Vec<(String, ErrorCode)> {
         self.cluster_id = response.cluster_id.map(|id| id.into_owned());
         self.controller_id = response.controller_id;
-        self.brokers = response
-            .brokers
-            .into_iter()
-            .map(|broker| {
-                let node = BrokerNode {
-                    id: broker.node_id,
-                    host: broker.host.into_owned(),
-                    port: broker.port,
-                    rack: broker.rack.map(|rack| rack.into_owned()),
-                };
-                (node.id, node)
-            })
-            .collect();
+
+        self.brokers.clear();
+        for broker in response.brokers {
+            let node = BrokerNode {
+                id: broker.node_id,
+                host: broker.host.into_owned(),
+                port: broker.port,
+                rack: broker.rack.map(|rack| rack.into_owned()),
+            };
+            self.brokers.insert(node.id, node);
+        }
+
         if all_topics {
             self.topics.clear();
         }
+
         let mut failed = Vec::new();
         for topic in response.topics {
             let name = topic.name.as_deref().unwrap_or_default().to_owned();
@@ -174,6 +178,7 @@ impl ClusterMetadata {
                 }
             }
         }
+
         failed
     }
 }
@@ -260,8 +265,10 @@ fn topic_metadata(name: String, topic: MetadataResponseTopic<'_>) -> TopicMetada
             isr: partition.isr_nodes,
             offline: partition.offline_replicas,
         });
+
     let mut partitions: Vec<_> = partitions.collect();
     partitions.sort_by_key(|partition| partition.partition);
+
     TopicMetadata {
         name,
         id: topic.topic_id,

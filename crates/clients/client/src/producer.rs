@@ -116,9 +116,13 @@ impl Producer {
 
         // A seed from the operating system would make simulations unrepeatable.
         let pool = client.new_pool();
-        let producer_id = identity
-            .start_sequence()
-            .map_or(0, |sequence| sequence.producer.0.0);
+        let producer_id = match identity.start_sequence() {
+            Some(sequence) => {
+                let (id, _) = sequence.producer;
+                id.0
+            }
+            None => 0,
+        };
         let seed = (u64::from(pool.number()) << 32) ^ producer_id as u64;
 
         let shared = Arc::new(Shared {
@@ -204,13 +208,13 @@ impl Producer {
 
     async fn partition_count(&self, topic: &str) -> Result<usize, Error> {
         loop {
-            let known = self
+            let trusted_count = self
                 .shared
                 .accumulator
                 .lock()
                 .partition_count(Instant::now(), topic);
 
-            match known {
+            match trusted_count {
                 Some(count) => return Ok(count),
                 None => Box::pin(self.load_topic(topic, None)).await?,
             }
@@ -225,7 +229,9 @@ impl Producer {
             .await?;
 
         let partition = partition.unwrap_or(0);
-        if !usize::try_from(partition).is_ok_and(|index| index < metadata.partitions.len()) {
+        let exists =
+            usize::try_from(partition).is_ok_and(|index| index < metadata.partitions.len());
+        if !exists {
             return Err(Error::unknown_partition(&metadata, partition));
         }
 

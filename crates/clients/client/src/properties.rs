@@ -142,21 +142,18 @@ impl Properties {
             return Ok(None);
         };
 
-        let in_range = text
-            .trim()
-            .parse()
-            .ok()
-            .filter(|number| range.contains(number));
-        match in_range.map(T::try_from) {
-            Some(Ok(number)) => Ok(Some(number)),
-            _ => {
-                let (min, max) = range.into_inner();
-                Err(Error::config(
-                    name,
-                    format!("expected an integer from {min} to {max}, got `{text}`"),
-                ))
-            }
+        if let Ok(number) = text.trim().parse::<i64>()
+            && range.contains(&number)
+            && let Ok(number) = T::try_from(number)
+        {
+            return Ok(Some(number));
         }
+
+        let (min, max) = range.into_inner();
+        Err(Error::config(
+            name,
+            format!("expected an integer from {min} to {max}, got `{text}`"),
+        ))
     }
 
     /// Reads a size or a count. Like most in Kafka's protocol, it must fit into 31 bits.
@@ -186,19 +183,17 @@ impl Properties {
             return Ok(None);
         };
 
-        match choices
-            .iter()
-            .find(|(word, _)| word.eq_ignore_ascii_case(text.trim()))
-        {
-            Some((_, choice)) => Ok(Some(*choice)),
-            None => {
-                let words = Vec::from_iter(choices.iter().map(|(word, _)| *word));
-                Err(Error::config(
-                    name,
-                    format!("expected one of {}, got `{text}`", words.join(", ")),
-                ))
+        for (word, choice) in choices {
+            if word.eq_ignore_ascii_case(text.trim()) {
+                return Ok(Some(*choice));
             }
         }
+
+        let words = Vec::from_iter(choices.iter().map(|(word, _)| *word));
+        Err(Error::config(
+            name,
+            format!("expected one of {}, got `{text}`", words.join(", ")),
+        ))
     }
 }
 

@@ -10,11 +10,15 @@ use crate::client::{Client, INITIAL_BACKOFF, OwnedConnectionPool, PoolId};
 use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
 use channel::ResponseFrame;
-use protocol::messages::share_acknowledge_request::{self, ShareAcknowledgeRequest};
+use protocol::messages::share_acknowledge_request::{
+    self, AcknowledgePartition, AcknowledgeTopic, ShareAcknowledgeRequest,
+};
 use protocol::messages::share_fetch_request::{
     AcknowledgementBatch, FetchPartition, FetchTopic, ForgottenTopic, ShareFetchRequest,
 };
+use protocol::messages::share_fetch_response::PartitionData;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
+use protocol::messages::share_group_heartbeat_response::Assignment;
 pub use records::ShareRecords;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +26,7 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::Arc;
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant};
-use types::{ErrorCode, SeededRng, Uuid};
+use types::{ErrorCode, PartitionId, SeededRng, TopicIdPartition, Uuid};
 
 /// The special share session epochs: the initial epoch opens a session, and the final epoch closes it.
 const INITIAL_EPOCH: i32 = 0;
@@ -31,6 +35,10 @@ const FINAL_EPOCH: i32 = -1;
 /// requested (KIP-1206).
 const RECORD_LIMIT_MIN_VERSION: i16 = 2;
 const RECORD_LIMIT: i8 = 1;
+/// The special member epochs that a heartbeat carries to join or leave the group.
+const JOIN_GROUP_MEMBER_EPOCH: i32 = 0;
+const LEAVE_GROUP_MEMBER_EPOCH: i32 = -1;
+const FETCH_BYTES_MAX: i32 = 50 * 1024 * 1024;
 
 /// How strictly a broker applies [`ShareConsumerOptions::max_records`] (`share.acquire.mode`, KIP-1206).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -93,8 +101,6 @@ impl Default for ShareConsumerOptions {
     }
 }
 
-/// A topic ID and a partition number.
-type TopicIdPartition = (Uuid, i32);
 /// Acknowledgments: maps the first offset of a range to its last offset and acknowledge type.
 type AcknowledgedRanges = BTreeMap<i64, (i64, AcknowledgeType)>;
 
@@ -110,6 +116,63 @@ struct ShareSession {
     /// Whether the last response contained no records.
     is_idle: bool,
     retry_at: Option<Instant>,
+}
+
+impl ShareSession {
+    /// Returns whether to send a fetch now, given the assigned partitions that the broker leads.
+    fn should_fetch(&self, now: Instant, assigned: &BTreeSet<TopicIdPartition>) -> bool {
+        let is_backing_off = self.retry_at.is_some_and(|retry_at| retry_at > now);
+        if self.has_in_flight_request || self.is_idle || is_backing_off {
+            return false;
+        }
+
+        !assigned.is_empty() || !self.partitions.is_empty() || !self.pending_acks.is_empty()
+    }
+
+    /// Returns the topics of the next fetch: the partitions that join the session, and those with acknowledgments.
+    /// Leaves no acknowledgments pending.
+    fn take_fetch_topics(&mut self, assigned: &BTreeSet<TopicIdPartition>) -> Vec<FetchTopic> {
+        let is_opening = self.epoch == INITIAL_EPOCH;
+
+        let mut requested = BTreeMap::new();
+        for key in assigned {
+            if is_opening || !self.partitions.contains(key) {
+                requested.insert(*key, AcknowledgedRanges::new());
+            }
+        }
+
+        // The request that opens a session cannot carry acknowledgments.
+        let pending_acks = std::mem::take(&mut self.pending_acks);
+        if !is_opening {
+            requested.extend(pending_acks);
+        }
+
+        fetch_topics(requested)
+    }
+
+    /// Returns the partitions that the next fetch removes from the session.
+    fn forgotten_topics(&self, assigned: &BTreeSet<TopicIdPartition>) -> Vec<ForgottenTopic> {
+        if self.epoch == INITIAL_EPOCH {
+            return Vec::new();
+        }
+
+        let revoked = self.partitions.difference(assigned);
+        let forgotten = revoked.map(|key| ForgottenTopic {
+            topic_id: key.topic_id,
+            partitions: vec![key.partition.0],
+            ..ForgottenTopic::default()
+        });
+        forgotten.collect()
+    }
+
+    /// Starts a new session after a backoff. The broker will redeliver any records that were not acknowledged.
+    fn reset(&mut self, node: i32, error: &Error) {
+        tracing::debug!(%error, "resetting the share session with node {node}");
+        *self = ShareSession {
+            retry_at: Some(Instant::now() + INITIAL_BACKOFF),
+            ..ShareSession::default()
+        };
+    }
 }
 
 /// A completed fetch.
@@ -170,7 +233,7 @@ impl ShareConsumer {
             client,
             options,
             member: Uuid::random(&mut SeededRng::new(seed)).to_string(),
-            epoch: 0,
+            epoch: JOIN_GROUP_MEMBER_EPOCH,
             next_heartbeat_at: Instant::now(),
             last_heartbeat_ok: false,
             assigned: BTreeSet::new(),
@@ -196,42 +259,48 @@ impl ShareConsumer {
     ///
     /// Fails if the coordinator rejects the member or a partition cannot be read.
     pub async fn poll(&mut self) -> Result<Vec<ShareRecords>, Error> {
-        self.sessions
-            .values_mut()
-            .for_each(|session| session.is_idle = false);
+        for session in self.sessions.values_mut() {
+            session.is_idle = false;
+        }
+
         loop {
             if Instant::now() >= self.next_heartbeat_at {
                 self.heartbeat().await?;
             }
+
             if !self.ready.is_empty() {
                 return Ok(std::mem::take(&mut self.ready));
             }
-            let active = self
-                .sessions
-                .values()
-                .filter(|session| !session.partitions.is_empty());
-            if !self.assigned.is_empty()
-                && active.clone().count() > 0
-                && active.into_iter().all(|one| one.is_idle)
-            {
+            if self.are_all_brokers_idle() {
                 return Ok(Vec::new());
             }
+
             self.start_fetches().await?;
-            let next_retry_at = self
+
+            let retry_times = self
                 .sessions
                 .values()
-                .filter_map(|session| session.retry_at)
-                .min();
-            let wake = self
-                .next_heartbeat_at
-                .min(next_retry_at.unwrap_or(self.next_heartbeat_at));
+                .filter_map(|session| session.retry_at);
+            let wake_at = retry_times.fold(self.next_heartbeat_at, Instant::min);
             tokio::select! {
                 Some(fetched) = self.in_flight_fetches.join_next(), if !self.in_flight_fetches.is_empty() => {
                     self.handle_response(flatten_task_result(fetched)?)?;
                 }
-                () = tokio::time::sleep_until(wake) => {}
+                () = tokio::time::sleep_until(wake_at) => {}
             }
         }
+    }
+
+    /// Returns whether this member fetches from at least one broker, and none of them had records.
+    fn are_all_brokers_idle(&self) -> bool {
+        let mut active = self
+            .sessions
+            .values()
+            .filter(|session| !session.partitions.is_empty())
+            .peekable();
+        let is_fetching = !self.assigned.is_empty() && active.peek().is_some();
+
+        is_fetching && active.all(|session| session.is_idle)
     }
 
     /// Acknowledges records. The acknowledgments are sent with the next poll or [`ShareConsumer::commit`].
@@ -273,19 +342,23 @@ impl ShareConsumer {
     /// Fails if a broker rejects them. The records are then redelivered.
     pub async fn commit(&mut self) -> Result<(), Error> {
         self.wait_for_fetches().await?;
+
         let nodes: Vec<i32> = self.sessions.keys().copied().collect();
         for node in nodes {
-            let Some(session) = self
-                .sessions
-                .get_mut(&node)
-                .filter(|session| !session.pending_acks.is_empty())
-            else {
+            let Some(session) = self.sessions.get_mut(&node) else {
                 continue;
             };
-            let (epoch, acks) = (session.epoch, std::mem::take(&mut session.pending_acks));
+            if session.pending_acks.is_empty() {
+                continue;
+            }
+
+            let acks = std::mem::take(&mut session.pending_acks);
+            let epoch = session.epoch;
             session.epoch = next_session_epoch(epoch);
+
             self.send_acks(node, epoch, acks).await?;
         }
+
         Ok(())
     }
 
@@ -296,24 +369,28 @@ impl ShareConsumer {
     /// Fails if a broker cannot be reached or rejects the final acknowledgments.
     pub async fn leave(mut self) -> Result<(), Error> {
         self.wait_for_fetches().await?;
-        let sessions = std::mem::take(&mut self.sessions);
+
+        // Close every open session even if one fails, and keep the first error.
         let mut result = Ok(());
-        for (node, session) in sessions
-            .into_iter()
-            .filter(|(_, session)| session.epoch != INITIAL_EPOCH)
-        {
+        for (node, session) in std::mem::take(&mut self.sessions) {
+            if session.epoch == INITIAL_EPOCH {
+                continue;
+            }
+
             let outcome = self
                 .send_acks(node, FINAL_EPOCH, session.pending_acks)
                 .await;
             result = result.and(outcome);
         }
-        if self.epoch > 0 {
+
+        if self.epoch > JOIN_GROUP_MEMBER_EPOCH {
             let request = ShareGroupHeartbeatRequest {
-                member_epoch: -1,
+                member_epoch: LEAVE_GROUP_MEMBER_EPOCH,
                 ..self.heartbeat_request()
             };
             self.send_heartbeat(&request).await?;
         }
+
         result
     }
 
@@ -331,72 +408,44 @@ impl ShareConsumer {
         epoch: i32,
         acks: BTreeMap<TopicIdPartition, AcknowledgedRanges>,
     ) -> Result<(), Error> {
-        let mut topics: Vec<share_acknowledge_request::AcknowledgeTopic> = Vec::new();
-        for ((topic_id, partition_index), acks) in acks {
-            let batches = acks.into_iter().map(|(first, (last, ack_type))| {
-                share_acknowledge_request::AcknowledgementBatch {
-                    first_offset: first,
-                    last_offset: last,
-                    acknowledge_types: vec![ack_type.code()],
-                    ..share_acknowledge_request::AcknowledgementBatch::default()
-                }
-            });
-            let partition = share_acknowledge_request::AcknowledgePartition {
-                partition_index,
-                acknowledgement_batches: batches.collect(),
-                ..share_acknowledge_request::AcknowledgePartition::default()
-            };
-            match topics.last_mut().filter(|topic| topic.topic_id == topic_id) {
-                Some(topic) => topic.partitions.push(partition),
-                None => topics.push(share_acknowledge_request::AcknowledgeTopic {
-                    topic_id,
-                    partitions: vec![partition],
-                    ..share_acknowledge_request::AcknowledgeTopic::default()
-                }),
-            }
-        }
         let request = ShareAcknowledgeRequest {
             group_id: Some(Cow::Borrowed(&self.options.group)),
             member_id: Some(Cow::Borrowed(&self.member)),
             share_session_epoch: epoch,
-            topics,
+            topics: acknowledge_topics(acks),
             ..ShareAcknowledgeRequest::default()
         };
-        let context = self.error_context("acknowledge records of");
+
         let channel = self.client.channel(*self.pool, node).await?;
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
-        Error::check_error_code(
-            &*context,
-            response.error_code,
-            response.error_message.as_deref(),
-        )?;
-        for partition in response
-            .responses
-            .iter()
-            .flat_map(|topic| &topic.partitions)
-        {
-            Error::check_error_code(
-                &*context,
-                partition.error_code,
-                partition.error_message.as_deref(),
-            )?;
+
+        let context = self.error_context("acknowledge records of");
+        let message = response.error_message.as_deref();
+        Error::check_error_code(&*context, response.error_code, message)?;
+
+        for topic in &response.responses {
+            for partition in &topic.partitions {
+                let message = partition.error_message.as_deref();
+                Error::check_error_code(&*context, partition.error_code, message)?;
+            }
         }
         Ok(())
     }
 
     fn heartbeat_request(&self) -> ShareGroupHeartbeatRequest<'static> {
-        let topics = self
-            .options
-            .topics
-            .iter()
-            .map(|topic| Cow::Owned(topic.clone()))
-            .collect();
+        let subscribed_topic_names = if self.last_heartbeat_ok {
+            None
+        } else {
+            let topics = self.options.topics.iter();
+            Some(topics.cloned().map(Cow::Owned).collect())
+        };
+
         ShareGroupHeartbeatRequest {
             group_id: Cow::Owned(self.options.group.clone()),
             member_id: Cow::Owned(self.member.clone()),
             member_epoch: self.epoch,
-            subscribed_topic_names: (!self.last_heartbeat_ok).then_some(topics),
+            subscribed_topic_names,
             ..ShareGroupHeartbeatRequest::default()
         }
     }
@@ -410,6 +459,8 @@ impl ShareConsumer {
             .find_coordinator(CoordinatorKind::Group, &self.options.group)
             .await?;
         let channel = self.client.channel(PoolId::SHARED, node).await?;
+
+        // The flag stays false if the request fails or is canceled.
         self.last_heartbeat_ok = false;
         let frame = self.client.send(&channel, request).await?;
         let response = frame.decode()?;
@@ -418,163 +469,122 @@ impl ShareConsumer {
             response.error_code,
             response.error_message.as_deref(),
         )?;
-        (self.epoch, self.last_heartbeat_ok) = (response.member_epoch, true);
-        let interval =
-            Duration::from_millis(u64::try_from(response.heartbeat_interval_ms).unwrap_or(0));
-        self.next_heartbeat_at = Instant::now() + interval.max(INITIAL_BACKOFF);
-        if let Some(assignment) = response.assignment {
-            let topics = assignment.topic_partitions.into_iter();
-            let partitions = topics.flat_map(|topic| {
-                topic
-                    .partitions
-                    .into_iter()
-                    .map(move |index| (topic.topic_id, index))
-            });
-            self.assigned = partitions.collect();
+        self.last_heartbeat_ok = true;
+
+        self.epoch = response.member_epoch;
+        if let Some(assignment) = &response.assignment {
+            self.assigned = assigned_partitions(assignment);
         }
+
+        let interval_ms = u64::try_from(response.heartbeat_interval_ms).unwrap_or(0);
         // The group's first member gets no assignment until the share coordinator has initialized the partitions.
-        if self.assigned.is_empty() {
-            self.next_heartbeat_at = Instant::now() + INITIAL_BACKOFF;
-        }
+        let interval = if self.assigned.is_empty() {
+            INITIAL_BACKOFF
+        } else {
+            Duration::from_millis(interval_ms).max(INITIAL_BACKOFF)
+        };
+        self.next_heartbeat_at = Instant::now() + interval;
+
         Ok(())
     }
 
     /// Sends a heartbeat and updates the assignment.
     async fn heartbeat(&mut self) -> Result<(), Error> {
         let request = self.heartbeat_request();
-        match self.send_heartbeat(&request).await {
-            Ok(()) => Ok(()),
-            Err(error) => match error.code() {
-                Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch)
-                    if self.epoch > 0 =>
-                {
-                    self.epoch = 0;
-                    Ok(())
-                }
-                _ if error.is_retriable() => {
-                    tracing::debug!(%error, "heartbeat failed; retrying");
-                    self.next_heartbeat_at = Instant::now() + INITIAL_BACKOFF;
-                    Ok(())
-                }
-                _ => Err(error),
-            },
+        let Err(error) = self.send_heartbeat(&request).await else {
+            return Ok(());
+        };
+
+        let is_fenced = matches!(
+            error.code(),
+            Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch)
+        );
+        if is_fenced && self.epoch > JOIN_GROUP_MEMBER_EPOCH {
+            self.epoch = JOIN_GROUP_MEMBER_EPOCH;
+            return Ok(());
         }
+        if !error.is_retriable() {
+            return Err(error);
+        }
+
+        tracing::debug!(%error, "heartbeat failed; retrying");
+        self.next_heartbeat_at = Instant::now() + INITIAL_BACKOFF;
+        Ok(())
     }
 
     /// Sends a fetch to every leader that has none in flight.
     async fn start_fetches(&mut self) -> Result<(), Error> {
-        let mut by_node: BTreeMap<i32, BTreeSet<TopicIdPartition>> = BTreeMap::new();
-        for (id, index) in self.assigned.clone() {
-            let known = self.client.metadata().topic_name(id).map(str::to_owned);
-            let name = match known {
-                Some(name) => name,
-                None => {
-                    for topic in self.options.topics.clone() {
-                        self.client.refresh_topic(&topic, false).await?;
-                    }
-                    let found = self.client.metadata().topic_name(id).map(str::to_owned);
-                    // The topic was just deleted. The next heartbeat removes it from the assignment.
-                    let Some(found) = found else { continue };
-                    found
-                }
+        let mut by_leader: BTreeMap<i32, BTreeSet<TopicIdPartition>> = BTreeMap::new();
+        for key in self.assigned.clone() {
+            let Some(topic) = self.find_topic_name(key.topic_id).await? else {
+                // The topic was just deleted. The next heartbeat removes it from the assignment.
+                continue;
             };
-            let leader = self.client.leader(&name, index).await?;
-            by_node.entry(leader).or_default().insert((id, index));
+
+            let leader = self.client.leader(&topic, key.partition.0).await?;
+            by_leader.entry(leader).or_default().insert(key);
         }
+
+        // A broker that leads no assigned partition may still have partitions to forget, or acknowledgments to receive.
+        for node in self.sessions.keys() {
+            by_leader.entry(*node).or_default();
+        }
+
         let now = Instant::now();
-        let nodes: BTreeSet<i32> = by_node
-            .keys()
-            .chain(self.sessions.keys())
-            .copied()
-            .collect();
-        for node in nodes {
-            let partitions = by_node.remove(&node).unwrap_or_default();
+        for (node, partitions) in by_leader {
             let session = self.sessions.entry(node).or_default();
-            let is_backing_off = session.retry_at.is_some_and(|at| at > now);
-            let is_over = partitions.is_empty()
-                && session.partitions.is_empty()
-                && session.pending_acks.is_empty();
-            if !session.has_in_flight_request && !session.is_idle && !is_backing_off && !is_over {
+            if session.should_fetch(now, &partitions) {
                 self.start_fetch(node, partitions);
             }
         }
+
         Ok(())
+    }
+
+    /// Returns the name of a subscribed topic, and refreshes the metadata if the ID is unknown.
+    async fn find_topic_name(&self, topic_id: Uuid) -> Result<Option<String>, Error> {
+        if let Some(name) = self.client.metadata().topic_name(topic_id) {
+            return Ok(Some(name.to_owned()));
+        }
+
+        for topic in &self.options.topics {
+            self.client.refresh_topic(topic, false).await?;
+        }
+        Ok(self
+            .client
+            .metadata()
+            .topic_name(topic_id)
+            .map(str::to_owned))
     }
 
     fn start_fetch(&mut self, node: i32, partitions: BTreeSet<TopicIdPartition>) {
         let Some(session) = self.sessions.get_mut(&node) else {
             return;
         };
-        let is_first = session.epoch == INITIAL_EPOCH;
-        let mut named: BTreeMap<TopicIdPartition, Vec<AcknowledgementBatch>> = BTreeMap::new();
-        for tp in partitions
-            .iter()
-            .filter(|tp| is_first || !session.partitions.contains(tp))
-        {
-            named.insert(*tp, Vec::new());
-        }
-        // The request that opens a session cannot carry acknowledgments.
-        for (tp, acks) in std::mem::take(&mut session.pending_acks)
-            .into_iter()
-            .filter(|_| !is_first)
-        {
-            let batches = acks
-                .into_iter()
-                .map(|(first, (last, ack_type))| AcknowledgementBatch {
-                    first_offset: first,
-                    last_offset: last,
-                    acknowledge_types: vec![ack_type.code()],
-                    ..AcknowledgementBatch::default()
-                });
-            named.insert(tp, batches.collect());
-        }
-        let forgotten = session
-            .partitions
-            .difference(&partitions)
-            .filter(|_| !is_first);
-        let forgotten: Vec<ForgottenTopic> = forgotten
-            .map(|(topic_id, index)| ForgottenTopic {
-                topic_id: *topic_id,
-                partitions: vec![*index],
-                ..ForgottenTopic::default()
-            })
-            .collect();
-        let mut topics: Vec<FetchTopic> = Vec::new();
-        for ((topic_id, partition_index), acknowledgement_batches) in named {
-            let partition = FetchPartition {
-                partition_index,
-                acknowledgement_batches,
-                ..FetchPartition::default()
-            };
-            match topics.last_mut().filter(|topic| topic.topic_id == topic_id) {
-                Some(topic) => topic.partitions.push(partition),
-                None => topics.push(FetchTopic {
-                    topic_id,
-                    partitions: vec![partition],
-                    ..FetchTopic::default()
-                }),
-            }
-        }
+
+        let topics = session.take_fetch_topics(&partitions);
         let request = ShareFetchRequest {
             group_id: Some(Cow::Owned(self.options.group.clone())),
             member_id: Some(Cow::Owned(self.member.clone())),
             share_session_epoch: session.epoch,
             max_wait_ms: i32::try_from(self.options.max_wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
-            max_bytes: 50 * 1024 * 1024,
+            max_bytes: FETCH_BYTES_MAX,
             max_records: self.options.max_records,
             batch_size: self.options.max_records,
             topics,
-            forgotten_topics_data: forgotten,
+            forgotten_topics_data: session.forgotten_topics(&partitions),
             ..ShareFetchRequest::default()
         };
-        (
-            session.has_in_flight_request,
-            session.retry_at,
-            session.partitions,
-        ) = (true, None, partitions.clone());
+
+        session.has_in_flight_request = true;
+        session.retry_at = None;
+        session.partitions = partitions.clone();
         session.epoch = next_session_epoch(session.epoch);
-        let (client, pool, wait) = (self.client.clone(), *self.pool, self.options.max_wait);
+
+        let client = self.client.clone();
+        let pool = *self.pool;
+        let wait = self.options.max_wait;
         let mode = self.options.acquire_mode;
         self.in_flight_fetches.spawn(async move {
             let response = send_share_fetch(&client, pool, node, request, wait, mode).await;
@@ -593,89 +603,177 @@ impl ShareConsumer {
             return Ok(());
         };
         session.has_in_flight_request = false;
-        let reset_session = |session: &mut ShareSession, error: &Error| {
-            tracing::debug!(%error, "resetting the share session with node {}", fetched.node);
-            // Reset the share session and retry after a backoff. The broker will redeliver any records that were not
-            // acknowledged.
-            *session = ShareSession {
-                retry_at: Some(Instant::now() + INITIAL_BACKOFF),
-                ..ShareSession::default()
-            };
-        };
+
         let frame = match fetched.response {
             Ok(frame) => Arc::new(frame),
             Err(error) if error.is_retriable() => {
-                reset_session(session, &error);
+                session.reset(fetched.node, &error);
                 return Ok(());
             }
             Err(error) => return Err(error),
         };
+
         let response = frame.decode()?;
-        if let Err(error) = Error::check_error_code(
-            &*context,
-            response.error_code,
-            response.error_message.as_deref(),
-        ) {
-            let is_lost = matches!(
-                error.code(),
-                Some(
-                    ErrorCode::ShareSessionNotFound
-                        | ErrorCode::InvalidShareSessionEpoch
-                        | ErrorCode::ShareSessionLimitReached
-                )
-            );
-            if !is_lost && !error.is_retriable() {
+        let message = response.error_message.as_deref();
+        if let Err(error) = Error::check_error_code(&*context, response.error_code, message) {
+            if !is_session_lost(&error) && !error.is_retriable() {
                 return Err(error);
             }
-            reset_session(session, &error);
+            session.reset(fetched.node, &error);
             return Ok(());
         }
+
         session.is_idle = true;
         for topic in &response.responses {
             let metadata = self.client.metadata();
             let Some(name) = metadata.topic_name(topic.topic_id) else {
                 continue;
             };
+
             for data in &topic.partitions {
-                let tp = (topic.topic_id, data.partition_index);
-                let label = format!("{name}-{}", data.partition_index);
-                let acknowledged = data.acknowledge_error_message.as_deref();
-                if let Err(error) =
-                    Error::check_error_code(&*context, data.acknowledge_error_code, acknowledged)
-                {
-                    tracing::warn!(%error, partition = label, "records were acknowledged too late and will be redelivered");
-                }
-                if let Err(error) =
-                    Error::check_error_code(format!("{context}, {label}"), data.error_code, None)
-                {
-                    let is_moving = matches!(
-                        error.code(),
-                        Some(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition)
-                    );
-                    if !is_moving && !error.is_retriable() {
-                        return Err(error);
-                    }
+                if has_stale_metadata(&context, name, data)? {
                     self.client.invalidate_topic(name);
-                    (session.is_idle, session.retry_at) =
-                        (false, Some(Instant::now() + INITIAL_BACKOFF));
+                    session.is_idle = false;
+                    session.retry_at = Some(Instant::now() + INITIAL_BACKOFF);
                 } else if !data.acquired_records.is_empty() {
                     session.is_idle = false;
+                    let bytes_max = self.options.max_decompressed_bytes;
                     let records = ShareRecords::new(
                         &frame,
                         fetched.node,
-                        tp,
+                        topic.topic_id,
                         name,
                         data,
-                        self.options.max_decompressed_bytes,
+                        bytes_max,
                     );
                     self.ready.push(records);
                 }
             }
         }
+
         // A fetch that requested no partitions always comes back empty, so it must not mark the session as idle.
-        session.is_idle &= !fetched.partitions.is_empty();
+        if fetched.partitions.is_empty() {
+            session.is_idle = false;
+        }
         Ok(())
     }
+}
+
+fn is_session_lost(error: &Error) -> bool {
+    matches!(
+        error.code(),
+        Some(
+            ErrorCode::ShareSessionNotFound
+                | ErrorCode::InvalidShareSessionEpoch
+                | ErrorCode::ShareSessionLimitReached
+        )
+    )
+}
+
+/// Checks the errors of a fetched partition, and returns whether to look up its leader again before retrying. A failed
+/// acknowledgment is only logged.
+fn has_stale_metadata(context: &str, topic: &str, data: &PartitionData<'_>) -> Result<bool, Error> {
+    let label = format!("{topic}-{}", data.partition_index);
+
+    let ack_message = data.acknowledge_error_message.as_deref();
+    if let Err(error) = Error::check_error_code(context, data.acknowledge_error_code, ack_message) {
+        tracing::warn!(%error, partition = label, "records were acknowledged too late and will be redelivered");
+    }
+
+    let Err(error) = Error::check_error_code(format!("{context}, {label}"), data.error_code, None)
+    else {
+        return Ok(false);
+    };
+
+    let is_moving = matches!(
+        error.code(),
+        Some(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition)
+    );
+    if is_moving || error.is_retriable() {
+        Ok(true)
+    } else {
+        Err(error)
+    }
+}
+
+fn assigned_partitions(assignment: &Assignment) -> BTreeSet<TopicIdPartition> {
+    let mut assigned = BTreeSet::new();
+
+    for topic in &assignment.topic_partitions {
+        for index in &topic.partitions {
+            assigned.insert(TopicIdPartition {
+                topic_id: topic.topic_id,
+                partition: PartitionId(*index),
+            });
+        }
+    }
+    assigned
+}
+
+/// Groups partitions and their acknowledgments by topic, for ShareFetch.
+fn fetch_topics(requested: BTreeMap<TopicIdPartition, AcknowledgedRanges>) -> Vec<FetchTopic> {
+    let mut topics: Vec<FetchTopic> = Vec::new();
+
+    for (key, ranges) in requested {
+        let batches = ranges
+            .into_iter()
+            .map(|(first, (last, ack_type))| AcknowledgementBatch {
+                first_offset: first,
+                last_offset: last,
+                acknowledge_types: vec![ack_type.code()],
+                ..AcknowledgementBatch::default()
+            });
+        let partition = FetchPartition {
+            partition_index: key.partition.0,
+            acknowledgement_batches: batches.collect(),
+            ..FetchPartition::default()
+        };
+
+        match topics.last_mut() {
+            Some(topic) if topic.topic_id == key.topic_id => topic.partitions.push(partition),
+            _ => topics.push(FetchTopic {
+                topic_id: key.topic_id,
+                partitions: vec![partition],
+                ..FetchTopic::default()
+            }),
+        }
+    }
+
+    topics
+}
+
+/// Groups acknowledgments by topic, for ShareAcknowledge.
+fn acknowledge_topics(
+    acks: BTreeMap<TopicIdPartition, AcknowledgedRanges>,
+) -> Vec<AcknowledgeTopic> {
+    let mut topics: Vec<AcknowledgeTopic> = Vec::new();
+
+    for (key, ranges) in acks {
+        let batches = ranges.into_iter().map(|(first, (last, ack_type))| {
+            share_acknowledge_request::AcknowledgementBatch {
+                first_offset: first,
+                last_offset: last,
+                acknowledge_types: vec![ack_type.code()],
+                ..share_acknowledge_request::AcknowledgementBatch::default()
+            }
+        });
+        let partition = AcknowledgePartition {
+            partition_index: key.partition.0,
+            acknowledgement_batches: batches.collect(),
+            ..AcknowledgePartition::default()
+        };
+
+        match topics.last_mut() {
+            Some(topic) if topic.topic_id == key.topic_id => topic.partitions.push(partition),
+            _ => topics.push(AcknowledgeTopic {
+                topic_id: key.topic_id,
+                partitions: vec![partition],
+                ..AcknowledgeTopic::default()
+            }),
+        }
+    }
+
+    topics
 }
 
 fn next_session_epoch(epoch: i32) -> i32 {
@@ -701,6 +799,7 @@ async fn send_share_fetch(
     if mode == AcquireMode::RecordLimit && version >= RECORD_LIMIT_MIN_VERSION {
         request.share_acquire_mode = RECORD_LIMIT;
     }
+
     let timeout = client.options().channel.request_timeout + wait;
     Ok(channel
         .send_with_timeout(&request, version, timeout)

@@ -25,6 +25,8 @@ const FALLBACK_REPLICATION_FACTOR: usize = 3;
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// The ListOffsets timestamp for the end of a partition.
 const LATEST_TIMESTAMP: i64 = -1;
+/// The read position until the topic has been read to the end once.
+const NOT_CAUGHT_UP: i64 = -1;
 /// The number of recently applied records whose offsets are remembered. If a writer does not receive the response to
 /// its commit, it looks for its record's offset among them to learn whether the commit succeeded.
 const MAX_RECENT_OFFSETS: usize = 4096;
@@ -61,7 +63,7 @@ impl StateTopic {
         StateTopic {
             client,
             name,
-            position: watch::Sender::new(-1),
+            position: watch::Sender::new(NOT_CAUGHT_UP),
             recent_offsets: Mutex::default(),
         }
     }
@@ -92,11 +94,11 @@ impl StateTopic {
     ///
     /// Fails if the leader does not return it.
     pub async fn end(&self) -> Result<i64, Error> {
-        Ok(self
+        let (end, _) = self
             .client
             .list_offset(self.name, 0, LATEST_TIMESTAMP, Isolation::ReadCommitted)
-            .await?
-            .0)
+            .await?;
+        Ok(end)
     }
 
     /// Waits until all records before `end` are applied. With an `end` of 0, waits until the topic has been read to the
@@ -110,74 +112,88 @@ impl StateTopic {
 
     /// Creates the topic if it is missing, and then reads it forever.
     pub async fn replay_forever(&self, state: &impl ReplayState) {
-        let mut logged = String::new();
+        let mut last_logged_error = String::new();
+
         loop {
             let Err(error) = self.replay_until_error(state).await;
+
             if error.code() == Some(ErrorCode::OffsetOutOfRange) {
                 tracing::warn!(
                     "read position in topic {} is out of range; replaying the topic from the beginning",
                     self.name
                 );
                 state.reset();
-                self.position.send_replace(-1);
-            } else if error.to_string() != logged {
-                if error.code() == Some(ErrorCode::InvalidReplicationFactor) {
-                    // This is expected until all brokers of a new cluster have started.
-                    tracing::info!(
-                        topic = self.name,
-                        "waiting for more brokers: the topic needs as many as {REPLICATION_FACTOR} specifies"
-                    );
-                } else if error.code() == Some(ErrorCode::UnknownTopicOrPartition)
-                    && *self.position.borrow() < 0
-                {
-                    tracing::info!(
-                        topic = self.name,
-                        "waiting for the new topic to appear in the metadata"
-                    );
-                } else {
-                    tracing::warn!(topic = self.name, %error, "failed to create or read the topic; retrying");
-                }
-                logged = error.to_string();
+                self.position.send_replace(NOT_CAUGHT_UP);
+            } else if error.to_string() != last_logged_error {
+                self.log_replay_error(&error);
+                last_logged_error = error.to_string();
             }
+
             tokio::time::sleep(RETRY_BACKOFF).await;
+        }
+    }
+
+    fn log_replay_error(&self, error: &Error) {
+        if error.code() == Some(ErrorCode::InvalidReplicationFactor) {
+            // This is expected until all brokers of a new cluster have started.
+            tracing::info!(
+                topic = self.name,
+                "waiting for more brokers: the topic needs as many as {REPLICATION_FACTOR} specifies"
+            );
+        } else if error.code() == Some(ErrorCode::UnknownTopicOrPartition)
+            && *self.position.borrow() < 0
+        {
+            tracing::info!(
+                topic = self.name,
+                "waiting for the new topic to appear in the metadata"
+            );
+        } else {
+            tracing::warn!(topic = self.name, %error, "failed to create or read the topic; retrying");
         }
     }
 
     async fn replay_until_error(&self, state: &impl ReplayState) -> Result<Infallible, Error> {
         self.create_if_missing().await?;
-        let (isolation, offset_reset) = (Isolation::ReadCommitted, OffsetResetPolicy::Fail);
+
         let options = ConsumerOptions {
-            isolation,
-            offset_reset,
+            isolation: Isolation::ReadCommitted,
+            offset_reset: OffsetResetPolicy::Fail,
             ..ConsumerOptions::default()
         };
         let mut consumer = Consumer::new(self.client.clone(), options);
-        let known = *self.position.borrow();
-        let start = if known < 0 {
+
+        let applied_end = *self.position.borrow();
+        let start = if applied_end < 0 {
             Start::Earliest
         } else {
-            Start::Offset(known)
+            Start::Offset(applied_end)
         };
         let mut position = consumer.assign(self.name, 0, start).await?;
         let mut end = self.end().await?;
+
         loop {
             if position >= end {
                 state.on_caught_up();
                 self.position.send_replace(position);
             }
+
             for records in consumer.poll().await? {
-                let mut committed = state.apply(&records)?;
+                let committed = state.apply(&records)?;
                 position = position.max(records.next_offset());
-                let mut recent = self.recent_offsets.lock();
-                recent.append(&mut committed);
-                while recent.len() > MAX_RECENT_OFFSETS {
-                    recent.pop_first();
-                }
+                self.remember_offsets(committed);
             }
 
             if position < end {
                 end = consumer.reachable_end(self.name, 0, end).await?;
             }
+        }
+    }
+
+    fn remember_offsets(&self, mut committed: BTreeSet<i64>) {
+        let mut recent = self.recent_offsets.lock();
+        recent.append(&mut committed);
+        while recent.len() > MAX_RECENT_OFFSETS {
+            recent.pop_first();
         }
     }
 
@@ -191,7 +207,8 @@ impl StateTopic {
         match admin.describe_topic(self.name).await {
             Ok(topic) if topic.partitions.len() == 1 => return Ok(()),
             Ok(topic) => {
-                let (name, count) = (self.name, topic.partitions.len());
+                let name = self.name;
+                let count = topic.partitions.len();
                 return Err(Error::Invalid(format!(
                     "topic {name} must have exactly one partition, but has {count}"
                 )));
@@ -199,17 +216,24 @@ impl StateTopic {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
             Err(error) => return Err(error),
         }
-        let new = NewTopic {
+
+        let new_topic = NewTopic {
             name: self.name.to_owned(),
             partitions: Some(1),
             replication_factor: Some(self.replication_factor(&admin).await?),
             configs: BTreeMap::from([("cleanup.policy".to_owned(), "compact".to_owned())]),
             ..NewTopic::default()
         };
-        match admin.create_topic(&new, false).await {
-            Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => Err(error),
-            _ => admin.describe_topic(self.name).await.map(drop),
+
+        // Another process may have created the topic in the meantime.
+        if let Err(error) = admin.create_topic(&new_topic, false).await
+            && error.code() != Some(ErrorCode::TopicAlreadyExists)
+        {
+            return Err(error);
         }
+
+        admin.describe_topic(self.name).await?;
+        Ok(())
     }
 
     async fn replication_factor(&self, admin: &Admin) -> Result<i16, Error> {
@@ -219,19 +243,23 @@ impl StateTopic {
             Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Vec::new(),
             described => described?,
         };
-        let configured = configs
+
+        if let Some(entry) = configs
             .iter()
-            .find(|entry| entry.name == REPLICATION_FACTOR);
-        Ok(configured.and_then(|entry| entry.value.as_deref()?.parse().ok()).unwrap_or_else(|| {
-            let replicas = cluster.brokers.len().clamp(1, FALLBACK_REPLICATION_FACTOR) as i16;
-            let topic = self.name;
-            tracing::warn!(
-                topic,
-                replicas,
-                "cannot read {REPLICATION_FACTOR}; choosing the replication factor from the number of live brokers"
-            );
-            replicas
-        }))
+            .find(|entry| entry.name == REPLICATION_FACTOR)
+            && let Some(value) = &entry.value
+            && let Ok(configured) = value.parse()
+        {
+            return Ok(configured);
+        }
+
+        let replicas = cluster.brokers.len().clamp(1, FALLBACK_REPLICATION_FACTOR) as i16;
+        tracing::warn!(
+            topic = self.name,
+            replicas,
+            "cannot read {REPLICATION_FACTOR}; choosing the replication factor from the number of live brokers"
+        );
+        Ok(replicas)
     }
 }
 
@@ -264,18 +292,17 @@ pub async fn read_to_end(
     isolation: Isolation,
     take: &mut impl FnMut(&PartitionRecords) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let mut consumer = Consumer::new(
-        client.clone(),
-        ConsumerOptions {
-            isolation,
-            ..ConsumerOptions::default()
-        },
-    );
+    let options = ConsumerOptions {
+        isolation,
+        ..ConsumerOptions::default()
+    };
+    let mut consumer = Consumer::new(client.clone(), options);
+
     let mut position = consumer.assign(topic, partition, Start::Earliest).await?;
-    let mut end = client
+    let (mut end, _) = client
         .list_offset(topic, partition, LATEST_TIMESTAMP, isolation)
-        .await?
-        .0;
+        .await?;
+
     while position < end {
         for records in consumer.poll().await? {
             take(&records)?;
@@ -283,5 +310,6 @@ pub async fn read_to_end(
         }
         end = consumer.reachable_end(topic, partition, end).await?;
     }
+
     Ok(())
 }

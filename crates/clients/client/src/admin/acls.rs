@@ -1,6 +1,6 @@
 //! ACLs, client quotas, and the client's own authorized operations.
 
-use super::{Admin, ConfigResource};
+use super::{Admin, ConfigEntry, ConfigResource};
 use crate::error::Error;
 use authorizer::{
     Acl, AclFilter, Authorizer, Operation, Resource, ResourceType, SuperUsers, TopicOrigins,
@@ -8,12 +8,16 @@ use authorizer::{
 use protocol::messages::alter_client_quotas_request::{self as quota, AlterClientQuotasRequest};
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
+use protocol::messages::delete_acls_response::DeleteAclsMatchingAcl;
 use protocol::messages::describe_acls_request::DescribeAclsRequest;
+use protocol::messages::describe_acls_response::DescribeAclsResource;
 use protocol::messages::describe_client_quotas_request::DescribeClientQuotasRequest;
+use protocol::messages::describe_client_quotas_response::EntryData;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
 use protocol::messages::describe_user_scram_credentials_response::CredentialInfo;
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
+use protocol::messages::metadata_response::MetadataResponse;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,21 +63,20 @@ impl Admin {
             allow_auto_topic_creation: false,
             ..MetadataRequest::default()
         };
+
         let attempt = async || {
             let channel = self.client.any_channel().await?;
             // Version 8 is the first that reports authorized operations.
             let version = channel.negotiate_version::<MetadataRequest<'_>>(8..=i16::MAX)?;
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
-            let request_topic = |name: &&str| {
-                let found = response
-                    .topics
-                    .iter()
-                    .find(|topic| topic.name.as_deref() == Some(*name));
-                AuthorizedOperations(found.map_or(0, |topic| topic.topic_authorized_operations))
-            };
-            Ok(names.iter().map(request_topic).collect())
+
+            Ok(names
+                .iter()
+                .map(|name| operations_on_topic(&response, name))
+                .collect())
         };
+
         self.client
             .with_retries("cannot describe authorized operations", attempt)
             .await
@@ -88,12 +91,14 @@ impl Admin {
             include_cluster_authorized_operations: true,
             ..DescribeClusterRequest::default()
         };
+
         let attempt = async || {
             let frame = self
                 .client
                 .send(&self.client.any_channel().await?, &request)
                 .await?;
             let response = frame.decode()?;
+
             Error::check_error_code(
                 "cannot describe authorized operations",
                 response.error_code,
@@ -101,6 +106,7 @@ impl Admin {
             )?;
             Ok(AuthorizedOperations(response.cluster_authorized_operations))
         };
+
         self.client
             .with_retries("cannot describe authorized operations", attempt)
             .await
@@ -117,11 +123,7 @@ impl Admin {
             ..Default::default()
         };
         let context = "cannot list users";
-        let mechanism = |info: &CredentialInfo| match info.mechanism {
-            1 => "SCRAM-SHA-256".to_owned(),
-            2 => "SCRAM-SHA-512".to_owned(),
-            other => format!("mechanism {other}"),
-        };
+
         let attempt = async || {
             let frame = self
                 .client
@@ -133,16 +135,15 @@ impl Admin {
                 response.error_code,
                 response.error_message.as_deref(),
             )?;
-            let users = response.results.iter();
-            Ok(users
-                .map(|user| {
-                    (
-                        user.user.to_string(),
-                        user.credential_infos.iter().map(mechanism).collect(),
-                    )
-                })
-                .collect())
+
+            let mut users = Vec::new();
+            for result in &response.results {
+                let mechanisms = result.credential_infos.iter().map(mechanism_name).collect();
+                users.push((result.user.to_string(), mechanisms));
+            }
+            Ok(users)
         };
+
         self.client.with_retries(context, attempt).await
     }
 
@@ -162,6 +163,7 @@ impl Admin {
             permission_type: deletion_filter.permission_type,
             ..DescribeAclsRequest::default()
         };
+
         let context = "cannot describe ACLs";
         let attempt = async || {
             let frame = self
@@ -174,20 +176,10 @@ impl Admin {
                 response.error_code,
                 response.error_message.as_deref(),
             )?;
-            let resources = response.resources.iter();
-            let acls =
-                resources.flat_map(|resource| resource.acls.iter().map(move |acl| (resource, acl)));
-            let acls = acls.filter_map(|(resource, acl)| {
-                let codes = [
-                    resource.resource_type,
-                    resource.pattern_type,
-                    acl.operation,
-                    acl.permission_type,
-                ];
-                Acl::from_codes(codes, &resource.resource_name, &acl.principal, &acl.host)
-            });
-            Ok(acls.collect())
+
+            Ok(response.resources.iter().flat_map(resource_acls).collect())
         };
+
         self.client.with_retries(context, attempt).await
     }
 
@@ -198,28 +190,20 @@ impl Admin {
     /// # Errors
     /// Fails if the broker rejects the request or has no authorizer.
     pub async fn build_authorizer(&self) -> Result<(Authorizer, bool), Error> {
-        let acls: Vec<Arc<Acl>> = self
-            .acls(&AclFilter::MATCH_ALL)
-            .await?
-            .into_iter()
-            .map(Arc::new)
-            .collect();
+        let acls = self.acls(&AclFilter::MATCH_ALL).await?;
+        let acls: Vec<Arc<Acl>> = acls.into_iter().map(Arc::new).collect();
+
         let node = self.client.metadata().brokers.keys().next().copied();
         let configs = self.describe_configs(&ConfigResource::Broker(node)).await?;
-        let value = |name: &str| {
-            configs
-                .iter()
-                .find(|entry| entry.name == name)
-                .and_then(|entry| entry.value.as_deref())
-        };
-        let super_users = value("super.users");
-        let parsed = SuperUsers::parse(super_users.unwrap_or_default())
+
+        let super_users_config = config_value(&configs, "super.users");
+        let super_users = SuperUsers::parse(super_users_config.unwrap_or_default())
             .map_err(|error| Error::Invalid(error.into()))?;
-        let allow_if_no_acl = value("allow.everyone.if.no.acl.found") == Some("true");
-        Ok((
-            Authorizer::new(Arc::new(parsed), allow_if_no_acl, &acls),
-            super_users.is_some(),
-        ))
+        let allow_if_no_acl =
+            config_value(&configs, "allow.everyone.if.no.acl.found") == Some("true");
+
+        let authorizer = Authorizer::new(Arc::new(super_users), allow_if_no_acl, &acls);
+        Ok((authorizer, super_users_config.is_some()))
     }
 
     /// Returns a copy of `authorizer` that also applies the config `thalweg.acl.derived.from` of `resource`. The config
@@ -252,10 +236,7 @@ impl Admin {
             },
         };
 
-        let config = configs
-            .into_iter()
-            .find(|config| config.name == "thalweg.acl.derived.from");
-        let list = config.and_then(|config| config.value).unwrap_or_default();
+        let list = config_value(&configs, "thalweg.acl.derived.from").unwrap_or_default();
         let listed = list
             .split(',')
             .map(str::trim)
@@ -284,6 +265,7 @@ impl Admin {
             creations: acls.iter().map(creation).collect(),
             ..CreateAclsRequest::default()
         };
+
         let context = "cannot create the ACL";
         let attempt = async || {
             let frame = self
@@ -291,11 +273,14 @@ impl Admin {
                 .send(&self.client.controller_channel().await?, &request)
                 .await?;
             let response = frame.decode()?;
-            let mut results = response.results.iter();
-            results.try_for_each(|result| {
-                Error::check_error_code(context, result.error_code, result.error_message.as_deref())
-            })
+
+            for result in &response.results {
+                let message = result.error_message.as_deref();
+                Error::check_error_code(context, result.error_code, message)?;
+            }
+            Ok(())
         };
+
         self.client.with_retries(context, attempt).await
     }
 
@@ -308,6 +293,7 @@ impl Admin {
             filters: vec![to_delete_acls_filter(filter)],
             ..DeleteAclsRequest::default()
         };
+
         let context = "cannot delete ACLs";
         let attempt = async || {
             let frame = self
@@ -315,6 +301,7 @@ impl Admin {
                 .send(&self.client.controller_channel().await?, &request)
                 .await?;
             let response = frame.decode()?;
+
             let mut removed = Vec::new();
             for result in &response.filter_results {
                 Error::check_error_code(
@@ -322,23 +309,11 @@ impl Admin {
                     result.error_code,
                     result.error_message.as_deref(),
                 )?;
-                for acl in &result.matching_acls {
-                    let codes = [
-                        acl.resource_type,
-                        acl.pattern_type,
-                        acl.operation,
-                        acl.permission_type,
-                    ];
-                    removed.extend(Acl::from_codes(
-                        codes,
-                        &acl.resource_name,
-                        &acl.principal,
-                        &acl.host,
-                    ));
-                }
+                removed.extend(result.matching_acls.iter().filter_map(deleted_acl));
             }
             Ok(removed)
         };
+
         self.client.with_retries(context, attempt).await
     }
 
@@ -355,25 +330,17 @@ impl Admin {
                 .send(&self.client.any_channel().await?, &request)
                 .await?;
             let response = frame.decode()?;
+
             Error::check_error_code(
                 context,
                 response.error_code,
                 response.error_message.as_deref(),
             )?;
-            let entries = response.entries.into_iter().flatten().map(|entry| {
-                let name = |name: Cow<'_, str>| name.into_owned();
-                let entity = entry
-                    .entity
-                    .into_iter()
-                    .map(|part| (name(part.entity_type), part.entity_name.map(name)));
-                let values = entry
-                    .values
-                    .into_iter()
-                    .map(|value| (name(value.key), value.value));
-                (entity.collect(), values.collect())
-            });
-            Ok(entries.collect())
+
+            let entries = response.entries.unwrap_or_default();
+            Ok(entries.into_iter().map(entity_quotas).collect())
         };
+
         self.client.with_retries(context, attempt).await
     }
 
@@ -386,26 +353,28 @@ impl Admin {
         entity: &QuotaEntity,
         changes: &BTreeMap<String, Option<f64>>,
     ) -> Result<(), Error> {
-        let part = |(kind, name): &(String, Option<String>)| quota::EntityData {
-            entity_type: Cow::Owned(kind.clone()),
-            entity_name: name.clone().map(Cow::Owned),
-            ..quota::EntityData::default()
-        };
-        let change = |(name, value): (&String, &Option<f64>)| quota::OpData {
-            key: Cow::Owned(name.clone()),
-            value: value.unwrap_or_default(),
-            remove: value.is_none(),
-            ..quota::OpData::default()
-        };
-        let entry = quota::EntryData {
-            entity: entity.iter().map(part).collect(),
-            ops: changes.iter().map(change).collect(),
-            ..quota::EntryData::default()
-        };
+        let mut entry = quota::EntryData::default();
+        for (entity_type, name) in entity {
+            entry.entity.push(quota::EntityData {
+                entity_type: Cow::Owned(entity_type.clone()),
+                entity_name: name.clone().map(Cow::Owned),
+                ..quota::EntityData::default()
+            });
+        }
+        for (name, value) in changes {
+            entry.ops.push(quota::OpData {
+                key: Cow::Owned(name.clone()),
+                value: value.unwrap_or_default(),
+                remove: value.is_none(),
+                ..quota::OpData::default()
+            });
+        }
+
         let request = AlterClientQuotasRequest {
             entries: vec![entry],
             ..AlterClientQuotasRequest::default()
         };
+
         let context = "cannot alter the quota";
         let attempt = async || {
             let frame = self
@@ -413,18 +382,84 @@ impl Admin {
                 .send(&self.client.controller_channel().await?, &request)
                 .await?;
             let response = frame.decode()?;
-            let mut entries = response.entries.iter();
-            entries.try_for_each(|entry| {
-                Error::check_error_code(context, entry.error_code, entry.error_message.as_deref())
-            })
+
+            for result in &response.entries {
+                let message = result.error_message.as_deref();
+                Error::check_error_code(context, result.error_code, message)?;
+            }
+            Ok(())
         };
+
         self.client.with_retries(context, attempt).await
     }
+}
+
+/// Returns the authorized operations on a topic, which are none if the response omits it.
+fn operations_on_topic(response: &MetadataResponse<'_>, name: &str) -> AuthorizedOperations {
+    let mut topics = response.topics.iter();
+
+    match topics.find(|topic| topic.name.as_deref() == Some(name)) {
+        Some(topic) => AuthorizedOperations(topic.topic_authorized_operations),
+        None => AuthorizedOperations::default(),
+    }
+}
+
+fn mechanism_name(credential: &CredentialInfo) -> String {
+    match credential.mechanism {
+        1 => "SCRAM-SHA-256".to_owned(),
+        2 => "SCRAM-SHA-512".to_owned(),
+        other => format!("mechanism {other}"),
+    }
+}
+
+/// Returns the ACLs of a resource, without those whose codes this client does not know.
+fn resource_acls(resource: &DescribeAclsResource<'_>) -> Vec<Acl> {
+    let acls = resource.acls.iter().filter_map(|acl| {
+        let codes = [
+            resource.resource_type,
+            resource.pattern_type,
+            acl.operation,
+            acl.permission_type,
+        ];
+        Acl::from_codes(codes, &resource.resource_name, &acl.principal, &acl.host)
+    });
+    acls.collect()
+}
+
+fn deleted_acl(acl: &DeleteAclsMatchingAcl<'_>) -> Option<Acl> {
+    let codes = [
+        acl.resource_type,
+        acl.pattern_type,
+        acl.operation,
+        acl.permission_type,
+    ];
+    Acl::from_codes(codes, &acl.resource_name, &acl.principal, &acl.host)
+}
+
+fn config_value<'a>(configs: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
+    let entry = configs.iter().find(|entry| entry.name == name)?;
+    entry.value.as_deref()
+}
+
+fn entity_quotas(entry: EntryData<'_>) -> (QuotaEntity, BTreeMap<String, f64>) {
+    let mut entity = QuotaEntity::new();
+    for part in entry.entity {
+        let name = part.entity_name.map(Cow::into_owned);
+        entity.push((part.entity_type.into_owned(), name));
+    }
+
+    let mut quotas = BTreeMap::new();
+    for quota in entry.values {
+        quotas.insert(quota.key.into_owned(), quota.value);
+    }
+
+    (entity, quotas)
 }
 
 /// Converts an ACL filter to the filter type used in a DeleteAcls request.
 fn to_delete_acls_filter(filter: &AclFilter) -> DeleteAclsFilter<'_> {
     const MATCH_ANY: i8 = 1;
+
     DeleteAclsFilter {
         resource_type_filter: filter
             .resource_type

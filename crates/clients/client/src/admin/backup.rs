@@ -3,6 +3,7 @@
 use super::Admin;
 use crate::client::PoolId;
 use crate::error::Error;
+use channel::Channel;
 use protocol::messages::cluster_backup_request::ClusterBackupRequest;
 use protocol::messages::cluster_backup_response::ClusterBackupResponse;
 use protocol::messages::restore_metadata_request::RestoreMetadataRequest;
@@ -26,43 +27,46 @@ impl Admin {
         } else {
             "cannot describe the cluster's backups"
         };
+
         let attempt = async || {
-            let send = async |channel, start| {
-                let request = ClusterBackupRequest {
-                    start,
-                    ..ClusterBackupRequest::default()
-                };
-                let response = self
-                    .client
-                    .send(&channel, &request)
-                    .await?
-                    .decode()?
-                    .into_owned();
-                Error::check_error_code(
-                    context,
-                    response.error_code,
-                    response.error_message.as_deref(),
-                )?;
-                Ok::<_, Error>(response)
-            };
-            let coordinator = send(self.client.any_channel().await?, false)
-                .await?
-                .coordinator_id;
-            let response = send(
-                self.client.channel(PoolId::SHARED, coordinator).await?,
-                start,
-            )
-            .await?;
-            match response.coordinator_id == coordinator {
-                true => Ok(response),
-                false => Err(Error::broker(
+            // Any broker can name the backup coordinator.
+            let channel = self.client.any_channel().await?;
+            let status = self.send_cluster_backup(channel, false, context).await?;
+
+            let channel = self
+                .client
+                .channel(PoolId::SHARED, status.coordinator_id)
+                .await?;
+            let response = self.send_cluster_backup(channel, start, context).await?;
+
+            if response.coordinator_id != status.coordinator_id {
+                return Err(Error::broker(
                     context,
                     ErrorCode::NotCoordinator.code(),
                     None,
-                )),
+                ));
             }
+            Ok(response)
         };
         self.client.with_retries(context, attempt).await
+    }
+
+    async fn send_cluster_backup(
+        &self,
+        channel: Channel,
+        start: bool,
+        context: &str,
+    ) -> Result<ClusterBackupResponse<'static>, Error> {
+        let request = ClusterBackupRequest {
+            start,
+            ..ClusterBackupRequest::default()
+        };
+        let frame = self.client.send(&channel, &request).await?;
+        let response = frame.decode()?.into_owned();
+
+        let message = response.error_message.as_deref();
+        Error::check_error_code(context, response.error_code, message)?;
+        Ok(response)
     }
 
     /// Takes a backup, waits for as long as it runs, and describes it. The description lists what it failed to store.
@@ -71,21 +75,25 @@ impl Admin {
     /// Fails like [`Admin::cluster_backup`], or if no backup was written.
     pub async fn take_cluster_backup(&self) -> Result<ClusterBackupResponse<'static>, Error> {
         let before = self.cluster_backup(true).await?;
+
         let mut status = before.clone();
         while status.is_running {
             tokio::time::sleep(POLL_INTERVAL).await;
             status = self.cluster_backup(false).await?;
         }
+
+        if let Some(reason) = &status.failure {
+            return Err(Error::Invalid(format!("the backup failed: {reason}")));
+        }
+
         let was_interrupted =
             status.coordinator_id != before.coordinator_id || status.latest == before.latest;
-        match status
-            .failure
-            .as_deref()
-            .or(was_interrupted.then_some("its broker has stopped or changed; try again"))
-        {
-            Some(reason) => Err(Error::Invalid(format!("the backup failed: {reason}"))),
-            None => Ok(status),
+        if was_interrupted {
+            let message = "the backup failed: its broker has stopped or changed; try again";
+            return Err(Error::Invalid(message.to_owned()));
         }
+
+        Ok(status)
     }
 
     /// Restores metadata from a backup, and returns a message for each credential that was skipped.
@@ -103,6 +111,7 @@ impl Admin {
                 .send(&self.client.controller_channel().await?, request)
                 .await?;
             let response = frame.decode()?;
+
             Error::check_error_code(
                 context,
                 response.error_code,
@@ -110,6 +119,7 @@ impl Admin {
             )?;
             Ok(response.warnings.into_iter().map(Cow::into_owned).collect())
         };
+
         self.client.with_retries(context, attempt).await
     }
 }

@@ -28,12 +28,14 @@ impl Admin {
         let Ok(version) = channel.negotiate_version::<DescribeClusterRequest>(0..=i16::MAX) else {
             return Ok(BrokerStatus::default());
         };
+
         let mut unknown_tags = UnknownTags::single(NODE_VERSION_TAG, Vec::new());
         unknown_tags.push(BROKER_HISTORY_TAG, period_ms.to_be_bytes().to_vec());
         let request = DescribeClusterRequest {
             unknown_tags,
             ..DescribeClusterRequest::default()
         };
+
         let frame = channel.send(&request, version).await?;
         let response = frame.decode()?;
         Error::check_error_code(
@@ -41,6 +43,7 @@ impl Admin {
             response.error_code,
             response.error_message.as_deref(),
         )?;
+
         let tags = &response.unknown_tags;
         Ok(BrokerStatus {
             version: tags

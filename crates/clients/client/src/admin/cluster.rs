@@ -9,10 +9,13 @@ use protocol::ApiKey;
 use protocol::custom_tagged_fields::UNCLEANABLE_PARTITION_TAG;
 use protocol::messages::add_raft_voter_request::{self, AddRaftVoterRequest};
 use protocol::messages::api_versions_request::ApiVersionsRequest;
+use protocol::messages::api_versions_response::ApiVersionsResponse;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
+use protocol::messages::describe_cluster_response::DescribeClusterResponse;
 use protocol::messages::describe_log_dirs_request::{
     DescribableLogDirTopic, DescribeLogDirsRequest,
 };
+use protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use protocol::messages::describe_quorum_request::{self, DescribeQuorumRequest};
 use protocol::messages::describe_quorum_response::{self, ReplicaState};
@@ -22,6 +25,12 @@ use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeatur
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::Uuid;
+
+/// First DescribeCluster version that can list fenced brokers (KIP-1073).
+const FENCED_BROKERS_MIN_VERSION: i16 = 2;
+/// The values of UpdateFeatures' `upgrade_type`.
+const UPGRADE: i8 = 1;
+const SAFE_DOWNGRADE: i8 = 2;
 
 /// A cluster's ID, controller and brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,57 +168,40 @@ impl Admin {
     /// # Errors
     /// Fails if no broker responds.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription, Error> {
+        let context = "cannot describe the cluster";
         let attempt = async || {
             let channel = self.client.any_channel().await?;
             if channel.broker_versions(ApiKey::DescribeCluster).is_none() {
-                // Brokers before Kafka 2.8 do not support DescribeCluster, so fall back to a Metadata request, which
-                // returns the same information.
-                let metadata = self.client.refresh_all().await?;
-                return Ok(ClusterDescription {
-                    cluster_id: metadata.cluster_id.clone().unwrap_or_default(),
-                    controller_id: metadata.controller_id,
-                    brokers: metadata
-                        .brokers
-                        .values()
-                        .map(|broker| (broker.clone(), false))
-                        .collect(),
-                });
+                return self.describe_cluster_from_metadata().await;
             }
+
             let version = channel.negotiate_version::<DescribeClusterRequest>(0..=i16::MAX)?;
             let request = DescribeClusterRequest {
-                include_fenced_brokers: version >= 2,
+                include_fenced_brokers: version >= FENCED_BROKERS_MIN_VERSION,
                 ..DescribeClusterRequest::default()
             };
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
-            Error::check_error_code(
-                "cannot describe the cluster",
-                response.error_code,
-                response.error_message.as_deref(),
-            )?;
-            let broker =
-                |broker: protocol::messages::describe_cluster_response::DescribeClusterBroker<
-                    '_,
-                >| {
-                    let node = BrokerNode {
-                        id: broker.broker_id,
-                        host: broker.host.into_owned(),
-                        port: broker.port,
-                        rack: broker.rack.map(Cow::into_owned),
-                    };
-                    (node, broker.is_fenced)
-                };
-            let mut brokers: Vec<_> = response.brokers.into_iter().map(broker).collect();
-            brokers.sort_by_key(|(node, _)| node.id);
-            Ok(ClusterDescription {
-                cluster_id: response.cluster_id.into_owned(),
-                controller_id: response.controller_id,
-                brokers,
-            })
+
+            let message = response.error_message.as_deref();
+            Error::check_error_code(context, response.error_code, message)?;
+            Ok(cluster_description(response))
         };
-        self.client
-            .with_retries("cannot describe the cluster", attempt)
-            .await
+
+        self.client.with_retries(context, attempt).await
+    }
+
+    /// Describes a cluster before Kafka 2.8, which does not support DescribeCluster. A Metadata request returns the
+    /// same information.
+    async fn describe_cluster_from_metadata(&self) -> Result<ClusterDescription, Error> {
+        let metadata = self.client.refresh_all().await?;
+        let brokers = metadata.brokers.values();
+
+        Ok(ClusterDescription {
+            cluster_id: metadata.cluster_id.clone().unwrap_or_default(),
+            controller_id: metadata.controller_id,
+            brokers: brokers.map(|broker| (broker.clone(), false)).collect(),
+        })
     }
 
     /// Returns the supported and finalized feature levels, sorted by name.
@@ -225,29 +217,14 @@ impl Admin {
                 client_software_version: Cow::Borrowed(&software.software_version),
                 ..ApiVersionsRequest::default()
             };
+
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             Error::check_error_code("cannot describe the features", response.error_code, None)?;
-            let mut features = BTreeMap::<String, FeatureLevel>::new();
-            let named = |name: &str| FeatureLevel {
-                name: name.to_owned(),
-                supported: None,
-                finalized: None,
-            };
-            for known in &response.supported_features {
-                let feature = features
-                    .entry(known.name.to_string())
-                    .or_insert_with(|| named(&known.name));
-                feature.supported = Some((known.min_version, known.max_version));
-            }
-            for known in &response.finalized_features {
-                let feature = features
-                    .entry(known.name.to_string())
-                    .or_insert_with(|| named(&known.name));
-                feature.finalized = Some(known.max_version_level);
-            }
-            Ok(features.into_values().collect())
+
+            Ok(feature_levels(&response))
         };
+
         self.client
             .with_retries("cannot describe the features", attempt)
             .await
@@ -263,42 +240,37 @@ impl Admin {
         downgrade: bool,
         validate_only: bool,
     ) -> Result<(), Error> {
-        let context = "cannot update the features";
-        let update = |(name, level): (&String, &i16)| FeatureUpdateKey {
+        let upgrade_type = if downgrade { SAFE_DOWNGRADE } else { UPGRADE };
+        let updates = levels.iter().map(|(name, level)| FeatureUpdateKey {
             feature: Cow::Owned(name.clone()),
             max_version_level: *level,
-            upgrade_type: if downgrade { 2 } else { 1 },
+            upgrade_type,
             ..FeatureUpdateKey::default()
-        };
+        });
         let request = UpdateFeaturesRequest {
             timeout_ms: self.timeout_ms(),
-            feature_updates: levels.iter().map(update).collect(),
+            feature_updates: updates.collect(),
             validate_only,
             ..UpdateFeaturesRequest::default()
         };
+
+        let context = "cannot update the features";
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
             let version = channel.negotiate_version::<UpdateFeaturesRequest<'_>>(1..=i16::MAX)?;
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
-            if let Some(result) = response
-                .results
-                .iter()
-                .find(|result| result.error_code != 0)
-            {
+
+            for result in &response.results {
                 let context = format!("{context}, {}", result.feature);
-                Error::check_error_code(
-                    context,
-                    result.error_code,
-                    result.error_message.as_deref(),
-                )?;
+                let message = result.error_message.as_deref();
+                Error::check_error_code(context, result.error_code, message)?;
             }
-            Error::check_error_code(
-                context,
-                response.error_code,
-                response.error_message.as_deref(),
-            )
+
+            let message = response.error_message.as_deref();
+            Error::check_error_code(context, response.error_code, message)
         };
+
         self.client.with_retries(context, attempt).await
     }
 
@@ -309,6 +281,7 @@ impl Admin {
             broker_id,
             ..UnregisterBrokerRequest::default()
         };
+
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
@@ -319,6 +292,7 @@ impl Admin {
                 response.error_message.as_deref(),
             )
         };
+
         self.client.with_retries(&context, attempt).await
     }
 
@@ -332,6 +306,7 @@ impl Admin {
         endpoints: &[ControllerEndpoint],
     ) -> Result<(), Error> {
         let context = format!("cannot add controller {}", controller.node_id);
+
         let listener = |endpoint: &ControllerEndpoint| add_raft_voter_request::Listener {
             name: Cow::Owned(endpoint.listener.clone()),
             host: Cow::Owned(endpoint.host.clone()),
@@ -347,9 +322,11 @@ impl Admin {
             ack_when_committed: true,
             ..AddRaftVoterRequest::default()
         };
+
         let channel = self.client.controller_channel().await?;
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
+
         Error::check_error_code(
             &*context,
             response.error_code,
@@ -369,9 +346,11 @@ impl Admin {
             voter_directory_id: controller.directory_id,
             ..RemoveRaftVoterRequest::default()
         };
+
         let channel = self.client.controller_channel().await?;
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
+
         Error::check_error_code(
             &*context,
             response.error_code,
@@ -385,16 +364,19 @@ impl Admin {
     /// Fails if the broker cannot be reached.
     pub async fn api_versions(&self, node: i32) -> Result<Vec<SupportedApi>, Error> {
         let channel = self.client.channel_to_known_broker(node).await?;
-        let served = |key: &ApiKey| {
-            let versions = channel.broker_versions(*key)?;
-            Some(SupportedApi {
-                name: key.name(),
-                key: key.code(),
-                min_version: versions.min,
-                max_version: versions.max,
-            })
-        };
-        Ok(ApiKey::ALL.iter().filter_map(served).collect())
+
+        let mut supported = Vec::new();
+        for key in ApiKey::ALL.iter() {
+            if let Some(versions) = channel.broker_versions(*key) {
+                supported.push(SupportedApi {
+                    name: key.name(),
+                    key: key.code(),
+                    min_version: versions.min,
+                    max_version: versions.max,
+                });
+            }
+        }
+        Ok(supported)
     }
 
     /// Returns a broker's log directories with all their replicas.
@@ -414,17 +396,17 @@ impl Admin {
         node: i32,
         topics: &[TopicMetadata],
     ) -> Result<Vec<LogDirDescription>, Error> {
-        let topic = |topic: &TopicMetadata| DescribableLogDirTopic {
-            topic: Cow::Owned(topic.name.clone()),
-            partitions: topic
-                .partitions
-                .iter()
-                .map(|partition| partition.partition)
-                .collect(),
-            ..DescribableLogDirTopic::default()
-        };
-        self.log_dirs(node, Some(topics.iter().map(topic).collect()))
-            .await
+        let mut requested = Vec::new();
+        for topic in topics {
+            let partitions = topic.partitions.iter().map(|metadata| metadata.partition);
+            requested.push(DescribableLogDirTopic {
+                topic: Cow::Owned(topic.name.clone()),
+                partitions: partitions.collect(),
+                ..DescribableLogDirTopic::default()
+            });
+        }
+
+        self.log_dirs(node, Some(requested)).await
     }
 
     async fn log_dirs(
@@ -436,23 +418,18 @@ impl Admin {
             topics,
             ..DescribeLogDirsRequest::default()
         };
+
+        let context = format!("cannot describe the log dirs of broker {node}");
         let attempt = async || {
             let channel = self.client.channel(PoolId::SHARED, node).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check_error_code(
-                format!("cannot describe the log dirs of broker {node}"),
-                response.error_code,
-                None,
-            )?;
+
+            Error::check_error_code(&*context, response.error_code, None)?;
             Ok(response.results.into_iter().map(log_dir).collect())
         };
-        self.client
-            .with_retries(
-                &format!("cannot describe the log dirs of broker {node}"),
-                attempt,
-            )
-            .await
+
+        self.client.with_retries(&context, attempt).await
     }
 
     /// Returns the active idempotent producers of a partition.
@@ -492,8 +469,10 @@ impl Admin {
             topics: vec![topic_request],
             ..DescribeProducersRequest::default()
         };
+
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
+
         let result = response
             .topics
             .first()
@@ -504,6 +483,7 @@ impl Admin {
             result.error_code,
             result.error_message.as_deref(),
         )?;
+
         let producers = result
             .active_producers
             .iter()
@@ -533,6 +513,7 @@ impl Admin {
             topics: vec![topic_data],
             ..DescribeQuorumRequest::default()
         };
+
         let attempt = async || {
             let channel = self.client.any_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
@@ -542,12 +523,14 @@ impl Admin {
                 response.error_code,
                 response.error_message.as_deref(),
             )?;
+
             let quorum = response
                 .topics
                 .first()
                 .and_then(|topic| topic.partitions.first());
             let quorum = quorum.ok_or_else(|| Error::empty_response(context))?;
             Error::check_error_code(context, quorum.error_code, quorum.error_message.as_deref())?;
+
             Ok(QuorumDescription {
                 leader_id: quorum.leader_id,
                 leader_epoch: quorum.leader_epoch,
@@ -557,37 +540,80 @@ impl Admin {
                 controllers: response.nodes.iter().map(controller_endpoints).collect(),
             })
         };
-        self.client
-            .with_retries("cannot describe the metadata quorum", attempt)
-            .await
+
+        self.client.with_retries(context, attempt).await
     }
 }
 
-fn log_dir(
-    dir: protocol::messages::describe_log_dirs_response::DescribeLogDirsResult<'_>,
-) -> LogDirDescription {
+fn cluster_description(response: DescribeClusterResponse<'_>) -> ClusterDescription {
+    let mut brokers = Vec::new();
+    for broker in response.brokers {
+        let node = BrokerNode {
+            id: broker.broker_id,
+            host: broker.host.into_owned(),
+            port: broker.port,
+            rack: broker.rack.map(Cow::into_owned),
+        };
+        brokers.push((node, broker.is_fenced));
+    }
+    brokers.sort_by_key(|(node, _)| node.id);
+
+    ClusterDescription {
+        cluster_id: response.cluster_id.into_owned(),
+        controller_id: response.controller_id,
+        brokers,
+    }
+}
+
+/// Merges the supported and the finalized features, sorted by name.
+fn feature_levels(response: &ApiVersionsResponse<'_>) -> Vec<FeatureLevel> {
+    let mut features = BTreeMap::<&str, FeatureLevel>::new();
+    let without_levels = |name: &&str| FeatureLevel {
+        name: (*name).to_owned(),
+        supported: None,
+        finalized: None,
+    };
+
+    for supported in &response.supported_features {
+        let feature = features
+            .entry(&supported.name)
+            .or_insert_with_key(without_levels);
+        feature.supported = Some((supported.min_version, supported.max_version));
+    }
+    for finalized in &response.finalized_features {
+        let feature = features
+            .entry(&finalized.name)
+            .or_insert_with_key(without_levels);
+        feature.finalized = Some(finalized.max_version_level);
+    }
+
+    features.into_values().collect()
+}
+
+fn log_dir(dir: DescribeLogDirsResult<'_>) -> LogDirDescription {
     let mut replicas = Vec::new();
     for topic in dir.topics {
-        replicas.extend(topic.partitions.iter().map(|partition| {
-            LogDirReplica {
+        for partition in &topic.partitions {
+            let uncleanable_tag = partition.unknown_tags.get(UNCLEANABLE_PARTITION_TAG);
+            replicas.push(LogDirReplica {
                 topic: topic.name.to_string(),
                 partition: partition.partition_index,
                 size_bytes: partition.partition_size,
                 offset_lag: partition.offset_lag,
                 is_future: partition.is_future_key,
-                is_uncleanable: partition
-                    .unknown_tags
-                    .get(UNCLEANABLE_PARTITION_TAG)
-                    .is_some(),
-            }
-        }));
+                is_uncleanable: uncleanable_tag.is_some(),
+            });
+        }
     }
+
+    let error_code = match Error::check_error_code("", dir.error_code, None) {
+        Ok(()) => None,
+        Err(error) => error.code(),
+    };
+
     LogDirDescription {
         path: dir.log_dir.into_owned(),
-        error: Error::check_error_code("", dir.error_code, None)
-            .err()
-            .and_then(|error| error.code())
-            .map(|code| code.name().to_owned()),
+        error: error_code.map(|code| code.name().to_owned()),
         total_bytes: dir.total_bytes,
         usable_bytes: dir.usable_bytes,
         is_cordoned: dir.is_cordoned,

@@ -1,6 +1,7 @@
 //! Describes and alters configs of topics, brokers and groups. Changes use IncrementalAlterConfigs (KIP-339). For
 //! brokers that do not support that API, the client emulates it with AlterConfigs.
 
+use super::topics::is_unknown_topic;
 use super::{Admin, ControllerEndpoint};
 use crate::error::Error;
 use channel::Channel;
@@ -9,13 +10,20 @@ use protocol::messages::alter_configs_request::{self as legacy, AlterConfigsRequ
 use protocol::messages::describe_configs_request::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
-use protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResponse,
+};
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
+use types::ErrorCode;
+
+/// The operations of IncrementalAlterConfigs on a whole value.
+const SET_OPERATION: i8 = 0;
+const DELETE_OPERATION: i8 = 1;
 
 /// An operation of IncrementalAlterConfigs on a config that is a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,13 +155,12 @@ impl Admin {
     ) -> Result<Vec<ConfigEntry>, Error> {
         let context = format!("cannot describe the configs of {resource}");
         let attempt = async || {
-            self.try_describe_configs(&self.config_channel(resource).await?, resource)
-                .await
+            let channel = self.config_channel(resource).await?;
+            self.try_describe_configs(&channel, resource).await
         };
-        let unknown =
-            |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
+
         self.client
-            .with_retries_unless(&context, attempt, unknown)
+            .with_retries_unless(&context, attempt, is_unknown_topic)
             .await
     }
 
@@ -167,14 +174,12 @@ impl Admin {
         topics: &[&str],
         key: &str,
     ) -> Result<BTreeMap<String, String>, Error> {
-        use types::ErrorCode::{TopicAuthorizationFailed, UnknownTopicOrPartition};
-        let Some(first) = topics
-            .first()
-            .map(|name| ConfigResource::Topic((*name).to_owned()))
-        else {
+        let Some(name) = topics.first() else {
             return Ok(BTreeMap::new());
         };
-        let (resource_type, _) = first.type_and_name();
+        let first_topic = ConfigResource::Topic((*name).to_owned());
+        let (resource_type, _) = first_topic.type_and_name();
+
         let resources = topics.iter().map(|name| DescribeConfigsResource {
             resource_type,
             resource_name: Cow::Borrowed(*name),
@@ -185,37 +190,12 @@ impl Admin {
             resources: resources.collect(),
             ..DescribeConfigsRequest::default()
         };
+
         let context = format!("cannot describe the topic config {key}");
         let attempt = async || {
-            let frame = self
-                .client
-                .send(&self.config_channel(&first).await?, &request)
-                .await?;
-            let mut values = BTreeMap::new();
-            for result in frame.decode()?.results {
-                if [
-                    TopicAuthorizationFailed.code(),
-                    UnknownTopicOrPartition.code(),
-                ]
-                .contains(&result.error_code)
-                {
-                    continue;
-                }
-                Error::check_error_code(
-                    &*context,
-                    result.error_code,
-                    result.error_message.as_deref(),
-                )?;
-                if let Some(value) = result
-                    .configs
-                    .into_iter()
-                    .find(|one| one.name == key)
-                    .and_then(|one| one.value)
-                {
-                    values.insert(result.resource_name.into_owned(), value.into_owned());
-                }
-            }
-            Ok(values)
+            let channel = self.config_channel(&first_topic).await?;
+            let frame = self.client.send(&channel, &request).await?;
+            values_by_topic(frame.decode()?, key, &context)
         };
         self.client.with_retries(&context, attempt).await
     }
@@ -228,9 +208,9 @@ impl Admin {
     pub async fn describe_controller_configs(
         &self,
         node: i32,
-        at: &ControllerEndpoint,
+        endpoint: &ControllerEndpoint,
     ) -> Result<Vec<ConfigEntry>, Error> {
-        let address = format!("{}:{}", at.host, at.port);
+        let address = format!("{}:{}", endpoint.host, endpoint.port);
         let channel = Channel::connect(&address, self.client.options().channel.clone()).await?;
         self.try_describe_configs(&channel, &ConfigResource::Broker(Some(node)))
             .await
@@ -253,9 +233,11 @@ impl Admin {
             include_synonyms: true,
             ..DescribeConfigsRequest::default()
         };
+
         let context = format!("cannot describe the configs of {resource}");
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
+
         let result = response.results.into_iter().next();
         let result = result.ok_or_else(|| Error::empty_response(&context))?;
         Error::check_error_code(
@@ -263,6 +245,7 @@ impl Admin {
             result.error_code,
             result.error_message.as_deref(),
         )?;
+
         let mut entries: Vec<_> = result.configs.into_iter().map(to_config_entry).collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
@@ -285,17 +268,12 @@ impl Admin {
                 }
                 _ => self.client.controller_channel().await?,
             };
+
             if channel
                 .broker_versions(ApiKey::IncrementalAlterConfigs)
                 .is_some()
             {
-                let change = |(name, value): (&String, &Option<String>)| AlterableConfig {
-                    name: Cow::Owned(name.clone()),
-                    config_operation: i8::from(value.is_none()),
-                    value: value.clone().map(Cow::Owned),
-                    ..AlterableConfig::default()
-                };
-                let configs = changes.iter().map(change).collect();
+                let configs = incremental_changes(changes);
                 self.incremental_alter_configs(&channel, resource, configs, &context)
                     .await
             } else {
@@ -303,10 +281,9 @@ impl Admin {
                     .await
             }
         };
-        let unknown =
-            |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
+
         self.client
-            .with_retries_unless(&context, attempt, unknown)
+            .with_retries_unless(&context, attempt, is_unknown_topic)
             .await
     }
 
@@ -324,6 +301,7 @@ impl Admin {
     ) -> Result<(), Error> {
         let resource = ConfigResource::Topic(topic.to_owned());
         let context = format!("cannot alter the configs of {resource}");
+
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
             let change = AlterableConfig {
@@ -335,10 +313,9 @@ impl Admin {
             self.incremental_alter_configs(&channel, &resource, vec![change], &context)
                 .await
         };
-        let unknown =
-            |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
+
         self.client
-            .with_retries_unless(&context, attempt, unknown)
+            .with_retries_unless(&context, attempt, is_unknown_topic)
             .await
     }
 
@@ -360,8 +337,10 @@ impl Admin {
             resources: vec![altered],
             ..IncrementalAlterConfigsRequest::default()
         };
+
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
+
         let result = response
             .responses
             .first()
@@ -378,49 +357,70 @@ impl Admin {
         changes: &BTreeMap<String, Option<String>>,
         context: &str,
     ) -> Result<(), Error> {
-        let mut configs = BTreeMap::new();
-        for entry in self.describe_configs(resource).await? {
-            if entry.source.is_set_on(resource) {
-                if entry.sensitive && !changes.contains_key(&entry.name) {
-                    let secret = format!(
-                        "{context}: this broker can only replace all configs at once, which would lose the sensitive \
-                         config {} because its value cannot be read",
-                        entry.name
-                    );
-                    return Err(Error::Invalid(secret));
-                }
-                configs.insert(entry.name, entry.value);
-            }
-        }
-        for (name, value) in changes {
-            match value {
-                Some(value) => configs.insert(name.clone(), Some(value.clone())),
-                None => configs.remove(name),
-            };
-        }
-        let config = |(name, value): (String, Option<String>)| legacy::AlterableConfig {
-            name: Cow::Owned(name),
-            value: value.map(Cow::Owned),
-            ..legacy::AlterableConfig::default()
-        };
+        let configs = self
+            .configs_after_changes(resource, changes, context)
+            .await?;
+        let configs = configs
+            .into_iter()
+            .map(|(name, value)| legacy::AlterableConfig {
+                name: Cow::Owned(name),
+                value: value.map(Cow::Owned),
+                ..legacy::AlterableConfig::default()
+            });
+
         let (resource_type, name) = resource.type_and_name();
         let altered = legacy::AlterConfigsResource {
             resource_type,
             resource_name: Cow::Owned(name),
-            configs: configs.into_iter().map(config).collect(),
+            configs: configs.collect(),
             ..legacy::AlterConfigsResource::default()
         };
         let request = AlterConfigsRequest {
             resources: vec![altered],
             ..AlterConfigsRequest::default()
         };
+
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
+
         let result = response
             .responses
             .first()
             .ok_or_else(|| Error::empty_response(context))?;
         Error::check_error_code(context, result.error_code, result.error_message.as_deref())
+    }
+
+    /// Returns the configs that are set on a resource, with `changes` applied. Fails if that would lose a secret.
+    async fn configs_after_changes(
+        &self,
+        resource: &ConfigResource,
+        changes: &BTreeMap<String, Option<String>>,
+        context: &str,
+    ) -> Result<BTreeMap<String, Option<String>>, Error> {
+        let mut configs = BTreeMap::new();
+        for entry in self.describe_configs(resource).await? {
+            if !entry.source.is_set_on(resource) {
+                continue;
+            }
+            if entry.sensitive && !changes.contains_key(&entry.name) {
+                return Err(Error::Invalid(format!(
+                    "{context}: this broker can only replace all configs at once, which would lose the sensitive \
+                     config {} because its value cannot be read",
+                    entry.name
+                )));
+            }
+
+            configs.insert(entry.name, entry.value);
+        }
+
+        for (name, value) in changes {
+            match value {
+                Some(value) => configs.insert(name.clone(), Some(value.clone())),
+                None => configs.remove(name),
+            };
+        }
+
+        Ok(configs)
     }
 
     /// Returns a connection for a config request. A broker's own configs must be requested from that broker.
@@ -434,12 +434,58 @@ impl Admin {
     }
 }
 
+/// Returns the value of the config `key` for each topic that exists and that the user may describe.
+fn values_by_topic(
+    response: DescribeConfigsResponse<'_>,
+    key: &str,
+    context: &str,
+) -> Result<BTreeMap<String, String>, Error> {
+    let mut values = BTreeMap::new();
+
+    for result in response.results {
+        match ErrorCode::from_code(result.error_code) {
+            Some(ErrorCode::TopicAuthorizationFailed | ErrorCode::UnknownTopicOrPartition) => {
+                continue;
+            }
+            _ => Error::check_error_code(
+                context,
+                result.error_code,
+                result.error_message.as_deref(),
+            )?,
+        }
+
+        if let Some(config) = result.configs.into_iter().find(|config| config.name == key)
+            && let Some(value) = config.value
+        {
+            values.insert(result.resource_name.into_owned(), value.into_owned());
+        }
+    }
+
+    Ok(values)
+}
+
+fn incremental_changes(
+    changes: &BTreeMap<String, Option<String>>,
+) -> Vec<AlterableConfig<'static>> {
+    let configs = changes.iter().map(|(name, value)| AlterableConfig {
+        name: Cow::Owned(name.clone()),
+        config_operation: match value {
+            Some(_) => SET_OPERATION,
+            None => DELETE_OPERATION,
+        },
+        value: value.clone().map(Cow::Owned),
+        ..AlterableConfig::default()
+    });
+    configs.collect()
+}
+
 fn to_config_entry(config: DescribeConfigsResourceResult<'_>) -> ConfigEntry {
     let synonyms = config.synonyms.into_iter().map(|synonym| ConfigSynonym {
         name: synonym.name.into_owned(),
         value: synonym.value.map(Cow::into_owned),
         source: ConfigSource(synonym.source),
     });
+
     ConfigEntry {
         name: config.name.into_owned(),
         value: config.value.map(Cow::into_owned),

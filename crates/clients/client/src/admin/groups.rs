@@ -22,6 +22,7 @@ pub use mirrored::OffsetWithOrigin;
 use protocol::custom_tagged_fields::GROUP_LAG;
 use protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use protocol::messages::list_groups_request::ListGroupsRequest;
+use protocol::messages::list_groups_response;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -31,7 +32,7 @@ use protocol::messages::offset_delete_request::{
 use protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use protocol::messages::offset_fetch_response::{OffsetFetchResponse, OffsetFetchResponseTopics};
+use protocol::messages::offset_fetch_response::OffsetFetchResponse;
 use protocol::wire::UnknownTags;
 pub use share::ShareOffset;
 use std::borrow::Cow;
@@ -89,15 +90,26 @@ pub(crate) struct OffsetToCommit<'a> {
     pub(crate) committed: CommittedOffset,
 }
 
-/// Returns the first error among `(topic, partition, error code)` entries.
-fn check_partition_errors<'a>(
-    context: &str,
-    partitions: impl Iterator<Item = (&'a str, i32, i16)>,
-) -> Result<(), Error> {
-    for (topic, partition, code) in partitions {
-        Error::check_error_code(format!("{context}, {topic}-{partition}"), code, None)?;
+impl OffsetToCommit<'_> {
+    fn topic(&self) -> &str {
+        let (topic, _) = self.key;
+        topic
     }
-    Ok(())
+
+    fn partition(&self) -> i32 {
+        let (_, partition) = self.key;
+        *partition
+    }
+}
+
+/// Converts a partition's error code like [`Error::check_error_code`], and adds the partition to the context.
+fn check_partition_error(
+    context: &str,
+    topic: &str,
+    partition: i32,
+    code: i16,
+) -> Result<(), Error> {
+    Error::check_error_code(format!("{context}, {topic}-{partition}"), code, None)
 }
 
 impl Admin {
@@ -125,64 +137,54 @@ impl Admin {
         types: &[String],
         lag: bool,
     ) -> Result<Vec<ListedGroup>, Error> {
-        let names = |all: &[String]| {
-            all.iter()
-                .map(|name| Cow::Owned(name.clone()))
-                .collect::<Vec<_>>()
-        };
         let request = ListGroupsRequest {
-            states_filter: names(states),
-            types_filter: names(types),
+            states_filter: states.iter().map(Into::into).collect(),
+            types_filter: types.iter().map(Into::into).collect(),
             ..ListGroupsRequest::default()
         };
-        let with_lag = ListGroupsRequest {
-            unknown_tags: UnknownTags::single(GROUP_LAG, Vec::new()),
-            ..request.clone()
-        };
-        let oldest = match (states.is_empty(), types.is_empty()) {
-            (_, false) => TYPE_FILTER_MIN_VERSION,
-            (false, true) => STATE_FILTER_MIN_VERSION,
-            (true, true) => 0,
-        };
-        let brokers: Vec<i32> = self
-            .client
-            .refresh_topics(&[])
-            .await?
-            .brokers
-            .keys()
-            .copied()
-            .collect();
+        let metadata = self.client.refresh_topics(&[]).await?;
+
         let mut groups = BTreeMap::new();
-        for node in brokers {
+        for &node in metadata.brokers.keys() {
             let context = format!("cannot list the groups of broker {node}");
-            let attempt = async || {
-                let channel = self.client.channel(PoolId::SHARED, node).await?;
-                let version =
-                    channel.negotiate_version::<ListGroupsRequest<'_>>(oldest..=i16::MAX)?;
-                let has_tags = version >= TAGGED_FIELDS_MIN_VERSION;
-                let frame = channel
-                    .send(if lag && has_tags { &with_lag } else { &request }, version)
-                    .await?;
-                let response = frame.decode()?;
-                Error::check_error_code(&*context, response.error_code, None)?;
-                let listed = |group: protocol::messages::list_groups_response::ListedGroup<'_>| {
-                    ListedGroup {
-                        id: group.group_id.into_owned(),
-                        group_type: group.group_type.into_owned(),
-                        protocol_type: group.protocol_type.into_owned(),
-                        state: group.group_state.into_owned(),
-                        lag: group
-                            .unknown_tags
-                            .get(GROUP_LAG)
-                            .and_then(|json| String::from_utf8(json.to_vec()).ok()),
-                    }
-                };
-                Ok(response.groups.into_iter().map(listed).collect::<Vec<_>>())
-            };
-            let listed = self.client.with_retries(&context, attempt).await?;
-            groups.extend(listed.into_iter().map(|group| (group.id.clone(), group)));
+            let attempt = || self.try_list_groups(node, &request, lag, &context);
+
+            for group in self.client.with_retries(&context, attempt).await? {
+                groups.insert(group.id.clone(), group);
+            }
         }
+
         Ok(groups.into_values().collect())
+    }
+
+    /// Sends one ListGroups request to a broker, in a version that supports the request's filters.
+    async fn try_list_groups(
+        &self,
+        node: i32,
+        request: &ListGroupsRequest<'_>,
+        with_lag: bool,
+        context: &str,
+    ) -> Result<Vec<ListedGroup>, Error> {
+        let oldest = if !request.types_filter.is_empty() {
+            TYPE_FILTER_MIN_VERSION
+        } else if !request.states_filter.is_empty() {
+            STATE_FILTER_MIN_VERSION
+        } else {
+            0
+        };
+        let channel = self.client.channel(PoolId::SHARED, node).await?;
+        let version = channel.negotiate_version::<ListGroupsRequest<'_>>(oldest..=i16::MAX)?;
+
+        let mut request = request.clone();
+        if with_lag && version >= TAGGED_FIELDS_MIN_VERSION {
+            request.unknown_tags = UnknownTags::single(GROUP_LAG, Vec::new());
+        }
+
+        let frame = channel.send(&request, version).await?;
+        let response = frame.decode()?;
+        Error::check_error_code(context, response.error_code, None)?;
+
+        Ok(response.groups.into_iter().map(listed_group).collect())
     }
 
     /// Returns a connection to a group's coordinator, and the coordinator's node ID.
@@ -249,13 +251,8 @@ impl Admin {
         let frame = channel.send(&request, version).await?;
         let mut response = frame.decode()?;
 
-        // A response with topic IDs has no names.
-        for topic in response.groups.iter_mut().flat_map(|one| &mut one.topics) {
-            let mut requested = topics.into_iter().flatten();
-
-            if let Some(found) = requested.find(|one| one.topic_id == topic.topic_id) {
-                topic.name = Cow::Owned(found.name.to_string());
-            }
+        if let Some(requested) = topics {
+            restore_topic_names(&mut response, requested);
         }
 
         let context = format!("cannot fetch the offsets of group {group}");
@@ -307,7 +304,7 @@ impl Admin {
     ) -> Result<(), Error> {
         let (channel, _) = self.connect_to_coordinator(&member.group).await?;
 
-        let has_topic_ids = offsets.iter().all(|one| one.topic_id != Uuid::ZERO);
+        let has_topic_ids = offsets.iter().all(|offset| offset.topic_id != Uuid::ZERO);
         let newest = if has_topic_ids {
             i16::MAX
         } else {
@@ -321,16 +318,18 @@ impl Admin {
         let context = format!("cannot commit offsets of group {}", member.group);
         for topic in &frame.decode()?.topics {
             // A response has either the name or the ID.
-            let has_id =
-                |one: &&OffsetToCommit<'_>| has_topic_ids && one.topic_id == topic.topic_id;
-            let name = offsets
-                .iter()
-                .find(has_id)
-                .map_or(&*topic.name, |one| &one.key.0);
+            let mut name = &*topic.name;
+            if has_topic_ids
+                && let Some(offset) = offsets
+                    .iter()
+                    .find(|offset| offset.topic_id == topic.topic_id)
+            {
+                name = offset.topic();
+            }
 
-            let partitions = topic.partitions.iter();
-            let codes = partitions.map(|one| (name, one.partition_index, one.error_code));
-            check_partition_errors(&context, codes)?;
+            for result in &topic.partitions {
+                check_partition_error(&context, name, result.partition_index, result.error_code)?;
+            }
         }
 
         Ok(())
@@ -345,7 +344,6 @@ impl Admin {
         group: &str,
         topic_partitions: &[TopicPartition],
     ) -> Result<(), Error> {
-        let context = format!("cannot delete offsets of group {group}");
         let mut topics: BTreeMap<&str, Vec<OffsetDeleteRequestPartition>> = BTreeMap::new();
         for (topic, partition) in topic_partitions {
             let partition = OffsetDeleteRequestPartition {
@@ -353,27 +351,38 @@ impl Admin {
             };
             topics.entry(topic).or_default().push(partition);
         }
-        let topic = |(name, partitions)| OffsetDeleteRequestTopic {
-            name: Cow::Borrowed(name),
-            partitions,
-        };
+
+        let topics = topics
+            .into_iter()
+            .map(|(name, partitions)| OffsetDeleteRequestTopic {
+                name: Cow::Borrowed(name),
+                partitions,
+            });
         let request = OffsetDeleteRequest {
             group_id: Cow::Borrowed(group),
-            topics: topics.into_iter().map(topic).collect(),
+            topics: topics.collect(),
         };
+
+        let context = format!("cannot delete offsets of group {group}");
         let attempt = async || {
             let (channel, _) = self.connect_to_coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             Error::check_error_code(&*context, response.error_code, None)?;
-            check_partition_errors(
-                &context,
-                response.topics.iter().flat_map(|topic| {
-                    let partitions = topic.partitions.iter();
-                    partitions.map(|one| (&*topic.name, one.partition_index, one.error_code))
-                }),
-            )
+
+            for topic in &response.topics {
+                for result in &topic.partitions {
+                    check_partition_error(
+                        &context,
+                        &topic.name,
+                        result.partition_index,
+                        result.error_code,
+                    )?;
+                }
+            }
+            Ok(())
         };
+
         self.client.with_retries(&context, attempt).await
     }
 
@@ -387,10 +396,12 @@ impl Admin {
             groups_names: vec![Cow::Borrowed(group)],
             ..DeleteGroupsRequest::default()
         };
+
         let attempt = async || {
             let (channel, _) = self.connect_to_coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
+
             let result = response
                 .results
                 .first()
@@ -401,7 +412,37 @@ impl Admin {
                 result.error_message.as_deref(),
             )
         };
+
         self.client.with_retries(&context, attempt).await
+    }
+}
+
+fn listed_group(group: list_groups_response::ListedGroup<'_>) -> ListedGroup {
+    let lag_json = group.unknown_tags.get(GROUP_LAG);
+
+    ListedGroup {
+        id: group.group_id.into_owned(),
+        group_type: group.group_type.into_owned(),
+        protocol_type: group.protocol_type.into_owned(),
+        state: group.group_state.into_owned(),
+        lag: lag_json.and_then(|json| String::from_utf8(json.to_vec()).ok()),
+    }
+}
+
+/// Fills in the topic names from the request, because a response with topic IDs has no names.
+fn restore_topic_names(
+    response: &mut OffsetFetchResponse<'_>,
+    requested: &[OffsetFetchRequestTopics<'_>],
+) {
+    for group in &mut response.groups {
+        for topic in &mut group.topics {
+            if let Some(named) = requested
+                .iter()
+                .find(|named| named.topic_id == topic.topic_id)
+            {
+                topic.name = Cow::Owned(named.name.to_string());
+            }
+        }
     }
 }
 
@@ -409,18 +450,18 @@ fn offset_commit_request<'a>(
     member: &'a GroupMetadata,
     offsets: &'a [OffsetToCommit<'_>],
 ) -> OffsetCommitRequest<'a> {
-    let to_partition = |one: &'a OffsetToCommit<'_>| OffsetCommitRequestPartition {
-        partition_index: one.key.1,
-        committed_offset: one.committed.offset,
-        committed_leader_epoch: one.committed.leader_epoch,
-        committed_metadata: Some(Cow::Borrowed(&one.committed.metadata)),
+    let to_partition = |offset: &'a OffsetToCommit<'_>| OffsetCommitRequestPartition {
+        partition_index: offset.partition(),
+        committed_offset: offset.committed.offset,
+        committed_leader_epoch: offset.committed.leader_epoch,
+        committed_metadata: Some(Cow::Borrowed(&offset.committed.metadata)),
         ..OffsetCommitRequestPartition::default()
     };
 
     let mut topics = Vec::new();
-    for same_topic in offsets.chunk_by(|a, b| a.key.0 == b.key.0 && a.topic_id == b.topic_id) {
+    for same_topic in offsets.chunk_by(|a, b| a.topic() == b.topic() && a.topic_id == b.topic_id) {
         topics.push(OffsetCommitRequestTopic {
-            name: Cow::Borrowed(&same_topic[0].key.0),
+            name: Cow::Borrowed(same_topic[0].topic()),
             topic_id: same_topic[0].topic_id,
             partitions: same_topic.iter().map(to_partition).collect(),
             ..OffsetCommitRequestTopic::default()
@@ -443,9 +484,9 @@ pub(crate) fn group_by_topic(
 ) -> Vec<(&str, Vec<(i32, &CommittedOffset)>)> {
     let mut topics: Vec<(&str, Vec<(i32, &CommittedOffset)>)> = Vec::new();
     for ((topic, partition), committed) in offsets {
-        match topics.last_mut().filter(|(last, _)| last == topic) {
-            Some((_, partitions)) => partitions.push((*partition, committed)),
-            None => topics.push((topic, vec![(*partition, committed)])),
+        match topics.last_mut() {
+            Some((last, partitions)) if last == topic => partitions.push((*partition, committed)),
+            _ => topics.push((topic, vec![(*partition, committed)])),
         }
     }
     topics
@@ -457,52 +498,77 @@ fn extract_committed_offsets(
     response: OffsetFetchResponse<'_>,
 ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, Error> {
     Error::check_error_code(context, response.error_code, None)?;
-    let mut offsets = BTreeMap::new();
-    let mut take =
-        |topic: &str, partition: i32, code: i16, committed: CommittedOffset| -> Result<(), Error> {
-            Error::check_error_code(format!("{context}, {topic}-{partition}"), code, None)?;
-            if committed.offset >= 0 {
-                offsets.insert((topic.to_owned(), partition), committed);
-            }
-            Ok(())
-        };
-    for topic in &response.topics {
-        for one in &topic.partitions {
-            let metadata = one.metadata.as_deref().unwrap_or_default().to_owned();
-            let (offset, leader_epoch) = (one.committed_offset, one.committed_leader_epoch);
-            let committed = CommittedOffset {
-                offset,
-                leader_epoch,
-                metadata,
-            };
-            take(&topic.name, one.partition_index, one.error_code, committed)?;
-        }
-    }
-    let mut groups = Vec::new();
-    for group in response.groups {
+    for group in &response.groups {
         match ErrorCode::from_code(group.error_code) {
             // A group that does not exist has committed nothing.
             Some(ErrorCode::GroupIdNotFound) => {}
             _ => Error::check_error_code(context, group.error_code, None)?,
         }
-        groups.extend(group.topics);
     }
-    for OffsetFetchResponseTopics {
-        name, partitions, ..
-    } in &groups
-    {
-        for one in partitions {
-            let metadata = one.metadata.as_deref().unwrap_or_default().to_owned();
-            let (offset, leader_epoch) = (one.committed_offset, one.committed_leader_epoch);
-            let committed = CommittedOffset {
-                offset,
-                leader_epoch,
-                metadata,
-            };
-            take(name, one.partition_index, one.error_code, committed)?;
+
+    let mut offsets = BTreeMap::new();
+    for fetched in fetched_offsets(&response) {
+        check_partition_error(
+            context,
+            fetched.topic,
+            fetched.partition,
+            fetched.error_code,
+        )?;
+
+        // A negative offset means that the group has committed none for the partition.
+        if fetched.committed.offset >= 0 {
+            offsets.insert(
+                (fetched.topic.to_owned(), fetched.partition),
+                fetched.committed,
+            );
         }
     }
     Ok(offsets)
+}
+
+/// One partition of an OffsetFetch response.
+struct FetchedOffset<'a> {
+    topic: &'a str,
+    partition: i32,
+    error_code: i16,
+    committed: CommittedOffset,
+}
+
+/// Returns the partitions of a response. Depending on its version, they are either in `topics` or in `groups`.
+fn fetched_offsets<'a>(response: &'a OffsetFetchResponse<'_>) -> Vec<FetchedOffset<'a>> {
+    let mut fetched = Vec::new();
+
+    for topic in &response.topics {
+        for partition in &topic.partitions {
+            fetched.push(FetchedOffset {
+                topic: &topic.name,
+                partition: partition.partition_index,
+                error_code: partition.error_code,
+                committed: CommittedOffset {
+                    offset: partition.committed_offset,
+                    leader_epoch: partition.committed_leader_epoch,
+                    metadata: partition.metadata.as_deref().unwrap_or_default().to_owned(),
+                },
+            });
+        }
+    }
+
+    for topic in response.groups.iter().flat_map(|group| &group.topics) {
+        for partition in &topic.partitions {
+            fetched.push(FetchedOffset {
+                topic: &topic.name,
+                partition: partition.partition_index,
+                error_code: partition.error_code,
+                committed: CommittedOffset {
+                    offset: partition.committed_offset,
+                    leader_epoch: partition.committed_leader_epoch,
+                    metadata: partition.metadata.as_deref().unwrap_or_default().to_owned(),
+                },
+            });
+        }
+    }
+
+    fetched
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 /// How long to wait for the coordinator's progress. Mirrors are described without it if the coordinator hangs.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
+const DESCRIBE_CONTEXT: &str = "cannot describe mirrors";
 
 /// A change to a mirror.
 #[derive(Clone, Debug)]
@@ -46,52 +47,8 @@ impl Admin {
     /// Returns INVALID_CONFIG if a setting is invalid or the source cannot be reached with it, RESOURCE_NOT_FOUND or
     /// DUPLICATE_RESOURCE for a wrong name, and INVALID_REQUEST if the mirror's state forbids the change.
     pub async fn alter_mirror(&self, name: &str, change: &MirrorChange) -> Result<(), Error> {
-        let mut request = AlterMirrorRequest {
-            name: name.into(),
-            ..AlterMirrorRequest::default()
-        };
-        let setting = |name: &String, value: Option<&String>| MirrorSetting {
-            name: name.clone().into(),
-            value: value.cloned().map(Into::into),
-            ..Default::default()
-        };
-        let operation = match change {
-            MirrorChange::Create(settings) => {
-                request.settings = settings
-                    .iter()
-                    .map(|(name, value)| setting(name, Some(value)))
-                    .collect();
-                MirrorOperation::Create
-            }
-            MirrorChange::Alter(settings) => {
-                request.settings = settings
-                    .iter()
-                    .map(|(name, value)| setting(name, value.as_ref()))
-                    .collect();
-                MirrorOperation::Alter
-            }
-            MirrorChange::Pause => MirrorOperation::Pause,
-            MirrorChange::Resume => MirrorOperation::Resume,
-            MirrorChange::Cutover(CutoverKind::Promotion) => MirrorOperation::Promote,
-            MirrorChange::Cutover(kind) => {
-                request.transactions = kind.name().into();
-                MirrorOperation::Failover
-            }
-            MirrorChange::CutoverTopics(kind, topics) => {
-                request.topics = topics.iter().map(Into::into).collect();
-                if *kind == CutoverKind::Promotion {
-                    MirrorOperation::PromoteTopics
-                } else {
-                    request.transactions = kind.name().into();
-                    MirrorOperation::FailoverTopics
-                }
-            }
-            MirrorChange::Delete { delete_topics } => {
-                request.delete_topics = *delete_topics;
-                MirrorOperation::Delete
-            }
-        };
-        request.operation = operation.name().into();
+        let (operation, request) = alter_mirror_request(name, change);
+
         let verb = match operation {
             MirrorOperation::Failover => "fail over",
             MirrorOperation::FailoverTopics => "fail over topics of",
@@ -99,18 +56,21 @@ impl Admin {
             other => other.name(),
         };
         let context = format!("cannot {verb} mirror {name}");
+
         let attempt = async || {
             let frame = self
                 .client
                 .send(&self.client.controller_channel().await?, &request)
                 .await?;
             let response = frame.decode()?;
+
             Error::check_error_code(
                 &*context,
                 response.error_code,
                 response.error_message.as_deref(),
             )
         };
+
         self.client.with_retries(&context, attempt).await
     }
 
@@ -161,44 +121,53 @@ impl Admin {
         &self,
         name: Option<&str>,
     ) -> Result<Vec<DescribedMirror<'static>>, Error> {
-        let (request, context) = (
-            DescribeMirrorsRequest {
-                name: name.map(Into::into),
-                ..Default::default()
-            },
-            "cannot describe mirrors",
-        );
-        let describe = async |channel: Result<Channel, Error>| -> Result<DescribeMirrorsResponse<'static>, Error> {
-            let response = self.client.send(&channel?, &request).await?.decode()?.into_owned();
-            Error::check_error_code(context, response.error_code, response.error_message.as_deref()).map(|()| response)
+        let request = DescribeMirrorsRequest {
+            name: name.map(Into::into),
+            ..Default::default()
         };
-        let first = self
-            .client
-            .with_retries(context, async || {
-                describe(self.client.any_channel().await).await
-            })
-            .await?;
-        if first.coordinator_id < 0 || first.mirrors.iter().all(|mirror| mirror.progress.is_some())
-        {
-            return Ok(first.mirrors);
+
+        let attempt = async || {
+            let channel = self.client.any_channel().await?;
+            self.send_describe_mirrors(&channel, &request).await
+        };
+        let response = self.client.with_retries(DESCRIBE_CONTEXT, attempt).await?;
+
+        let has_all_progress = response
+            .mirrors
+            .iter()
+            .all(|mirror| mirror.progress.is_some());
+        if has_all_progress || response.coordinator_id < 0 {
+            return Ok(response.mirrors);
         }
+
         let from_coordinator = async {
-            describe(
-                self.client
-                    .channel_to_known_broker(first.coordinator_id)
-                    .await,
-            )
-            .await
+            let channel = self
+                .client
+                .channel_to_known_broker(response.coordinator_id)
+                .await?;
+            self.send_describe_mirrors(&channel, &request).await
         };
-        let Ok(from_coordinator) =
-            tokio::time::timeout(COORDINATOR_TIMEOUT, from_coordinator).await
-        else {
-            return Ok(first.mirrors);
-        };
-        Ok(from_coordinator
-            .inspect_err(|error| tracing::debug!(%error, "the mirror coordinator is unavailable"))
-            .unwrap_or(first)
-            .mirrors)
+        match tokio::time::timeout(COORDINATOR_TIMEOUT, from_coordinator).await {
+            Ok(Ok(with_progress)) => Ok(with_progress.mirrors),
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "the mirror coordinator is unavailable");
+                Ok(response.mirrors)
+            }
+            Err(_timed_out) => Ok(response.mirrors),
+        }
+    }
+
+    async fn send_describe_mirrors(
+        &self,
+        channel: &Channel,
+        request: &DescribeMirrorsRequest<'_>,
+    ) -> Result<DescribeMirrorsResponse<'static>, Error> {
+        let frame = self.client.send(channel, request).await?;
+        let response = frame.decode()?.into_owned();
+
+        let message = response.error_message.as_deref();
+        Error::check_error_code(DESCRIBE_CONTEXT, response.error_code, message)?;
+        Ok(response)
     }
 
     /// Compares this cluster with a mirror's source: `topics`, or all topics if there are none, and their configs,
@@ -270,5 +239,64 @@ impl Admin {
             Ok(response)
         };
         self.client.with_retries(&context, attempt).await
+    }
+}
+
+/// Returns the operation that performs `change`, and its request.
+fn alter_mirror_request<'a>(
+    name: &'a str,
+    change: &'a MirrorChange,
+) -> (MirrorOperation, AlterMirrorRequest<'a>) {
+    let mut request = AlterMirrorRequest {
+        name: name.into(),
+        ..AlterMirrorRequest::default()
+    };
+
+    let operation = match change {
+        MirrorChange::Create(settings) => {
+            for (name, value) in settings {
+                request.settings.push(mirror_setting(name, Some(value)));
+            }
+            MirrorOperation::Create
+        }
+        MirrorChange::Alter(settings) => {
+            for (name, value) in settings {
+                request
+                    .settings
+                    .push(mirror_setting(name, value.as_deref()));
+            }
+            MirrorOperation::Alter
+        }
+        MirrorChange::Pause => MirrorOperation::Pause,
+        MirrorChange::Resume => MirrorOperation::Resume,
+        MirrorChange::Cutover(CutoverKind::Promotion) => MirrorOperation::Promote,
+        MirrorChange::Cutover(kind) => {
+            request.transactions = kind.name().into();
+            MirrorOperation::Failover
+        }
+        MirrorChange::CutoverTopics(kind, topics) => {
+            request.topics = topics.iter().map(Into::into).collect();
+            if *kind == CutoverKind::Promotion {
+                MirrorOperation::PromoteTopics
+            } else {
+                request.transactions = kind.name().into();
+                MirrorOperation::FailoverTopics
+            }
+        }
+        MirrorChange::Delete { delete_topics } => {
+            request.delete_topics = *delete_topics;
+            MirrorOperation::Delete
+        }
+    };
+
+    request.operation = operation.name().into();
+    (operation, request)
+}
+
+fn mirror_setting<'a>(name: &'a str, value: Option<&'a str>) -> MirrorSetting<'a> {
+    MirrorSetting {
+        name: name.into(),
+        value: value.map(Into::into),
+        ..MirrorSetting::default()
     }
 }

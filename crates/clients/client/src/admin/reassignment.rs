@@ -6,10 +6,16 @@ use protocol::custom_tagged_fields::UNCLEAN_DRY_RUN_ELECTION;
 use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
+use protocol::messages::alter_partition_reassignments_response::AlterPartitionReassignmentsResponse;
 use protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
+use protocol::messages::elect_leaders_response::ElectLeadersResponse;
 use protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+
+/// The values of ElectLeaders' `election_type`.
+const PREFERRED_ELECTION: i8 = 0;
+const UNCLEAN_ELECTION: i8 = 1;
 
 /// The result of a partition's election, or of its dry run.
 #[derive(Debug)]
@@ -66,14 +72,6 @@ impl PartitionFailure {
     }
 }
 
-/// Groups partitions by topic.
-fn group_by_topic<T>(all: impl IntoIterator<Item = (String, T)>) -> BTreeMap<String, Vec<T>> {
-    let mut topics: BTreeMap<String, Vec<T>> = BTreeMap::new();
-    all.into_iter()
-        .for_each(|(topic, one)| topics.entry(topic).or_default().push(one));
-    topics
-}
-
 impl Admin {
     /// Elects the preferred leader of each of `partitions`, or of all partitions if `None`. If `unclean` is true,
     /// elects an out-of-sync replica for partitions that have no available in-sync replica, which may lose records.
@@ -86,11 +84,15 @@ impl Admin {
         partitions: Option<&[(String, i32)]>,
         unclean: bool,
     ) -> Result<Vec<PartitionFailure>, Error> {
+        let election_type = if unclean {
+            UNCLEAN_ELECTION
+        } else {
+            PREFERRED_ELECTION
+        };
+        let elections = self.request_elections(partitions, election_type).await?;
+
         let mut failures = Vec::new();
-        for election in self
-            .request_elections(partitions, i8::from(unclean))
-            .await?
-        {
+        for election in elections {
             if let Err(error) = election.outcome {
                 failures.push(PartitionFailure {
                     topic: election.topic,
@@ -121,21 +123,13 @@ impl Admin {
         partitions: Option<&[(String, i32)]>,
         election_type: i8,
     ) -> Result<Vec<ElectionOutcome>, Error> {
-        let topics = partitions.map(|partitions| {
-            let topics = group_by_topic(partitions.iter().cloned()).into_iter();
-            let topic = |(topic, partitions)| TopicPartitions {
-                topic: Cow::Owned(topic),
-                partitions,
-                ..TopicPartitions::default()
-            };
-            topics.map(topic).collect::<Vec<_>>()
-        });
         let request = ElectLeadersRequest {
             election_type,
-            topic_partitions: topics,
+            topic_partitions: partitions.map(election_topics),
             timeout_ms: self.timeout_ms(),
             ..ElectLeadersRequest::default()
         };
+
         let context = "cannot elect leaders";
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
@@ -143,25 +137,9 @@ impl Admin {
             let response = frame.decode()?;
             Error::check_error_code(context, response.error_code, None)?;
 
-            let mut outcomes = Vec::new();
-            for topic in &response.replica_election_results {
-                for result in &topic.partition_result {
-                    if result.error_code == types::ErrorCode::ElectionNotNeeded.code() {
-                        continue;
-                    }
-
-                    let subject = format!("{context} of {}-{}", topic.topic, result.partition_id);
-                    let message = result.error_message.as_deref();
-                    let checked = Error::check_error_code(&*subject, result.error_code, message);
-                    outcomes.push(ElectionOutcome {
-                        topic: topic.topic.to_string(),
-                        partition: result.partition_id,
-                        outcome: checked.map(|()| message.unwrap_or_default().to_owned()),
-                    });
-                }
-            }
-            Ok(outcomes)
+            Ok(election_outcomes(&response, context))
         };
+
         self.client.with_retries(context, attempt).await
     }
 
@@ -174,30 +152,12 @@ impl Admin {
         &self,
         moves: &[(String, i32, Option<Vec<i32>>)],
     ) -> Result<Vec<PartitionFailure>, Error> {
-        let partition = |(topic, partition_index, replicas): &(String, i32, Option<Vec<i32>>)| {
-            let (partition_index, replicas) = (*partition_index, replicas.clone());
-            (
-                topic.clone(),
-                ReassignablePartition {
-                    partition_index,
-                    replicas,
-                    ..ReassignablePartition::default()
-                },
-            )
-        };
-        let topic = |(name, partitions)| ReassignableTopic {
-            name: Cow::Owned(name),
-            partitions,
-            ..ReassignableTopic::default()
-        };
         let request = AlterPartitionReassignmentsRequest {
             timeout_ms: self.timeout_ms(),
-            topics: group_by_topic(moves.iter().map(partition))
-                .into_iter()
-                .map(topic)
-                .collect(),
+            topics: reassignable_topics(moves),
             ..AlterPartitionReassignmentsRequest::default()
         };
+
         let context = "cannot reassign partitions";
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
@@ -208,27 +168,10 @@ impl Admin {
                 response.error_code,
                 response.error_message.as_deref(),
             )?;
-            let mut failures = Vec::new();
-            for topic in &response.responses {
-                for result in &topic.partitions {
-                    let subject =
-                        format!("cannot reassign {}-{}", topic.name, result.partition_index);
-                    if let Err(error) = Error::check_error_code(
-                        &*subject,
-                        result.error_code,
-                        result.error_message.as_deref(),
-                    ) {
-                        let topic = topic.name.to_string();
-                        failures.push(PartitionFailure {
-                            topic,
-                            partition: result.partition_index,
-                            error,
-                        });
-                    }
-                }
-            }
-            Ok(failures)
+
+            Ok(reassignment_failures(&response))
         };
+
         self.client.with_retries(context, attempt).await
     }
 
@@ -242,6 +185,7 @@ impl Admin {
             topics: None,
             ..ListPartitionReassignmentsRequest::default()
         };
+
         let context = "cannot list partition reassignments";
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
@@ -252,6 +196,7 @@ impl Admin {
                 response.error_code,
                 response.error_message.as_deref(),
             )?;
+
             let mut moves = Vec::new();
             for topic in &response.topics {
                 moves.extend(topic.partitions.iter().map(|partition| Reassignment {
@@ -264,6 +209,90 @@ impl Admin {
             }
             Ok(moves)
         };
+
         self.client.with_retries(context, attempt).await
     }
+}
+
+fn election_topics(partitions: &[(String, i32)]) -> Vec<TopicPartitions<'_>> {
+    let mut by_topic: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    for (topic, partition) in partitions {
+        by_topic.entry(topic).or_default().push(*partition);
+    }
+
+    let topics = by_topic
+        .into_iter()
+        .map(|(topic, partitions)| TopicPartitions {
+            topic: Cow::Borrowed(topic),
+            partitions,
+            ..TopicPartitions::default()
+        });
+    topics.collect()
+}
+
+/// Returns the outcome for each partition that needs an election.
+fn election_outcomes(response: &ElectLeadersResponse<'_>, context: &str) -> Vec<ElectionOutcome> {
+    let mut outcomes = Vec::new();
+    for topic in &response.replica_election_results {
+        for result in &topic.partition_result {
+            if result.error_code == types::ErrorCode::ElectionNotNeeded.code() {
+                continue;
+            }
+
+            let subject = format!("{context} of {}-{}", topic.topic, result.partition_id);
+            let message = result.error_message.as_deref();
+            let checked = Error::check_error_code(&*subject, result.error_code, message);
+            outcomes.push(ElectionOutcome {
+                topic: topic.topic.to_string(),
+                partition: result.partition_id,
+                outcome: checked.map(|()| message.unwrap_or_default().to_owned()),
+            });
+        }
+    }
+
+    outcomes
+}
+
+fn reassignable_topics(moves: &[(String, i32, Option<Vec<i32>>)]) -> Vec<ReassignableTopic<'_>> {
+    let mut by_topic: BTreeMap<&str, Vec<ReassignablePartition>> = BTreeMap::new();
+    for (topic, partition, replicas) in moves {
+        let partition = ReassignablePartition {
+            partition_index: *partition,
+            replicas: replicas.clone(),
+            ..ReassignablePartition::default()
+        };
+        by_topic.entry(topic).or_default().push(partition);
+    }
+
+    let topics = by_topic
+        .into_iter()
+        .map(|(name, partitions)| ReassignableTopic {
+            name: Cow::Borrowed(name),
+            partitions,
+            ..ReassignableTopic::default()
+        });
+    topics.collect()
+}
+
+fn reassignment_failures(
+    response: &AlterPartitionReassignmentsResponse<'_>,
+) -> Vec<PartitionFailure> {
+    let mut failures = Vec::new();
+
+    for topic in &response.responses {
+        for result in &topic.partitions {
+            let subject = format!("cannot reassign {}-{}", topic.name, result.partition_index);
+            let message = result.error_message.as_deref();
+
+            if let Err(error) = Error::check_error_code(subject, result.error_code, message) {
+                failures.push(PartitionFailure {
+                    topic: topic.name.to_string(),
+                    partition: result.partition_index,
+                    error,
+                });
+            }
+        }
+    }
+
+    failures
 }

@@ -31,22 +31,12 @@ impl Admin {
     /// # Errors
     /// Fails if no broker responds.
     pub async fn streams_internal_topics(&self, application: &str) -> Result<Vec<String>, Error> {
-        let topics = self
-            .list_topics()
-            .await?
-            .into_iter()
-            .map(|topic| topic.name);
-        let is_internal = |name: &String| {
-            let rest = name
-                .strip_prefix(application)
-                .and_then(|rest| rest.strip_prefix('-'));
-            rest.is_some_and(|rest| {
-                INTERNAL_TOPIC_SUFFIXES
-                    .iter()
-                    .any(|suffix| rest.ends_with(suffix))
-            })
-        };
-        Ok(topics.filter(is_internal).collect())
+        let topics = self.list_topics().await?;
+        let names = topics.into_iter().map(|topic| topic.name);
+
+        Ok(names
+            .filter(|name| is_internal_topic(name, application))
+            .collect())
     }
 
     /// Deletes the committed offsets and the internal topics of a streams application. The next time the application
@@ -56,26 +46,45 @@ impl Admin {
     /// Returns NON_EMPTY_GROUP, and deletes nothing, while an instance is running.
     pub async fn reset_streams_application(&self, application: &str) -> Result<(), Error> {
         let started = Instant::now();
+
         while let Err(error) = self.delete_group(application).await {
             match error.code() {
                 Some(ErrorCode::GroupIdNotFound) => break,
                 // Retry if the group is reported as non-empty but has no members. During its initial rebalance delay, a
                 // new group keeps waiting for more members even after its only member has left.
-                Some(ErrorCode::NonEmptyGroup)
-                    if started.elapsed() < EMPTY_TIMEOUT
-                        && self
-                            .describe_group(application, false)
-                            .await
-                            .is_ok_and(|group| group.members.is_empty()) =>
-                {
+                Some(ErrorCode::NonEmptyGroup) => {
+                    let may_become_empty = started.elapsed() < EMPTY_TIMEOUT
+                        && self.is_known_to_have_no_members(application).await;
+                    if !may_become_empty {
+                        return Err(error);
+                    }
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
                 _ => return Err(error),
             }
         }
+
         for topic in self.streams_internal_topics(application).await? {
             self.delete_topic(&topic).await?;
         }
         Ok(())
     }
+
+    async fn is_known_to_have_no_members(&self, group: &str) -> bool {
+        let description = self.describe_group(group, false).await;
+        description.is_ok_and(|description| description.members.is_empty())
+    }
+}
+
+fn is_internal_topic(topic: &str, application: &str) -> bool {
+    let Some(after_application) = topic.strip_prefix(application) else {
+        return false;
+    };
+    let Some(name) = after_application.strip_prefix('-') else {
+        return false;
+    };
+
+    INTERNAL_TOPIC_SUFFIXES
+        .iter()
+        .any(|suffix| name.ends_with(suffix))
 }

@@ -8,6 +8,7 @@ use protocol::messages::create_delegation_token_request::{
 use protocol::messages::describe_delegation_token_request::{
     DescribeDelegationTokenOwner, DescribeDelegationTokenRequest,
 };
+use protocol::messages::describe_delegation_token_response::DescribedDelegationToken;
 use protocol::messages::expire_delegation_token_request::ExpireDelegationTokenRequest;
 use protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
 use std::borrow::Cow;
@@ -15,6 +16,10 @@ use std::fmt;
 
 /// The only principal type that can own a token.
 const USER_PRINCIPAL_TYPE: &str = "User";
+/// The lifetime or renewal period that selects the broker's default.
+const BROKER_DEFAULT_MS: i64 = -1;
+/// The expiry period that expires a token immediately.
+const EXPIRE_NOW_MS: i64 = -1;
 
 /// A delegation token. Times are in milliseconds since the Unix epoch.
 #[derive(Clone)]
@@ -67,9 +72,10 @@ impl Admin {
             owner_principal_type: owner.map(|_| USER_PRINCIPAL_TYPE.into()),
             owner_principal_name: owner.map(Cow::Borrowed),
             renewers: renewers.iter().map(renewer).collect(),
-            max_lifetime_ms: lifetime_ms.unwrap_or(-1),
+            max_lifetime_ms: lifetime_ms.unwrap_or(BROKER_DEFAULT_MS),
             ..CreateDelegationTokenRequest::default()
         };
+
         // Do not retry this request. If only the response was lost, a retry would create a second token.
         let frame = self
             .client
@@ -81,6 +87,7 @@ impl Admin {
             response.error_code,
             None,
         )?;
+
         Ok(DelegationToken {
             id: response.token_id.into_owned(),
             hmac: response.hmac.into_owned(),
@@ -107,6 +114,7 @@ impl Admin {
             owners: owners.map(|owners| owners.iter().map(owner).collect()),
             ..DescribeDelegationTokenRequest::default()
         };
+
         let context = "cannot describe delegation tokens";
         let attempt = async || {
             let frame = self
@@ -115,22 +123,10 @@ impl Admin {
                 .await?;
             let response = frame.decode()?;
             Error::check_error_code(context, response.error_code, None)?;
-            let tokens = response.tokens.into_iter().map(|token| DelegationToken {
-                id: token.token_id.into_owned(),
-                hmac: token.hmac.into_owned(),
-                owner: token.principal_name.into_owned(),
-                requester: token.token_requester_principal_name.into_owned(),
-                renewers: token
-                    .renewers
-                    .into_iter()
-                    .map(|renewer| renewer.principal_name.into_owned())
-                    .collect(),
-                issue_timestamp_ms: token.issue_timestamp,
-                expiry_timestamp_ms: token.expiry_timestamp,
-                max_timestamp_ms: token.max_timestamp,
-            });
-            Ok(tokens.collect())
+
+            Ok(response.tokens.into_iter().map(described_token).collect())
         };
+
         self.client.with_retries(context, attempt).await
     }
 
@@ -141,9 +137,10 @@ impl Admin {
     pub async fn renew_token(&self, hmac: &[u8], period_ms: Option<i64>) -> Result<i64, Error> {
         let request = RenewDelegationTokenRequest {
             hmac: hmac.into(),
-            renew_period_ms: period_ms.unwrap_or(-1),
+            renew_period_ms: period_ms.unwrap_or(BROKER_DEFAULT_MS),
             ..RenewDelegationTokenRequest::default()
         };
+
         let context = "cannot renew the delegation token";
         let attempt = async || {
             let frame = self
@@ -151,9 +148,11 @@ impl Admin {
                 .send(&self.client.any_channel().await?, &request)
                 .await?;
             let response = frame.decode()?;
-            Error::check_error_code(context, response.error_code, None)
-                .map(|()| response.expiry_timestamp_ms)
+
+            Error::check_error_code(context, response.error_code, None)?;
+            Ok(response.expiry_timestamp_ms)
         };
+
         self.client.with_retries(context, attempt).await
     }
 
@@ -164,9 +163,10 @@ impl Admin {
     pub async fn end_token(&self, hmac: &[u8]) -> Result<(), Error> {
         let request = ExpireDelegationTokenRequest {
             hmac: hmac.into(),
-            expiry_time_period_ms: -1,
+            expiry_time_period_ms: EXPIRE_NOW_MS,
             ..ExpireDelegationTokenRequest::default()
         };
+
         let context = "cannot expire the delegation token";
         let attempt = async || {
             let frame = self
@@ -176,5 +176,22 @@ impl Admin {
             Error::check_error_code(context, frame.decode()?.error_code, None)
         };
         self.client.with_retries(context, attempt).await
+    }
+}
+
+fn described_token(token: DescribedDelegationToken<'_>) -> DelegationToken {
+    let renewers = token.renewers.into_iter();
+
+    DelegationToken {
+        id: token.token_id.into_owned(),
+        hmac: token.hmac.into_owned(),
+        owner: token.principal_name.into_owned(),
+        requester: token.token_requester_principal_name.into_owned(),
+        renewers: renewers
+            .map(|renewer| renewer.principal_name.into_owned())
+            .collect(),
+        issue_timestamp_ms: token.issue_timestamp,
+        expiry_timestamp_ms: token.expiry_timestamp,
+        max_timestamp_ms: token.max_timestamp,
     }
 }

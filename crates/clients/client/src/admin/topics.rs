@@ -17,6 +17,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::Uuid;
 
+/// First DeleteTopics version whose topics have a name or an ID (KIP-516).
+const DELETE_BY_ID_MIN_VERSION: i16 = 6;
+
 /// A topic to be created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewTopic {
@@ -53,35 +56,19 @@ impl Admin {
         topic: &NewTopic,
         validate_only: bool,
     ) -> Result<CreatedTopic, Error> {
-        let assignment = |(partition, brokers): (&i32, &Vec<i32>)| CreatableReplicaAssignment {
-            partition_index: *partition,
-            broker_ids: brokers.clone(),
-            ..CreatableReplicaAssignment::default()
-        };
-        let config = |(name, value): (&String, &String)| CreatableTopicConfig {
-            name: Cow::Owned(name.clone()),
-            value: Some(Cow::Owned(value.clone())),
-            ..CreatableTopicConfig::default()
-        };
-        let creatable = CreatableTopic {
-            name: Cow::Borrowed(&topic.name),
-            num_partitions: topic.partitions.unwrap_or(-1),
-            replication_factor: topic.replication_factor.unwrap_or(-1),
-            assignments: topic.assignments.iter().map(assignment).collect(),
-            configs: topic.configs.iter().map(config).collect(),
-            ..CreatableTopic::default()
-        };
         let request = CreateTopicsRequest {
-            topics: vec![creatable],
+            topics: vec![creatable_topic(topic)],
             timeout_ms: self.timeout_ms(),
             validate_only,
             ..CreateTopicsRequest::default()
         };
+
         let context = format!("cannot create topic {}", topic.name);
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
+
             let result = response
                 .topics
                 .first()
@@ -91,12 +78,14 @@ impl Admin {
                 result.error_code,
                 result.error_message.as_deref(),
             )?;
+
             Ok(CreatedTopic {
                 id: result.topic_id,
                 partitions: result.num_partitions,
                 replication_factor: result.replication_factor,
             })
         };
+
         self.client.with_retries(&context, attempt).await
     }
 
@@ -109,11 +98,12 @@ impl Admin {
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
             let version = channel.negotiate_version::<DeleteTopicsRequest<'_>>(0..=i16::MAX)?;
+
             let mut request = DeleteTopicsRequest {
                 timeout_ms: self.timeout_ms(),
                 ..DeleteTopicsRequest::default()
             };
-            if version >= 6 {
+            if version >= DELETE_BY_ID_MIN_VERSION {
                 request.topics.push(DeleteTopicState {
                     name: Some(Cow::Borrowed(name)),
                     ..DeleteTopicState::default()
@@ -121,8 +111,10 @@ impl Admin {
             } else {
                 request.topic_names.push(Cow::Borrowed(name));
             }
+
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
+
             let result = response
                 .responses
                 .first()
@@ -133,11 +125,11 @@ impl Admin {
                 result.error_message.as_deref(),
             )
         };
-        let unknown =
-            |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
+
         self.client
-            .with_retries_unless(&context, attempt, unknown)
+            .with_retries_unless(&context, attempt, is_unknown_topic)
             .await?;
+
         self.client.invalidate_topic(name);
         Ok(())
     }
@@ -147,14 +139,8 @@ impl Admin {
     /// # Errors
     /// Fails if no broker responds.
     pub async fn list_topics(&self) -> Result<Vec<TopicMetadata>, Error> {
-        Ok(self
-            .client
-            .refresh_all()
-            .await?
-            .topics
-            .values()
-            .cloned()
-            .collect())
+        let metadata = self.client.refresh_all().await?;
+        Ok(metadata.topics.values().cloned().collect())
     }
 
     /// Returns the metadata of one topic.
@@ -178,22 +164,22 @@ impl Admin {
         let topic = CreatePartitionsTopic {
             name: Cow::Borrowed(name),
             count,
+            assignments: None,
             ..CreatePartitionsTopic::default()
         };
         let request = CreatePartitionsRequest {
-            topics: vec![CreatePartitionsTopic {
-                assignments: None,
-                ..topic
-            }],
+            topics: vec![topic],
             timeout_ms: self.timeout_ms(),
             validate_only,
             ..CreatePartitionsRequest::default()
         };
+
         let context = format!("cannot increase the partition count of topic {name} to {count}");
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
+
             let result = response
                 .results
                 .first()
@@ -204,10 +190,9 @@ impl Admin {
                 result.error_message.as_deref(),
             )
         };
-        let unknown =
-            |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
+
         self.client
-            .with_retries_unless(&context, attempt, unknown)
+            .with_retries_unless(&context, attempt, is_unknown_topic)
             .await
     }
 
@@ -236,10 +221,12 @@ impl Admin {
             timeout_ms: self.timeout_ms(),
             ..DeleteRecordsRequest::default()
         };
+
         let context = format!("cannot delete records of {topic}-{partition}");
         let send = async |channel| {
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
+
             let result = response
                 .topics
                 .first()
@@ -248,8 +235,45 @@ impl Admin {
             Error::check_error_code(&*context, result.error_code, None)?;
             Ok(result.low_watermark)
         };
+
         self.client
             .send_to_leader(&context, topic, partition, send)
             .await
+    }
+}
+
+/// Returns whether a request has failed because its topic does not exist. Kafka marks that error as retriable.
+pub(super) fn is_unknown_topic(error: &Error) -> bool {
+    error.code() == Some(types::ErrorCode::UnknownTopicOrPartition)
+}
+
+fn creatable_topic(topic: &NewTopic) -> CreatableTopic<'_> {
+    const BROKER_DEFAULT: i16 = -1;
+
+    let assignments =
+        topic
+            .assignments
+            .iter()
+            .map(|(partition, brokers)| CreatableReplicaAssignment {
+                partition_index: *partition,
+                broker_ids: brokers.clone(),
+                ..CreatableReplicaAssignment::default()
+            });
+    let configs = topic
+        .configs
+        .iter()
+        .map(|(name, value)| CreatableTopicConfig {
+            name: Cow::Owned(name.clone()),
+            value: Some(Cow::Owned(value.clone())),
+            ..CreatableTopicConfig::default()
+        });
+
+    CreatableTopic {
+        name: Cow::Borrowed(&topic.name),
+        num_partitions: topic.partitions.unwrap_or(BROKER_DEFAULT.into()),
+        replication_factor: topic.replication_factor.unwrap_or(BROKER_DEFAULT),
+        assignments: assignments.collect(),
+        configs: configs.collect(),
+        ..CreatableTopic::default()
     }
 }

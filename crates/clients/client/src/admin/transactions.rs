@@ -5,8 +5,11 @@ use super::{Admin, ProducerDescription};
 use crate::client::PoolId;
 use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
+use channel::Channel;
 use protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
+use protocol::messages::describe_producers_response::PartitionResponse;
 use protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
+use protocol::messages::describe_transactions_response::TransactionState;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::list_transactions_request::ListTransactionsRequest;
 use protocol::messages::write_txn_markers_request::{
@@ -70,49 +73,60 @@ impl Admin {
         states: &[String],
     ) -> Result<Vec<ListedTransaction>, Error> {
         let request = ListTransactionsRequest {
-            state_filters: states
-                .iter()
-                .map(|state| Cow::Owned(state.clone()))
-                .collect(),
+            state_filters: states.iter().map(Into::into).collect(),
             ..ListTransactionsRequest::default()
         };
-        let brokers: Vec<i32> = self
-            .client
-            .refresh_all()
-            .await?
-            .brokers
-            .keys()
-            .copied()
-            .collect();
-        let mut found = BTreeMap::new();
-        for node in brokers {
+        let metadata = self.client.refresh_all().await?;
+
+        let mut transactions = BTreeMap::new();
+        for &node in metadata.brokers.keys() {
             let context = format!("cannot list the transactions of broker {node}");
-            let attempt = async || {
-                let channel = self.client.channel(PoolId::SHARED, node).await?;
-                let frame = self.client.send(&channel, &request).await?;
-                let response = frame.decode()?;
-                Error::check_error_code(&*context, response.error_code, None)?;
-                if let Some(unknown) = response.unknown_state_filters.first() {
-                    return Err(Error::Invalid(format!(
-                        "broker {node} does not recognize the transaction state {unknown}"
-                    )));
-                }
-                let listed =
-                    response
-                        .transaction_states
-                        .into_iter()
-                        .map(|listed| ListedTransaction {
-                            id: listed.transactional_id.into_owned(),
-                            coordinator: node,
-                            producer_id: listed.producer_id,
-                            state: listed.transaction_state.into_owned(),
-                        });
-                Ok(listed.collect::<Vec<_>>())
-            };
-            let listed = self.client.with_retries(&context, attempt).await?;
-            found.extend(listed.into_iter().map(|listed| (listed.id.clone(), listed)));
+            let attempt = || self.try_list_transactions(node, &request, &context);
+
+            for listed in self.client.with_retries(&context, attempt).await? {
+                transactions.insert(listed.id.clone(), listed);
+            }
         }
-        Ok(found.into_values().collect())
+
+        Ok(transactions.into_values().collect())
+    }
+
+    async fn try_list_transactions(
+        &self,
+        node: i32,
+        request: &ListTransactionsRequest<'_>,
+        context: &str,
+    ) -> Result<Vec<ListedTransaction>, Error> {
+        let channel = self.client.channel(PoolId::SHARED, node).await?;
+        let frame = self.client.send(&channel, request).await?;
+        let response = frame.decode()?;
+
+        Error::check_error_code(context, response.error_code, None)?;
+        if let Some(unknown) = response.unknown_state_filters.first() {
+            return Err(Error::Invalid(format!(
+                "broker {node} does not recognize the transaction state {unknown}"
+            )));
+        }
+
+        let states = response.transaction_states.into_iter();
+        let transactions = states.map(|listed| ListedTransaction {
+            id: listed.transactional_id.into_owned(),
+            coordinator: node,
+            producer_id: listed.producer_id,
+            state: listed.transaction_state.into_owned(),
+        });
+        Ok(transactions.collect())
+    }
+
+    /// Returns a connection to the coordinator of a transactional ID, and the coordinator's node ID.
+    async fn connect_to_transaction_coordinator(&self, id: &str) -> Result<(Channel, i32), Error> {
+        let node = self
+            .client
+            .find_coordinator(CoordinatorKind::Transactions, id)
+            .await?;
+        let channel = self.client.channel(PoolId::SHARED, node).await?;
+
+        Ok((channel, node))
     }
 
     /// Returns the coordinator's state for a transactional ID.
@@ -121,39 +135,23 @@ impl Admin {
     /// Returns TRANSACTIONAL_ID_NOT_FOUND if the ID is unknown.
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription, Error> {
         let context = format!("cannot describe transactional id {id}");
+        let request = DescribeTransactionsRequest {
+            transactional_ids: vec![Cow::Borrowed(id)],
+            ..DescribeTransactionsRequest::default()
+        };
+
         let attempt = async || {
-            let node = self
-                .client
-                .find_coordinator(CoordinatorKind::Transactions, id)
-                .await?;
-            let channel = self.client.channel(PoolId::SHARED, node).await?;
-            let request = DescribeTransactionsRequest {
-                transactional_ids: vec![Cow::Borrowed(id)],
-                ..DescribeTransactionsRequest::default()
-            };
+            let (channel, node) = self.connect_to_transaction_coordinator(id).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
+
             let state = response.transaction_states.into_iter().next();
             let state = state.ok_or_else(|| Error::empty_response(&context))?;
             Error::check_error_code(&*context, state.error_code, None)?;
-            let of_topic =
-                |topic: &protocol::messages::describe_transactions_response::TopicData<'_>| {
-                    topic
-                        .partitions
-                        .iter()
-                        .map(|partition| (topic.topic.to_string(), *partition))
-                        .collect::<Vec<_>>()
-                };
-            Ok(TransactionDescription {
-                coordinator: node,
-                partitions: state.topics.iter().flat_map(of_topic).collect(),
-                state: state.transaction_state.into_owned(),
-                producer_id: state.producer_id,
-                producer_epoch: state.producer_epoch,
-                timeout_ms: state.transaction_timeout_ms,
-                started_ms: state.transaction_start_time_ms,
-            })
+
+            Ok(transaction_description(node, state))
         };
+
         self.client.with_retries(&context, attempt).await
     }
 
@@ -164,22 +162,18 @@ impl Admin {
     /// Returns TRANSACTIONAL_ID_NOT_FOUND if the ID is unknown. Fails if this client may not write to the ID.
     pub async fn terminate_transaction(&self, id: &str) -> Result<(), Error> {
         // Describe the ID first, because initializing a producer with an unknown ID would create it.
+        let description = self.describe_transaction(id).await?;
         let request = InitProducerIdRequest {
             transactional_id: Some(Cow::Borrowed(id)),
-            transaction_timeout_ms: self.describe_transaction(id).await?.timeout_ms,
+            transaction_timeout_ms: description.timeout_ms,
             ..InitProducerIdRequest::default()
         };
+
         let context = format!("cannot abort the transaction of transactional ID {id}");
         // The coordinator responds with CONCURRENT_TRANSACTIONS, which is retried, until the abort is complete.
         let attempt = async || {
-            let node = self
-                .client
-                .find_coordinator(CoordinatorKind::Transactions, id)
-                .await?;
-            let frame = self
-                .client
-                .send(&self.client.channel(PoolId::SHARED, node).await?, &request)
-                .await?;
+            let (channel, _) = self.connect_to_transaction_coordinator(id).await?;
+            let frame = self.client.send(&channel, &request).await?;
             Error::check_error_code(&*context, frame.decode()?.error_code, None)
         };
         self.client.with_retries(&context, attempt).await
@@ -193,55 +187,58 @@ impl Admin {
         let metadata = self.client.metadata();
         let mut by_leader: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
         for (topic, partition) in partitions {
+            let Some(topic_metadata) = metadata.topics.get(topic) else {
+                continue;
+            };
             let index = usize::try_from(*partition).unwrap_or(usize::MAX);
-            if let Some(found) = metadata
-                .topics
-                .get(topic)
-                .and_then(|topic| topic.partitions.get(index))
-            {
-                by_leader
-                    .entry(found.leader)
-                    .or_default()
-                    .entry(topic)
-                    .or_default()
-                    .push(*partition);
+            let Some(partition_metadata) = topic_metadata.partitions.get(index) else {
+                continue;
+            };
+
+            if let Some(leader) = partition_metadata.known_leader() {
+                let topics = by_leader.entry(leader).or_default();
+                topics.entry(topic).or_default().push(*partition);
             }
         }
+
         let mut idle = BTreeSet::new();
-        for (leader, topics) in by_leader.into_iter().filter(|(leader, _)| *leader >= 0) {
-            let topics = topics
-                .into_iter()
-                .map(|(name, partition_indexes)| TopicRequest {
-                    name: Cow::Borrowed(name),
-                    partition_indexes,
-                    ..TopicRequest::default()
-                });
-            let request = DescribeProducersRequest {
-                topics: topics.collect(),
-                ..DescribeProducersRequest::default()
-            };
+        for (leader, topics) in by_leader {
             // The caller describes each partition that is not returned on its own, and so retries or reports an error.
-            let Ok(channel) = self.client.channel(PoolId::SHARED, leader).await else {
-                continue;
-            };
-            let Ok(frame) = self.client.send(&channel, &request).await else {
-                continue;
-            };
-            let Ok(response) = frame.decode() else {
-                continue;
-            };
-            for topic in &response.topics {
-                let found = topic.partitions.iter().filter(|one| {
-                    one.error_code == 0
-                        && one
-                            .active_producers
-                            .iter()
-                            .all(|state| state.current_txn_start_offset < 0)
-                });
-                idle.extend(found.map(|one| (topic.name.to_string(), one.partition_index)));
+            if let Ok(partitions) = self.idle_partitions_of_leader(leader, topics).await {
+                idle.extend(partitions);
             }
         }
         idle
+    }
+
+    /// Returns those of a leader's partitions that have no open transaction, with one request and no retries.
+    async fn idle_partitions_of_leader(
+        &self,
+        leader: i32,
+        topics: BTreeMap<&str, Vec<i32>>,
+    ) -> Result<Vec<(String, i32)>, Error> {
+        let mut request = DescribeProducersRequest::default();
+        for (name, partition_indexes) in topics {
+            request.topics.push(TopicRequest {
+                name: Cow::Borrowed(name),
+                partition_indexes,
+                ..TopicRequest::default()
+            });
+        }
+
+        let channel = self.client.channel(PoolId::SHARED, leader).await?;
+        let frame = self.client.send(&channel, &request).await?;
+        let response = frame.decode()?;
+
+        let mut idle = Vec::new();
+        for topic in &response.topics {
+            for partition in &topic.partitions {
+                if partition.error_code == 0 && !has_open_transaction(partition) {
+                    idle.push((topic.name.to_string(), partition.partition_index));
+                }
+            }
+        }
+        Ok(idle)
     }
 
     /// Finds hanging transactions in the given partitions. A transaction is hanging if it is still open in the
@@ -255,64 +252,79 @@ impl Admin {
         partitions: &[(String, i32)],
         before_ms: i64,
     ) -> Result<Vec<HangingTransaction>, Error> {
-        let mut open = Vec::new();
-        let idle = self.partitions_without_transactions(partitions).await;
-        for (topic, partition) in partitions
-            .iter()
-            .filter(|partition| !idle.contains(*partition))
-        {
-            let producers = self.describe_producers(topic, *partition).await?;
-            let is_old = |producer: &ProducerDescription| {
-                producer.transaction_start_offset >= 0 && producer.last_timestamp_ms < before_ms
-            };
-            open.extend(
-                producers
-                    .into_iter()
-                    .filter(is_old)
-                    .map(|producer| HangingTransaction {
-                        topic: topic.clone(),
-                        partition: *partition,
-                        producer,
-                    }),
-            );
+        let suspects = self
+            .find_inactive_transactions(partitions, before_ms)
+            .await?;
+        if suspects.is_empty() {
+            return Ok(Vec::new());
         }
-        if open.is_empty() {
-            return Ok(open);
-        }
-        let known = self.list_transactions(&[]).await?;
+
+        let transactions = self.list_transactions(&[]).await?;
+
         let mut hanging = Vec::new();
-        for one in open {
-            let id = known
+        for suspect in suspects {
+            let producer_id = suspect.producer.producer_id;
+            let is_open_at_coordinator = match transactions
                 .iter()
-                .find(|listed| listed.producer_id == one.producer.producer_id);
-            if match id {
-                Some(listed) => !self.is_in_open_transaction(&listed.id, &one).await?,
-                None => true,
-            } {
-                hanging.push(one);
+                .find(|listed| listed.producer_id == producer_id)
+            {
+                Some(listed) => self.is_in_open_transaction(&listed.id, &suspect).await?,
+                None => false,
+            };
+
+            if !is_open_at_coordinator {
+                hanging.push(suspect);
             }
         }
         Ok(hanging)
     }
 
-    /// Returns whether the suspected hanging transaction `found` matches the transaction that the coordinator has open
-    /// for transactional ID `id`.
+    /// Returns the open transactions of `partitions` whose producers have written nothing since `before_ms`.
+    async fn find_inactive_transactions(
+        &self,
+        partitions: &[(String, i32)],
+        before_ms: i64,
+    ) -> Result<Vec<HangingTransaction>, Error> {
+        let idle = self.partitions_without_transactions(partitions).await;
+
+        let mut inactive = Vec::new();
+        for key in partitions {
+            if idle.contains(key) {
+                continue;
+            }
+
+            let (topic, partition) = key;
+            for producer in self.describe_producers(topic, *partition).await? {
+                let is_open = producer.transaction_start_offset >= 0;
+                if is_open && producer.last_timestamp_ms < before_ms {
+                    inactive.push(HangingTransaction {
+                        topic: topic.clone(),
+                        partition: *partition,
+                        producer,
+                    });
+                }
+            }
+        }
+        Ok(inactive)
+    }
+
+    /// Returns whether `suspect` is part of the transaction that the coordinator has open for transactional ID `id`.
     async fn is_in_open_transaction(
         &self,
         id: &str,
-        found: &HangingTransaction,
+        suspect: &HangingTransaction,
     ) -> Result<bool, Error> {
-        match self.describe_transaction(id).await {
-            Ok(known) => {
-                let has = |(topic, partition): &(String, i32)| {
-                    *topic == found.topic && *partition == found.partition
-                };
-                Ok(known.producer_id == found.producer.producer_id
-                    && known.partitions.iter().any(has))
+        let transaction = match self.describe_transaction(id).await {
+            Ok(transaction) => transaction,
+            Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {
+                return Ok(false);
             }
-            Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => Ok(false),
-            Err(error) => Err(error),
-        }
+            Err(error) => return Err(error),
+        };
+
+        let is_same_producer = transaction.producer_id == suspect.producer.producer_id;
+        let partition = (suspect.topic.clone(), suspect.partition);
+        Ok(is_same_producer && transaction.partitions.contains(&partition))
     }
 
     /// Aborts a transaction in one partition by writing the marker directly, bypassing the coordinator.
@@ -330,6 +342,7 @@ impl Admin {
             "cannot abort the transaction of producer {} in {topic}-{partition}",
             producer.producer_id
         );
+
         let marker = WritableTxnMarker {
             producer_id: producer.producer_id,
             producer_epoch: i16::try_from(producer.producer_epoch).unwrap_or(i16::MAX),
@@ -348,16 +361,46 @@ impl Admin {
             markers: vec![marker],
             ..WriteTxnMarkersRequest::default()
         };
+
         let send = async |channel| {
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
+
             let topics = response.markers.iter().flat_map(|marker| &marker.topics);
             let result = topics.flat_map(|topic| &topic.partitions).next();
             let result = result.ok_or_else(|| Error::empty_response(&context))?;
             Error::check_error_code(&*context, result.error_code, None)
         };
+
         self.client
             .send_to_leader(&context, topic, *partition, send)
             .await
     }
+}
+
+fn transaction_description(
+    coordinator: i32,
+    state: TransactionState<'_>,
+) -> TransactionDescription {
+    let mut partitions = Vec::new();
+    for topic in &state.topics {
+        for partition in &topic.partitions {
+            partitions.push((topic.topic.to_string(), *partition));
+        }
+    }
+
+    TransactionDescription {
+        coordinator,
+        partitions,
+        state: state.transaction_state.into_owned(),
+        producer_id: state.producer_id,
+        producer_epoch: state.producer_epoch,
+        timeout_ms: state.transaction_timeout_ms,
+        started_ms: state.transaction_start_time_ms,
+    }
+}
+
+fn has_open_transaction(partition: &PartitionResponse<'_>) -> bool {
+    let mut producers = partition.active_producers.iter();
+    producers.any(|producer| producer.current_txn_start_offset >= 0)
 }

@@ -19,20 +19,17 @@ impl Admin {
     /// Fails if this client may not describe the cluster.
     pub async fn scram_hashes(&self, user: &str) -> Result<Vec<ScramHash>, Error> {
         let users = self.scram_users().await?;
-        let names = users
-            .into_iter()
-            .find(|(name, _)| name == user)
-            .map(|(_, names)| names)
-            .unwrap_or_default();
-        let has_credential = |hash: &ScramHash| {
-            names
+        let Some((_, mechanisms)) = users.into_iter().find(|(name, _)| name == user) else {
+            return Ok(Vec::new());
+        };
+
+        let mut hashes = vec![ScramHash::Sha256, ScramHash::Sha512];
+        hashes.retain(|hash| {
+            mechanisms
                 .iter()
                 .any(|name| name == Mechanism::Scram(*hash).name())
-        };
-        Ok([ScramHash::Sha256, ScramHash::Sha512]
-            .into_iter()
-            .filter(has_credential)
-            .collect())
+        });
+        Ok(hashes)
     }
 
     /// Sets a user's password for the mechanisms `hashes`, and deletes the other credentials among `previous`, which
@@ -76,6 +73,7 @@ impl Admin {
             salt: salt.into(),
             ..ScramCredentialUpsertion::default()
         };
+
         let request = AlterUserScramCredentialsRequest {
             upsertions: vec![upsertion],
             ..Default::default()
@@ -113,11 +111,14 @@ impl Admin {
                 .send(&self.client.controller_channel().await?, request)
                 .await?;
             let response = frame.decode()?;
-            let mut results = response.results.iter();
-            results.try_for_each(|result| {
-                Error::check_error_code(context, result.error_code, result.error_message.as_deref())
-            })
+
+            for result in &response.results {
+                let message = result.error_message.as_deref();
+                Error::check_error_code(context, result.error_code, message)?;
+            }
+            Ok(())
         };
+
         self.client.with_retries(context, attempt).await
     }
 }

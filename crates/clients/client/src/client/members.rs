@@ -46,15 +46,19 @@ impl HeartbeatScheduler {
     /// together. This saves thread wake-ups, which cost more than the heartbeats themselves.
     pub(crate) fn schedule_next_heartbeat(&self, last: Instant, session: Duration) -> Instant {
         let interval = self.heartbeat_interval(session);
-        let between_bunches = interval.saturating_sub(min_heartbeat_interval(session))
-            / HEARTBEAT_BATCHES_PER_INTERVAL;
-        let since_first =
-            (last + interval).duration_since(*self.schedule_origin.get_or_init(|| last));
-        let after_bunch = since_first
-            .as_nanos()
-            .checked_rem(between_bunches.as_nanos())
+        let due_at = last + interval;
+
+        // With few members, the spacing is zero and nothing is rounded.
+        let added_interval = interval.saturating_sub(min_heartbeat_interval(session));
+        let batch_spacing = added_interval / HEARTBEAT_BATCHES_PER_INTERVAL;
+
+        let origin = *self.schedule_origin.get_or_init(|| last);
+        let since_origin_ns = due_at.duration_since(origin).as_nanos();
+        let since_batch_ns = since_origin_ns
+            .checked_rem(batch_spacing.as_nanos())
             .unwrap_or(0);
-        last + interval - Duration::from_nanos_u128(after_bunch)
+
+        due_at - Duration::from_nanos_u128(since_batch_ns)
     }
 
     /// Returns how often a group leader checks for new partitions. The interval grows with the number of members.
@@ -81,7 +85,10 @@ impl HeartbeatScheduler {
         session: Duration,
     ) -> Instant {
         match *self.rebalanced_at.lock() {
-            Some(at) if at > last => planned.min(at.max(last + min_heartbeat_interval(session))),
+            Some(rebalanced_at) if rebalanced_at > last => {
+                let earliest_allowed = last + min_heartbeat_interval(session);
+                planned.min(rebalanced_at.max(earliest_allowed))
+            }
             _ => planned,
         }
     }

@@ -5,10 +5,11 @@
 //! records with their own fetches. A consumer that starts waiting while a shared fetch is already in flight keeps
 //! sending its own fetches until the next shared fetch includes it.
 
-use crate::fetch_types::{Isolation, TopicPartitionKey};
+use crate::fetch_types::Isolation;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use tokio::sync::watch;
+use types::TopicPartition;
 
 /// The progress of an idle consumer that is waiting for new data through the long-polling fetch that all idle consumers
 /// of a client share.
@@ -24,7 +25,7 @@ pub(crate) enum LongPollStage {
 
 pub(crate) struct LongPollWaiter {
     /// The consumer's position in each partition.
-    pub(crate) positions: BTreeMap<TopicPartitionKey, i64>,
+    pub(crate) positions: BTreeMap<TopicPartition, i64>,
     pub(crate) stage: watch::Sender<LongPollStage>,
 }
 
@@ -48,24 +49,24 @@ impl SharedLongPolls {
     pub(crate) fn next_fetch_positions(
         &self,
         group: SharedFetchKey,
-    ) -> Option<BTreeMap<TopicPartitionKey, i64>> {
+    ) -> Option<BTreeMap<TopicPartition, i64>> {
         let mut groups = self.0.lock();
-        let waiters = groups
-            .get(&group)
-            .map(|waiters| &waiters.by_id)
-            .filter(|by_id| !by_id.is_empty());
-        let Some(waiters) = waiters else {
+        let waiters = groups.get(&group)?;
+        if waiters.by_id.is_empty() {
             groups.remove(&group);
             return None;
-        };
+        }
+
         let mut positions = BTreeMap::new();
-        for waiter in waiters.values() {
+        for waiter in waiters.by_id.values() {
             waiter.stage.send_replace(LongPollStage::InFlight);
+
             for (key, position) in &waiter.positions {
-                let first = positions.entry(key.clone()).or_insert(*position);
-                *first = (*first).min(*position);
+                let lowest = positions.entry(key.clone()).or_insert(*position);
+                *lowest = (*lowest).min(*position);
             }
         }
+
         Some(positions)
     }
 
@@ -73,7 +74,7 @@ impl SharedLongPolls {
     pub(crate) fn notify_new_data(
         &self,
         group: SharedFetchKey,
-        ends: &BTreeMap<TopicPartitionKey, i64>,
+        ends: &BTreeMap<TopicPartition, i64>,
     ) {
         let has_new_data = |waiter: &LongPollWaiter| {
             let mut positions = waiter.positions.iter();
@@ -91,6 +92,7 @@ impl SharedLongPolls {
         let Some(waiters) = groups.get_mut(&group) else {
             return;
         };
+
         waiters.by_id.retain(|_, waiter| {
             let is_notified = predicate(waiter);
             if is_notified {

@@ -10,10 +10,10 @@ use super::records::ReadEpoch;
 use super::requests::{EpochEnd, EpochQuery, FetchTarget};
 use crate::client::backoff_after;
 use crate::error::Error;
-use crate::fetch_types::{Discontinuity, TopicPartitionKey};
+use crate::fetch_types::Discontinuity;
 use crate::metadata::{Refresh, TopicMetadata};
 use tokio::time::{Duration, Instant};
-use types::{ErrorCode, Uuid};
+use types::{ErrorCode, TopicPartition, Uuid};
 
 /// How long a consumer reads from a follower before it asks the leader again (KIP-392).
 const READ_REPLICA_LIFETIME: Duration = Duration::from_secs(300);
@@ -72,7 +72,7 @@ pub(crate) struct ReadPosition {
 }
 
 pub(super) struct AssignedPartition {
-    pub(super) key: TopicPartitionKey,
+    pub(super) key: TopicPartition,
     policy: OffsetResetPolicy,
     /// The next offset to read.
     pub(super) position: i64,
@@ -104,7 +104,7 @@ pub(super) struct AssignedPartition {
 }
 
 impl AssignedPartition {
-    pub(super) fn new(key: TopicPartitionKey, position: i64, policy: OffsetResetPolicy) -> Self {
+    pub(super) fn new(key: TopicPartition, position: i64, policy: OffsetResetPolicy) -> Self {
         AssignedPartition {
             key,
             policy,
@@ -197,7 +197,7 @@ impl AssignedPartition {
             return;
         }
 
-        let index = usize::try_from(self.key.1).ok();
+        let index = usize::try_from(self.key.partition.0).ok();
         let Some(partition) = index.and_then(|index| topic.partitions.get(index)) else {
             if is_other_topic {
                 self.on_partition_removed(now, topic);
@@ -230,7 +230,7 @@ impl AssignedPartition {
     }
 
     fn on_partition_removed(&mut self, now: Instant, topic: &TopicMetadata) {
-        let error = Error::unknown_partition(topic, self.key.1);
+        let error = Error::unknown_partition(topic, self.key.partition.0);
 
         self.on_error(now, error);
     }
@@ -240,7 +240,9 @@ impl AssignedPartition {
         if self.is_paused || self.pending_request.is_some() || self.error.is_some() {
             return Step::Wait;
         }
-        if let Some(retry_at) = self.retry_at.filter(|at| *at > now) {
+        if let Some(retry_at) = self.retry_at
+            && retry_at > now
+        {
             return Step::WaitUntil(retry_at);
         }
 
@@ -276,8 +278,12 @@ impl AssignedPartition {
             );
         }
 
-        self.read_replica.take_if(|(_, until)| *until <= now);
-        let broker = self.read_replica.map_or(leader, |(follower, _)| follower);
+        self.read_replica
+            .take_if(|(_, expires_at)| *expires_at <= now);
+        let broker = match self.read_replica {
+            Some((follower, _)) => follower,
+            None => leader,
+        };
 
         let target = FetchTarget {
             key,
@@ -308,19 +314,17 @@ impl AssignedPartition {
 
     /// Returns whether the policy lets the consumer move its position. Either way, the application will be told.
     fn accept_discontinuity(&mut self, now: Instant, cause: Discontinuity) -> bool {
-        let (topic, partition) = &self.key;
-
         if self.policy == OffsetResetPolicy::Fail {
             let error = Error::PositionLost {
-                topic: topic.to_string(),
-                partition: *partition,
+                topic: self.key.topic.to_string(),
+                partition: self.key.partition.0,
                 cause,
             };
             self.on_error(now, error);
             return false;
         }
 
-        tracing::warn!("moving the position in {topic}-{partition}: {cause}");
+        tracing::warn!("moving the position in {}: {cause}", self.key);
         self.discontinuity.get_or_insert(cause);
         true
     }
@@ -333,9 +337,9 @@ impl AssignedPartition {
     /// Takes the answer to a [`Step::Validate`], which is `None` if the leader cannot tell.
     pub(super) fn on_epoch_end(&mut self, now: Instant, end: Option<EpochEnd>) {
         let (Some(read_epoch), Some(end)) = (self.position_epoch, end) else {
-            let (topic, partition) = &self.key;
             tracing::warn!(
-                "the leader of {topic}-{partition} cannot tell whether its log was truncated"
+                "the leader of {} cannot tell whether its log was truncated",
+                self.key
             );
 
             self.validated_leader_epoch = self.route.leader_epoch;
@@ -430,25 +434,23 @@ impl AssignedPartition {
 
     /// Takes the error code of a fetch for this partition.
     pub(super) fn on_fetch_error(&mut self, now: Instant, code: i16) {
-        let (topic, partition) = &self.key;
         let position = self.position;
-        let error = Error::broker(
-            format!("cannot read {topic}-{partition} at offset {position}"),
-            code,
-            None,
-        );
+        let context = format!("cannot read {} at offset {position}", self.key);
+        let error = Error::broker(context, code, None);
 
         if error.code() != Some(ErrorCode::OffsetOutOfRange) {
             return self.on_error(now, error);
         }
 
         // Only the leader knows the range of the log.
-        if self.read_replica.take().is_some() {
+        if self.read_replica.is_some() {
+            self.read_replica = None;
             return self.back_off(now);
         }
 
         // The leader of a mirrored partition can truncate its log within an epoch, so ask for a divergence first.
-        let is_first_report = !std::mem::replace(&mut self.was_out_of_range, true);
+        let is_first_report = !self.was_out_of_range;
+        self.was_out_of_range = true;
         if is_first_report && self.position_epoch.is_some() {
             self.validated_leader_epoch = UNKNOWN_EPOCH;
             return;
@@ -471,7 +473,7 @@ impl AssignedPartition {
         self.back_off(now);
 
         if error.is_retriable() {
-            tracing::debug!(%error, "retrying {}-{}", self.key.0, self.key.1);
+            tracing::debug!(%error, "retrying {}", self.key);
             self.route.leader = None;
         } else {
             self.error = Some(error);

@@ -1,6 +1,7 @@
 //! Client-side partition assignors, run by the group leader.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// The subscription that a member sends to the group leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,35 +60,52 @@ impl Assignor for RangeAssignor {
         members: &BTreeMap<String, Subscription>,
         counts: &BTreeMap<String, i32>,
     ) -> BTreeMap<String, Assignment> {
-        let mut shares: BTreeMap<String, Assignment> = members
+        let mut assignments: BTreeMap<String, Assignment> = members
             .keys()
             .map(|member| (member.clone(), Assignment::default()))
             .collect();
+
         for (topic, count) in counts {
-            let reads =
-                |(_, subscription): &(&String, &Subscription)| subscription.topics.contains(topic);
-            let readers: Vec<&String> = members
-                .iter()
-                .filter(reads)
-                .map(|(member, _)| member)
-                .collect();
-            let Ok(number) = i32::try_from(readers.len()) else {
-                continue;
-            };
-            let mut next = 0;
-            for (at, reader) in (0..).zip(readers) {
-                let len = count / number + i32::from(at < count % number);
-                if len > 0 {
-                    let share = shares.entry(reader.clone()).or_default();
-                    share
-                        .partitions
-                        .insert(topic.clone(), (next..next + len).collect());
+            let mut subscribers = Vec::new();
+            for (member, subscription) in members {
+                if subscription.topics.contains(topic) {
+                    subscribers.push(member);
                 }
-                next += len;
+            }
+
+            let ranges = split_evenly(*count, subscribers.len());
+            for (member, partitions) in subscribers.into_iter().zip(ranges) {
+                if !partitions.is_empty() {
+                    let assignment = assignments.entry(member.clone()).or_default();
+                    assignment
+                        .partitions
+                        .insert(topic.clone(), partitions.collect());
+                }
             }
         }
-        shares
+
+        assignments
     }
+}
+
+/// Splits `0..partition_count` into one range per member. The first ranges take the remainder, one partition each.
+fn split_evenly(partition_count: i32, member_count: usize) -> Vec<Range<i32>> {
+    let Ok(member_count) = i32::try_from(member_count) else {
+        return Vec::new();
+    };
+
+    let mut ranges = Vec::new();
+    let mut start = 0;
+    for index in 0..member_count {
+        let mut len = partition_count / member_count;
+        if index < partition_count % member_count {
+            len += 1;
+        }
+
+        ranges.push(start..start + len);
+        start += len;
+    }
+    ranges
 }
 
 #[cfg(test)]

@@ -6,7 +6,12 @@
 use super::assignor::{Assignment, Assignor, Subscription};
 use std::collections::BTreeMap;
 
-type Partition<'a> = (&'a str, i32);
+/// A topic-partition that borrows its topic's name.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Partition<'a> {
+    topic: &'a str,
+    number: i32,
+}
 
 pub(crate) struct CooperativeStickyAssignor;
 
@@ -41,9 +46,9 @@ impl Assignor for CooperativeStickyAssignor {
             let assignment = assignments.entry(member.to_owned()).or_default();
             assignment
                 .partitions
-                .entry(partition.0.to_owned())
+                .entry(partition.topic.to_owned())
                 .or_default()
-                .push(partition.1);
+                .push(partition.number);
         }
 
         assignments
@@ -57,8 +62,12 @@ fn find_owners(members: &BTreeMap<String, Subscription>) -> BTreeMap<Partition<'
 
     let mut owners = BTreeMap::new();
     for (member, subscription) in by_generation {
-        for (topic, partition) in &subscription.owned {
-            owners.insert((topic.as_str(), *partition), member.as_str());
+        for (topic, number) in &subscription.owned {
+            let partition = Partition {
+                topic,
+                number: *number,
+            };
+            owners.insert(partition, member.as_str());
         }
     }
 
@@ -110,13 +119,13 @@ impl<'a> Plan<'a> {
         owners: &BTreeMap<Partition<'a>, &'a str>,
         counts: &BTreeMap<String, i32>,
     ) {
-        for (&(topic, number), &owner) in owners {
+        for (&partition, &owner) in owners {
             let exists = counts
-                .get(topic)
-                .is_some_and(|count| (0..*count).contains(&number));
+                .get(partition.topic)
+                .is_some_and(|count| (0..*count).contains(&partition.number));
 
-            if exists && self.is_subscribed(owner, topic) {
-                self.assign((topic, number), owner);
+            if exists && self.is_subscribed(owner, partition.topic) {
+                self.assign(partition, owner);
             }
         }
     }
@@ -124,7 +133,7 @@ impl<'a> Plan<'a> {
     fn place_unassigned(&mut self, counts: &'a BTreeMap<String, i32>) {
         for (topic, count) in counts {
             for number in 0..*count {
-                let partition = (topic.as_str(), number);
+                let partition = Partition { topic, number };
                 if self.assignees.contains_key(&partition) {
                     continue;
                 }
@@ -159,7 +168,7 @@ impl<'a> Plan<'a> {
             .filter(|(_, assignee)| **assignee == member);
 
         for (partition, _) in held {
-            let receiver = self.least_loaded_subscriber(partition.0)?;
+            let receiver = self.least_loaded_subscriber(partition.topic)?;
 
             if self.loads[receiver] + 1 < load {
                 return Some((*partition, receiver));

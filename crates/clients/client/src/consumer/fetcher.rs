@@ -9,7 +9,6 @@ use super::records::{FetchedPartition, PartitionRecords};
 use super::requests::{EpochEnds, EpochQuery, FetchFrame, FetchTarget};
 use super::session::FetchSession;
 use crate::error::Error;
-use crate::fetch_types::TopicPartitionKey;
 use crate::metadata::MetadataCache;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
@@ -17,7 +16,7 @@ use protocol::wire::Records;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Instant;
-use types::ErrorCode;
+use types::{ErrorCode, TopicPartition};
 
 /// The requests to send now. Each must be answered by a call to the fetcher.
 #[derive(Default)]
@@ -46,7 +45,7 @@ pub(super) struct PlannedValidation {
 
 pub(super) struct PlannedReset {
     id: RequestId,
-    pub(super) key: TopicPartitionKey,
+    pub(super) key: TopicPartition,
     pub(super) timestamp: i64,
 }
 
@@ -104,10 +103,10 @@ impl Fetcher {
     /// Ends request `id` for a partition, and returns the partition if the response still applies to it.
     fn end_request(
         &mut self,
-        key: &TopicPartitionKey,
+        key: &TopicPartition,
         id: RequestId,
     ) -> Option<&mut AssignedPartition> {
-        let partition = self.partition_mut(&key.0, key.1)?;
+        let partition = self.partition_mut(&key.topic, key.partition.0)?;
         partition
             .pending_request
             .take_if(|pending| *pending == id)?;
@@ -122,7 +121,7 @@ impl Fetcher {
         }
 
         let entry = self.topics.entry(Arc::from(topic));
-        let key = (Arc::clone(entry.key()), partition);
+        let key = TopicPartition::new(Arc::clone(entry.key()), partition);
 
         let assigned = AssignedPartition::new(key, position, self.options.offset_reset);
         entry.or_default().insert(partition, assigned);
@@ -161,7 +160,7 @@ impl Fetcher {
     }
 
     /// Returns the partition that has been without a leader the longest, and since when.
-    pub(super) fn longest_leaderless(&self) -> Option<(Instant, &TopicPartitionKey)> {
+    pub(super) fn longest_leaderless(&self) -> Option<(Instant, &TopicPartition)> {
         let active = self.partitions().filter(|partition| !partition.is_paused);
 
         active
@@ -215,11 +214,14 @@ impl Fetcher {
         for partition in self.topics.values_mut().flat_map(BTreeMap::values_mut) {
             match partition.next_step(now) {
                 Step::Wait => {}
-                Step::WaitUntil(at) => {
-                    plan.wake_at = Some(plan.wake_at.map_or(at, |other| other.min(at)))
+                Step::WaitUntil(ready_at) => {
+                    let earliest = plan.wake_at.get_or_insert(ready_at);
+                    *earliest = ready_at.min(*earliest);
                 }
                 Step::FindLeader if self.is_refreshing => {}
-                Step::FindLeader => plan.topics_to_refresh.push(Arc::clone(&partition.key.0)),
+                Step::FindLeader => plan
+                    .topics_to_refresh
+                    .push(Arc::clone(&partition.key.topic)),
                 Step::Reset(timestamp) => {
                     let reset = PlannedReset {
                         id: new_id(),
@@ -354,7 +356,7 @@ impl Fetcher {
             };
 
             for data in &topic.partitions {
-                let key = (Arc::clone(name), data.partition_index);
+                let key = TopicPartition::new(Arc::clone(name), data.partition_index);
 
                 let Some(partition) = self.end_request(&key, fetch.id) else {
                     // The session would not repeat the end offsets that are discarded here.
@@ -362,7 +364,9 @@ impl Fetcher {
                     continue;
                 };
 
-                is_size_limited |= has_omitted_records(data, partition.position);
+                if has_omitted_records(data, partition.position) {
+                    is_size_limited = true;
+                }
                 self.apply_partition(now, fetch.broker, frame, &key, data);
             }
         }
@@ -378,13 +382,13 @@ impl Fetcher {
         now: Instant,
         broker: i32,
         frame: &Arc<FetchFrame>,
-        key: &TopicPartitionKey,
+        key: &TopicPartition,
         data: &PartitionData<'_>,
     ) {
         let partition = self
             .topics
-            .get_mut(&key.0)
-            .and_then(|topic| topic.get_mut(&key.1));
+            .get_mut(&key.topic)
+            .and_then(|topic| topic.get_mut(&key.partition.0));
         let partition =
             partition.expect("the partition should have been waiting for this response");
 
@@ -489,7 +493,7 @@ fn requested_name<'a>(
         if topic.topic.is_empty() {
             target.topic_id == topic.topic_id
         } else {
-            *target.key.0 == *topic.topic
+            *target.key.topic == *topic.topic
         }
     };
 
@@ -497,7 +501,7 @@ fn requested_name<'a>(
         .targets
         .iter()
         .find(is_topic)
-        .map(|target| &target.key.0)
+        .map(|target| &target.key.topic)
 }
 
 fn record_bytes<'a>(data: &'a PartitionData<'_>) -> &'a [u8] {

@@ -6,7 +6,7 @@ use crate::client::shared_long_polls::{LongPollStage, LongPollWaiter, SharedFetc
 use crate::consumer::options::ConsumerOptions;
 use crate::consumer::requests::{FetchTarget, fetch_request, send_fetch};
 use crate::error::Error;
-use crate::fetch_types::{Isolation, TopicPartitionKey};
+use crate::fetch_types::Isolation;
 use channel::ResponseFrame;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::PartitionData;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Duration;
-use types::Uuid;
+use types::{TopicPartition, Uuid};
 
 /// Registers an idle consumer with the long-polling fetch that a client's consumers share for one broker. Dropping this
 /// value unregisters the consumer.
@@ -22,7 +22,7 @@ pub(crate) struct IdleWaitRegistration {
     pub(crate) client: Client,
     pub(crate) group: SharedFetchKey,
     pub(crate) id: u64,
-    pub(crate) positions: BTreeMap<TopicPartitionKey, i64>,
+    pub(crate) positions: BTreeMap<TopicPartition, i64>,
     pub(crate) stage: watch::Receiver<LongPollStage>,
 }
 
@@ -30,31 +30,33 @@ impl IdleWaitRegistration {
     pub(crate) fn register(
         client: &Client,
         group: SharedFetchKey,
-        positions: BTreeMap<TopicPartitionKey, i64>,
+        positions: BTreeMap<TopicPartition, i64>,
     ) -> IdleWaitRegistration {
-        let (stage, stages) = watch::channel(LongPollStage::New);
+        let (stage_sender, stage) = watch::channel(LongPollStage::New);
+        let waiter = LongPollWaiter {
+            positions: positions.clone(),
+            stage: stage_sender,
+        };
+
         let mut groups = client.shared_long_polls().0.lock();
         let is_first = !groups.contains_key(&group);
         let waiters = groups.entry(group).or_default();
+
         let id = waiters.next_id;
         waiters.next_id += 1;
-        waiters.by_id.insert(
-            id,
-            LongPollWaiter {
-                positions: positions.clone(),
-                stage,
-            },
-        );
+        waiters.by_id.insert(id, waiter);
+
         if is_first {
             tokio::spawn(run_shared_fetch(client.clone(), group));
         }
         drop(groups);
+
         IdleWaitRegistration {
             client: client.clone(),
             group,
             id,
             positions,
-            stage: stages,
+            stage,
         }
     }
 
@@ -79,13 +81,8 @@ impl IdleWaitRegistration {
 
 impl Drop for IdleWaitRegistration {
     fn drop(&mut self) {
-        if let Some(waiters) = self
-            .client
-            .shared_long_polls()
-            .0
-            .lock()
-            .get_mut(&self.group)
-        {
+        let mut groups = self.client.shared_long_polls().0.lock();
+        if let Some(waiters) = groups.get_mut(&self.group) {
             waiters.by_id.remove(&self.id);
         }
     }
@@ -95,12 +92,13 @@ impl Drop for IdleWaitRegistration {
 pub(crate) async fn run_shared_fetch(client: Client, group: SharedFetchKey) {
     let (node, isolation) = group;
     let pool = client.new_pool();
+
     while let Some(positions) = client.shared_long_polls().next_fetch_positions(group) {
         let pause = FETCH_DELAY_PER_PARTITION * u32::try_from(positions.len()).unwrap_or(u32::MAX);
         let targets = fetch_targets(&client, positions);
         let ids = targets
             .iter()
-            .map(|target| (target.topic_id, Arc::clone(&target.key.0)))
+            .map(|target| (target.topic_id, Arc::clone(&target.key.topic)))
             .collect();
 
         let options = ConsumerOptions {
@@ -121,16 +119,17 @@ pub(crate) async fn run_shared_fetch(client: Client, group: SharedFetchKey) {
                 client.shared_long_polls().notify_all(group);
             }
         }
+
         tokio::time::sleep(pause).await;
     }
 }
 
-fn fetch_targets(client: &Client, positions: BTreeMap<TopicPartitionKey, i64>) -> Vec<FetchTarget> {
+fn fetch_targets(client: &Client, positions: BTreeMap<TopicPartition, i64>) -> Vec<FetchTarget> {
     let metadata = client.metadata();
 
-    let to_target = |(key, offset): (TopicPartitionKey, i64)| {
-        let topic = metadata.topics.get(&*key.0);
-        let partition = metadata.partition(&key.0, key.1);
+    let to_target = |(key, offset): (TopicPartition, i64)| {
+        let topic = metadata.topics.get(&*key.topic);
+        let partition = metadata.partition(&key.topic, key.partition.0);
 
         FetchTarget {
             topic_id: topic.map_or(Uuid::ZERO, |topic| topic.id),
@@ -148,14 +147,10 @@ pub(crate) fn parse_end_offsets(
     frame: &ResponseFrame<FetchRequest<'static>>,
     ids: &BTreeMap<Uuid, Arc<str>>,
     isolation: Isolation,
-) -> Result<BTreeMap<TopicPartitionKey, i64>, Error> {
+) -> Result<BTreeMap<TopicPartition, i64>, Error> {
     let response = frame.decode()?;
     Error::check_error_code("cannot wait for records", response.error_code, None)?;
-    let end = |data: &PartitionData<'_>| match (data.error_code, isolation) {
-        (0, Isolation::ReadUncommitted) => data.high_watermark,
-        (0, Isolation::ReadCommitted) => data.last_stable_offset,
-        _ => i64::MAX,
-    };
+
     let mut ends = BTreeMap::new();
     for topic in &response.responses {
         let name = if topic.topic.is_empty() {
@@ -164,14 +159,25 @@ pub(crate) fn parse_end_offsets(
             Some(Arc::from(&*topic.topic))
         };
         let Some(name) = name else { continue };
-        ends.extend(
-            topic
-                .partitions
-                .iter()
-                .map(|data| ((Arc::clone(&name), data.partition_index), end(data))),
-        );
+
+        for data in &topic.partitions {
+            let key = TopicPartition::new(Arc::clone(&name), data.partition_index);
+            ends.insert(key, end_offset(data, isolation));
+        }
     }
+
     Ok(ends)
+}
+
+fn end_offset(data: &PartitionData<'_>, isolation: Isolation) -> i64 {
+    if data.error_code != 0 {
+        return i64::MAX;
+    }
+
+    match isolation {
+        Isolation::ReadUncommitted => data.high_watermark,
+        Isolation::ReadCommitted => data.last_stable_offset,
+    }
 }
 
 /// The maximum wait time of the fetch that idle consumers share. A consumer cannot be added to a fetch that is already

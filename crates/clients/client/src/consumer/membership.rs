@@ -208,6 +208,7 @@ impl Membership {
                 Err(error) => self.handle_join_error(started, error).await?,
             }
         };
+
         self.confirmed_at = Instant::now();
         self.plan_heartbeat();
         Ok(assigned)
@@ -232,29 +233,29 @@ impl Membership {
         if self.has_partition_count_changed().await? {
             return Ok(false);
         }
-        match self.try_heartbeat().await {
-            Ok(()) => {
+
+        let Err(error) = self.try_heartbeat().await else {
+            self.confirmed_at = Instant::now();
+            return Ok(true);
+        };
+
+        match error.code() {
+            Some(ErrorCode::RebalanceInProgress) => {
                 self.confirmed_at = Instant::now();
+                self.client.heartbeat_scheduler().notify_rebalance();
+                Ok(false)
+            }
+            Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
+                self.member.clear();
+                Ok(false)
+            }
+            _ if error.is_retriable() => {
+                tracing::debug!(%error, "heartbeat failed; retrying");
+                self.coordinator = None;
+                self.next_heartbeat_at = Instant::now() + INITIAL_BACKOFF;
                 Ok(true)
             }
-            Err(error) => match error.code() {
-                Some(ErrorCode::RebalanceInProgress) => {
-                    self.confirmed_at = Instant::now();
-                    self.client.heartbeat_scheduler().notify_rebalance();
-                    Ok(false)
-                }
-                Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
-                    self.member.clear();
-                    Ok(false)
-                }
-                _ if error.is_retriable() => {
-                    tracing::debug!(%error, "heartbeat failed; retrying");
-                    self.coordinator = None;
-                    self.next_heartbeat_at = Instant::now() + INITIAL_BACKOFF;
-                    Ok(true)
-                }
-                _ => Err(error),
-            },
+            _ => Err(error),
         }
     }
 
@@ -266,11 +267,14 @@ impl Membership {
     pub async fn leave(mut self) -> Result<(), Error> {
         // A member without a member ID has not joined, so it does not need to send LeaveGroup. The exception is a
         // static member whose JoinGroup was canceled, because the coordinator knows it by its instance ID.
-        if self.member.is_empty() && !(self.has_sent_join && self.options.instance.is_some()) {
+        let is_known_by_instance_id = self.has_sent_join && self.options.instance.is_some();
+        if self.member.is_empty() && !is_known_by_instance_id {
             return Ok(());
         }
+
         let channel = self.coordinator_channel(PoolId::HEARTBEATS).await?;
         let version = channel.negotiate_version::<LeaveGroupRequest<'_>>(0..=i16::MAX)?;
+
         let mut request = LeaveGroupRequest {
             group_id: Cow::Borrowed(&self.options.group),
             ..LeaveGroupRequest::default()
@@ -284,12 +288,14 @@ impl Membership {
         } else {
             request.member_id = Cow::Borrowed(&self.member);
         }
+
         let frame = channel.send(&request, version).await?;
         let response = frame.decode()?;
-        let code = response
-            .members
-            .first()
-            .map_or(response.error_code, |member| member.error_code);
+        let code = match response.members.first() {
+            Some(member) => member.error_code,
+            None => response.error_code,
+        };
+
         match ErrorCode::from_code(code) {
             // The member's session has already expired, so it is no longer in the group.
             Some(ErrorCode::UnknownMemberId) => Ok(()),
@@ -341,9 +347,11 @@ impl Membership {
             }
             _ => {}
         }
+
         if !error.is_retriable() || started.elapsed() > self.client.options().api_timeout {
             return Err(error);
         }
+
         tracing::debug!(%error, "rejoining the group");
         tokio::time::sleep(INITIAL_BACKOFF).await;
         Ok(())
@@ -384,6 +392,7 @@ impl Membership {
     fn join_request(&self) -> Result<JoinGroupRequest<'static>, Error> {
         let metadata = self.encode_subscription()?;
         let millis = |duration: Duration| i32::try_from(duration.as_millis()).unwrap_or(i32::MAX);
+
         Ok(JoinGroupRequest {
             group_id: Cow::Owned(self.options.group.clone()),
             session_timeout_ms: millis(self.options.session_timeout),
@@ -406,6 +415,7 @@ impl Membership {
         let channel = self.coordinator_channel(*self.pool).await?;
         let request = self.join_request()?;
         self.has_sent_join = true;
+
         let version = channel.negotiate_version::<JoinGroupRequest<'_>>(1..=i16::MAX)?;
         // The coordinator responds only after all other members have joined.
         let timeout =
@@ -414,17 +424,19 @@ impl Membership {
             .send_with_timeout(&request, version, timeout)
             .await?;
         let response = frame.decode()?;
+
+        // An error response can carry the member ID too (KIP-394).
         if !response.member_id.is_empty() {
             self.member = response.member_id.to_string();
         }
         Error::check_error_code(self.error_context("join"), response.error_code, None)?;
         self.generation = response.generation_id;
-        let assignments = match response.leader == self.member {
-            true => self.perform_assignment(&response).await?,
-            false => {
-                self.subscribed_partition_counts = None;
-                Vec::new()
-            }
+
+        let assignments = if response.leader == self.member {
+            self.perform_assignment(&response).await?
+        } else {
+            self.subscribed_partition_counts = None;
+            Vec::new()
         };
         self.sync_group(&channel, assignments).await
     }
@@ -444,6 +456,7 @@ impl Membership {
             assignments,
             ..SyncGroupRequest::default()
         };
+
         let version = channel.negotiate_version::<SyncGroupRequest<'_>>(0..=i16::MAX)?;
         let timeout =
             self.client.options().channel.request_timeout + self.options.rebalance_timeout;
@@ -452,15 +465,22 @@ impl Membership {
             .await?;
         let response = frame.decode()?;
         Error::check_error_code(self.error_context("join"), response.error_code, None)?;
-        if response.assignment.is_empty() {
+
+        self.decode_assignment(&response.assignment)
+    }
+
+    fn decode_assignment(&self, bytes: &[u8]) -> Result<Assignment, Error> {
+        if bytes.is_empty() {
             return Ok(Assignment::default());
         }
-        let assigned = consumer_protocol::assignment(&response.assignment).map_err(|error| {
+
+        let assigned = consumer_protocol::assignment(bytes).map_err(|error| {
             Error::malformed(
                 self.error_context("join"),
                 format!("failed to decode the group leader's assignment: {error}"),
             )
         })?;
+
         let partitions = assigned
             .assigned_partitions
             .into_iter()
@@ -484,14 +504,21 @@ impl Membership {
             .cloned()
             .collect();
         let counts = self.count_partitions(topics).await?;
+
         // The coordinator tells a restarted static leader to skip the assignment (KIP-814). The leader then keeps the
         // current assignment, but still records the partition counts so that it notices new partitions.
-        let shares = match response.skip_assignment {
-            true => BTreeMap::new(),
-            false => self.assignor.assign(&members, &counts),
+        let assignments = if response.skip_assignment {
+            BTreeMap::new()
+        } else {
+            self.assignor.assign(&members, &counts)
         };
         self.subscribed_partition_counts = Some((counts, Instant::now()));
-        shares.into_iter().map(encode_member_assignment).collect()
+
+        let mut encoded = Vec::new();
+        for (member, assignment) in assignments {
+            encoded.push(encode_member_assignment(member, assignment)?);
+        }
+        Ok(encoded)
     }
 
     /// Decodes the subscriptions of all members.
@@ -500,6 +527,7 @@ impl Membership {
         response: &JoinGroupResponse<'_>,
     ) -> Result<BTreeMap<String, Subscription>, Error> {
         let mut members = BTreeMap::new();
+
         for member in &response.members {
             let subscription =
                 consumer_protocol::subscription(&member.metadata).map_err(|error| {
@@ -509,36 +537,10 @@ impl Membership {
                         format!("failed to decode the subscription of member {id}: {error}"),
                     )
                 })?;
-            let topics = subscription
-                .topics
-                .into_iter()
-                .map(Cow::into_owned)
-                .collect();
-            let user_data = subscription
-                .user_data
-                .map(Cow::into_owned)
-                .unwrap_or_default();
 
-            let mut owned = Vec::new();
-            for topic in subscription.owned_partitions {
-                owned.extend(
-                    topic
-                        .partitions
-                        .iter()
-                        .map(|number| (topic.topic.to_string(), *number)),
-                );
-            }
-
-            members.insert(
-                member.member_id.to_string(),
-                Subscription {
-                    topics,
-                    user_data,
-                    owned,
-                    generation: subscription.generation_id,
-                },
-            );
+            members.insert(member.member_id.to_string(), to_subscription(subscription));
         }
+
         Ok(members)
     }
 
@@ -550,7 +552,7 @@ impl Membership {
         let mut counts = BTreeMap::new();
         for topic in topics {
             let count = match self.client.refresh_topic(&topic, false).await {
-                Ok(found) => i32::try_from(found.partitions.len()).unwrap_or(i32::MAX),
+                Ok(metadata) => i32::try_from(metadata.partitions.len()).unwrap_or(i32::MAX),
                 Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => 0,
                 Err(error) => return Err(error),
             };
@@ -568,6 +570,7 @@ impl Membership {
             group_instance_id: self.group_instance_id(),
             ..HeartbeatRequest::default()
         };
+
         let frame = self.client.send(&channel, &request).await?;
         Error::check_error_code(
             self.error_context("send a heartbeat to"),
@@ -578,7 +581,7 @@ impl Membership {
 
     /// Returns whether a topic's partition count has changed since the assignment. Only the group leader checks.
     async fn has_partition_count_changed(&mut self) -> Result<bool, Error> {
-        let Some((counts, at)) = &self.subscribed_partition_counts else {
+        let Some((counts, refreshed_at)) = &self.subscribed_partition_counts else {
             return Ok(false);
         };
 
@@ -590,44 +593,59 @@ impl Membership {
                 .heartbeat_scheduler()
                 .metadata_refresh_interval()
         };
-        if at.elapsed() < interval {
+        if refreshed_at.elapsed() < interval {
             return Ok(false);
         }
 
-        let found = self.count_partitions(counts.keys().cloned()).await?;
-        let has_grown = found != *counts;
-        self.subscribed_partition_counts = Some((found, Instant::now()));
-        Ok(has_grown)
+        let current_counts = self.count_partitions(counts.keys().cloned()).await?;
+        let has_changed = current_counts != *counts;
+        self.subscribed_partition_counts = Some((current_counts, Instant::now()));
+        Ok(has_changed)
+    }
+}
+
+fn to_subscription(decoded: ConsumerProtocolSubscription<'_>) -> Subscription {
+    let mut owned = Vec::new();
+    for topic in decoded.owned_partitions {
+        for partition in topic.partitions {
+            owned.push((topic.topic.to_string(), partition));
+        }
+    }
+
+    Subscription {
+        topics: decoded.topics.into_iter().map(Cow::into_owned).collect(),
+        user_data: decoded.user_data.map(Cow::into_owned).unwrap_or_default(),
+        owned,
+        generation: decoded.generation_id,
     }
 }
 
 /// Encodes a member's assignment for SyncGroup.
 fn encode_member_assignment(
-    (member, share): (String, Assignment),
+    member: String,
+    assignment: Assignment,
 ) -> Result<SyncGroupRequestAssignment<'static>, Error> {
-    let to_topic_partition = |(topic, partitions)| TopicPartition {
-        topic: Cow::Owned(topic),
-        partitions,
+    let mut message = ConsumerProtocolAssignment {
+        assigned_partitions: Vec::new(),
+        user_data: None,
     };
-    let assigned_partitions = share
-        .partitions
-        .into_iter()
-        .map(to_topic_partition)
-        .collect();
-    let user_data = Some(share.user_data)
-        .filter(|bytes| !bytes.is_empty())
-        .map(Cow::Owned);
-    let value = ConsumerProtocolAssignment {
-        assigned_partitions,
-        user_data,
-    };
-    let bytes = consumer_protocol::assignment_bytes(&value, CONSUMER_PROTOCOL_VERSION).map_err(
-        |error| {
-            Error::Invalid(format!(
-                "failed to encode the assignment of member {member}: {error}"
-            ))
-        },
-    )?;
+    for (topic, partitions) in assignment.partitions {
+        message.assigned_partitions.push(TopicPartition {
+            topic: Cow::Owned(topic),
+            partitions,
+        });
+    }
+    if !assignment.user_data.is_empty() {
+        message.user_data = Some(Cow::Owned(assignment.user_data));
+    }
+
+    let encoded = consumer_protocol::assignment_bytes(&message, CONSUMER_PROTOCOL_VERSION);
+    let bytes = encoded.map_err(|error| {
+        Error::Invalid(format!(
+            "failed to encode the assignment of member {member}: {error}"
+        ))
+    })?;
+
     Ok(SyncGroupRequestAssignment {
         member_id: Cow::Owned(member),
         assignment: Cow::Owned(bytes),

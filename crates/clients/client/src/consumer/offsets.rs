@@ -90,6 +90,7 @@ impl Client {
         isolation: Isolation,
     ) -> Result<(i64, i64), Error> {
         let context = format!("cannot look up an offset of {topic}-{partition}");
+
         let partitions = vec![ListOffsetsPartition {
             partition_index: partition,
             timestamp,
@@ -101,9 +102,11 @@ impl Client {
             ..ListOffsetsTopic::default()
         }];
         let request = self.list_offsets_request(topics, isolation);
+
         let send = async |channel| {
             let frame = self.send(&channel, &request).await?;
             let response = frame.decode()?;
+
             let result = response
                 .topics
                 .first()
@@ -112,6 +115,7 @@ impl Client {
             Error::check_error_code(&*context, result.error_code, None)?;
             Ok((result.offset, result.timestamp))
         };
+
         self.send_to_leader(&context, topic, partition, send).await
     }
 
@@ -128,35 +132,41 @@ impl Client {
         isolation: Isolation,
     ) -> Result<BTreeMap<(&'p str, i32), i64>, Error> {
         let mut by_leader: BTreeMap<i32, Vec<(&'p str, i32)>> = BTreeMap::new();
-        for tp in partitions {
+        for &(topic, partition) in partitions {
+            let leader = self.leader(topic, partition).await?;
             by_leader
-                .entry(self.leader(tp.0, tp.1).await?)
+                .entry(leader)
                 .or_default()
-                .push(*tp);
+                .push((topic, partition));
         }
-        let mut found = BTreeMap::new();
+
+        let mut offsets = BTreeMap::new();
         for (node, mut topic_partitions) in by_leader {
             topic_partitions.sort_unstable();
             match self
                 .request_offsets(node, &topic_partitions, timestamp, isolation)
                 .await
             {
-                Ok(offsets) => found.extend(offsets),
+                Ok(leader_offsets) => offsets.extend(leader_offsets),
                 Err(error) if error.is_retriable() => {
                     tracing::debug!(%error, "batched offset lookup failed; retrying per partition")
                 }
                 Err(error) => return Err(error),
             }
         }
-        for tp in partitions {
-            if !found.contains_key(tp) {
-                found.insert(
-                    *tp,
-                    self.list_offset(tp.0, tp.1, timestamp, isolation).await?.0,
-                );
+
+        for &(topic, partition) in partitions {
+            if offsets.contains_key(&(topic, partition)) {
+                continue;
             }
+
+            let (offset, _) = self
+                .list_offset(topic, partition, timestamp, isolation)
+                .await?;
+            offsets.insert((topic, partition), offset);
         }
-        Ok(found)
+
+        Ok(offsets)
     }
 
     /// Requests the offsets of `topic_partitions`, which must be sorted, from one leader. Partitions with errors are
@@ -168,39 +178,30 @@ impl Client {
         timestamp: i64,
         isolation: Isolation,
     ) -> Result<Vec<((&'p str, i32), i64)>, Error> {
-        let mut topics: Vec<ListOffsetsTopic<'_>> = Vec::new();
-        for (topic, partition) in topic_partitions {
-            let request_partition = ListOffsetsPartition {
-                partition_index: *partition,
-                timestamp,
-                ..ListOffsetsPartition::default()
-            };
-            match topics.last_mut().filter(|last| last.name == *topic) {
-                Some(last) => last.partitions.push(request_partition),
-                None => topics.push(ListOffsetsTopic {
-                    name: Cow::Borrowed(topic),
-                    partitions: vec![request_partition],
-                    ..ListOffsetsTopic::default()
-                }),
-            }
-        }
+        let topics = list_offsets_topics(topic_partitions, timestamp);
         let request = self.list_offsets_request(topics, isolation);
+
         let channel = self.channel(PoolId::SHARED, node).await?;
         let frame = self.send(&channel, &request).await?;
         let response = frame.decode()?;
-        let mut found = Vec::new();
+
+        let mut offsets = Vec::new();
         for topic in &response.topics {
-            for one in topic.partitions.iter().filter(|one| one.error_code == 0) {
-                let request_partition = topic_partitions
-                    .binary_search_by(|known| known.cmp(&(&*topic.name, one.partition_index)));
-                found.extend(
-                    request_partition
-                        .ok()
-                        .map(|at| (topic_partitions[at], one.offset)),
-                );
+            for result in &topic.partitions {
+                if result.error_code != 0 {
+                    continue;
+                }
+
+                // The result must borrow the topic name from the caller, not from the response.
+                let key = (&*topic.name, result.partition_index);
+                if let Ok(index) =
+                    topic_partitions.binary_search_by(|requested| requested.cmp(&key))
+                {
+                    offsets.push((topic_partitions[index], result.offset));
+                }
             }
         }
-        Ok(found)
+        Ok(offsets)
     }
 
     fn list_offsets_request<'t>(
@@ -229,15 +230,40 @@ impl Client {
         partition: i32,
         isolation: Isolation,
     ) -> Result<(i64, i64), Error> {
-        let start = self
+        let (start, _) = self
             .list_offset(topic, partition, EARLIEST_TIMESTAMP, isolation)
-            .await?
-            .0;
-        Ok((
-            start,
-            self.list_offset(topic, partition, LATEST_TIMESTAMP, isolation)
-                .await?
-                .0,
-        ))
+            .await?;
+        let (end, _) = self
+            .list_offset(topic, partition, LATEST_TIMESTAMP, isolation)
+            .await?;
+
+        Ok((start, end))
     }
+}
+
+/// Groups `topic_partitions`, which must be sorted, by topic.
+fn list_offsets_topics<'p>(
+    topic_partitions: &[(&'p str, i32)],
+    timestamp: i64,
+) -> Vec<ListOffsetsTopic<'p>> {
+    let mut topics: Vec<ListOffsetsTopic<'_>> = Vec::new();
+
+    for (topic, partition) in topic_partitions {
+        let request_partition = ListOffsetsPartition {
+            partition_index: *partition,
+            timestamp,
+            ..ListOffsetsPartition::default()
+        };
+
+        match topics.last_mut() {
+            Some(last) if last.name == *topic => last.partitions.push(request_partition),
+            _ => topics.push(ListOffsetsTopic {
+                name: Cow::Borrowed(topic),
+                partitions: vec![request_partition],
+                ..ListOffsetsTopic::default()
+            }),
+        }
+    }
+
+    topics
 }

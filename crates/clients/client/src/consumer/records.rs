@@ -2,7 +2,7 @@
 
 use super::options::ConsumerOptions;
 use crate::error::Error;
-use crate::fetch_types::{Discontinuity, Isolation, TopicPartitionKey};
+use crate::fetch_types::{Discontinuity, Isolation};
 use channel::ResponseFrame;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::PartitionData;
@@ -11,11 +11,12 @@ use record::{BatchHeader, BatchView, RecordView};
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
+use types::TopicPartition;
 
 /// One partition's part of a fetch response, and the position it was fetched from.
 pub(super) struct FetchedPartition<'a, 'r> {
     pub(super) frame: &'a Arc<ResponseFrame<FetchRequest<'static>>>,
-    pub(super) key: &'a TopicPartitionKey,
+    pub(super) key: &'a TopicPartition,
     pub(super) data: &'a PartitionData<'r>,
     pub(super) bytes: &'a [u8],
     pub(super) position: i64,
@@ -27,6 +28,13 @@ pub(super) struct ReadEpoch {
     pub(super) epoch: i32,
     /// The offset from which records of this epoch were read.
     pub(super) since_offset: i64,
+}
+
+/// A transaction that the broker reports as aborted. Sorts by first offset.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct AbortedTransaction {
+    first_offset: i64,
+    producer_id: i64,
 }
 
 /// Fetched records of one partition, in offset order and still in wire format.
@@ -45,7 +53,8 @@ pub struct PartitionRecords {
     range: Range<usize>,
     position: i64,
     next_offset: i64,
-    aborted: Vec<(i64, i64)>,
+    /// Sorted by first offset.
+    aborted: Vec<AbortedTransaction>,
     max_decompressed_bytes: usize,
     check_crcs: bool,
 }
@@ -81,33 +90,29 @@ impl PartitionRecords {
         if complete_len == 0 && !rest.is_empty() {
             // The response has bytes but no complete batch. Since KIP-74, a broker always returns the first batch in
             // full, so the data must be corrupt.
-            let reason = BatchHeader::parse(rest)
-                .err()
-                .map_or("the batch is truncated".to_owned(), |error| {
-                    error.to_string()
-                });
+            let reason = match BatchHeader::parse(rest) {
+                Ok(_) => "the batch is truncated".to_owned(),
+                Err(error) => error.to_string(),
+            };
             return Err(corruption_error(fetched.key, fetched.position, reason));
         }
+
+        // The batches borrow from the frame, so the difference of the addresses is their position in it.
         let body = fetched.frame.body().as_ptr() as usize;
         let start = if complete_len == 0 {
             0
         } else {
             fetched.bytes.as_ptr() as usize - body
         };
+
         let aborted = match options.isolation {
             Isolation::ReadUncommitted => Vec::new(),
-            Isolation::ReadCommitted => {
-                let aborted = fetched.data.aborted_transactions.iter().flatten();
-                let mut aborted: Vec<_> = aborted
-                    .map(|txn| (txn.first_offset, txn.producer_id))
-                    .collect();
-                aborted.sort_unstable();
-                aborted
-            }
+            Isolation::ReadCommitted => aborted_transactions(fetched.data),
         };
+
         Ok(PartitionRecords {
-            topic: Arc::clone(&fetched.key.0),
-            partition: fetched.key.1,
+            topic: Arc::clone(&fetched.key.topic),
+            partition: fetched.key.partition.0,
             high_watermark: fetched.data.high_watermark,
             discontinuity: None,
             last_epoch,
@@ -185,15 +190,17 @@ impl PartitionRecords {
         &self,
         mut visit: impl FnMut(&BatchView<'_>) -> Result<ControlFlow<()>, record::BatchError>,
     ) -> Result<(), Error> {
-        let key = (Arc::clone(&self.topic), self.partition);
+        let key = TopicPartition::new(Arc::clone(&self.topic), self.partition);
         let mut scratch = Vec::new();
         let mut rest = self.bytes();
-        let mut aborted = self.aborted.iter().peekable();
-        let mut aborting = BTreeSet::new();
+        let mut upcoming_aborts = self.aborted.iter().peekable();
+        let mut aborted_producers = BTreeSet::new();
+
         while !rest.is_empty() {
             let (batch, after) = BatchView::parse(rest)
                 .map_err(|error| corruption_error(&key, self.position, error.to_string()))?;
             rest = after;
+
             let header = &batch.header;
             let damaged = |error: record::BatchError| {
                 Error::unreadable_batch(&self.topic, self.partition, header.base_offset.0, &error)
@@ -201,26 +208,41 @@ impl PartitionRecords {
             if self.check_crcs {
                 batch.verify_crc().map_err(damaged)?;
             }
-            while let Some((_, producer)) =
-                aborted.next_if(|(first, _)| *first <= header.last_offset().0)
+
+            // A producer's batches are aborted from the first offset of its transaction until its abort marker.
+            while let Some(aborted) =
+                upcoming_aborts.next_if(|aborted| aborted.first_offset <= header.last_offset().0)
             {
-                aborting.insert(*producer);
+                aborted_producers.insert(aborted.producer_id);
             }
             if header.is_control() {
                 if is_abort(&batch, &mut scratch, self.max_decompressed_bytes).map_err(damaged)? {
-                    aborting.remove(&header.producer_id.0);
+                    aborted_producers.remove(&header.producer_id.0);
                 }
                 continue;
             }
-            if header.is_transactional() && aborting.contains(&header.producer_id.0) {
+            if header.is_transactional() && aborted_producers.contains(&header.producer_id.0) {
                 continue;
             }
+
             if visit(&batch).map_err(damaged)?.is_break() {
                 break;
             }
         }
+
         Ok(())
     }
+}
+
+fn aborted_transactions(data: &PartitionData<'_>) -> Vec<AbortedTransaction> {
+    let reported = data.aborted_transactions.iter().flatten();
+    let mut aborted = Vec::from_iter(reported.map(|transaction| AbortedTransaction {
+        first_offset: transaction.first_offset,
+        producer_id: transaction.producer_id,
+    }));
+
+    aborted.sort_unstable();
+    aborted
 }
 
 fn is_abort(
@@ -228,14 +250,17 @@ fn is_abort(
     scratch: &mut Vec<u8>,
     bytes_max: usize,
 ) -> Result<bool, record::BatchError> {
-    let first = batch.records(scratch, bytes_max)?.next().transpose()?;
-    Ok(first.and_then(|record| ControlType::from_key(record.key?)) == Some(ControlType::Abort))
+    let Some(marker) = batch.records(scratch, bytes_max)?.next().transpose()? else {
+        return Ok(false);
+    };
+
+    Ok(marker.key.and_then(ControlType::from_key) == Some(ControlType::Abort))
 }
 
-fn corruption_error(key: &TopicPartitionKey, offset: i64, reason: String) -> Error {
+fn corruption_error(key: &TopicPartition, offset: i64, reason: String) -> Error {
     Error::Corrupt {
-        topic: key.0.to_string(),
-        partition: key.1,
+        topic: key.topic.to_string(),
+        partition: key.partition.0,
         offset,
         reason,
     }

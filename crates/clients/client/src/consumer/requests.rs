@@ -3,7 +3,7 @@
 use super::options::ConsumerOptions;
 use crate::client::{Client, PoolId};
 use crate::error::Error;
-use crate::fetch_types::{Isolation, TopicPartitionKey};
+use crate::fetch_types::Isolation;
 use channel::ResponseFrame;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::offset_for_leader_epoch_request::{
@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Duration;
-use types::Uuid;
+use types::{TopicPartition, Uuid};
 
 /// First Fetch version that returns record batches (format v2).
 const RECORD_BATCH_MIN_VERSION: i16 = 4;
@@ -28,7 +28,7 @@ pub(super) type FetchFrame = ResponseFrame<FetchRequest<'static>>;
 /// What a fetch asks of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FetchTarget {
-    pub(super) key: TopicPartitionKey,
+    pub(super) key: TopicPartition,
     pub(super) topic_id: Uuid,
     pub(super) leader_epoch: i32,
     pub(super) offset: i64,
@@ -43,7 +43,7 @@ impl FetchTarget {
 /// Asks the leader of `leader_epoch` where `epoch` ends in its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct EpochQuery {
-    pub(super) key: TopicPartitionKey,
+    pub(super) key: TopicPartition,
     pub(super) leader_epoch: i32,
     pub(super) epoch: i32,
 }
@@ -56,7 +56,7 @@ pub(super) struct EpochEnd {
 }
 
 /// The answer to each [`EpochQuery`], which is `None` if the leader cannot tell.
-pub(super) type EpochEnds = BTreeMap<TopicPartitionKey, Result<Option<EpochEnd>, Error>>;
+pub(super) type EpochEnds = BTreeMap<TopicPartition, Result<Option<EpochEnd>, Error>>;
 
 /// Builds a fetch without a session. `targets` must be sorted by topic.
 pub(super) fn fetch_request(
@@ -64,7 +64,7 @@ pub(super) fn fetch_request(
     targets: &[FetchTarget],
 ) -> FetchRequest<'static> {
     let to_partition = |target: &FetchTarget| FetchPartition {
-        partition: target.key.1,
+        partition: target.key.partition.0,
         current_leader_epoch: target.leader_epoch,
         fetch_offset: target.offset,
         partition_max_bytes: options.partition_bytes,
@@ -72,7 +72,7 @@ pub(super) fn fetch_request(
     };
 
     let to_topic = |same_topic: &[FetchTarget]| FetchTopic {
-        topic: Cow::Owned(same_topic[0].key.0.to_string()),
+        topic: Cow::Owned(same_topic[0].key.topic.to_string()),
         topic_id: same_topic[0].topic_id,
         partitions: same_topic.iter().map(to_partition).collect(),
         ..FetchTopic::default()
@@ -91,7 +91,7 @@ pub(super) fn fetch_request(
 
 /// Returns whether two targets have the same topic. Its ID differs while only one has noticed that it was recreated.
 pub(super) fn is_same_topic(a: &FetchTarget, b: &FetchTarget) -> bool {
-    a.topic_id == b.topic_id && a.key.0 == b.key.0
+    a.topic_id == b.topic_id && a.key.topic == b.key.topic
 }
 
 /// Sends a fetch. `has_topic_ids` says whether all of its topics, and those of its session, have a known ID.
@@ -150,9 +150,15 @@ pub(super) async fn request_epoch_ends(
                 end_offset: answer.end_offset,
             };
 
-            let result = Error::check_error_code(context, answer.error_code, None);
-            let result = result.map(|()| (end.end_offset >= 0).then_some(end));
-            ends.insert((Arc::clone(&name), answer.partition), result);
+            let result = match Error::check_error_code(context, answer.error_code, None) {
+                Ok(()) if end.end_offset >= 0 => Ok(Some(end)),
+                Ok(()) => Ok(None),
+                Err(error) => Err(error),
+            };
+            ends.insert(
+                TopicPartition::new(Arc::clone(&name), answer.partition),
+                result,
+            );
         }
     }
 
@@ -161,16 +167,16 @@ pub(super) async fn request_epoch_ends(
 
 fn epoch_request(queries: &[EpochQuery]) -> OffsetForLeaderEpochRequest<'_> {
     let to_partition = |query: &EpochQuery| OffsetForLeaderPartition {
-        partition: query.key.1,
+        partition: query.key.partition.0,
         current_leader_epoch: query.leader_epoch,
         leader_epoch: query.epoch,
         ..OffsetForLeaderPartition::default()
     };
 
     let mut topics = Vec::new();
-    for same_topic in queries.chunk_by(|a, b| a.key.0 == b.key.0) {
+    for same_topic in queries.chunk_by(|a, b| a.key.topic == b.key.topic) {
         topics.push(OffsetForLeaderTopic {
-            topic: Cow::Borrowed(&same_topic[0].key.0),
+            topic: Cow::Borrowed(&same_topic[0].key.topic),
             partitions: same_topic.iter().map(to_partition).collect(),
             ..OffsetForLeaderTopic::default()
         });

@@ -65,9 +65,12 @@ impl FetchSession {
         removed.retain(|target| find(&self.targets, target).is_none());
 
         let to_forgotten = |same_topic: &[FetchTarget]| ForgottenTopic {
-            topic: Cow::Owned(same_topic[0].key.0.to_string()),
+            topic: Cow::Owned(same_topic[0].key.topic.to_string()),
             topic_id: same_topic[0].topic_id,
-            partitions: same_topic.iter().map(|target| target.key.1).collect(),
+            partitions: same_topic
+                .iter()
+                .map(|target| target.key.partition.0)
+                .collect(),
             ..ForgottenTopic::default()
         };
 
@@ -107,7 +110,8 @@ fn find<'a>(sorted: &'a [FetchTarget], target: &FetchTarget) -> Option<&'a Fetch
         .binary_search_by(|other| other.key.cmp(&target.key))
         .ok()?;
 
-    Some(&sorted[index]).filter(|found| found.topic_id == target.topic_id)
+    let entry = &sorted[index];
+    (entry.topic_id == target.topic_id).then_some(entry)
 }
 
 /// Rotates the order of topics and partitions in a fetch request by `rotation` steps. A broker fills its response in
@@ -126,11 +130,11 @@ fn rotate_partitions(topics: &mut [FetchTopic<'_>], rotation: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use types::Uuid;
+    use types::{TopicPartition, Uuid};
 
     fn targets(topic: &str, count: i32) -> Vec<FetchTarget> {
         let target = |partition| FetchTarget {
-            key: (topic.into(), partition),
+            key: TopicPartition::new(topic, partition),
             topic_id: Uuid(1),
             leader_epoch: 0,
             offset: 0,

@@ -150,22 +150,27 @@ impl StreamsMembership {
         stored: &BTreeMap<StreamsTask, i64>,
     ) -> Result<StreamsAssignment, Error> {
         let mut retry = self.client.new_retry_state();
+
         loop {
-            if std::mem::take(&mut self.has_missed_response)
-                || self.epoch == JOIN_GROUP_MEMBER_EPOCH
-            {
-                (self.epoch, self.assigned) =
-                    (JOIN_GROUP_MEMBER_EPOCH, StreamsAssignment::default());
+            // A member that has missed a response must join again, because only then is its assignment resent.
+            if self.has_missed_response || self.epoch == JOIN_GROUP_MEMBER_EPOCH {
+                self.has_missed_response = false;
+                self.epoch = JOIN_GROUP_MEMBER_EPOCH;
+                self.assigned = StreamsAssignment::default();
             }
             self.owned.clone_from(&self.assigned);
-            match self.send_heartbeat(Some(stored)).await {
-                Ok(()) if self.epoch != JOIN_GROUP_MEMBER_EPOCH && self.assigned == self.owned => {
-                    break;
-                }
-                Ok(()) => {}
-                Err(error) => retry.back_off(&self.error_context("join"), error).await?,
+
+            if let Err(error) = self.send_heartbeat(Some(stored)).await {
+                retry.back_off(&self.error_context("join"), error).await?;
+                continue;
+            }
+
+            let has_joined = self.epoch != JOIN_GROUP_MEMBER_EPOCH;
+            if has_joined && self.assigned == self.owned {
+                break;
             }
         }
+
         self.fast_heartbeats_until = Instant::now() + 2 * self.interval;
         self.plan_heartbeat();
         Ok(self.assigned.clone())
@@ -205,15 +210,12 @@ impl StreamsMembership {
             return Ok(());
         }
         self.epoch = JOIN_GROUP_MEMBER_EPOCH;
+
         let channel = self.coordinator_channel().await?;
-        let frame = self
-            .client
-            .send(
-                &channel,
-                &self.base_heartbeat_request(LEAVE_GROUP_MEMBER_EPOCH),
-            )
-            .await?;
+        let request = self.base_heartbeat_request(LEAVE_GROUP_MEMBER_EPOCH);
+        let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
+
         match ErrorCode::from_code(response.error_code) {
             // The member is already out of the group, because its session has expired or it never joined.
             Some(ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound) => Ok(()),
@@ -230,12 +232,13 @@ impl StreamsMembership {
         let is_eager = self.is_assignment_delayed
             || self.topology_not_ready_since.is_some()
             || now < self.fast_heartbeats_until;
-        self.next_heartbeat_at = now
-            + if is_eager {
-                self.interval.min(FAST_HEARTBEAT_INTERVAL)
-            } else {
-                self.interval
-            };
+
+        let interval = if is_eager {
+            self.interval.min(FAST_HEARTBEAT_INTERVAL)
+        } else {
+            self.interval
+        };
+        self.next_heartbeat_at = now + interval;
     }
 
     fn error_context(&self, action: &str) -> String {
@@ -267,14 +270,15 @@ impl StreamsMembership {
         let channel = self.coordinator_channel().await?;
         let request = self.heartbeat_request(stored);
         self.has_sent_heartbeat = true;
+
         // Assume the worst until a response arrives: mark the response as missed and clear the cached coordinator. Both
         // fields are restored after a successful response.
-        let before = (
-            std::mem::replace(&mut self.has_missed_response, true),
-            self.coordinator.take(),
-        );
+        let had_missed_response = std::mem::replace(&mut self.has_missed_response, true);
+        let coordinator = self.coordinator.take();
+
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
+
         let code = ErrorCode::from_code(response.error_code);
         let is_fenced = matches!(
             code,
@@ -288,17 +292,17 @@ impl StreamsMembership {
             self.epoch = JOIN_GROUP_MEMBER_EPOCH;
             return Ok(());
         }
-        let context = self.error_context(if self.epoch == JOIN_GROUP_MEMBER_EPOCH {
+
+        let action = if self.epoch == JOIN_GROUP_MEMBER_EPOCH {
             "join"
         } else {
             "send a heartbeat to"
-        });
-        Error::check_error_code(
-            context,
-            response.error_code,
-            response.error_message.as_deref(),
-        )?;
-        (self.has_missed_response, self.coordinator) = before;
+        };
+        let message = response.error_message.as_deref();
+        Error::check_error_code(self.error_context(action), response.error_code, message)?;
+
+        self.has_missed_response = had_missed_response;
+        self.coordinator = coordinator;
         self.apply_response(&response)
     }
 
@@ -315,19 +319,14 @@ impl StreamsMembership {
         &self,
         stored: Option<&BTreeMap<StreamsTask, i64>>,
     ) -> StreamsGroupHeartbeatRequest<'static> {
-        let offset = |((subtopology, partition), offset): (&StreamsTask, &i64)| TaskOffset {
-            subtopology_id: Cow::Owned(subtopology.clone()),
-            partition: *partition,
-            offset: *offset,
-            ..TaskOffset::default()
-        };
         let mut request = StreamsGroupHeartbeatRequest {
             active_tasks: Some(to_task_ids(&self.owned.active)),
             standby_tasks: Some(to_task_ids(&self.owned.standby)),
             warmup_tasks: Some(to_task_ids(&self.owned.warmup)),
-            task_offsets: stored.map(|stored| stored.iter().map(offset).collect()),
+            task_offsets: stored.map(to_task_offsets),
             ..self.base_heartbeat_request(self.epoch)
         };
+
         if self.epoch == JOIN_GROUP_MEMBER_EPOCH {
             request.rebalance_timeout_ms =
                 i32::try_from(self.options.rebalance_timeout.as_millis()).unwrap_or(i32::MAX);
@@ -335,6 +334,7 @@ impl StreamsMembership {
             request.topology = Some(self.options.topology.clone());
             request.client_tags = Some(Vec::new());
         }
+
         request
     }
 
@@ -344,6 +344,7 @@ impl StreamsMembership {
     ) -> Result<(), Error> {
         self.epoch = response.member_epoch;
         self.interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
+
         // Null task lists mean that the assignment is unchanged.
         if response.active_tasks.is_some() {
             self.assigned = StreamsAssignment {
@@ -352,59 +353,87 @@ impl StreamsMembership {
                 warmup: tasks_from_ids(response.warmup_tasks.as_deref()),
             };
         }
+
         self.apply_status(response.status.as_deref().unwrap_or_default())
     }
 
     /// Handles the status codes in a heartbeat response. If the coordinator reports that the topology cannot run, this
     /// returns an error only once that status has lasted longer than the API timeout. The status may be temporary,
     /// because the coordinator may not know about a newly created topic yet.
-    fn apply_status(&mut self, all: &[response::Status<'_>]) -> Result<(), Error> {
-        self.is_assignment_delayed = all
+    fn apply_status(&mut self, statuses: &[response::Status<'_>]) -> Result<(), Error> {
+        self.is_assignment_delayed = statuses
             .iter()
             .any(|status| status.status_code == STATUS_ASSIGNMENT_DELAYED);
-        let shutdown = all
+
+        let not_ready_codes = STATUS_STALE_TOPOLOGY..=STATUS_MISSING_INTERNAL_TOPICS;
+        let not_ready = statuses
             .iter()
-            .find(|status| status.status_code == SHUTDOWN_APPLICATION);
-        let unready = all.iter().find(|status| {
-            (STATUS_STALE_TOPOLOGY..=STATUS_MISSING_INTERNAL_TOPICS).contains(&status.status_code)
-        });
-        self.topology_not_ready_since =
-            unready.map(|_| self.topology_not_ready_since.unwrap_or_else(Instant::now));
-        let has_lasted = self
-            .topology_not_ready_since
-            .is_some_and(|since| since.elapsed() > self.client.options().api_timeout);
-        match shutdown.or(unready.filter(|_| has_lasted)) {
-            Some(status) => Err(Error::Invalid(format!(
-                "{}: {}",
-                self.error_context("run tasks in"),
-                status.status_detail
-            ))),
-            None => Ok(()),
+            .find(|status| not_ready_codes.contains(&status.status_code));
+        if not_ready.is_none() {
+            self.topology_not_ready_since = None;
+        } else if self.topology_not_ready_since.is_none() {
+            self.topology_not_ready_since = Some(Instant::now());
         }
+
+        if let Some(status) = statuses
+            .iter()
+            .find(|status| status.status_code == SHUTDOWN_APPLICATION)
+        {
+            return Err(self.status_error(status));
+        }
+
+        if let Some(status) = not_ready
+            && let Some(since) = self.topology_not_ready_since
+            && since.elapsed() > self.client.options().api_timeout
+        {
+            return Err(self.status_error(status));
+        }
+
+        Ok(())
+    }
+
+    fn status_error(&self, status: &response::Status<'_>) -> Error {
+        let context = self.error_context("run tasks in");
+        Error::Invalid(format!("{context}: {}", status.status_detail))
     }
 }
 
+fn to_task_offsets(stored: &BTreeMap<StreamsTask, i64>) -> Vec<TaskOffset<'static>> {
+    let offsets = stored
+        .iter()
+        .map(|((subtopology, partition), offset)| TaskOffset {
+            subtopology_id: Cow::Owned(subtopology.clone()),
+            partition: *partition,
+            offset: *offset,
+            ..TaskOffset::default()
+        });
+    offsets.collect()
+}
+
 fn to_task_ids(tasks: &BTreeSet<StreamsTask>) -> Vec<TaskIds<'static>> {
-    let mut listed: BTreeMap<&String, Vec<i32>> = BTreeMap::new();
-    tasks.iter().for_each(|(subtopology, partition)| {
-        listed.entry(subtopology).or_default().push(*partition)
-    });
-    let to_task_ids = |(id, partitions): (&String, _)| TaskIds {
+    let mut by_subtopology: BTreeMap<&String, Vec<i32>> = BTreeMap::new();
+    for (subtopology, partition) in tasks {
+        by_subtopology
+            .entry(subtopology)
+            .or_default()
+            .push(*partition);
+    }
+
+    let task_ids = by_subtopology.into_iter().map(|(id, partitions)| TaskIds {
         subtopology_id: Cow::Owned(id.clone()),
         partitions,
         ..TaskIds::default()
-    };
-    listed.into_iter().map(to_task_ids).collect()
+    });
+    task_ids.collect()
 }
 
 fn tasks_from_ids(listed: Option<&[response::TaskIds<'_>]>) -> BTreeSet<StreamsTask> {
-    let listed = listed.unwrap_or_default().iter();
-    listed
-        .flat_map(|task_ids| {
-            task_ids
-                .partitions
-                .iter()
-                .map(|partition| (task_ids.subtopology_id.to_string(), *partition))
-        })
-        .collect()
+    let mut tasks = BTreeSet::new();
+
+    for task_ids in listed.unwrap_or_default() {
+        for partition in &task_ids.partitions {
+            tasks.insert((task_ids.subtopology_id.to_string(), *partition));
+        }
+    }
+    tasks
 }

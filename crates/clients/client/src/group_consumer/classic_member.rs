@@ -130,11 +130,9 @@ impl ClassicMember {
 
         let mut assigned = Partitions::new();
         for (topic, partitions) in assignment.partitions {
-            assigned.extend(
-                partitions
-                    .into_iter()
-                    .map(|partition| (topic.clone(), partition)),
-            );
+            for partition in partitions {
+                assigned.insert((topic.clone(), partition));
+            }
         }
         Ok(assigned)
     }
@@ -205,9 +203,8 @@ impl ClassicMember {
         let Some(pattern) = &self.pattern else {
             return Ok(false);
         };
-        if self
-            .topics_listed_at
-            .is_some_and(|at| at.elapsed() < PATTERN_REFRESH_INTERVAL)
+        if let Some(listed_at) = self.topics_listed_at
+            && listed_at.elapsed() < PATTERN_REFRESH_INTERVAL
         {
             return Ok(false);
         }

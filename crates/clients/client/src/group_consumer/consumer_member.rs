@@ -118,12 +118,12 @@ impl ConsumerMember {
         assignment: &Assignment,
         handoff: &SharedHandoff,
     ) -> Result<(), Error> {
-        let is_known = |id| self.topic_ids.values().any(|known| *known == id);
-        if !assignment
+        let is_known = |id| self.topic_ids.values().any(|known_id| *known_id == id);
+        let knows_all_topics = assignment
             .topic_partitions
             .iter()
-            .all(|topic| is_known(topic.topic_id))
-        {
+            .all(|topic| is_known(topic.topic_id));
+        if !knows_all_topics {
             self.learn_topic_ids(assignment).await?;
         }
 
@@ -170,12 +170,9 @@ impl ConsumerMember {
         }
 
         let session_timeout = self.options.session_timeout;
-        match tokio::time::timeout(
-            session_timeout,
-            self.send_with_retries(owned, Duration::MAX),
-        )
-        .await
-        {
+        let request = self.send_with_retries(owned, Duration::MAX);
+
+        match tokio::time::timeout(session_timeout, request).await {
             Ok(Ok(heartbeat)) => Ok(Some(heartbeat)),
             Ok(Err(error)) if !is_removal(&error) => Err(error),
             Ok(Err(_)) | Err(_) => Ok(None),

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use types::{ErrorCode, Uuid};
 
 const COMMIT_CONTEXT: &str = "cannot commit offsets";
+const UNKNOWN_LEADER_EPOCH: i32 = -1;
 
 /// An offset, and the log that it belongs to.
 #[derive(Clone, Copy, Debug)]
@@ -65,23 +66,21 @@ pub(super) async fn find_start_positions(
             options.start
         };
 
-        let (offset, leader_epoch) = match committed.get(key) {
-            Some(committed) => (committed.offset, committed.leader_epoch),
-            None => (
-                client
-                    .resolve_start(topic, *partition, start, isolation)
-                    .await?,
-                -1,
-            ),
-        };
-        positions.insert(
-            key.clone(),
-            LogPosition {
-                offset,
-                leader_epoch,
+        let position = match committed.get(key) {
+            Some(committed) => LogPosition {
+                offset: committed.offset,
+                leader_epoch: committed.leader_epoch,
                 topic_id,
             },
-        );
+            None => LogPosition {
+                offset: client
+                    .resolve_start(topic, *partition, start, isolation)
+                    .await?,
+                leader_epoch: UNKNOWN_LEADER_EPOCH,
+                topic_id,
+            },
+        };
+        positions.insert(key.clone(), position);
     }
 
     Ok(positions)
@@ -97,8 +96,8 @@ async fn try_fetch_offsets(
     let topic_ids = current_topic_ids(client, partitions.clone()).await?;
 
     let mut topics = Vec::new();
-    for same_topic in partitions.chunk_by(|a, b| a.0 == b.0) {
-        let name = &same_topic[0].0;
+    for same_topic in partitions.chunk_by(|(topic, _), (next_topic, _)| topic == next_topic) {
+        let (name, _) = same_topic[0];
 
         let Some(&topic_id) = topic_ids.get(name) else {
             let code = ErrorCode::UnknownTopicOrPartition.code();
@@ -112,7 +111,7 @@ async fn try_fetch_offsets(
         topics.push(OffsetFetchRequestTopics {
             name: Cow::Borrowed(name),
             topic_id,
-            partition_indexes: same_topic.iter().map(|key| key.1).collect(),
+            partition_indexes: same_topic.iter().map(|(_, partition)| *partition).collect(),
             ..OffsetFetchRequestTopics::default()
         });
     }
@@ -213,10 +212,8 @@ async fn try_commit(
         }
 
         let timeout = client.options().api_timeout;
-        if tokio::time::timeout(timeout, wait_until(handoff, has_news))
-            .await
-            .is_err()
-        {
+        let waited = tokio::time::timeout(timeout, wait_until(handoff, has_news)).await;
+        if waited.is_err() {
             return Err(error);
         }
     }

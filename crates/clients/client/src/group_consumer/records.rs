@@ -2,11 +2,12 @@
 
 use crate::consumer::PartitionRecords;
 use crate::error::Error;
-use crate::fetch_types::{Discontinuity, TopicPartitionKey};
+use crate::fetch_types::Discontinuity;
 use record::RecordView;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use types::TopicPartition;
 
 /// A record that has been read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,14 +37,14 @@ pub(super) struct RecordBuffer {
     decoded: VecDeque<ConsumerRecord>,
     fetched: VecDeque<PartitionRecords>,
     /// The discontinuities that wait for a record of their partition.
-    discontinuities: BTreeMap<TopicPartitionKey, Discontinuity>,
+    discontinuities: BTreeMap<TopicPartition, Discontinuity>,
 }
 
 impl RecordBuffer {
     pub(super) fn extend(&mut self, polled: Vec<PartitionRecords>) {
         for records in &polled {
             if let Some(discontinuity) = records.discontinuity {
-                let key = (Arc::clone(&records.topic), records.partition);
+                let key = TopicPartition::new(Arc::clone(&records.topic), records.partition);
                 self.discontinuities.entry(key).or_insert(discontinuity);
             }
         }
@@ -58,10 +59,13 @@ impl RecordBuffer {
                 return Ok(None);
             };
 
-            match (decode(records, &mut self.decoded), self.decoded.back()) {
-                (Ok(()), _) => drop(self.fetched.pop_front()),
-                (Err(_), Some(last_intact)) => records.skip_to(last_intact.offset + 1),
-                (Err(error), None) => return Err(error),
+            if let Err(error) = decode(records, &mut self.decoded) {
+                let Some(last_intact) = self.decoded.back() else {
+                    return Err(error);
+                };
+                records.skip_to(last_intact.offset + 1);
+            } else {
+                self.fetched.pop_front();
             }
         }
 
@@ -69,7 +73,7 @@ impl RecordBuffer {
         if let Some(record) = &mut record
             && !self.discontinuities.is_empty()
         {
-            let key = (Arc::clone(&record.topic), record.partition);
+            let key = TopicPartition::new(Arc::clone(&record.topic), record.partition);
             record.discontinuity = self.discontinuities.remove(&key);
         }
         Ok(record)

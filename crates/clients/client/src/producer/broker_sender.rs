@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::time::{Duration, Instant};
-use types::{ErrorCode, Uuid};
+use types::{ErrorCode, TopicPartition, Uuid};
 
 /// First Produce version that carries record batches (format v2).
 const RECORD_BATCH_MIN_VERSION: i16 = 3;
@@ -94,7 +94,8 @@ impl BrokerSender {
         let version = self.select_version(&channel, batches)?;
 
         if let Some(transactions) = transactions {
-            let partition = |sent: &OutgoingBatch| (Arc::clone(&sent.topic), sent.partition);
+            let partition =
+                |sent: &OutgoingBatch| TopicPartition::new(Arc::clone(&sent.topic), sent.partition);
             let partitions = Vec::from_iter(batches.iter().map(partition));
             transactions.add_partitions(&partitions).await?;
         }
@@ -256,12 +257,14 @@ fn match_results(
         let topic = TopicKey::new(version, sent.topic_id, &sent.topic);
         let partition = by_partition.get(&(topic, sent.partition)).copied();
 
-        let leader = partition.map(|partition| &partition.current_leader);
-        let leader = leader.filter(|leader| leader.leader_id >= 0);
+        let leader_hint = match partition.map(|partition| &partition.current_leader) {
+            Some(leader) if leader.leader_id >= 0 => Some((leader.leader_id, leader.leader_epoch)),
+            _ => None,
+        };
 
         results.push(BatchResult {
             attempt: to_attempt(&sent, partition),
-            leader_hint: leader.map(|leader| (leader.leader_id, leader.leader_epoch)),
+            leader_hint,
             sent,
         });
     }

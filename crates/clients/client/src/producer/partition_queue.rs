@@ -162,7 +162,7 @@ impl PartitionQueue {
 
         let is_confirmed = self
             .confirmed_at
-            .is_some_and(|at| now < at + CONFIRMATION_LIFETIME);
+            .is_some_and(|confirmed_at| now < confirmed_at + CONFIRMATION_LIFETIME);
         let is_same_broker = self.in_flight_broker == self.leader;
         let may_pipeline = is_confirmed && is_same_broker && next.stage == Stage::Unsent;
 

@@ -74,19 +74,23 @@ pub fn partition_for_key(key: &[u8], partitions: usize) -> i32 {
 fn murmur2(data: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const MULTIPLIER: u32 = 0x5bd1_e995;
+
     let mut hash = SEED ^ data.len() as u32;
+
     let (words, tail) = data.as_chunks::<4>();
     for word in words {
         let mut k = u32::from_le_bytes(*word).wrapping_mul(MULTIPLIER);
         k = (k ^ (k >> 24)).wrapping_mul(MULTIPLIER);
         hash = hash.wrapping_mul(MULTIPLIER) ^ k;
     }
+
     for (i, byte) in tail.iter().enumerate() {
         hash ^= u32::from(*byte) << (8 * i);
     }
     if !tail.is_empty() {
         hash = hash.wrapping_mul(MULTIPLIER);
     }
+
     hash = (hash ^ (hash >> 13)).wrapping_mul(MULTIPLIER);
     hash ^ (hash >> 15)
 }

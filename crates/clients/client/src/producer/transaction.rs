@@ -25,7 +25,6 @@ use protocol::messages::txn_offset_commit_request::{
 use protocol::wire::{Encode, Request};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use tokio::time::Duration;
 use types::{ProducerEpoch, ProducerId};
 
@@ -72,7 +71,7 @@ struct TransactionState {
     is_started: bool,
     /// The partitions that were already added to the transaction with AddPartitionsToTxn. Not used with transaction
     /// version 2 (KIP-890).
-    partitions: BTreeSet<(Arc<str>, i32)>,
+    partitions: BTreeSet<types::TopicPartition>,
 }
 
 /// The transaction state of one producer.
@@ -91,11 +90,11 @@ impl TransactionManager {
         client: &Client,
         options: TransactionOptions,
     ) -> Result<TransactionManager, Error> {
-        let is_transaction_v2 = client
+        let feature_level = client
             .any_channel()
             .await?
-            .feature_level(TRANSACTION_VERSION_FEATURE)
-            >= TRANSACTION_V2_LEVEL;
+            .feature_level(TRANSACTION_VERSION_FEATURE);
+
         let state = TransactionState {
             producer: (ProducerId::NONE, ProducerEpoch::NONE),
             coordinator: None,
@@ -103,14 +102,14 @@ impl TransactionManager {
             is_started: false,
             partitions: BTreeSet::new(),
         };
-        let (client, pool) = (client.clone(), client.new_pool());
         let transactions = TransactionManager {
-            client,
-            pool,
+            client: client.clone(),
+            pool: client.new_pool(),
             options,
-            is_transaction_v2,
+            is_transaction_v2: feature_level >= TRANSACTION_V2_LEVEL,
             state: Mutex::new(state),
         };
+
         transactions.bump_epoch().await?;
         Ok(transactions)
     }
@@ -165,85 +164,95 @@ impl TransactionManager {
             "cannot get a producer ID for transactional ID {}",
             self.options.id
         );
-        let (id, epoch) = self.producer_id_and_epoch();
+        let current = self.producer_id_and_epoch();
+
         let attempt = async || {
-            let request = |version: i16| InitProducerIdRequest {
-                transactional_id: Some(Cow::Borrowed(&*self.options.id)),
-                transaction_timeout_ms: i32::try_from(self.options.timeout.as_millis())
-                    .unwrap_or(i32::MAX),
-                producer_id: if version >= INIT_PID_BUMP_MIN_VERSION {
-                    id.0
-                } else {
-                    ProducerId::NONE.0
-                },
-                producer_epoch: if version >= INIT_PID_BUMP_MIN_VERSION {
-                    epoch.0
-                } else {
-                    ProducerEpoch::NONE.0
-                },
-                ..InitProducerIdRequest::default()
-            };
+            let request = |version| self.init_producer_id_request(version, current);
             let frame = self.send_to_coordinator(i16::MAX, request).await?;
             let response = frame.decode()?;
             self.check_coordinator_error(&context, response.error_code)?;
+
             Ok((
                 ProducerId(response.producer_id),
                 ProducerEpoch(response.producer_epoch),
             ))
         };
         let producer = self.client.with_retries(&context, attempt).await?;
+
         self.state.lock().producer = producer;
         Ok(())
     }
 
+    fn init_producer_id_request(
+        &self,
+        version: i16,
+        current: ProducerIdAndEpoch,
+    ) -> InitProducerIdRequest<'_> {
+        let (id, epoch) = if version >= INIT_PID_BUMP_MIN_VERSION {
+            current
+        } else {
+            (ProducerId::NONE, ProducerEpoch::NONE)
+        };
+
+        InitProducerIdRequest {
+            transactional_id: Some(Cow::Borrowed(&*self.options.id)),
+            transaction_timeout_ms: i32::try_from(self.options.timeout.as_millis())
+                .unwrap_or(i32::MAX),
+            producer_id: id.0,
+            producer_epoch: epoch.0,
+            ..InitProducerIdRequest::default()
+        }
+    }
+
     /// Sends AddPartitionsToTxn for the partitions that are not in the transaction yet. Not needed with transaction
     /// version 2 (KIP-890).
-    pub(super) async fn add_partitions(&self, partitions: &[(Arc<str>, i32)]) -> Result<(), Error> {
+    pub(super) async fn add_partitions(
+        &self,
+        partitions: &[types::TopicPartition],
+    ) -> Result<(), Error> {
         if self.is_transaction_v2 {
             return Ok(());
         }
-        let (new, (id, epoch)) = {
+
+        let mut new_partitions = BTreeSet::new();
+        let (id, epoch) = {
             let mut state = self.state.lock();
-            let is_new = |tp: &&(Arc<str>, i32)| !state.partitions.contains(*tp);
-            let new: BTreeSet<(Arc<str>, i32)> =
-                partitions.iter().filter(is_new).cloned().collect();
-            state.is_started |= !new.is_empty();
-            (new, state.producer)
-        };
-        if new.is_empty() {
-            return Ok(());
-        }
-        let mut topics: Vec<AddPartitionsToTxnTopic<'_>> = Vec::new();
-        for (topic, partition) in &new {
-            match topics.last_mut().filter(|last| last.name == **topic) {
-                Some(last) => last.partitions.push(*partition),
-                None => topics.push(AddPartitionsToTxnTopic {
-                    name: Cow::Borrowed(topic),
-                    partitions: vec![*partition],
-                    ..AddPartitionsToTxnTopic::default()
-                }),
+            for key in partitions {
+                if !state.partitions.contains(key) {
+                    new_partitions.insert(key.clone());
+                }
             }
-        }
+            if new_partitions.is_empty() {
+                return Ok(());
+            }
+
+            // The coordinator may start the transaction even if its response is lost.
+            state.is_started = true;
+            state.producer
+        };
+
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: Cow::Borrowed(&*self.options.id),
             v3_and_below_producer_id: id.0,
             v3_and_below_producer_epoch: epoch.0,
-            v3_and_below_topics: topics,
+            v3_and_below_topics: added_topics(&new_partitions),
             ..AddPartitionsToTxnRequest::default()
         };
         let frame = self
             .send_to_coordinator(TV1_MAX_ADD_PARTITIONS_VERSION, |_| request)
             .await?;
+
         for topic in &frame.decode()?.results_by_topic_v3_and_below {
-            for one in &topic.results_by_partition {
+            for result in &topic.results_by_partition {
                 let context = format!(
                     "cannot add {}-{} to the transaction",
-                    topic.name, one.partition_index
+                    topic.name, result.partition_index
                 );
-                self.check_coordinator_error(&context, one.partition_error_code)?;
+                self.check_coordinator_error(&context, result.partition_error_code)?;
             }
         }
-        self.state.lock().partitions.extend(new);
+
+        self.state.lock().partitions.extend(new_partitions);
         Ok(())
     }
 
@@ -254,48 +263,64 @@ impl TransactionManager {
         offsets: &BTreeMap<TopicPartition, CommittedOffset>,
     ) -> Result<(), Error> {
         self.mark_transaction_started()?;
+
         let group = &*member.group;
         let context = format!("cannot commit offsets of group {group} in the transaction");
-        let (id, epoch) = self.producer_id_and_epoch();
+        let producer = self.producer_id_and_epoch();
+
         let attempt = async || {
             if !self.is_transaction_v2 {
                 self.include_group(group, &context).await?;
             }
-            let node = self
-                .client
-                .find_coordinator(CoordinatorKind::Group, group)
-                .await?;
-            let channel = self.client.channel(*self.pool, node).await?;
-            let newest = if self.is_transaction_v2 {
-                TOPIC_NAMES_MAX_VERSION
-            } else {
-                TV1_MAX_OFFSET_COMMIT_VERSION
-            };
-            let version = channel.negotiate_version::<TxnOffsetCommitRequest<'_>>(0..=newest)?;
-            let request = TxnOffsetCommitRequest {
-                transactional_id: Cow::Borrowed(&*self.options.id),
-                group_id: Cow::Borrowed(group),
-                producer_id: id.0,
-                producer_epoch: epoch.0,
-                generation_id_or_member_epoch: member.generation,
-                member_id: Cow::Borrowed(&member.member),
-                group_instance_id: member.instance.as_deref().map(Cow::Borrowed),
-                topics: offset_topics(offsets),
-                ..TxnOffsetCommitRequest::default()
-            };
-            let frame = channel.send(&request, version).await?;
-            for topic in &frame.decode()?.topics {
-                for one in &topic.partitions {
-                    Error::check_error_code(
-                        format!("{context}, {}-{}", topic.name, one.partition_index),
-                        one.error_code,
-                        None,
-                    )?;
-                }
-            }
-            Ok(())
+            self.send_txn_offset_commit(producer, member, offsets, &context)
+                .await
         };
         self.client.with_retries(&context, attempt).await
+    }
+
+    /// Sends one TxnOffsetCommit request to the group's coordinator.
+    async fn send_txn_offset_commit(
+        &self,
+        producer: ProducerIdAndEpoch,
+        member: &GroupMetadata,
+        offsets: &BTreeMap<TopicPartition, CommittedOffset>,
+        context: &str,
+    ) -> Result<(), Error> {
+        let group = &*member.group;
+        let node = self
+            .client
+            .find_coordinator(CoordinatorKind::Group, group)
+            .await?;
+        let channel = self.client.channel(*self.pool, node).await?;
+
+        let newest = if self.is_transaction_v2 {
+            TOPIC_NAMES_MAX_VERSION
+        } else {
+            TV1_MAX_OFFSET_COMMIT_VERSION
+        };
+        let version = channel.negotiate_version::<TxnOffsetCommitRequest<'_>>(0..=newest)?;
+
+        let (id, epoch) = producer;
+        let request = TxnOffsetCommitRequest {
+            transactional_id: Cow::Borrowed(&*self.options.id),
+            group_id: Cow::Borrowed(group),
+            producer_id: id.0,
+            producer_epoch: epoch.0,
+            generation_id_or_member_epoch: member.generation,
+            member_id: Cow::Borrowed(&member.member),
+            group_instance_id: member.instance.as_deref().map(Cow::Borrowed),
+            topics: offset_topics(offsets),
+            ..TxnOffsetCommitRequest::default()
+        };
+        let frame = channel.send(&request, version).await?;
+
+        for topic in &frame.decode()?.topics {
+            for result in &topic.partitions {
+                let context = format!("{context}, {}-{}", topic.name, result.partition_index);
+                Error::check_error_code(context, result.error_code, None)?;
+            }
+        }
+        Ok(())
     }
 
     async fn include_group(&self, group: &str, context: &str) -> Result<(), Error> {
@@ -307,6 +332,7 @@ impl TransactionManager {
             group_id: Cow::Borrowed(group),
             ..AddOffsetsToTxnRequest::default()
         };
+
         self.state.lock().is_started = true;
         let frame = self.send_to_coordinator(i16::MAX, |_| request).await?;
         self.check_coordinator_error(context, frame.decode()?.error_code)
@@ -369,6 +395,7 @@ impl TransactionManager {
         } else {
             TV1_MAX_END_TXN_VERSION
         };
+
         let attempt = async || {
             let request = EndTxnRequest {
                 transactional_id: Cow::Borrowed(&*self.options.id),
@@ -377,16 +404,21 @@ impl TransactionManager {
                 committed,
                 ..EndTxnRequest::default()
             };
+
             let frame = self.send_to_coordinator(newest, |_| request).await?;
             let response = frame.decode()?;
             self.check_coordinator_error(context, response.error_code)?;
-            let has_new_epoch = response.producer_id != ProducerId::NONE.0;
-            let next = (
+
+            // Before transaction version 2, the response has no producer ID and the epoch stays the same.
+            if response.producer_id == ProducerId::NONE.0 {
+                return Ok((id, epoch));
+            }
+            Ok((
                 ProducerId(response.producer_id),
                 ProducerEpoch(response.producer_epoch),
-            );
-            Ok(if has_new_epoch { next } else { (id, epoch) })
+            ))
         };
+
         self.client.with_retries(context, attempt).await
     }
 
@@ -397,8 +429,8 @@ impl TransactionManager {
         request: impl FnOnce(i16) -> R,
     ) -> Result<ResponseFrame<R>, Error> {
         // Take the coordinator out of the cache, so that it is looked up again if it does not respond to this request.
-        let known = self.state.lock().coordinator.take();
-        let node = match known {
+        let cached = self.state.lock().coordinator.take();
+        let node = match cached {
             Some(node) => node,
             None => {
                 self.client
@@ -406,9 +438,11 @@ impl TransactionManager {
                     .await?
             }
         };
+
         let channel = self.client.channel(*self.pool, node).await?;
         let version = channel.negotiate_version::<R>(0..=newest)?;
         let frame = channel.send(&request(version), version).await?;
+
         self.state.lock().coordinator = Some(node);
         Ok(frame)
     }
@@ -423,23 +457,43 @@ impl TransactionManager {
     }
 }
 
+fn added_topics(partitions: &BTreeSet<types::TopicPartition>) -> Vec<AddPartitionsToTxnTopic<'_>> {
+    let mut topics: Vec<AddPartitionsToTxnTopic<'_>> = Vec::new();
+
+    for types::TopicPartition { topic, partition } in partitions {
+        match topics.last_mut() {
+            Some(last) if last.name == **topic => last.partitions.push(partition.0),
+            _ => topics.push(AddPartitionsToTxnTopic {
+                name: Cow::Borrowed(topic),
+                partitions: vec![partition.0],
+                ..AddPartitionsToTxnTopic::default()
+            }),
+        }
+    }
+    topics
+}
+
 fn offset_topics(
     offsets: &BTreeMap<TopicPartition, CommittedOffset>,
 ) -> Vec<TxnOffsetCommitRequestTopic<'_>> {
-    let partition =
-        |(partition, committed): (i32, &'_ CommittedOffset)| TxnOffsetCommitRequestPartition {
-            partition_index: partition,
-            committed_offset: committed.offset,
-            committed_leader_epoch: committed.leader_epoch,
-            committed_metadata: Some(Cow::Owned(committed.metadata.clone())),
-            ..TxnOffsetCommitRequestPartition::default()
-        };
-    let topic = |(name, partitions): (&'_ str, Vec<(i32, &'_ CommittedOffset)>)| {
-        TxnOffsetCommitRequestTopic {
-            name: Cow::Owned(name.to_owned()),
-            partitions: partitions.into_iter().map(partition).collect(),
+    let mut topics = Vec::new();
+
+    for (name, partitions) in group_by_topic(offsets) {
+        let mut topic = TxnOffsetCommitRequestTopic {
+            name: Cow::Borrowed(name),
             ..TxnOffsetCommitRequestTopic::default()
+        };
+        for (partition, committed) in partitions {
+            topic.partitions.push(TxnOffsetCommitRequestPartition {
+                partition_index: partition,
+                committed_offset: committed.offset,
+                committed_leader_epoch: committed.leader_epoch,
+                committed_metadata: Some(Cow::Borrowed(&committed.metadata)),
+                ..TxnOffsetCommitRequestPartition::default()
+            });
         }
-    };
-    group_by_topic(offsets).into_iter().map(topic).collect()
+        topics.push(topic);
+    }
+
+    topics
 }

@@ -1,6 +1,5 @@
 //! The records of one partition that a member acquired in one fetch.
 
-use super::TopicIdPartition;
 use crate::error::Error;
 use channel::ResponseFrame;
 use protocol::messages::share_fetch_request::ShareFetchRequest;
@@ -9,6 +8,7 @@ use protocol::wire::Records;
 use record::{BatchView, RecordView};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
+use types::{PartitionId, TopicIdPartition, Uuid};
 
 /// A range of acquired records with the same delivery count.
 #[derive(Clone, Copy, Debug)]
@@ -37,31 +37,37 @@ impl ShareRecords {
     pub(super) fn new(
         frame: &Arc<ResponseFrame<ShareFetchRequest<'static>>>,
         node: i32,
-        topic_id_partition: TopicIdPartition,
+        topic_id: Uuid,
         topic: &str,
         data: &PartitionData<'_>,
         max_decompressed_bytes: usize,
     ) -> Self {
-        let bytes: &[u8] = if let Records::Bytes(bytes) = &data.records {
-            bytes
-        } else {
-            &[]
+        let bytes: &[u8] = match &data.records {
+            Records::Bytes(bytes) => bytes,
+            _ => &[],
         };
+
+        // The batches borrow from the frame, so the difference of the addresses is their position in it.
         let start = if bytes.is_empty() {
             0
         } else {
             bytes.as_ptr() as usize - frame.body().as_ptr() as usize
         };
+
         let acquired = data.acquired_records.iter().map(|range| AcquiredRange {
             first_offset: range.first_offset,
             last_offset: range.last_offset,
             delivery_count: range.delivery_count,
         });
+
         Self {
             topic: topic.into(),
-            partition: topic_id_partition.1,
+            partition: data.partition_index,
             node,
-            topic_id_partition,
+            topic_id_partition: TopicIdPartition {
+                topic_id,
+                partition: PartitionId(data.partition_index),
+            },
             acquired: acquired.collect(),
             frame: Arc::clone(frame),
             range: start..start + bytes.len(),
@@ -89,10 +95,12 @@ impl ShareRecords {
     ) -> Result<(), Error> {
         let mut rest = &self.frame.body()[self.range.clone()];
         let mut scratch = Vec::new();
+
         while !rest.is_empty() {
             let (batch, after) =
                 BatchView::parse(rest).map_err(|error| self.corruption_error(-1, &error))?;
             rest = after;
+
             let damaged = |error: record::BatchError| {
                 self.corruption_error(batch.header.base_offset.0, &error)
             };
@@ -100,15 +108,13 @@ impl ShareRecords {
             if batch.header.is_control() {
                 continue;
             }
-            for record in batch
-                .records(&mut scratch, self.max_decompressed_bytes)
-                .map_err(damaged)?
-            {
+
+            let records = batch.records(&mut scratch, self.max_decompressed_bytes);
+            for record in records.map_err(damaged)? {
                 let record = record.map_err(damaged)?;
-                let is_in = |range: &&AcquiredRange| {
-                    (range.first_offset..=range.last_offset).contains(&record.offset.0)
-                };
-                let Some(range) = self.acquired.iter().find(is_in) else {
+
+                // A batch can contain records that this member has not acquired.
+                let Some(range) = self.find_acquired_range(record.offset.0) else {
                     continue;
                 };
                 if visit(&record, range.delivery_count).is_break() {
@@ -116,7 +122,14 @@ impl ShareRecords {
                 }
             }
         }
+
         Ok(())
+    }
+
+    fn find_acquired_range(&self, offset: i64) -> Option<&AcquiredRange> {
+        self.acquired
+            .iter()
+            .find(|range| (range.first_offset..=range.last_offset).contains(&offset))
     }
 
     fn corruption_error(&self, offset: i64, error: &record::BatchError) -> Error {

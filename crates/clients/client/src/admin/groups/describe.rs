@@ -104,36 +104,17 @@ impl Admin {
         let context = format!("cannot describe group {group}");
         let attempt = async || {
             let (channel, node) = self.connect_to_coordinator(group).await?;
-            let question = DescribeGroupQuery {
+            let query = DescribeGroupQuery {
                 channel: &channel,
                 node,
                 error_context: &context,
                 group,
                 options,
             };
-            if channel
-                .broker_versions(ApiKey::ConsumerGroupDescribe)
-                .is_some()
-                && let Some(found) = describe_consumer_group(&question).await?
-            {
-                return Ok(found);
-            }
-            if channel
-                .broker_versions(ApiKey::StreamsGroupDescribe)
-                .is_some()
-                && let Some(found) = streams::describe_streams_group(&question).await?
-            {
-                return Ok(found);
-            }
-            if channel
-                .broker_versions(ApiKey::ShareGroupDescribe)
-                .is_some()
-                && let Some(found) = share::describe_share_group(&question).await?
-            {
-                return Ok(found);
-            }
-            describe_classic(&question).await
+
+            describe_any_group_type(&query).await
         };
+
         self.client.with_retries(&context, attempt).await
     }
 }
@@ -151,6 +132,10 @@ struct DescribeGroupQuery<'a> {
 }
 
 impl DescribeGroupQuery<'_> {
+    fn supports(&self, api: ApiKey) -> bool {
+        self.channel.broker_versions(api).is_some()
+    }
+
     fn request_tags(&self) -> UnknownTags {
         let mut tags = UnknownTags::default();
         if self.options.rebalance_history {
@@ -198,6 +183,7 @@ impl DescribeGroupQuery<'_> {
             tags.get(tag)
                 .and_then(|json| String::from_utf8(json.to_vec()).ok())
         };
+
         GroupDescription {
             id: self.group.to_owned(),
             group_type,
@@ -218,29 +204,56 @@ fn sorted_by_id(members: impl Iterator<Item = GroupMember>) -> Vec<GroupMember> 
     members
 }
 
+/// Tries the API of each group type that the coordinator supports. The classic API comes last.
+async fn describe_any_group_type(
+    query: &DescribeGroupQuery<'_>,
+) -> Result<GroupDescription, Error> {
+    if query.supports(ApiKey::ConsumerGroupDescribe)
+        && let Some(description) = describe_consumer_group(query).await?
+    {
+        return Ok(description);
+    }
+
+    if query.supports(ApiKey::StreamsGroupDescribe)
+        && let Some(description) = streams::describe_streams_group(query).await?
+    {
+        return Ok(description);
+    }
+
+    if query.supports(ApiKey::ShareGroupDescribe)
+        && let Some(description) = share::describe_share_group(query).await?
+    {
+        return Ok(description);
+    }
+
+    describe_classic(query).await
+}
+
 /// Describes a KIP-848 consumer group. Returns `None` if the group has another type.
 async fn describe_consumer_group(
-    question: &DescribeGroupQuery<'_>,
+    query: &DescribeGroupQuery<'_>,
 ) -> Result<Option<GroupDescription>, Error> {
     let request = ConsumerGroupDescribeRequest {
-        group_ids: vec![Cow::Borrowed(question.group)],
-        unknown_tags: question.request_tags(),
+        group_ids: vec![Cow::Borrowed(query.group)],
+        unknown_tags: query.request_tags(),
         ..ConsumerGroupDescribeRequest::default()
     };
-    let version = question
+
+    let version = query
         .channel
         .negotiate_version::<ConsumerGroupDescribeRequest<'_>>(0..=i16::MAX)?;
-    let frame = question.channel.send(&request, version).await?;
-    let found = question.single_group(frame.decode()?.groups)?;
-    if !question.matches_group_type(found.error_code, found.error_message.as_deref())? {
+    let frame = query.channel.send(&request, version).await?;
+    let group = query.single_group(frame.decode()?.groups)?;
+    if !query.matches_group_type(group.error_code, group.error_message.as_deref())? {
         return Ok(None);
     }
-    let members = sorted_by_id(found.members.into_iter().map(consumer_group_member));
+
+    let members = sorted_by_id(group.members.into_iter().map(consumer_group_member));
     Ok(Some(GroupDescription {
-        assignor: found.assignor_name.into_owned(),
-        epoch: Some(found.group_epoch),
+        assignor: group.assignor_name.into_owned(),
+        epoch: Some(group.group_epoch),
         members,
-        ..question.base_description("consumer", found.group_state, &found.unknown_tags)
+        ..query.base_description("consumer", group.group_state, &group.unknown_tags)
     }))
 }
 
@@ -260,46 +273,46 @@ fn consumer_group_member(member: modern::Member<'_>) -> GroupMember {
     }
 }
 
-async fn describe_classic(question: &DescribeGroupQuery<'_>) -> Result<GroupDescription, Error> {
-    let version = question
+async fn describe_classic(query: &DescribeGroupQuery<'_>) -> Result<GroupDescription, Error> {
+    let version = query
         .channel
         .negotiate_version::<DescribeGroupsRequest<'_>>(0..=i16::MAX)?;
     let request = DescribeGroupsRequest {
-        groups: vec![Cow::Borrowed(question.group)],
+        groups: vec![Cow::Borrowed(query.group)],
         unknown_tags: if version >= CLASSIC_FLEXIBLE_MIN_VERSION {
-            question.request_tags()
+            query.request_tags()
         } else {
             UnknownTags::default()
         },
         ..DescribeGroupsRequest::default()
     };
-    let frame = question.channel.send(&request, version).await?;
-    let found = question.single_group(frame.decode()?.groups)?;
+
+    let frame = query.channel.send(&request, version).await?;
+    let group = query.single_group(frame.decode()?.groups)?;
     Error::check_error_code(
-        question.error_context,
-        found.error_code,
-        found.error_message.as_deref(),
+        query.error_context,
+        group.error_code,
+        group.error_message.as_deref(),
     )?;
+
     // Before DescribeGroups version 6, a broker reports a nonexistent group with the state `Dead` instead of an error.
-    if found.group_state == "Dead" {
+    if group.group_state == "Dead" {
         return Err(Error::broker(
-            question.error_context,
+            query.error_context,
             ErrorCode::GroupIdNotFound.code(),
             None,
         ));
     }
-    let is_consumers = found.protocol_type.is_empty() || found.protocol_type == "consumer";
-    let members = sorted_by_id(
-        found
-            .members
-            .into_iter()
-            .map(|member| classic_member(member, is_consumers)),
-    );
+
+    let has_consumers = group.protocol_type.is_empty() || group.protocol_type == "consumer";
+    let members = group.members.into_iter();
+    let members = sorted_by_id(members.map(|member| classic_member(member, has_consumers)));
+
     Ok(GroupDescription {
-        assignor: found.protocol_data.into_owned(),
+        assignor: group.protocol_data.into_owned(),
         epoch: None,
         members,
-        ..question.base_description("classic", found.group_state, &found.unknown_tags)
+        ..query.base_description("classic", group.group_state, &group.unknown_tags)
     })
 }
 

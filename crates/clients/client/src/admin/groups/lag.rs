@@ -17,6 +17,8 @@ use types::ErrorCode;
 /// The number of bytes to fetch per partition when reading the first unread record. One batch is enough, so this is
 /// about the size of a typical batch. If the first batch is larger, the broker returns it anyway.
 const BATCH_BYTES: i32 = 64 << 10;
+/// The log start or end offset of a partition that is not online.
+const UNKNOWN_OFFSET: i64 = -1;
 
 /// The record that a group reads next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,8 +73,12 @@ impl GroupLag {
     /// count, request it from the broker with [`super::DescribeGroupOptions`].
     #[must_use]
     pub fn records(&self) -> Option<i64> {
-        (self.log_end >= 0).then_some(())?;
-        Some((self.log_end - self.committed?.max(self.log_start)).max(0))
+        if self.log_end < 0 {
+            return None;
+        }
+
+        let next_offset = self.committed?.max(self.log_start);
+        Some((self.log_end - next_offset).max(0))
     }
 
     /// Returns the committed offset if the log holds it.
@@ -101,6 +107,15 @@ fn is_unauthorized(error: &Error) -> bool {
     error.code() == Some(ErrorCode::TopicAuthorizationFailed)
 }
 
+/// Marks the next record as unauthorized in each partition of a topic that has lag.
+fn mark_unauthorized(lags: &mut BTreeMap<TopicPartition, GroupLag>, denied_topic: &str) {
+    for ((topic, _), lag) in lags {
+        if topic == denied_topic && lag.unread_offset().is_some() {
+            lag.next = NextRecord::Unauthorized;
+        }
+    }
+}
+
 impl Admin {
     /// Returns a group's lag in each partition, given its committed offsets. In `committed`, use `None` for a partition
     /// that has no committed offset.
@@ -111,70 +126,88 @@ impl Admin {
         &self,
         committed: &BTreeMap<TopicPartition, Option<i64>>,
     ) -> Result<BTreeMap<TopicPartition, GroupLag>, Error> {
-        let (mut known, mut unavailable) = (Vec::<(&str, i32)>::new(), BTreeMap::new());
-        for tp in committed.keys() {
-            match self.partition_availability(tp).await? {
-                PartitionAvailability::Online => known.push((&tp.0, tp.1)),
+        let mut lags = self.offset_lags(committed).await?;
+
+        let timeout = self.client.options().api_timeout;
+        match tokio::time::timeout(timeout, self.read_next_where_authorized(&mut lags)).await {
+            Ok(result) => result?,
+            Err(_timed_out) => {
+                return Err(Error::Deadline {
+                    context: "cannot fetch the group's next unread records".to_owned(),
+                    millis: timeout.as_millis(),
+                    last_error: "no response".to_owned(),
+                });
+            }
+        }
+
+        for ((topic, partition), lag) in &mut lags {
+            let NextRecord::Available { offset, .. } = lag.next else {
+                continue;
+            };
+            if lag.committed == Some(offset) {
+                continue;
+            }
+
+            // The first fetched record has a higher offset than the committed offset, so the record at the committed
+            // offset is gone. Either compaction removed it, or the log start offset has just moved past it. Look up the
+            // log start offset again to tell which.
+            let (log_start, _) = self
+                .client
+                .list_offset(
+                    topic,
+                    *partition,
+                    EARLIEST_TIMESTAMP,
+                    Isolation::ReadUncommitted,
+                )
+                .await?;
+            *lag = lag.with_log_start(log_start);
+        }
+
+        Ok(lags)
+    }
+
+    /// Returns the lag of each partition as far as its log start and end offsets show it, without fetching records.
+    async fn offset_lags(
+        &self,
+        committed: &BTreeMap<TopicPartition, Option<i64>>,
+    ) -> Result<BTreeMap<TopicPartition, GroupLag>, Error> {
+        let mut online = Vec::new();
+        let mut unavailable = BTreeMap::new();
+        for key @ (topic, partition) in committed.keys() {
+            match self.partition_availability(topic, *partition).await? {
+                PartitionAvailability::Online => online.push((topic.as_str(), *partition)),
                 PartitionAvailability::Leaderless => {
-                    _ = unavailable.insert(tp, NextRecord::Unreachable)
+                    unavailable.insert(key, NextRecord::Unreachable);
                 }
                 PartitionAvailability::Hidden => {
-                    _ = unavailable.insert(tp, NextRecord::Unauthorized)
+                    unavailable.insert(key, NextRecord::Unauthorized);
                 }
                 PartitionAvailability::Deleted => {}
             }
         }
+
         let starts = self
             .client
-            .list_offsets(&known, EARLIEST_TIMESTAMP, Isolation::ReadUncommitted)
+            .list_offsets(&online, EARLIEST_TIMESTAMP, Isolation::ReadUncommitted)
             .await?;
         let ends = self
             .client
-            .list_offsets(&known, LATEST_TIMESTAMP, Isolation::ReadUncommitted)
+            .list_offsets(&online, LATEST_TIMESTAMP, Isolation::ReadUncommitted)
             .await?;
-        let lag = |(tp, committed): (&TopicPartition, &Option<i64>)| {
-            let offset_in = |offsets: &BTreeMap<(&str, i32), i64>| {
-                offsets.get(&(tp.0.as_str(), tp.1)).copied().unwrap_or(-1)
-            };
-            let (log_start, log_end) = (offset_in(&starts), offset_in(&ends));
-            let next = unavailable.get(tp).copied().unwrap_or(NextRecord::CaughtUp);
+
+        let mut lags = BTreeMap::new();
+        for (key @ (topic, partition), committed_offset) in committed {
+            let borrowed_key = (topic.as_str(), *partition);
             let lag = GroupLag {
-                committed: *committed,
-                log_start,
-                log_end,
-                next,
+                committed: *committed_offset,
+                log_start: starts.get(&borrowed_key).copied().unwrap_or(UNKNOWN_OFFSET),
+                log_end: ends.get(&borrowed_key).copied().unwrap_or(UNKNOWN_OFFSET),
+                next: unavailable
+                    .get(key)
+                    .copied()
+                    .unwrap_or(NextRecord::CaughtUp),
             };
-            (tp.clone(), lag.with_log_start(log_start))
-        };
-        let mut lags: BTreeMap<TopicPartition, GroupLag> = committed.iter().map(lag).collect();
-        let within = self.client.options().api_timeout;
-        let read = tokio::time::timeout(within, self.read_next_where_authorized(&mut lags)).await;
-        read.unwrap_or_else(|_| {
-            let context = "cannot fetch the group's next unread records".to_owned();
-            Err(Error::Deadline {
-                context,
-                millis: within.as_millis(),
-                last_error: "no response".to_owned(),
-            })
-        })?;
-        for ((topic, partition), lag) in &mut lags {
-            // The first fetched record has a higher offset than the committed offset, so the record at the committed
-            // offset is gone. Either compaction removed it, or the log start offset has just moved past it. Look up the
-            // log start offset again to tell which.
-            if matches!(lag.next, NextRecord::Available { offset, .. } if Some(offset) != lag.committed)
-            {
-                let log_start = self
-                    .client
-                    .list_offset(
-                        topic,
-                        *partition,
-                        EARLIEST_TIMESTAMP,
-                        Isolation::ReadUncommitted,
-                    )
-                    .await?
-                    .0;
-                *lag = lag.with_log_start(log_start);
-            }
+            lags.insert(key.clone(), lag.with_log_start(lag.log_start));
         }
         Ok(lags)
     }
@@ -183,33 +216,31 @@ impl Admin {
     /// offline partition does not prevent reporting the lag of the group's other partitions.
     async fn partition_availability(
         &self,
-        tp: &TopicPartition,
+        topic: &str,
+        partition: i32,
     ) -> Result<PartitionAvailability, Error> {
-        if self
-            .client
-            .metadata()
-            .partition(&tp.0, tp.1)
-            .is_some_and(|known| known.leader >= 0)
+        if let Some(cached) = self.client.metadata().partition(topic, partition)
+            && cached.leader >= 0
         {
             return Ok(PartitionAvailability::Online);
         }
-        match self.client.refresh_topic(&tp.0, false).await {
-            Ok(topic) => Ok(
-                match topic
-                    .partitions
-                    .iter()
-                    .find(|known| known.partition == tp.1)
-                {
-                    Some(known) if known.leader >= 0 => PartitionAvailability::Online,
-                    Some(_) => PartitionAvailability::Leaderless,
-                    None => PartitionAvailability::Deleted,
-                },
-            ),
+
+        let partitions = match self.client.refresh_topic(topic, false).await {
+            Ok(metadata) => metadata.partitions,
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-                Ok(PartitionAvailability::Deleted)
+                return Ok(PartitionAvailability::Deleted);
             }
-            Err(error) if is_unauthorized(&error) => Ok(PartitionAvailability::Hidden),
-            Err(error) => Err(error),
+            Err(error) if is_unauthorized(&error) => return Ok(PartitionAvailability::Hidden),
+            Err(error) => return Err(error),
+        };
+
+        match partitions
+            .iter()
+            .find(|metadata| metadata.partition == partition)
+        {
+            Some(metadata) if metadata.leader >= 0 => Ok(PartitionAvailability::Online),
+            Some(_) => Ok(PartitionAvailability::Leaderless),
+            None => Ok(PartitionAvailability::Deleted),
         }
     }
 
@@ -220,21 +251,14 @@ impl Admin {
     ) -> Result<(), Error> {
         match self.read_next(lags, None).await {
             Err(error) if is_unauthorized(&error) => {}
-            read => return read,
+            result => return result,
         }
-        for topic in lags
-            .keys()
-            .map(|(topic, _)| topic.clone())
-            .collect::<BTreeSet<_>>()
-        {
+
+        let topics: BTreeSet<String> = lags.keys().map(|(topic, _)| topic.clone()).collect();
+        for topic in topics {
             match self.read_next(lags, Some(&topic)).await {
-                Err(error) if is_unauthorized(&error) => {
-                    let unread = lags
-                        .iter_mut()
-                        .filter(|(tp, lag)| tp.0 == topic && lag.unread_offset().is_some());
-                    unread.for_each(|(_, lag)| lag.next = NextRecord::Unauthorized);
-                }
-                read => read?,
+                Err(error) if is_unauthorized(&error) => mark_unauthorized(lags, &topic),
+                result => result?,
             }
         }
         Ok(())
@@ -252,22 +276,23 @@ impl Admin {
             ..ConsumerOptions::default()
         };
         let mut consumer = Consumer::new(self.client.clone(), options);
+
         for ((topic, partition), lag) in &*lags {
-            if let Some(offset) = lag
-                .unread_offset()
-                .filter(|_| only_topic.is_none_or(|only| only == topic))
-            {
+            let is_selected = only_topic.is_none_or(|only| only == topic);
+            if is_selected && let Some(offset) = lag.unread_offset() {
                 consumer
                     .assign(topic, *partition, Start::Offset(offset))
                     .await?;
             }
         }
+
         while !consumer.is_idle() {
             for records in consumer.poll().await? {
-                let tp = (records.topic.to_string(), records.partition);
-                let Some(lag) = lags.get_mut(&tp) else {
+                let key = (records.topic.to_string(), records.partition);
+                let Some(lag) = lags.get_mut(&key) else {
                     continue;
                 };
+
                 records.for_each(&mut |record| {
                     lag.next = NextRecord::Available {
                         offset: record.offset.0,
@@ -275,14 +300,17 @@ impl Admin {
                     };
                     ControlFlow::Break(())
                 })?;
+
                 // Stop fetching once a record was found or the position has reached the end offset. The second case
                 // occurs if the log was reset between listing the offsets and fetching.
-                let position = consumer.position(&tp.0, tp.1).unwrap_or(i64::MAX);
-                if lag.next != NextRecord::CaughtUp || position >= lag.log_end {
-                    consumer.unassign(&tp.0, tp.1);
+                let position = consumer.position(&records.topic, records.partition);
+                let is_at_end = position.is_none_or(|position| position >= lag.log_end);
+                if lag.next != NextRecord::CaughtUp || is_at_end {
+                    consumer.unassign(&records.topic, records.partition);
                 }
             }
         }
+
         Ok(())
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{
     Admin, CommittedOffset, MULTI_GROUP_MIN_VERSION, OffsetToCommit, TOPIC_NAMES_MAX_VERSION,
-    TopicPartition, check_partition_errors, extract_committed_offsets, offset_commit_request,
+    TopicPartition, check_partition_error, extract_committed_offsets, offset_commit_request,
 };
 use crate::consumer::GroupMetadata;
 use crate::error::Error;
@@ -54,16 +54,20 @@ impl Admin {
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
 
-            let Some(found) = response.groups.first() else {
+            let Some(group_response) = response.groups.first() else {
                 return Err(Error::empty_response(&context));
             };
-            if found.error_code == 0 && found.unknown_tags.get(MIRRORED_OFFSET_TAG).is_none() {
+            let records_origins = group_response
+                .unknown_tags
+                .get(MIRRORED_OFFSET_TAG)
+                .is_some();
+            if group_response.error_code == 0 && !records_origins {
                 return Err(Error::Invalid(format!(
                     "{context}: broker {node} does not record where offsets came from. Upgrade it"
                 )));
             }
 
-            let mirrored = mirrored_partitions(found);
+            let mirrored = mirrored_partitions(group_response);
             let mut offsets = BTreeMap::new();
             for (partition, committed) in extract_committed_offsets(&context, response)? {
                 let offset = OffsetWithOrigin {
@@ -113,10 +117,14 @@ impl Admin {
             let frame = channel.send(&request, version).await?;
 
             for topic in &frame.decode()?.topics {
-                let partitions = topic.partitions.iter();
-                let codes =
-                    partitions.map(|one| (&*topic.name, one.partition_index, one.error_code));
-                check_partition_errors(&context, codes)?;
+                for result in &topic.partitions {
+                    check_partition_error(
+                        &context,
+                        &topic.name,
+                        result.partition_index,
+                        result.error_code,
+                    )?;
+                }
             }
             Ok(())
         };

@@ -13,6 +13,7 @@ use protocol::messages::delete_share_group_offsets_request::{
 use protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
 };
+use protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse;
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,38 +70,11 @@ impl Admin {
             groups: vec![request_group],
             ..DescribeShareGroupOffsetsRequest::default()
         };
+
         let attempt = async || {
             let (channel, _) = self.connect_to_coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
-            let response = frame.decode()?;
-            let mut offsets = BTreeMap::new();
-            for found in &response.groups {
-                Error::check_error_code(
-                    &*context,
-                    found.error_code,
-                    found.error_message.as_deref(),
-                )?;
-                for topic in &found.topics {
-                    for one in &topic.partitions {
-                        Error::check_error_code(
-                            &*context,
-                            one.error_code,
-                            one.error_message.as_deref(),
-                        )?;
-                        let known = |number: i64| Some(number).filter(|number| *number >= 0);
-                        let tp = (topic.topic_name.to_string(), one.partition_index);
-                        offsets.insert(
-                            tp,
-                            ShareOffset {
-                                start: known(one.start_offset),
-                                lag: known(one.lag),
-                                leader_epoch: one.leader_epoch,
-                            },
-                        );
-                    }
-                }
-            }
-            Ok(offsets)
+            extract_share_offsets(&context, &frame.decode()?)
         };
         self.client.with_retries(&context, attempt).await
     }
@@ -114,32 +88,13 @@ impl Admin {
         group: &str,
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Result<(), Error> {
-        let context = format!("cannot alter the offsets of group {group}");
-        let mut topics: BTreeMap<&str, Vec<AlterShareGroupOffsetsRequestPartition>> =
-            BTreeMap::new();
-        for ((topic, partition_index), start_offset) in offsets {
-            topics
-                .entry(topic)
-                .or_default()
-                .push(AlterShareGroupOffsetsRequestPartition {
-                    partition_index: *partition_index,
-                    start_offset: *start_offset,
-                    ..AlterShareGroupOffsetsRequestPartition::default()
-                });
-        }
-        let topics =
-            topics
-                .into_iter()
-                .map(|(name, partitions)| AlterShareGroupOffsetsRequestTopic {
-                    topic_name: Cow::Borrowed(name),
-                    partitions,
-                    ..AlterShareGroupOffsetsRequestTopic::default()
-                });
         let request = AlterShareGroupOffsetsRequest {
             group_id: Cow::Borrowed(group),
-            topics: topics.collect(),
+            topics: altered_topics(offsets),
             ..AlterShareGroupOffsetsRequest::default()
         };
+
+        let context = format!("cannot alter the offsets of group {group}");
         let attempt = async || {
             let (channel, _) = self.connect_to_coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
@@ -149,15 +104,18 @@ impl Admin {
                 response.error_code,
                 response.error_message.as_deref(),
             )?;
+
             for topic in &response.responses {
-                for one in &topic.partitions {
+                for result in &topic.partitions {
                     let context =
-                        format!("{context}, {}-{}", topic.topic_name, one.partition_index);
-                    Error::check_error_code(context, one.error_code, one.error_message.as_deref())?;
+                        format!("{context}, {}-{}", topic.topic_name, result.partition_index);
+                    let message = result.error_message.as_deref();
+                    Error::check_error_code(context, result.error_code, message)?;
                 }
             }
             Ok(())
         };
+
         self.client.with_retries(&context, attempt).await
     }
 
@@ -180,6 +138,7 @@ impl Admin {
             topics: topics.iter().map(topic).collect(),
             ..DeleteShareGroupOffsetsRequest::default()
         };
+
         let attempt = async || {
             let (channel, _) = self.connect_to_coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
@@ -189,12 +148,70 @@ impl Admin {
                 response.error_code,
                 response.error_message.as_deref(),
             )?;
+
             for topic in &response.responses {
                 let context = format!("{context}, {}", topic.topic_name);
                 Error::check_error_code(context, topic.error_code, topic.error_message.as_deref())?;
             }
             Ok(())
         };
+
         self.client.with_retries(&context, attempt).await
     }
+}
+
+fn extract_share_offsets(
+    context: &str,
+    response: &DescribeShareGroupOffsetsResponse<'_>,
+) -> Result<BTreeMap<TopicPartition, ShareOffset>, Error> {
+    let mut offsets = BTreeMap::new();
+
+    for group in &response.groups {
+        Error::check_error_code(context, group.error_code, group.error_message.as_deref())?;
+
+        for topic in &group.topics {
+            for partition in &topic.partitions {
+                let message = partition.error_message.as_deref();
+                Error::check_error_code(context, partition.error_code, message)?;
+
+                let key = (topic.topic_name.to_string(), partition.partition_index);
+                let offset = ShareOffset {
+                    start: non_negative(partition.start_offset),
+                    lag: non_negative(partition.lag),
+                    leader_epoch: partition.leader_epoch,
+                };
+                offsets.insert(key, offset);
+            }
+        }
+    }
+
+    Ok(offsets)
+}
+
+fn non_negative(number: i64) -> Option<i64> {
+    (number >= 0).then_some(number)
+}
+
+fn altered_topics(
+    offsets: &BTreeMap<TopicPartition, i64>,
+) -> Vec<AlterShareGroupOffsetsRequestTopic<'_>> {
+    let mut by_topic: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for ((topic, partition_index), start_offset) in offsets {
+        let partition = AlterShareGroupOffsetsRequestPartition {
+            partition_index: *partition_index,
+            start_offset: *start_offset,
+            ..AlterShareGroupOffsetsRequestPartition::default()
+        };
+        by_topic.entry(topic).or_default().push(partition);
+    }
+
+    let mut topics = Vec::new();
+    for (name, partitions) in by_topic {
+        topics.push(AlterShareGroupOffsetsRequestTopic {
+            topic_name: Cow::Borrowed(name),
+            partitions,
+            ..AlterShareGroupOffsetsRequestTopic::default()
+        });
+    }
+    topics
 }

@@ -18,7 +18,7 @@ impl Reader {
     fn at_offset_20(policy: OffsetResetPolicy) -> Reader {
         let mut reader = Reader {
             now: Instant::now(),
-            partition: AssignedPartition::new(("t".into(), 0), 0, policy),
+            partition: AssignedPartition::new(types::TopicPartition::new("t", 0), 0, policy),
             refresh_count: 0,
         };
 

@@ -33,8 +33,9 @@ pub(in crate::producer) struct Work {
 }
 
 impl Work {
-    fn wake_by(&mut self, at: Instant) {
-        self.wake_at = Some(self.wake_at.map_or(at, |planned| planned.min(at)));
+    fn wake_by(&mut self, deadline: Instant) {
+        let earliest = self.wake_at.get_or_insert(deadline);
+        *earliest = deadline.min(*earliest);
     }
 }
 
@@ -98,8 +99,8 @@ impl Accumulator {
                 queue.shrink_next_batch(topic.batch_bytes, &mut self.ledger);
 
                 let sendable_at = queue.sendable_at(now, window, self.identity);
-                let lacks_only_leader =
-                    queue.leader().is_none() && sendable_at.is_some_and(|at| at <= now);
+                let lacks_only_leader = queue.leader().is_none()
+                    && sendable_at.is_some_and(|sendable_at| sendable_at <= now);
                 if lacks_only_leader {
                     let code = ErrorCode::LeaderNotAvailable.code();
                     queue.back_off(now, Error::broker(context(), code, None));
@@ -187,9 +188,10 @@ impl Accumulator {
         let due_at = candidates.iter().map(|candidate| candidate.due_at).min();
         let due_at = due_at.expect("a broker should have a candidate");
 
-        let send_at = broker
-            .throttled_until
-            .map_or(due_at, |until| due_at.max(until));
+        let send_at = match broker.throttled_until {
+            Some(throttled_until) => due_at.max(throttled_until),
+            None => due_at,
+        };
         if send_at > now {
             work.wake_by(send_at);
             return;
@@ -217,12 +219,18 @@ impl Accumulator {
 
     fn request_metadata(&mut self, now: Instant, work: &mut Work) {
         let is_needed = self.topics.values().any(|topic| topic.needs_refresh);
-        if !is_needed || !self.metadata_lookup.try_start(now, work) {
+        if !is_needed {
+            return;
+        }
+
+        let has_started = self.metadata_lookup.try_start(now, work);
+        if !has_started {
             return;
         }
 
         for (name, topic) in &mut self.topics {
-            if std::mem::take(&mut topic.needs_refresh) {
+            if topic.needs_refresh {
+                topic.needs_refresh = false;
                 topic.refresh_requested_at = now;
                 work.topics_to_refresh.push(Arc::clone(name));
             }
@@ -281,8 +289,8 @@ impl Lookup {
     fn try_start(&mut self, now: Instant, work: &mut Work) -> bool {
         match *self {
             Lookup::InFlight => false,
-            Lookup::AllowedAt(at) if at > now => {
-                work.wake_by(at);
+            Lookup::AllowedAt(allowed_at) if allowed_at > now => {
+                work.wake_by(allowed_at);
                 false
             }
             Lookup::AllowedAt(_) => {
@@ -302,7 +310,9 @@ fn expire_batches(
 ) {
     let timeout = options.delivery_timeout;
 
-    while queue.expires_at(timeout).is_some_and(|at| at <= now) {
+    while let Some(expires_at) = queue.expires_at(timeout)
+        && expires_at <= now
+    {
         let error = Error::Deadline {
             context: context(),
             millis: timeout.as_millis(),
@@ -345,12 +355,15 @@ fn keep_oldest_that_fit(candidates: &mut Vec<Candidate>, bytes_max: usize) {
     candidates.sort_by_key(|candidate| candidate.created_at);
 
     let mut bytes = 0;
-    let fitting = candidates.iter().take_while(|candidate| {
+    let mut fitting_count = 0;
+    for candidate in candidates.iter() {
         bytes += candidate.bytes;
-        bytes <= bytes_max
-    });
-    let count = fitting.count().max(1);
+        if bytes > bytes_max {
+            break;
+        }
+        fitting_count += 1;
+    }
 
-    candidates.truncate(count);
+    candidates.truncate(fitting_count.max(1));
     candidates.sort_by(|a, b| (&a.topic, a.index).cmp(&(&b.topic, b.index)));
 }

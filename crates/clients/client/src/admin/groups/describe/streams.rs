@@ -9,32 +9,36 @@ use std::collections::BTreeMap;
 
 /// Describes a streams group. Returns `None` if the group has another type.
 pub(super) async fn describe_streams_group(
-    question: &DescribeGroupQuery<'_>,
+    query: &DescribeGroupQuery<'_>,
 ) -> Result<Option<GroupDescription>, Error> {
     let request = StreamsGroupDescribeRequest {
-        group_ids: vec![Cow::Borrowed(question.group)],
-        unknown_tags: question.request_tags(),
+        group_ids: vec![Cow::Borrowed(query.group)],
+        unknown_tags: query.request_tags(),
         ..StreamsGroupDescribeRequest::default()
     };
-    let version = question
+
+    let version = query
         .channel
         .negotiate_version::<StreamsGroupDescribeRequest<'_>>(0..=i16::MAX)?;
-    let frame = question.channel.send(&request, version).await?;
-    let found = question.single_group(frame.decode()?.groups)?;
-    if !question.matches_group_type(found.error_code, found.error_message.as_deref())? {
+    let frame = query.channel.send(&request, version).await?;
+    let group = query.single_group(frame.decode()?.groups)?;
+    if !query.matches_group_type(group.error_code, group.error_message.as_deref())? {
         return Ok(None);
     }
+
+    let topology = group.topology.as_ref();
     let members = sorted_by_id(
-        found
+        group
             .members
             .iter()
-            .map(|described| to_group_member(described, found.topology.as_ref())),
+            .map(|member| to_group_member(member, topology)),
     );
+
     Ok(Some(GroupDescription {
-        assignor: found.assignor_name.map(Cow::into_owned).unwrap_or_default(),
-        epoch: Some(found.group_epoch),
+        assignor: group.assignor_name.map(Cow::into_owned).unwrap_or_default(),
+        epoch: Some(group.group_epoch),
         members,
-        ..question.base_description("streams", found.group_state, &found.unknown_tags)
+        ..query.base_description("streams", group.group_state, &group.unknown_tags)
     }))
 }
 
@@ -43,34 +47,41 @@ pub(super) async fn describe_streams_group(
 fn to_group_member(member: &Member<'_>, topology: Option<&Topology<'_>>) -> GroupMember {
     let mut assignment: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for task in &member.assignment.active_tasks {
-        let subtopologies = topology
-            .and_then(|topology| topology.subtopologies.as_ref())
-            .into_iter()
-            .flatten();
-        for subtopology in
-            subtopologies.filter(|subtopology| subtopology.subtopology_id == task.subtopology_id)
-        {
-            let repartitioned = subtopology
-                .repartition_source_topics
-                .iter()
-                .map(|topic| &topic.name);
-            for topic in subtopology.source_topics.iter().chain(repartitioned) {
-                assignment
-                    .entry(topic.to_string())
-                    .or_default()
-                    .extend(&task.partitions);
-            }
+        for topic in source_topics(topology, &task.subtopology_id) {
+            let partitions = assignment.entry(topic.to_owned()).or_default();
+            partitions.extend(&task.partitions);
         }
     }
-    let to_owned_string = |text: &Cow<'_, str>| text.clone().into_owned();
+
     GroupMember {
-        id: to_owned_string(&member.member_id),
-        instance_id: member.instance_id.as_ref().map(to_owned_string),
-        client_id: to_owned_string(&member.client_id),
-        client_host: to_owned_string(&member.client_host),
+        id: member.member_id.to_string(),
+        instance_id: member.instance_id.as_deref().map(str::to_owned),
+        client_id: member.client_id.to_string(),
+        client_host: member.client_host.to_string(),
         epoch: Some(member.member_epoch),
         assignment: Some(assignment),
     }
+}
+
+/// Returns the topics that a subtopology consumes, including repartition topics.
+fn source_topics<'a>(topology: Option<&'a Topology<'_>>, subtopology_id: &str) -> Vec<&'a str> {
+    let Some(subtopologies) = topology.and_then(|topology| topology.subtopologies.as_ref()) else {
+        return Vec::new();
+    };
+
+    let mut topics = Vec::new();
+    for subtopology in subtopologies {
+        if subtopology.subtopology_id == subtopology_id {
+            topics.extend(subtopology.source_topics.iter().map(|name| &**name));
+            topics.extend(
+                subtopology
+                    .repartition_source_topics
+                    .iter()
+                    .map(|topic| &*topic.name),
+            );
+        }
+    }
+    topics
 }
 
 #[cfg(test)]
