@@ -6,7 +6,8 @@ mod mirrors;
 mod partitions;
 mod queries;
 
-use client::{Admin, BrokerNode, ChannelError, Error, QuorumDescription};
+use client::{Admin, BrokerNode, ChannelError, Error, QuorumDescription, QuorumReplica};
+use partitions::ClusterFacts;
 use protocol::replica_status::ReplicaProgress;
 use queries::{collect_facts, probe_fenced_brokers};
 use std::time::Duration;
@@ -84,15 +85,14 @@ impl HealthProblem {
         reason: impl Into<String>,
         fix: impl Into<String>,
     ) -> HealthProblem {
-        let (subject, reason, fix) = (subject.into(), reason.into(), fix.into());
         HealthProblem {
             severity,
-            subject,
+            subject: subject.into(),
             topic: None,
-            reason,
+            reason: reason.into(),
             detail: None,
             progress: None,
-            fix,
+            fix: fix.into(),
         }
     }
 
@@ -153,6 +153,7 @@ pub async fn check_health(admin: &Admin) -> Result<ClusterHealth, Error> {
 async fn check_cluster(admin: &Admin) -> Result<ClusterHealth, Error> {
     let cluster = admin.describe_cluster().await?;
     let topics = admin.list_topics().await?;
+
     let mut problems = Vec::new();
     let quorum = match tokio::time::timeout(QUORUM_WAIT, admin.describe_quorum()).await {
         // DescribeQuorum is not available before Kafka 3.3.
@@ -168,21 +169,43 @@ async fn check_cluster(admin: &Admin) -> Result<ClusterHealth, Error> {
         problems.extend(lagging_voter_problems(quorum));
         problems.extend(stale_broker_problems(admin, quorum, &cluster.brokers).await);
     }
+
     let (fenced, facts) = tokio::join!(
         probe_fenced_brokers(admin, &cluster.brokers),
         collect_facts(admin, &cluster.brokers, &topics)
     );
-    problems.extend(
-        fenced
-            .into_iter()
-            .map(|(node, probe)| fenced_broker_problem(&node, probe)),
-    );
-    problems.extend(
-        facts
-            .full_dirs
-            .iter()
-            .map(|(broker, path)| full_disk_problem(*broker, path)),
-    );
+    for (node, probe) in fenced {
+        problems.push(fenced_broker_problem(&node, probe));
+    }
+    problems.extend(unfenced_broker_problems(&facts));
+    problems.sort_by(|a, b| a.subject.cmp(&b.subject));
+
+    for topic in &topics {
+        for partition in &topic.partitions {
+            problems.extend(facts.diagnose(&topic.name, partition));
+        }
+    }
+
+    // The sort is stable, so within a severity, the problems of nodes stay ahead of those of partitions.
+    problems.sort_by_key(|problem| problem.severity);
+
+    let partitions = topics.iter().map(|topic| topic.partitions.len()).sum();
+    Ok(ClusterHealth {
+        problems,
+        brokers: facts.serving.len(),
+        topics: topics.len(),
+        partitions,
+        quorum,
+    })
+}
+
+/// Returns the problems with the disks, the reachability and the certificates of the unfenced brokers.
+fn unfenced_broker_problems(facts: &ClusterFacts) -> Vec<HealthProblem> {
+    let mut problems = Vec::new();
+
+    for (broker, path) in &facts.full_dirs {
+        problems.push(full_disk_problem(*broker, path));
+    }
     for (broker, error) in &facts.unreachable {
         problems.push(unreachable_broker_problem(*broker, error));
     }
@@ -193,24 +216,8 @@ async fn check_cluster(admin: &Admin) -> Result<ClusterHealth, Error> {
         problems.push(slow_disk_problem(*broker, path));
     }
     problems.extend(facts.certificate_problems.iter().cloned());
-    problems.sort_by(|a, b| a.subject.cmp(&b.subject));
-    for topic in &topics {
-        problems.extend(
-            topic
-                .partitions
-                .iter()
-                .filter_map(|partition| facts.diagnose(&topic.name, partition)),
-        );
-    }
-    problems.sort_by_key(|problem| problem.severity);
-    let partitions = topics.iter().map(|topic| topic.partitions.len()).sum();
-    Ok(ClusterHealth {
-        problems,
-        brokers: facts.serving.len(),
-        topics: topics.len(),
-        partitions,
-        quorum,
-    })
+
+    problems
 }
 
 /// Reports the unfenced `brokers` that do not keep up with the metadata log. After an election, a broker has
@@ -250,14 +257,14 @@ async fn stale_broker_problems(
 pub async fn check_health_with_mirrors(admin: &Admin) -> Result<ClusterHealth, Error> {
     let (health, mirrors) = tokio::join!(check_cluster(admin), admin.describe_mirrors(None));
     let mut health = health?;
-    // Apache Kafka has no mirrors.
-    let mirrors = mirrors.or_else(|error| {
-        if error.is_unsupported() {
-            Ok(Vec::new())
-        } else {
-            Err(error)
-        }
-    })?;
+
+    let mirrors = match mirrors {
+        Ok(mirrors) => mirrors,
+        // Apache Kafka has no mirrors.
+        Err(error) if error.is_unsupported() => Vec::new(),
+        Err(error) => return Err(error),
+    };
+
     health
         .problems
         .extend(mirrors.iter().flat_map(mirrors::diagnose));
@@ -289,6 +296,7 @@ fn fenced_broker_problem(node: &BrokerNode, probe: Result<(), ChannelError>) -> 
         "{fix}; if it is gone permanently, run `thalweg cluster drain {} --execute`",
         node.id
     );
+
     let problem = HealthProblem::new(
         HealthSeverity::Degraded,
         format!("broker {}", node.id),
@@ -400,43 +408,38 @@ fn lagging_voter_problems(quorum: &QuorumDescription) -> Vec<HealthProblem> {
     if quorum.leader_id < 0 {
         return vec![HealthProblem::no_active_controller()];
     }
+
+    let caught_up_times = quorum.voters.iter().map(|voter| voter.last_caught_up_ms);
+    let newest_ms = caught_up_times.max().unwrap_or(0);
+
+    let mut problems = Vec::new();
+    for voter in &quorum.voters {
+        if newest_ms - voter.last_caught_up_ms > LAG_MAX_MS {
+            problems.push(lagging_voter_problem(voter, newest_ms));
+        }
+    }
+    problems
+}
+
+/// Describes a lagging voter. `newest_ms` is the latest time at which any voter was caught up.
+fn lagging_voter_problem(voter: &QuorumReplica, newest_ms: i64) -> HealthProblem {
+    let subject = format!("controller {}", voter.node_id);
     let fix = "run `thalweg cluster quorum` for details, and check the controllers' logs and the network between them";
-    let newest = quorum
-        .voters
-        .iter()
-        .map(|voter| voter.last_caught_up_ms)
-        .max()
-        .unwrap_or(0);
-    let behind = quorum
-        .voters
-        .iter()
-        .filter(|voter| newest - voter.last_caught_up_ms > LAG_MAX_MS);
-    let problems = behind.map(|voter| {
-        let (severity, reason) = match voter.last_fetch_ms {
-            ..=0 => (
-                HealthSeverity::Degraded,
-                "has not fetched from the active controller".to_owned(),
-            ),
-            at if newest - at > LAG_MAX_MS => (
-                HealthSeverity::Degraded,
-                format!(
-                    "has not fetched the metadata log for {} s",
-                    (newest - at) / 1_000
-                ),
-            ),
-            _ => (
-                HealthSeverity::Recovering,
-                "is catching up with the metadata log".to_owned(),
-            ),
-        };
-        HealthProblem::new(
-            severity,
-            format!("controller {}", voter.node_id),
-            reason,
-            fix,
-        )
-    });
-    problems.collect()
+
+    if voter.last_fetch_ms <= 0 {
+        let reason = "has not fetched from the active controller";
+        return HealthProblem::new(HealthSeverity::Degraded, subject, reason, fix);
+    }
+
+    let silence_ms = newest_ms - voter.last_fetch_ms;
+    if silence_ms > LAG_MAX_MS {
+        let seconds = silence_ms / 1_000;
+        let reason = format!("has not fetched the metadata log for {seconds} s");
+        return HealthProblem::new(HealthSeverity::Degraded, subject, reason, fix);
+    }
+
+    let reason = "is catching up with the metadata log";
+    HealthProblem::new(HealthSeverity::Recovering, subject, reason, fix)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ pub use balancer::{
     Broker, ClusterLoad, DISK_CEILING_PERCENT, DiskUsage, OnlineLogDir, PlannedReassignment,
     Reason, ReplicaAssignment, Schedule, plan_balance, plan_drain,
 };
-use client::{Admin, Error, LogDirDescription};
+use client::{Admin, Error, LogDirDescription, Reassignment};
 pub use execution::{ExecutionOptions, check_plan_can_start, execute_plan};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub async fn cluster_load(admin: &Admin) -> Result<ClusterLoad, Error> {
     let mut brokers = BTreeMap::new();
     let mut sizes: BTreeMap<(String, i32), i64> = BTreeMap::new();
+
     let described = admin.describe_cluster().await?;
     for (node, is_fenced) in described.brokers {
         let dirs = if is_fenced {
@@ -29,12 +30,14 @@ pub async fn cluster_load(admin: &Admin) -> Result<ClusterLoad, Error> {
             admin.describe_log_dirs(node.id).await?
         };
         brokers.insert(node.id, broker_from_log_dirs(node.rack, &dirs));
+
         for replica in dirs.into_iter().flat_map(|dir| dir.replicas) {
             // A replica that is catching up will grow to the size of the largest one.
             let size = sizes.entry((replica.topic, replica.partition)).or_default();
             *size = replica.size_bytes.max(*size);
         }
     }
+
     let mut assignments = replica_assignments(admin).await?;
     for assignment in &mut assignments {
         let size = sizes.get(&(assignment.topic.clone(), assignment.partition));
@@ -66,46 +69,51 @@ pub async fn cluster_load(admin: &Admin) -> Result<ClusterLoad, Error> {
 pub async fn replica_assignments(admin: &Admin) -> Result<Vec<ReplicaAssignment>, Error> {
     // List reassignments before fetching the topic metadata. If a reassignment completes between the two requests,
     // the metadata then already shows its new replicas.
-    let moves = admin.reassignments().await?;
-    let moves: BTreeMap<_, _> = moves
-        .iter()
-        .map(|one| ((&one.topic, one.partition), one))
-        .collect();
+    let reassignments = admin.reassignments().await?;
     let topics = admin.list_topics().await?;
-    let assignments = topics.iter().flat_map(|topic| {
-        let assignment = |partition: &client::PartitionMetadata| {
-            let replicas = match moves.get(&(&topic.name, partition.partition)) {
-                Some(one) => one
-                    .replicas
-                    .iter()
-                    .copied()
-                    .filter(|node| !one.removing.contains(node))
-                    .collect(),
+
+    let mut in_progress = BTreeMap::new();
+    for reassignment in &reassignments {
+        in_progress.insert((&reassignment.topic, reassignment.partition), reassignment);
+    }
+
+    let mut assignments = Vec::new();
+    for topic in &topics {
+        for partition in &topic.partitions {
+            let replicas = match in_progress.get(&(&topic.name, partition.partition)) {
+                Some(reassignment) => target_replicas(reassignment),
                 None => partition.replicas.clone(),
             };
-            ReplicaAssignment {
+            assignments.push(ReplicaAssignment {
                 topic: topic.name.clone(),
                 partition: partition.partition,
                 replicas,
                 size_bytes: 0,
-            }
-        };
-        topic.partitions.iter().map(assignment).collect::<Vec<_>>()
-    });
-    Ok(assignments.collect())
+            });
+        }
+    }
+    Ok(assignments)
+}
+
+fn target_replicas(reassignment: &Reassignment) -> Vec<i32> {
+    let mut replicas = reassignment.replicas.clone();
+    replicas.retain(|node| !reassignment.removing.contains(node));
+    replicas
+}
+
+/// Returns the disk usage of a log directory, or `None` if the broker does not report it.
+fn disk_usage(dir: &LogDirDescription) -> Option<DiskUsage> {
+    let total_bytes = u64::try_from(dir.total_bytes).ok()?;
+    let usable_bytes = u64::try_from(dir.usable_bytes).ok()?;
+
+    Some(DiskUsage::from_free_space(total_bytes, usable_bytes))
 }
 
 fn broker_from_log_dirs(rack: Option<String>, dirs: &[LogDirDescription]) -> Broker {
     let online: Vec<&LogDirDescription> = dirs.iter().filter(|dir| dir.error.is_none()).collect();
-    let spaces = online.iter().map(|dir| {
-        let space = u64::try_from(dir.total_bytes)
-            .ok()
-            .zip(u64::try_from(dir.usable_bytes).ok());
-        let disk = space.map(|(total, usable)| DiskUsage::from_free_space(total, usable));
-        OnlineLogDir {
-            disk,
-            is_cordoned: dir.is_cordoned,
-        }
+    let spaces = online.iter().map(|dir| OnlineLogDir {
+        disk: disk_usage(dir),
+        is_cordoned: dir.is_cordoned,
     });
     let mut broker = Broker::from_log_dirs(rack, &spaces.collect::<Vec<_>>());
 

@@ -2,6 +2,7 @@
 
 use client::{Admin, Error, PartitionMetadata, PoolId, TopicMetadata};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use protocol::messages::fetch_response::FetchResponse;
 use protocol::wire::Records;
 use record::BatchView;
 use std::borrow::Cow;
@@ -56,18 +57,15 @@ pub async fn compare_replicas(
             client::Isolation::ReadUncommitted,
         )
         .await?;
-    let mut found = Vec::new();
-    let others = partition
-        .replicas
-        .iter()
-        .filter(|node| **node != partition.leader);
-    for node in others {
-        found.push((
-            *node,
-            compare_replica(admin, topic, partition, *node, start..end).await?,
-        ));
+
+    let mut comparisons = Vec::new();
+    for &node in &partition.replicas {
+        if node != partition.leader {
+            let comparison = compare_replica(admin, topic, partition, node, start..end).await?;
+            comparisons.push((node, comparison));
+        }
     }
-    Ok(found)
+    Ok(comparisons)
 }
 
 async fn compare_replica(
@@ -77,28 +75,31 @@ async fn compare_replica(
     node: i32,
     offsets: std::ops::Range<i64>,
 ) -> Result<ReplicaComparison, Error> {
-    let mut next = offsets.start;
-    while next < offsets.end {
-        let ours =
-            fetch_fingerprints(admin, partition.leader, topic, partition.partition, next).await?;
-        let theirs = fetch_fingerprints(admin, node, topic, partition.partition, next).await?;
-        if theirs.is_empty() {
-            return Ok(ReplicaComparison::Behind(next));
+    let index = partition.partition;
+    let mut offset = offsets.start;
+
+    while offset < offsets.end {
+        let leader_batches =
+            fetch_fingerprints(admin, partition.leader, topic, index, offset).await?;
+        let follower_batches = fetch_fingerprints(admin, node, topic, index, offset).await?;
+
+        let Some(follower_last) = follower_batches.last() else {
+            return Ok(ReplicaComparison::Behind(offset));
+        };
+        let Some(leader_last) = leader_batches.last() else {
+            break;
+        };
+
+        for (leader_batch, follower_batch) in leader_batches.iter().zip(&follower_batches) {
+            if leader_batch != follower_batch {
+                return Ok(ReplicaComparison::DivergesAt(leader_batch.base_offset));
+            }
         }
-        let Some(last) = ours.last() else { break };
-        if let Some((mark, _)) = ours
-            .iter()
-            .zip(&theirs)
-            .find(|(ours, theirs)| ours != theirs)
-        {
-            return Ok(ReplicaComparison::DivergesAt(mark.base_offset));
-        }
-        next = 1 + last.last_offset.min(
-            theirs
-                .last()
-                .map_or(last.last_offset, |mark| mark.last_offset),
-        );
+
+        // Only the batches that both responses contain have been compared.
+        offset = leader_last.last_offset.min(follower_last.last_offset) + 1;
     }
+
     Ok(ReplicaComparison::Identical)
 }
 
@@ -160,6 +161,30 @@ async fn fetch_from_replica(
     max_bytes: i32,
 ) -> Result<Vec<u8>, Error> {
     let context = format!("cannot read {}-{partition} on broker {node}", topic.name);
+    let request = fetch_request(topic, partition, from, max_bytes);
+    let newest = if topic.id == Uuid::ZERO {
+        TOPIC_NAMES_MAX_VERSION
+    } else {
+        i16::MAX
+    };
+
+    let attempt = async || {
+        let channel = admin.client().channel(PoolId::SHARED, node).await?;
+        let version =
+            channel.negotiate_version::<FetchRequest<'_>>(FOLLOWER_FETCH_MIN_VERSION..=newest)?;
+        let frame = channel.send(&request, version).await?;
+        extract_batches(&context, &frame.decode()?)
+    };
+    admin.client().with_retries(&context, attempt).await
+}
+
+/// Builds a fetch of one partition, without a session and without a leader epoch.
+fn fetch_request(
+    topic: &TopicMetadata,
+    partition: i32,
+    from: i64,
+    max_bytes: i32,
+) -> FetchRequest<'_> {
     let fetch_partition = FetchPartition {
         partition,
         current_leader_epoch: -1,
@@ -167,7 +192,8 @@ async fn fetch_from_replica(
         partition_max_bytes: max_bytes,
         ..FetchPartition::default()
     };
-    let request = FetchRequest {
+
+    FetchRequest {
         max_wait_ms: WAIT_MS,
         min_bytes: 1,
         max_bytes,
@@ -179,35 +205,29 @@ async fn fetch_from_replica(
             ..FetchTopic::default()
         }],
         ..FetchRequest::default()
-    };
-    let newest = if topic.id == Uuid::ZERO {
-        TOPIC_NAMES_MAX_VERSION
-    } else {
-        i16::MAX
-    };
-    let attempt = async || {
-        let channel = admin.client().channel(PoolId::SHARED, node).await?;
-        let version =
-            channel.negotiate_version::<FetchRequest<'_>>(FOLLOWER_FETCH_MIN_VERSION..=newest)?;
-        let frame = channel.send(&request, version).await?;
-        let response = frame.decode()?;
-        Error::check_error_code(&*context, response.error_code, None)?;
-        let data = response
-            .responses
-            .first()
-            .and_then(|topic| topic.partitions.first());
-        let data = data.ok_or_else(|| Error::empty_response(&context))?;
-        match ErrorCode::from_code(data.error_code) {
-            // A lagging follower does not have this offset yet.
-            Some(ErrorCode::OffsetOutOfRange | ErrorCode::OffsetNotAvailable) => {
-                return Ok(Vec::new());
-            }
-            _ => Error::check_error_code(&*context, data.error_code, None)?,
+    }
+}
+
+/// Returns the batches of the only partition in a response.
+fn extract_batches(context: &str, response: &FetchResponse<'_>) -> Result<Vec<u8>, Error> {
+    Error::check_error_code(context, response.error_code, None)?;
+
+    let data = response
+        .responses
+        .first()
+        .and_then(|topic| topic.partitions.first());
+    let data = data.ok_or_else(|| Error::empty_response(context))?;
+
+    match ErrorCode::from_code(data.error_code) {
+        // A lagging follower does not have this offset yet.
+        Some(ErrorCode::OffsetOutOfRange | ErrorCode::OffsetNotAvailable) => {
+            return Ok(Vec::new());
         }
-        Ok(match &data.records {
-            Records::Bytes(bytes) => bytes.to_vec(),
-            _ => Vec::new(),
-        })
-    };
-    admin.client().with_retries(&context, attempt).await
+        _ => Error::check_error_code(context, data.error_code, None)?,
+    }
+
+    Ok(match &data.records {
+        Records::Bytes(bytes) => bytes.to_vec(),
+        _ => Vec::new(),
+    })
 }

@@ -33,6 +33,7 @@ impl HealthFinding {
     #[must_use]
     pub fn group(problems: &[HealthProblem]) -> Vec<HealthFinding> {
         let mut groups: BTreeMap<_, Vec<&HealthProblem>> = BTreeMap::new();
+
         for problem in problems {
             // Nodes are not grouped, and they precede partitions, because their problems cause those of partitions.
             let node = problem.topic.is_none().then_some(&problem.subject);
@@ -45,64 +46,70 @@ impl HealthFinding {
             );
             groups.entry(key).or_default().push(problem);
         }
+
         groups.values().map(|group| summarize(group)).collect()
     }
 
     /// Returns the reason and the details as one line.
     #[must_use]
     pub fn text(&self) -> String {
-        match self.details.is_empty() {
-            true => self.reason.clone(),
-            false => format!("{} ({})", self.reason, self.details.join("; ")),
+        if self.details.is_empty() {
+            return self.reason.clone();
         }
+
+        format!("{} ({})", self.reason, self.details.join("; "))
     }
 }
 
+/// Combines problems that have the same severity, reason and fix. `group` must not be empty.
 fn summarize(group: &[&HealthProblem]) -> HealthFinding {
-    let HealthProblem {
-        severity,
-        subject,
-        reason,
-        fix,
-        ..
-    } = group[0].clone();
+    let first = group[0];
     let mut finding = HealthFinding {
-        severity,
-        subject,
-        reason,
+        severity: first.severity,
+        subject: first.subject.clone(),
+        reason: first.reason.clone(),
         details: Vec::new(),
-        fix,
+        fix: first.fix.clone(),
     };
+
     if group.len() > 1 {
         finding.subject = format!("{} partitions", group.len());
-        if let Some((verb, rest)) = finding.reason.split_once(' ') {
-            finding.reason = format!("{} {rest}", if verb == "has" { "have" } else { "are" });
-        }
+        finding.reason = plural_reason(&first.reason);
         finding
             .details
             .push(format!("partitions: {}", list_partitions(group)));
     }
-    let total = group
-        .iter()
-        .filter_map(|problem| problem.progress)
-        .reduce(add_progress);
-    finding.details.extend(
-        total
-            .and_then(describe_progress)
-            .map(|progress| format!("progress: {progress}")),
-    );
-    if let Some((subject, detail)) = group
-        .iter()
-        .find_map(|one| Some((&one.subject, one.detail.as_ref()?)))
+
+    let progresses = group.iter().filter_map(|problem| problem.progress);
+    if let Some(total) = progresses.reduce(add_progress)
+        && let Some(progress) = describe_progress(total)
     {
-        finding.details.push(
-            match group.iter().all(|one| one.detail.as_ref() == Some(detail)) {
-                true => format!("cause: {detail}"),
-                false => format!("cause for {subject}: {detail}"),
-            },
-        );
+        finding.details.push(format!("progress: {progress}"));
     }
+
+    finding.details.extend(describe_cause(group));
     finding
+}
+
+/// Changes the leading "has" or "is" of a partition's reason to the plural.
+fn plural_reason(reason: &str) -> String {
+    match reason.split_once(' ') {
+        Some(("has", rest)) => format!("have {rest}"),
+        Some((_, rest)) => format!("are {rest}"),
+        None => reason.to_owned(),
+    }
+}
+
+/// Returns the first detail in `group`. Names its subject unless all problems have that detail.
+fn describe_cause(group: &[&HealthProblem]) -> Option<String> {
+    let first = group.iter().find(|problem| problem.detail.is_some())?;
+    let detail = first.detail.as_ref()?;
+
+    if group.iter().all(|problem| problem.detail == first.detail) {
+        Some(format!("cause: {detail}"))
+    } else {
+        Some(format!("cause for {}: {detail}", first.subject))
+    }
 }
 
 /// Lists partitions by topic. Internal topics come last.
@@ -110,25 +117,33 @@ fn list_partitions(group: &[&HealthProblem]) -> String {
     let mut by_topic: BTreeMap<(bool, &str), Vec<&str>> = BTreeMap::new();
     for problem in group {
         let topic = problem.topic.as_deref().unwrap_or_default();
+        let is_internal = topic.starts_with('_');
         by_topic
-            .entry((topic.starts_with('_'), topic))
+            .entry((is_internal, topic))
             .or_default()
             .push(&problem.subject);
     }
+
     let limit = if group[0].severity == HealthSeverity::Outage {
         MAX_LISTED_OFFLINE_TOPICS
     } else {
         MAX_LISTED_TOPICS
     };
-    let describe = |((_, topic), partitions): (&(bool, &str), &Vec<&str>)| match partitions.len() {
-        ..=MAX_LISTED_PARTITIONS_PER_TOPIC => partitions.join(", "),
-        count => format!("{count} of {topic}"),
-    };
-    let mut listed: Vec<String> = by_topic.iter().take(limit).map(describe).collect();
+
+    let mut listed = Vec::new();
+    for ((_, topic), partitions) in by_topic.iter().take(limit) {
+        if partitions.len() <= MAX_LISTED_PARTITIONS_PER_TOPIC {
+            listed.push(partitions.join(", "));
+        } else {
+            listed.push(format!("{} of {topic}", partitions.len()));
+        }
+    }
+
     let unlisted: usize = by_topic.values().skip(limit).map(Vec::len).sum();
     if unlisted > 0 {
         listed.push(format!("and {unlisted} of other topics"));
     }
+
     listed.join(", ")
 }
 
@@ -152,26 +167,31 @@ fn describe_progress(progress: ReplicaProgress) -> Option<String> {
         idle_ms,
     } = progress;
     let mut parts = Vec::new();
+
     if lag_records > 0 {
         parts.push(format!("{lag_records} records behind"));
     }
+
     if lag_records > 0 && bytes_per_second > 0 {
         parts.push(format!("fetching {}", format_rate(bytes_per_second)));
-        parts.push(match lag_decrease_per_minute {
-            ..=0 => "not gaining on the leader".to_owned(),
-            decrease => format!(
-                "about {} left",
-                format_seconds(lag_records.saturating_mul(60) / decrease)
-            ),
-        });
+
+        if lag_decrease_per_minute > 0 {
+            let seconds_left = lag_records.saturating_mul(60) / lag_decrease_per_minute;
+            parts.push(format!("about {} left", format_seconds(seconds_left)));
+        } else {
+            parts.push("not gaining on the leader".to_owned());
+        }
     }
+
     if idle_ms >= MIN_REPORTED_IDLE_MS {
-        parts.push(format!(
-            "nothing stored for {}",
-            format_seconds(idle_ms / 1_000)
-        ));
+        let idle_time = format_seconds(idle_ms / 1_000);
+        parts.push(format!("nothing stored for {idle_time}"));
     }
-    (!parts.is_empty()).then(|| parts.join(", "))
+
+    if parts.is_empty() {
+        return None;
+    }
+    Some(parts.join(", "))
 }
 
 fn format_rate(bytes_per_second: i64) -> String {

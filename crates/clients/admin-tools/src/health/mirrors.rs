@@ -10,38 +10,51 @@ pub(super) fn diagnose(mirror: &DescribedMirror<'_>) -> Vec<HealthProblem> {
     if MirrorState::from_name(&mirror.state).is_some_and(MirrorState::is_finished) {
         return Vec::new();
     }
-    let problem = |reason: &str, fix: &str| {
-        HealthProblem::new(
-            HealthSeverity::Degraded,
-            format!("mirror {}", mirror.name),
-            reason,
-            fix,
-        )
-    };
+
     let Some(progress) = &mirror.progress else {
-        return vec![problem(
+        return vec![mirror_problem(
+            mirror,
             "cannot copy group offsets or fail over: the mirror coordinator is unavailable",
             "check that the topic __thalweg_mirrors has a leader, and read that broker's log",
         )];
     };
-    let fix = format!("run `thalweg mirror describe {}` for details", mirror.name);
-    let summarize = |count: usize, noun: &str, first: String| HealthProblem {
-        detail: Some(first),
-        ..problem(
-            &format!("has {count} {noun}{}", if count == 1 { "" } else { "s" }),
-            &fix,
-        )
-    };
-    let own = progress
-        .problems
-        .first()
-        .map(|first| summarize(progress.problems.len(), "problem", first.to_string()));
-    let mut failed = progress
+
+    let mut problems = Vec::new();
+    if let Some(first) = progress.problems.first() {
+        let count = progress.problems.len();
+        problems.push(summarize(mirror, count, "problem", first.to_string()));
+    }
+
+    let failed: Vec<_> = progress
         .partitions()
-        .filter(|(_, one)| one.state == MirrorPartitionState::Failed.name());
-    let of_partitions = failed.next().map(|(topic, first)| {
+        .filter(|(_, partition)| partition.state == MirrorPartitionState::Failed.name())
+        .collect();
+    if let Some((topic, first)) = failed.first() {
         let detail = format!("{topic}-{}: {}", first.partition_index, first.reason);
-        summarize(1 + failed.count(), "failed partition", detail)
-    });
-    own.into_iter().chain(of_partitions).collect()
+        problems.push(summarize(mirror, failed.len(), "failed partition", detail));
+    }
+
+    problems
+}
+
+/// Returns a problem such as "has 2 failed partitions", with the first of them as its detail.
+fn summarize(
+    mirror: &DescribedMirror<'_>,
+    count: usize,
+    noun: &str,
+    first: String,
+) -> HealthProblem {
+    let plural_suffix = if count == 1 { "" } else { "s" };
+    let reason = format!("has {count} {noun}{plural_suffix}");
+    let fix = format!("run `thalweg mirror describe {}` for details", mirror.name);
+
+    HealthProblem {
+        detail: Some(first),
+        ..mirror_problem(mirror, &reason, &fix)
+    }
+}
+
+fn mirror_problem(mirror: &DescribedMirror<'_>, reason: &str, fix: &str) -> HealthProblem {
+    let subject = format!("mirror {}", mirror.name);
+    HealthProblem::new(HealthSeverity::Degraded, subject, reason, fix)
 }

@@ -6,6 +6,8 @@ use client::PartitionMetadata;
 use protocol::replica_status::{ReplicaCondition, ReplicaStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
+const NO_REPORTED_CAUSE: &str = "is out of sync and reports no cause";
+
 /// The replicas that one broker has, by topic and partition. A status is `None` if the broker does not report it.
 pub(super) type ReplicaStatuses = BTreeMap<String, BTreeMap<i32, Option<ReplicaStatus>>>;
 
@@ -56,6 +58,14 @@ impl ReplicaCause<'_> {
             detail: None,
         }
     }
+
+    /// Creates a cause that only the broker's log can explain further.
+    fn unexplained(broker: i32, reason: &str) -> Self {
+        ReplicaCause::new(
+            format!("broker {broker} {reason}"),
+            format!("check the log of broker {broker}"),
+        )
+    }
 }
 
 /// Returns the partition's replicas that are not in its ISR.
@@ -77,15 +87,14 @@ impl ClusterFacts {
         let problem = if partition.leader < 0 {
             self.diagnose_leaderless(topic, partition)
         } else {
-            let found = [
-                self.diagnose_leader(topic, partition),
-                self.diagnose_replicas(topic, partition),
-            ];
-            found
-                .into_iter()
-                .flatten()
-                .min_by_key(|problem| problem.severity)?
+            let of_leader = self.diagnose_leader(topic, partition);
+            let of_replicas = self.diagnose_replicas(topic, partition);
+
+            // The most serious severity sorts first.
+            let problems = of_leader.into_iter().chain(of_replicas);
+            problems.min_by_key(|problem| problem.severity)?
         };
+
         let subject = format!("{topic}-{}", partition.partition);
         Some(HealthProblem {
             subject,
@@ -130,10 +139,7 @@ impl ClusterFacts {
         }
 
         HealthProblem {
-            detail: causes
-                .iter()
-                .find_map(|cause| cause.detail)
-                .map(str::to_owned),
+            detail: first_detail(&causes),
             ..HealthProblem::new(
                 HealthSeverity::Outage,
                 "",
@@ -191,20 +197,12 @@ impl ClusterFacts {
         topic: &str,
         partition: &PartitionMetadata,
     ) -> Option<HealthProblem> {
-        let is_damaged = |broker: &i32| {
-            self.status(topic, partition, *broker)
-                .is_some_and(|one| one.state.is_damaged())
-        };
-        let damaged = partition.isr.iter().copied().filter(is_damaged);
-        let brokers: BTreeSet<i32> = out_of_sync(partition).chain(damaged).collect();
-        let cause = |broker: &i32| {
-            self.offline_cause(topic, partition, *broker)
-                .unwrap_or_else(|| self.reported_cause(topic, partition, *broker))
-        };
-        let causes: Vec<_> = brokers.iter().map(cause).collect();
-        let (severity, condition) = if causes.is_empty() {
+        let causes = self.replica_causes(topic, partition);
+        if causes.is_empty() {
             return None;
-        } else if self.is_below_min_isr(topic, partition) {
+        }
+
+        let (severity, condition) = if self.is_below_min_isr(topic, partition) {
             (
                 HealthSeverity::UnderMinIsr,
                 "is below min.insync.replicas, so acks=all writes fail",
@@ -216,18 +214,37 @@ impl ClusterFacts {
         } else {
             (HealthSeverity::Degraded, "is under-replicated")
         };
+
         let (reason, fix) = join_causes(&causes);
+        let statuses = causes.iter().filter_map(|cause| cause.status);
+        let progress = statuses.map(|status| status.progress).reduce(add_progress);
+
         Some(HealthProblem {
-            detail: causes
-                .iter()
-                .find_map(|cause| cause.detail)
-                .map(str::to_owned),
-            progress: causes
-                .iter()
-                .filter_map(|cause| Some(cause.status?.progress))
-                .reduce(add_progress),
+            detail: first_detail(&causes),
+            progress,
             ..HealthProblem::new(severity, "", format!("{condition}: {reason}"), fix)
         })
+    }
+
+    /// Returns the cause for each replica that is out of sync or damaged, in the order of their broker IDs.
+    fn replica_causes(&self, topic: &str, partition: &PartitionMetadata) -> Vec<ReplicaCause<'_>> {
+        let mut brokers: BTreeSet<i32> = out_of_sync(partition).collect();
+        for &broker in &partition.isr {
+            if let Some(status) = self.status(topic, partition, broker)
+                && status.state.is_damaged()
+            {
+                brokers.insert(broker);
+            }
+        }
+
+        let mut causes = Vec::new();
+        for broker in brokers {
+            match self.offline_cause(topic, partition, broker) {
+                Some(cause) => causes.push(cause),
+                None => causes.push(self.reported_cause(topic, partition, broker)),
+            }
+        }
+        causes
     }
 
     /// Returns whether the partition's leader rejects `acks=all` writes because the ISR is too small.
@@ -246,13 +263,8 @@ impl ClusterFacts {
         partition: &PartitionMetadata,
         broker: i32,
     ) -> Option<&ReplicaStatus> {
-        self.statuses
-            .get(&broker)?
-            .as_ref()
-            .ok()?
-            .get(topic)?
-            .get(&partition.partition)?
-            .as_ref()
+        let replicas = self.statuses.get(&broker)?.as_ref().ok()?;
+        replicas.get(topic)?.get(&partition.partition)?.as_ref()
     }
 
     fn is_slow(&self, topic: &str, partition: &PartitionMetadata, broker: i32) -> bool {
@@ -273,17 +285,23 @@ impl ClusterFacts {
                 format!("bring broker {broker} back"),
             ));
         }
+
         // The metadata shows a log that failed to open in the same way as one on a failed disk.
-        if self
-            .status(topic, partition, broker)
-            .is_some_and(|status| status.state == ReplicaCondition::UnreadableLog)
+        if let Some(status) = self.status(topic, partition, broker)
+            && status.state == ReplicaCondition::UnreadableLog
         {
             return Some(self.reported_cause(topic, partition, broker));
         }
-        partition.offline.contains(&broker).then(|| {
-            let fix = format!("repair or replace the disk that `thalweg cluster log-dirs {broker}` shows, and restart");
-            ReplicaCause::new(format!("the log dir on broker {broker} is offline"), fix)
-        })
+
+        if partition.offline.contains(&broker) {
+            let reason = format!("the log dir on broker {broker} is offline");
+            let fix = format!(
+                "repair or replace the disk that `thalweg cluster log-dirs {broker}` shows, and restart"
+            );
+            return Some(ReplicaCause::new(reason, fix));
+        }
+
+        None
     }
 
     /// Returns what `broker` reports about its out-of-sync or damaged replica.
@@ -293,45 +311,41 @@ impl ClusterFacts {
         partition: &PartitionMetadata,
         broker: i32,
     ) -> ReplicaCause<'_> {
-        let cause = |reason: &str| {
-            ReplicaCause::new(
-                format!("broker {broker} {reason}"),
-                format!("check the log of broker {broker}"),
-            )
-        };
-        let replica = match self.statuses.get(&broker) {
-            Some(Ok(replicas)) => replicas
-                .get(topic)
-                .and_then(|partitions| partitions.get(&partition.partition)),
+        let replicas = match self.statuses.get(&broker) {
+            Some(Ok(replicas)) => replicas,
             Some(Err(error)) => {
                 return ReplicaCause {
                     detail: Some(error),
-                    ..cause("is out of sync and its status request failed")
+                    ..ReplicaCause::unexplained(
+                        broker,
+                        "is out of sync and its status request failed",
+                    )
                 };
             }
-            None => Some(&None),
+            None => return ReplicaCause::unexplained(broker, NO_REPORTED_CAUSE),
         };
-        match replica {
-            None => cause("has not opened its log"),
-            Some(None) => cause("is out of sync and reports no cause"),
-            Some(Some(status))
-                if status.state.is_progressing() && self.is_slow(topic, partition, broker) =>
-            {
-                ReplicaCause::new(
-                    format!("broker {broker} has a slow disk"),
-                    format!("check the disk of broker {broker}; it rejoins once the disk is fast"),
-                )
-            }
-            Some(Some(status)) => {
-                let (reason, fix) = explain_state(status.state, broker, partition.leader);
-                ReplicaCause {
-                    reason: format!("broker {broker} {reason}"),
-                    fix,
-                    is_recovering: status.state.is_progressing(),
-                    status: Some(status),
-                    detail: Some(status.detail.as_str()).filter(|detail| !detail.is_empty()),
-                }
-            }
+
+        let partitions = replicas.get(topic);
+        let status = match partitions.and_then(|statuses| statuses.get(&partition.partition)) {
+            Some(Some(status)) => status,
+            Some(None) => return ReplicaCause::unexplained(broker, NO_REPORTED_CAUSE),
+            None => return ReplicaCause::unexplained(broker, "has not opened its log"),
+        };
+
+        if status.state.is_progressing() && self.is_slow(topic, partition, broker) {
+            return ReplicaCause::new(
+                format!("broker {broker} has a slow disk"),
+                format!("check the disk of broker {broker}; it rejoins once the disk is fast"),
+            );
+        }
+
+        let (reason, fix) = explain_state(status.state, broker, partition.leader);
+        ReplicaCause {
+            reason: format!("broker {broker} {reason}"),
+            fix,
+            is_recovering: status.state.is_progressing(),
+            status: Some(status),
+            detail: Some(status.detail.as_str()).filter(|detail| !detail.is_empty()),
         }
     }
 }
@@ -340,6 +354,7 @@ impl ClusterFacts {
 fn explain_state(state: ReplicaCondition, broker: i32, leader: i32) -> (String, String) {
     let wait = format!("wait for broker {broker}");
     let check_logs = format!("check the logs of brokers {broker} and {leader}");
+
     match state {
         ReplicaCondition::CaughtUp | ReplicaCondition::CatchingUp => {
             ("is catching up".into(), wait)
@@ -433,6 +448,11 @@ fn explain_state(state: ReplicaCondition, broker: i32, leader: i32) -> (String, 
             format!("see the `failed to load coordinator state` error of broker {broker}"),
         ),
     }
+}
+
+fn first_detail(causes: &[ReplicaCause<'_>]) -> Option<String> {
+    let detail = causes.iter().find_map(|cause| cause.detail);
+    detail.map(str::to_owned)
 }
 
 fn join_causes(causes: &[ReplicaCause<'_>]) -> (String, String) {

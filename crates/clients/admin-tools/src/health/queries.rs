@@ -4,7 +4,10 @@
 use super::certificates;
 use super::partitions::{ClusterFacts, ReplicaStatuses, out_of_sync};
 use crate::topic_limits::{MAX_TOPICS_PER_REQUEST, topic_limits};
-use client::{Admin, BrokerNode, Channel, ChannelError, ChannelOptions, Error, TopicMetadata};
+use client::{
+    Admin, BrokerNode, Channel, ChannelError, ChannelOptions, Error, PartitionMetadata,
+    TopicMetadata,
+};
 use protocol::custom_tagged_fields::{
     FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG, SLOW_LOG_DIR_TAG, STALLED_LOG_DIR_TAG,
 };
@@ -29,31 +32,14 @@ pub(super) async fn collect_facts(
     brokers: &[(BrokerNode, bool)],
     topics: &[TopicMetadata],
 ) -> ClusterFacts {
-    let mut requested: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
-    let mut affected: Vec<&str> = Vec::new();
-    for topic in topics {
-        for partition in topic
-            .partitions
-            .iter()
-            .filter(|partition| partition.leader >= 0)
-        {
-            for broker in out_of_sync(partition) {
-                requested
-                    .entry(broker)
-                    .or_default()
-                    .entry(&topic.name)
-                    .or_default()
-                    .push(partition.partition);
-                if affected.last() != Some(&topic.name.as_str()) {
-                    affected.push(&topic.name);
-                }
-            }
-        }
-    }
-    let (mut facts, mut queries) = (ClusterFacts::default(), JoinSet::new());
+    let mut facts = ClusterFacts::default();
+    let mut queries = JoinSet::new();
+
+    let mut out_of_sync_by_broker = out_of_sync_replicas(topics);
     for (node, _) in brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
         facts.serving.insert(node.id);
-        let partitions = requested.remove(&node.id).unwrap_or_default();
+
+        let partitions = out_of_sync_by_broker.remove(&node.id).unwrap_or_default();
         let id = node.id;
         let query = query_broker(
             node.address(),
@@ -62,19 +48,13 @@ pub(super) async fn collect_facts(
         );
         queries.spawn(async move { (id, query.await) });
     }
-    for topics in affected.chunks(MAX_TOPICS_PER_REQUEST) {
-        // Without the config, a partition below its minimum ISR is still reported as under-replicated.
-        let query = topic_limits(admin, topics, "min.insync.replicas");
-        let Ok(Ok(found)) = tokio::time::timeout(QUERY_TIMEOUT, query).await else {
-            break;
-        };
-        facts.min_isr.extend(found);
-    }
+
+    find_min_isr(admin, topics, &mut facts).await;
 
     // Without the reassignments, all replicas count toward the minimum ISR, which errs on the side of an alarm.
     let query = uncounted_replicas(admin, &facts, topics);
-    if let Ok(Ok(found)) = tokio::time::timeout(QUERY_TIMEOUT, query).await {
-        facts.uncounted_replicas = found;
+    if let Ok(Ok(uncounted)) = tokio::time::timeout(QUERY_TIMEOUT, query).await {
+        facts.uncounted_replicas = uncounted;
     }
 
     // Without the answer, no replica counts as complete. Kafka before 3.8 cannot give one.
@@ -87,19 +67,68 @@ pub(super) async fn collect_facts(
     facts
 }
 
+/// Returns the partitions that have a leader and an out-of-sync replica, by that replica's broker and by topic.
+fn out_of_sync_replicas(topics: &[TopicMetadata]) -> BTreeMap<i32, BTreeMap<&str, Vec<i32>>> {
+    let mut by_broker: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
+
+    for topic in topics {
+        for partition in &topic.partitions {
+            if partition.leader < 0 {
+                continue;
+            }
+
+            for broker in out_of_sync(partition) {
+                let by_topic = by_broker.entry(broker).or_default();
+                by_topic
+                    .entry(&topic.name)
+                    .or_default()
+                    .push(partition.partition);
+            }
+        }
+    }
+
+    by_broker
+}
+
+/// Fills in [`ClusterFacts::min_isr`] for the topics that have an under-replicated partition with a leader.
+async fn find_min_isr(admin: &Admin, topics: &[TopicMetadata], facts: &mut ClusterFacts) {
+    let mut affected: Vec<&str> = Vec::new();
+    for topic in topics {
+        if topic.partitions.iter().any(is_under_replicated) {
+            affected.push(&topic.name);
+        }
+    }
+
+    for names in affected.chunks(MAX_TOPICS_PER_REQUEST) {
+        // Without the config, a partition below its minimum ISR is still reported as under-replicated.
+        let query = topic_limits(admin, names, "min.insync.replicas");
+        let Ok(Ok(min_isr)) = tokio::time::timeout(QUERY_TIMEOUT, query).await else {
+            break;
+        };
+        facts.min_isr.extend(min_isr);
+    }
+}
+
+fn is_under_replicated(partition: &PartitionMetadata) -> bool {
+    partition.leader >= 0 && out_of_sync(partition).next().is_some()
+}
+
 /// Tries to connect to each fenced broker, concurrently.
 pub(super) async fn probe_fenced_brokers(
     admin: &Admin,
     brokers: &[(BrokerNode, bool)],
 ) -> Vec<(BrokerNode, Result<(), ChannelError>)> {
     let mut probes = JoinSet::new();
+
     for (node, _) in brokers.iter().filter(|(_, is_fenced)| *is_fenced) {
-        let (node, options) = (node.clone(), query_options(admin));
+        let node = node.clone();
+        let options = query_options(admin);
         probes.spawn(async move {
             let outcome = Channel::connect(&node.address(), options).await.map(drop);
             (node, outcome)
         });
     }
+
     probes.join_all().await
 }
 
@@ -297,7 +326,11 @@ async fn query_broker_once(
 
         for topic in &dir.topics {
             let statuses = report.statuses.entry(topic.name.to_string()).or_default();
-            for replica in topic.partitions.iter().filter(|one| !one.is_future_key) {
+            for replica in topic
+                .partitions
+                .iter()
+                .filter(|replica| !replica.is_future_key)
+            {
                 let index = replica.partition_index;
                 let status = replica.unknown_tags.get(REPLICA_STATUS_TAG);
                 statuses.insert(index, status.and_then(ReplicaStatus::decode));

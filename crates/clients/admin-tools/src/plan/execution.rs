@@ -57,16 +57,13 @@ pub async fn check_plan_can_start(
     cluster: &ClusterLoad,
     drained: Option<i32>,
 ) -> Result<(), Error> {
-    if let Some(broker) = offline_brokers(admin)
-        .await?
-        .into_iter()
-        .find(|broker| drained != Some(*broker))
-    {
+    if let Some(broker) = first_offline_broker(admin, drained).await? {
         return Err(Error::Invalid(format!(
             "cannot execute the plan while broker {broker} is offline: start it; if it is gone permanently, run \
              `thalweg cluster unregister {broker}` and `thalweg cluster drain {broker} --execute`"
         )));
     }
+
     if !admin.reassignments().await?.is_empty() {
         return Err(Error::Invalid(
             "cannot execute the plan while other reassignments are in progress: wait for them, or run \
@@ -74,30 +71,37 @@ pub async fn check_plan_can_start(
                 .to_owned(),
         ));
     }
-    let Some(broker) = drained.filter(|id| {
-        cluster
-            .brokers
-            .get(id)
-            .is_some_and(|known| known.is_eligible)
-    }) else {
+
+    let Some(broker) = drained else {
         return Ok(());
     };
-    let configs = admin
-        .describe_configs(&ConfigResource::Broker(Some(broker)))
-        .await?;
-    let enable = configs
-        .into_iter()
-        .find(|entry| entry.name == "thalweg.balancer.enable");
-    if enable
-        .and_then(|entry| entry.value)
-        .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-    {
+    let is_eligible = cluster
+        .brokers
+        .get(&broker)
+        .is_some_and(|drained| drained.is_eligible);
+    if is_eligible && is_balancer_enabled(admin, broker).await? {
         return Err(Error::Invalid(format!(
             "cannot drain broker {broker}, because automatic balancing would move replicas back to it: first run \
              `thalweg config set --broker {broker} 'cordoned.log.dirs=*'`"
         )));
     }
+
     Ok(())
+}
+
+async fn is_balancer_enabled(admin: &Admin, broker: i32) -> Result<bool, Error> {
+    let configs = admin
+        .describe_configs(&ConfigResource::Broker(Some(broker)))
+        .await?;
+
+    let Some(entry) = configs
+        .into_iter()
+        .find(|entry| entry.name == "thalweg.balancer.enable")
+    else {
+        return Ok(false);
+    };
+    let value = entry.value.unwrap_or_default();
+    Ok(value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// Executes a plan in throttled batches, and returns when it is complete. Calls `report` with a line of text after
@@ -126,16 +130,19 @@ pub async fn execute_plan(
         throttle,
         started: Vec::new(),
     };
-    let result = execution.run(schedule).await;
-    let canceled = execution.cancel_batch().await;
-    let topics = execution.throttle.remove_from_topics().await;
-    let brokers = execution.throttle.remove_from_brokers().await;
-    let errors = [result, canceled].into_iter().filter_map(Result::err);
-    let failures: Vec<String> = errors
-        .map(|error| error.to_string())
-        .chain(topics)
-        .chain(brokers)
-        .collect();
+
+    let mut failures = Vec::new();
+    if let Err(error) = execution.run(schedule).await {
+        failures.push(error.to_string());
+    }
+
+    // Every step of the cleanup runs, whatever has failed before it.
+    if let Err(error) = execution.cancel_batch().await {
+        failures.push(error.to_string());
+    }
+    failures.extend(execution.throttle.remove_from_topics().await);
+    failures.extend(execution.throttle.remove_from_brokers().await);
+
     if failures.is_empty() {
         Ok(())
     } else {
@@ -155,56 +162,63 @@ struct Execution<'a> {
 
 impl Execution<'_> {
     async fn run(&mut self, mut schedule: Schedule) -> Result<(), Error> {
-        let (total, mut completed) = (schedule.remaining(), 0);
+        let total = schedule.remaining();
+        let mut completed = 0;
+
         loop {
             let batch = schedule.next_batch(self.options.batch_size.get());
             if batch.is_empty() {
                 break;
             }
+
             self.wait_for_stable_cluster().await?;
             let batch = self.movable_partitions(batch).await?;
-            if !batch.is_empty() {
-                self.throttle.apply(&batch).await?;
-                self.run_batch(&batch).await?;
-                for planned in &batch {
-                    schedule.complete(planned);
-                }
-                completed += batch.len();
-                (self.report)(&format!(
-                    "reassigned {completed} of {}",
-                    format_partitions(total)
-                ));
+            if batch.is_empty() {
+                continue;
             }
+
+            self.throttle.apply(&batch).await?;
+            self.run_batch(&batch).await?;
+            for planned in &batch {
+                schedule.complete(planned);
+            }
+
+            completed += batch.len();
+            (self.report)(&format!(
+                "reassigned {completed} of {}",
+                format_partitions(total)
+            ));
         }
+
         if completed == total {
             return Ok(());
         }
+
+        let skipped = total - completed;
         let without_space = schedule.remaining();
+        let without_leader = skipped - without_space;
         Err(Error::Invalid(format!(
-            "skipped {} ({} without a leader, {without_space} for lack of disk space): check `thalweg cluster health`, \
-             then execute a new plan",
-            format_partitions(total - completed),
-            total - completed - without_space
+            "skipped {} ({without_leader} without a leader, {without_space} for lack of disk space): check \
+             `thalweg cluster health`, then execute a new plan",
+            format_partitions(skipped),
         )))
     }
 
     /// Waits until the next batch may start.
     async fn wait_for_stable_cluster(&mut self) -> Result<(), Error> {
         self.pause(Duration::ZERO).await?;
+
         let mut reported = String::new();
         loop {
-            let offline = offline_brokers(self.admin).await?;
-            let awaited = offline
-                .iter()
-                .copied()
-                .find(|id| self.options.drained != Some(*id));
-            let status = if let Some(broker) = awaited {
+            let offline = first_offline_broker(self.admin, self.options.drained).await?;
+            let status = if let Some(broker) = offline {
                 format!("paused until broker {broker} is online")
             } else if self.admin.reassignments().await?.is_empty() {
                 return Ok(());
             } else {
                 "paused until other reassignments complete".to_owned()
             };
+
             if status != reported {
                 (self.report)(&status);
                 reported = status;
@@ -219,47 +233,41 @@ impl Execution<'_> {
         batch: Vec<PlannedReassignment>,
     ) -> Result<Vec<PlannedReassignment>, Error> {
         let described = describe_partitions(self.admin, &batch).await?;
+
         let mut movable = Vec::new();
-        for (one, now) in batch.into_iter().zip(described) {
-            if now.replicas != one.current.replicas {
-                return Err(changed_elsewhere(&one.current));
+        for (planned, metadata) in batch.into_iter().zip(described) {
+            if metadata.replicas != planned.current.replicas {
+                return Err(changed_elsewhere(&planned.current));
             }
-            if now.leader >= 0 {
-                movable.push(one);
+            if metadata.leader >= 0 {
+                movable.push(planned);
             }
         }
         Ok(movable)
     }
 
+    /// Reassigns a batch and waits for it. Then elects its new preferred leaders and removes the topics' throttles.
     async fn run_batch(&mut self, batch: &[PlannedReassignment]) -> Result<(), Error> {
-        let (mut targets, mut new_leaders) = (Vec::new(), Vec::new());
-        for one in batch {
-            let ReplicaAssignment {
-                topic,
+        let mut targets = Vec::new();
+        for planned in batch {
+            let topic = &planned.current.topic;
+            let partition = planned.current.partition;
+
+            self.started.push((topic.clone(), partition));
+            targets.push((
+                topic.clone(),
                 partition,
-                replicas,
-                ..
-            } = &one.current;
-            self.started.push((topic.clone(), *partition));
-            targets.push((topic.clone(), *partition, Some(one.target_replicas.clone())));
-            if replicas.first() != one.target_replicas.first() {
-                new_leaders.push((topic.clone(), *partition));
-            }
+                Some(planned.target_replicas.clone()),
+            ));
         }
+
         PartitionFailure::check(self.admin.reassign(&targets).await?)?;
         self.wait_for_copies(batch).await?;
         self.started.clear();
+
         self.wait_for_metadata(batch).await?;
-        if !new_leaders.is_empty() {
-            // A new preferred leader that is out of sync is no reason to stop. The controller elects it later.
-            for failure in self
-                .admin
-                .elect_leaders(Some(new_leaders.as_slice()), false)
-                .await?
-            {
-                (self.report)(&failure.error.to_string());
-            }
-        }
+        self.elect_new_leaders(batch).await?;
+
         let failures = self.throttle.remove_from_topics().await;
         if failures.is_empty() {
             Ok(())
@@ -268,34 +276,69 @@ impl Execution<'_> {
         }
     }
 
+    /// Elects the preferred leader of each partition in which the batch has changed it.
+    async fn elect_new_leaders(&self, batch: &[PlannedReassignment]) -> Result<(), Error> {
+        let mut partitions = Vec::new();
+        for planned in batch {
+            let before = &planned.current;
+            if before.replicas.first() != planned.target_replicas.first() {
+                partitions.push((before.topic.clone(), before.partition));
+            }
+        }
+        if partitions.is_empty() {
+            return Ok(());
+        }
+
+        // A new preferred leader that is out of sync is no reason to stop. The controller elects it later.
+        for failure in self.admin.elect_leaders(Some(&partitions), false).await? {
+            (self.report)(&failure.error.to_string());
+        }
+        Ok(())
+    }
+
     /// Waits until no partition of the batch is being reassigned, and reports each target broker that goes offline.
     async fn wait_for_copies(&mut self, batch: &[PlannedReassignment]) -> Result<(), Error> {
-        let (mut polls, mut reported) = (0_usize, None);
+        let mut polls = 0_usize;
+        let mut reported = None;
+
         loop {
             self.pause(POLL_INTERVAL).await?;
+
             let mut in_progress = self.admin.reassignments().await?;
-            in_progress.retain(|one| self.started.contains(&(one.topic.clone(), one.partition)));
+            in_progress.retain(|reassignment| {
+                let partition = (reassignment.topic.clone(), reassignment.partition);
+                self.started.contains(&partition)
+            });
             if in_progress.is_empty() {
                 return Ok(());
             }
-            let offline = offline_brokers(self.admin).await?;
-            let awaited = offline
-                .iter()
-                .copied()
-                .find(|id| in_progress.iter().any(|one| one.adding.contains(id)));
-            if let Some(broker) = awaited.filter(|_| awaited != reported) {
+
+            let is_target = |broker: &i32| {
+                in_progress
+                    .iter()
+                    .any(|reassignment| reassignment.adding.contains(broker))
+            };
+            let awaited = offline_brokers(self.admin)
+                .await?
+                .into_iter()
+                .find(is_target);
+            if let Some(broker) = awaited
+                && awaited != reported
+            {
                 (self.report)(&format!(
                     "broker {broker} is offline, so the batch cannot complete: start that broker, or run \
                      `thalweg cluster moves --cancel`"
                 ));
             }
             reported = awaited;
+
             polls += 1;
-            // A broker that fails during this check is no reason to cancel the batch.
-            if polls.is_multiple_of(POLLS_PER_THROTTLE_CHECK)
-                && let Err(error) = self.throttle.apply(batch).await
-            {
-                (self.report)(&error.to_string());
+            if polls.is_multiple_of(POLLS_PER_THROTTLE_CHECK) {
+                // A broker that fails during this check is no reason to cancel the batch.
+                let result = self.throttle.apply(batch).await;
+                if let Err(error) = result {
+                    (self.report)(&error.to_string());
+                }
             }
         }
     }
@@ -303,16 +346,19 @@ impl Execution<'_> {
     /// Waits until the partitions have their target replicas. Fails if a reassignment has ended in any other way.
     async fn wait_for_metadata(&mut self, batch: &[PlannedReassignment]) -> Result<(), Error> {
         let mut polls = 0;
+
         loop {
             let described = describe_partitions(self.admin, batch).await?;
-            let different = batch
-                .iter()
-                .zip(described)
-                .position(|(one, now)| now.replicas != one.target_replicas);
-            let Some(at) = different else { return Ok(()) };
+            let mut pairs = batch.iter().zip(described);
+            let Some((pending, _)) =
+                pairs.find(|(planned, metadata)| metadata.replicas != planned.target_replicas)
+            else {
+                return Ok(());
+            };
+
             polls += 1;
             if polls == MAX_METADATA_POLLS {
-                return Err(changed_elsewhere(&batch[at].current));
+                return Err(changed_elsewhere(&pending.current));
             }
             self.pause(POLL_INTERVAL).await?;
         }
@@ -331,15 +377,24 @@ impl Execution<'_> {
         if self.started.is_empty() {
             return Ok(());
         }
-        let all: Vec<_> = self
+
+        let cancellations: Vec<_> = self
             .started
             .iter()
             .map(|(topic, partition)| (topic.clone(), *partition, None))
             .collect();
-        let mut failures = self.admin.reassign(&all).await?;
-        failures.retain(|one| one.error.code() != Some(ErrorCode::NoReassignmentInProgress));
+        let mut failures = self.admin.reassign(&cancellations).await?;
+
+        failures
+            .retain(|failure| failure.error.code() != Some(ErrorCode::NoReassignmentInProgress));
         PartitionFailure::check(failures)
     }
+}
+
+/// Returns a fenced broker other than the one that is being drained.
+async fn first_offline_broker(admin: &Admin, drained: Option<i32>) -> Result<Option<i32>, Error> {
+    let offline = offline_brokers(admin).await?;
+    Ok(offline.into_iter().find(|broker| drained != Some(*broker)))
 }
 
 /// Returns the IDs of the fenced brokers.
@@ -358,22 +413,25 @@ async fn describe_partitions(
     admin: &Admin,
     batch: &[PlannedReassignment],
 ) -> Result<Vec<PartitionMetadata>, Error> {
-    let names: BTreeSet<String> = batch.iter().map(|one| one.current.topic.clone()).collect();
+    let names: BTreeSet<String> = batch
+        .iter()
+        .map(|planned| planned.current.topic.clone())
+        .collect();
+
     let mut topics = BTreeMap::new();
     for name in names {
         let topic = admin.describe_topic(&name).await?;
         topics.insert(name, topic.partitions);
     }
+
     let mut described = Vec::new();
-    for one in batch {
-        let found = topics[&one.current.topic]
-            .iter()
-            .find(|now| now.partition == one.current.partition);
-        described.push(
-            found
-                .cloned()
-                .ok_or_else(|| changed_elsewhere(&one.current))?,
-        );
+    for PlannedReassignment { current, .. } in batch {
+        let mut partitions = topics[&current.topic].iter();
+        let Some(metadata) = partitions.find(|metadata| metadata.partition == current.partition)
+        else {
+            return Err(changed_elsewhere(current));
+        };
+        described.push(metadata.clone());
     }
     Ok(described)
 }

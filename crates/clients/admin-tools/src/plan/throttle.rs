@@ -5,7 +5,8 @@
 //! other's throttles.
 
 use balancer::PlannedReassignment;
-use client::{Admin, ConfigResource, Error, ListOperation};
+use client::{Admin, ConfigEntry, ConfigResource, Error, ListOperation};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use types::ErrorCode;
 
@@ -33,66 +34,77 @@ pub(super) struct Throttle<'a> {
 
 impl<'a> Throttle<'a> {
     pub(super) fn new(admin: &'a Admin, bytes_per_second: i64, report: &'a dyn Fn(&str)) -> Self {
-        let (added, history) = (ReplicaLists::new(), ReplicaLists::new());
         Self {
             admin,
             bytes_per_second,
             report,
             rates: BTreeMap::new(),
-            added,
-            history,
+            added: ReplicaLists::new(),
+            history: ReplicaLists::new(),
         }
     }
 
     /// Sets whichever throttle configs are missing for the copies of `batch`. Skips fenced and unregistered brokers.
     pub(super) async fn apply(&mut self, batch: &[PlannedReassignment]) -> Result<(), Error> {
-        let copies = batch
-            .iter()
-            .filter(|one| one.added_replicas().next().is_some());
-        let brokers: BTreeSet<i32> = copies
-            .flat_map(|one| one.current.replicas.iter().chain(&one.target_replicas))
-            .copied()
-            .collect();
+        let mut brokers: BTreeSet<i32> = BTreeSet::new();
+        for planned in batch.iter().filter(|planned| needs_copy(planned)) {
+            brokers.extend(&planned.current.replicas);
+            brokers.extend(&planned.target_replicas);
+        }
+
         for (node, is_fenced) in self.admin.describe_cluster().await?.brokers {
             if !is_fenced && brokers.contains(&node.id) {
                 self.set_missing_rates(node.id).await?;
             }
         }
+
         for (key, entries) in throttled_replicas(batch) {
-            let listed = self.listed_replicas(&key.0, key.1).await?;
-            let missing: BTreeSet<String> = entries.difference(&listed).cloned().collect();
-            if missing.is_empty() || listed.contains("*") {
-                continue;
-            }
-            // A request that fails may still take effect, so record the entries first.
-            self.added
-                .entry(key.clone())
-                .or_default()
-                .extend(missing.iter().cloned());
-            self.history
-                .entry(key.clone())
-                .or_default()
-                .extend(missing.iter().cloned());
-            self.admin
-                .alter_topic_list(&key.0, key.1, ListOperation::Append, &join(missing))
-                .await?;
+            self.add_missing_entries(&key, &entries).await?;
         }
         Ok(())
+    }
+
+    /// Adds the entries that a list lacks, unless it throttles all replicas.
+    async fn add_missing_entries(
+        &mut self,
+        key: &(String, &'static str),
+        entries: &BTreeSet<String>,
+    ) -> Result<(), Error> {
+        let (topic, name) = key;
+        let listed = self.listed_replicas(topic, name).await?;
+        let missing: BTreeSet<String> = entries.difference(&listed).cloned().collect();
+        if missing.is_empty() || listed.contains("*") {
+            return Ok(());
+        }
+
+        // A request that fails may still take effect, so record the entries first.
+        self.added
+            .entry(key.clone())
+            .or_default()
+            .extend(missing.iter().cloned());
+        self.history
+            .entry(key.clone())
+            .or_default()
+            .extend(missing.iter().cloned());
+
+        self.admin
+            .alter_topic_list(topic, name, ListOperation::Append, &join(missing))
+            .await
     }
 
     /// Removes this throttle's entries from the topics. Returns a message for each failure.
     pub(super) async fn remove_from_topics(&mut self) -> Vec<String> {
         let mut failures = Vec::new();
+
         for (key, entries) in std::mem::take(&mut self.added) {
             if let Err(error) = self.remove_entries(&key, entries).await
                 && error.code() != Some(ErrorCode::UnknownTopicOrPartition)
             {
-                failures.push(format!(
-                    "{error}; reset {} with `thalweg config set`",
-                    key.1
-                ));
+                let (_, name) = key;
+                failures.push(format!("{error}; reset {name} with `thalweg config set`"));
             }
         }
+
         failures
     }
 
@@ -107,13 +119,11 @@ impl<'a> Throttle<'a> {
                     .insert(name.to_owned(), None);
             }
         }
+
         let mut failures = Vec::new();
         for (broker, deleted) in changes {
-            if let Err(error) = self
-                .admin
-                .alter_configs(&ConfigResource::Broker(Some(broker)), &deleted)
-                .await
-            {
+            let resource = ConfigResource::Broker(Some(broker));
+            if let Err(error) = self.admin.alter_configs(&resource, &deleted).await {
                 let names = deleted.into_keys().collect::<Vec<_>>().join(" and ");
                 failures.push(format!(
                     "{error}; unset {names} on broker {broker} with `thalweg config set`"
@@ -123,33 +133,32 @@ impl<'a> Throttle<'a> {
         failures
     }
 
+    /// Sets each rate that is neither set on the broker nor as a cluster-wide default.
     async fn set_missing_rates(&mut self, broker: i32) -> Result<(), Error> {
         let resource = ConfigResource::Broker(Some(broker));
         let entries = self.admin.describe_configs(&resource).await?;
+
         let mut changes = BTreeMap::new();
         for name in RATE_CONFIGS {
-            let mut sources = entries
+            let is_set = entries
                 .iter()
-                .filter(|entry| entry.name == name)
-                .map(|entry| entry.source);
-            let is_set = sources.any(|source| {
-                source.is_set_on(&resource) || source.is_set_on(&ConfigResource::Broker(None))
-            });
-            if is_set && !self.rates.contains_key(&(broker, name)) {
+                .any(|entry| entry.name == name && is_dynamic(entry, &resource));
+
+            if !is_set {
+                self.rates.insert((broker, name), true);
+                changes.insert(name.to_owned(), Some(self.bytes_per_second.to_string()));
+            } else if let Entry::Vacant(unseen) = self.rates.entry((broker, name)) {
                 (self.report)(&format!(
                     "broker {broker} already has {name}, which applies instead of the throttle"
                 ));
-            }
-            *self.rates.entry((broker, name)).or_default() |= !is_set;
-            if !is_set {
-                changes.insert(name.to_owned(), Some(self.bytes_per_second.to_string()));
+                unseen.insert(false);
             }
         }
+
         if changes.is_empty() {
-            Ok(())
-        } else {
-            self.admin.alter_configs(&resource, &changes).await
+            return Ok(());
         }
+        self.admin.alter_configs(&resource, &changes).await
     }
 
     /// Removes entries from a list. Deletes the config if it has no others, so that no empty override stays behind.
@@ -158,18 +167,16 @@ impl<'a> Throttle<'a> {
         key: &(String, &'static str),
         entries: BTreeSet<String>,
     ) -> Result<(), Error> {
-        let (topic, name) = (key.0.as_str(), key.1);
-        if self
-            .listed_replicas(topic, name)
-            .await?
-            .is_subset(&self.history[key])
-        {
-            let deleted = BTreeMap::from([(name.to_owned(), None)]);
-            return self
-                .admin
-                .alter_configs(&ConfigResource::Topic(topic.to_owned()), &deleted)
-                .await;
+        let (topic, name) = key;
+        let listed = self.listed_replicas(topic, name).await?;
+
+        let has_only_own_entries = listed.is_subset(&self.history[key]);
+        if has_only_own_entries {
+            let resource = ConfigResource::Topic(topic.clone());
+            let deleted = BTreeMap::from([((*name).to_owned(), None)]);
+            return self.admin.alter_configs(&resource, &deleted).await;
         }
+
         self.admin
             .alter_topic_list(topic, name, ListOperation::Subtract, &join(entries))
             .await
@@ -180,11 +187,13 @@ impl<'a> Throttle<'a> {
             .admin
             .describe_configs(&ConfigResource::Topic(topic.to_owned()))
             .await?;
+
         let list = entries
             .into_iter()
             .find(|entry| entry.name == name)
             .and_then(|entry| entry.value);
         let list = list.unwrap_or_default();
+
         Ok(list
             .split(',')
             .map(str::trim)
@@ -192,6 +201,15 @@ impl<'a> Throttle<'a> {
             .map(str::to_owned)
             .collect())
     }
+}
+
+/// Returns whether a broker's config is set on that broker or as a cluster-wide default.
+fn is_dynamic(entry: &ConfigEntry, broker: &ConfigResource) -> bool {
+    entry.source.is_set_on(broker) || entry.source.is_set_on(&ConfigResource::Broker(None))
+}
+
+fn needs_copy(planned: &PlannedReassignment) -> bool {
+    planned.added_replicas().next().is_some()
 }
 
 fn join(entries: BTreeSet<String>) -> String {
@@ -202,21 +220,22 @@ fn join(entries: BTreeSet<String>) -> String {
 /// all of them are listed.
 fn throttled_replicas(batch: &[PlannedReassignment]) -> ReplicaLists {
     let mut lists = ReplicaLists::new();
-    for one in batch
-        .iter()
-        .filter(|one| one.added_replicas().next().is_some())
-    {
-        let entry = |broker: i32| format!("{}:{broker}", one.current.partition);
-        let key = |name: &'static str| (one.current.topic.clone(), name);
-        lists
-            .entry(key(LEADER_REPLICAS_CONFIG))
-            .or_default()
-            .extend(one.current.replicas.iter().copied().map(entry));
-        lists
-            .entry(key(FOLLOWER_REPLICAS_CONFIG))
-            .or_default()
-            .extend(one.added_replicas().map(entry));
+
+    for planned in batch.iter().filter(|planned| needs_copy(planned)) {
+        let topic = &planned.current.topic;
+        let to_entry = |broker: i32| format!("{}:{broker}", planned.current.partition);
+
+        let leaders = lists
+            .entry((topic.clone(), LEADER_REPLICAS_CONFIG))
+            .or_default();
+        leaders.extend(planned.current.replicas.iter().copied().map(to_entry));
+
+        let followers = lists
+            .entry((topic.clone(), FOLLOWER_REPLICAS_CONFIG))
+            .or_default();
+        followers.extend(planned.added_replicas().map(to_entry));
     }
+
     lists
 }
 
