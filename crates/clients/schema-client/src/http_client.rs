@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tls::{TlsClient, TlsSettings};
 
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
+const MAX_EXCERPT_CHARS: usize = 1_000;
 /// Maximum number of direct and transitive references of a schema. The limit also prevents endless fetching when
 /// references form a cycle.
 const MAX_REFERENCES: usize = 100;
@@ -64,6 +65,27 @@ fn is_https(url: &Uri) -> bool {
     url.scheme_str() == Some("https")
 }
 
+/// Parses a comma-separated list of HTTP or HTTPS URLs. Returns `None` if any is invalid.
+fn parse_urls(list: &str) -> Option<Vec<Uri>> {
+    let mut urls = Vec::new();
+
+    for text in list.split(',') {
+        let url: Uri = text.trim().parse().ok()?;
+        let is_http = matches!(url.scheme_str(), Some("http" | "https"));
+        if !is_http || url.host().is_none() {
+            return None;
+        }
+        urls.push(url);
+    }
+
+    Some(urls)
+}
+
+/// Returns the start of a response's text, for an error message.
+fn excerpt(text: &str) -> String {
+    text.chars().take(MAX_EXCERPT_CHARS).collect()
+}
+
 impl RegistryClient {
     /// Creates a client for the registry at `url`, which may be a comma-separated list of its instances, without
     /// connecting to it. `config` looks up client properties, of which `basic.auth.user.info` and
@@ -81,29 +103,25 @@ impl RegistryClient {
                 "the schema registry URL must not contain credentials; set basic.auth.user.info instead".to_owned()
             );
         }
-        let is_http =
-            |url: &Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.host().is_some();
-        let invalid_url = || {
-            format!("invalid schema registry URL {url}; expected http://HOST:PORT or https://HOST")
+
+        let Some(urls) = parse_urls(url) else {
+            return Err(format!(
+                "invalid schema registry URL {url}; expected http://HOST:PORT or https://HOST"
+            ));
         };
-        let urls: Option<Vec<Uri>> = url
-            .split(',')
-            .map(|url| url.trim().parse().ok().filter(is_http))
-            .collect();
-        let urls = urls.ok_or_else(invalid_url)?;
-        let tls = || {
-            TlsSettings::from_configs(&|name| config(&format!("schema.registry.{name}")))
-                .and_then(TlsClient::new)
+
+        let tls = if urls.iter().any(is_https) {
+            let settings =
+                TlsSettings::from_configs(&|name| config(&format!("schema.registry.{name}")))?;
+            Some(Arc::new(TlsClient::new(settings)?))
+        } else {
+            None
         };
-        let tls = urls
-            .iter()
-            .any(is_https)
-            .then(tls)
-            .transpose()?
-            .map(Arc::new);
+
         let login = config("schema.registry.basic.auth.user.info")
             .or_else(|| config("basic.auth.user.info"));
         let authorization = login.map(|login| format!("Basic {}", STANDARD.encode(login)));
+
         Ok(RegistryClient {
             urls,
             preferred: AtomicUsize::new(0),
@@ -153,10 +171,8 @@ impl RegistryClient {
         text: &str,
     ) -> Result<Option<i32>, String> {
         let path = format!("/subjects/{}", percent_encode(subject));
-        Ok(self
-            .send_request(&path, Some((kind, text)))
-            .await?
-            .and_then(|found| found.id))
+        let response = self.send_request(&path, Some((kind, text))).await?;
+        Ok(response.and_then(|response| response.id))
     }
 
     /// Returns the schema ID of a subject's version, or `None` if the subject or the version does not exist.
@@ -174,10 +190,9 @@ impl RegistryClient {
             VersionSelector::Number(number) => number.to_string(),
         };
         let path = format!("/subjects/{}/versions/{version}", percent_encode(subject));
-        Ok(self
-            .send_request(&path, None)
-            .await?
-            .and_then(|found| found.id))
+
+        let response = self.send_request(&path, None).await?;
+        Ok(response.and_then(|response| response.id))
     }
 
     /// Returns the schema with this ID, or `None` if there is none.
@@ -320,14 +335,9 @@ impl RegistryClient {
         posted: Option<(SchemaType, &str)>,
     ) -> Result<Option<SchemaResponse>, String> {
         let body = posted.map(|(kind, text)| json!({"schema": text, "schemaType": kind.name()}));
-        match self
-            .exchange(
-                if body.is_some() { "POST" } else { "GET" },
-                path,
-                body.as_ref(),
-            )
-            .await?
-        {
+        let method = if body.is_some() { "POST" } else { "GET" };
+
+        match self.exchange(method, path, body.as_ref()).await? {
             (StatusCode::NOT_FOUND, _) => Ok(None),
             (status, body) => self.parse_response(path, status, &body).map(Some),
         }
@@ -388,7 +398,12 @@ impl RegistryClient {
         let request = request
             .body(body.map(Value::to_string).unwrap_or_default())
             .map_err(|error| error.to_string())?;
-        let tls = self.tls.clone().filter(|_| is_https(url));
+
+        let tls = if is_https(url) {
+            self.tls.clone()
+        } else {
+            None
+        };
         let response = channel::fetch(tls, request, MAX_RESPONSE_BYTES)
             .await
             .map_err(|error| error.to_string())?;
@@ -408,27 +423,25 @@ impl RegistryClient {
             StatusCode::UNAUTHORIZED => {
                 Err(self.error_message(path, "set basic.auth.user.info to USER:PASSWORD"))
             }
-            _ => {
-                let json = serde_json::from_slice::<Value>(body).unwrap_or_default();
-                let excerpt = |text: &str| text.chars().take(1000).collect::<String>();
-                // Only a registry explains its errors in this format, so its URL is not in question.
-                Err(
-                    match json["message"]
-                        .as_str()
-                        .filter(|_| json["error_code"].is_number())
-                    {
-                        Some(message) => format!(
-                            "the schema registry responded with {status}: {}",
-                            excerpt(message)
-                        ),
-                        None => self.error_message(
-                            path,
-                            format!("{status}: {}", excerpt(&String::from_utf8_lossy(body))),
-                        ),
-                    },
-                )
-            }
+            _ => Err(self.rejection_message(path, status, body)),
         }
+    }
+
+    fn rejection_message(&self, path: &str, status: StatusCode, body: &[u8]) -> String {
+        let json = serde_json::from_slice::<Value>(body).unwrap_or_default();
+
+        // Only a registry explains its errors in this format, so its URL is not in question.
+        if json["error_code"].is_number()
+            && let Some(message) = json["message"].as_str()
+        {
+            return format!(
+                "the schema registry responded with {status}: {}",
+                excerpt(message)
+            );
+        }
+
+        let text = excerpt(&String::from_utf8_lossy(body));
+        self.error_message(path, format!("{status}: {text}"))
     }
 
     pub(crate) fn error_message(&self, path: &str, reason: impl std::fmt::Display) -> String {
