@@ -195,6 +195,30 @@ impl Consumer {
         })
     }
 
+    /// Returns `end`, an earlier end offset of the partition, or the current one if an unclean election has lowered it
+    /// below `end`. A reader that waits to reach `end` should call this after each poll, because no fetch fails if the
+    /// removed records were ahead of its position.
+    ///
+    /// Sends a request only if the last fetch has returned a lower end.
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::list_offset`].
+    pub async fn reachable_end(&self, topic: &str, partition: i32, end: i64) -> Result<i64, Error> {
+        let fetched_end = self.end(topic, partition);
+        let may_be_lost = fetched_end.is_some_and(|fetched_end| (0..end).contains(&fetched_end));
+        if !may_be_lost {
+            return Ok(end);
+        }
+
+        // The high watermark of a new leader can lag, and only ListOffsets waits for it to catch up (KIP-207).
+        let (current_end, _) = self
+            .client
+            .list_offset(topic, partition, LATEST_TIMESTAMP, self.isolation())
+            .await?;
+        Ok(current_end.min(end))
+    }
+
     /// Returns a snapshot of the consumer's metrics.
     #[must_use]
     pub fn metrics(&self) -> ConsumerMetrics {

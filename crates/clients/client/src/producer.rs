@@ -18,6 +18,7 @@ mod partition_queue;
 mod partitioner;
 mod sender;
 mod sequence;
+mod shared_state;
 mod topic_queues;
 mod transaction;
 
@@ -32,8 +33,8 @@ pub use new_record::ProducerRecord;
 pub use options::{Acks, FailurePolicy, ProducerOptions};
 use parking_lot::Mutex;
 pub use partitioner::{Partitioner, partition_for_key};
-use sender::Shared;
 use sequence::Identity;
+use shared_state::Shared;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Notify;

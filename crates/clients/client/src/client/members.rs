@@ -4,7 +4,6 @@
 //! constant. The interval is capped at a third of the session timeout. When one member sees a rebalance, all members
 //! send a heartbeat soon afterward.
 
-use crate::client::Client;
 use parking_lot::Mutex;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -32,6 +31,14 @@ pub(crate) struct HeartbeatScheduler {
 }
 
 impl HeartbeatScheduler {
+    pub(crate) fn add_member(&self) {
+        self.count.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn remove_member(&self) {
+        self.count.fetch_sub(1, Ordering::Relaxed);
+    }
+
     /// Returns a member's heartbeat interval, which is between 1/15 and 1/3 of its session timeout.
     fn heartbeat_interval(&self, session: Duration) -> Duration {
         let count = u32::try_from(self.count.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
@@ -100,28 +107,6 @@ impl HeartbeatScheduler {
 
 fn min_heartbeat_interval(session: Duration) -> Duration {
     session / 15
-}
-
-/// Includes one group member in the client's member count until this guard is dropped.
-pub(crate) struct MemberCountGuard(Client);
-
-impl MemberCountGuard {
-    pub(crate) fn new(client: Client) -> MemberCountGuard {
-        client
-            .heartbeat_scheduler()
-            .count
-            .fetch_add(1, Ordering::Relaxed);
-        MemberCountGuard(client)
-    }
-}
-
-impl Drop for MemberCountGuard {
-    fn drop(&mut self) {
-        self.0
-            .heartbeat_scheduler()
-            .count
-            .fetch_sub(1, Ordering::Relaxed);
-    }
 }
 
 #[cfg(test)]

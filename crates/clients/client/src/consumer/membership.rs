@@ -4,7 +4,6 @@
 //! Every Kafka version supports this protocol, and its members can share a group with KIP-848 members.
 
 use super::assignor::{Assignment, Assignor, Subscription};
-use crate::client::members::MemberCountGuard;
 use crate::client::{Client, INITIAL_BACKOFF, OwnedConnectionPool, PoolId};
 use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
@@ -601,6 +600,22 @@ impl Membership {
         let has_changed = current_counts != *counts;
         self.subscribed_partition_counts = Some((current_counts, Instant::now()));
         Ok(has_changed)
+    }
+}
+
+/// Includes one group member in the client's member count until this guard is dropped.
+struct MemberCountGuard(Client);
+
+impl MemberCountGuard {
+    fn new(client: Client) -> MemberCountGuard {
+        client.heartbeat_scheduler().add_member();
+        MemberCountGuard(client)
+    }
+}
+
+impl Drop for MemberCountGuard {
+    fn drop(&mut self) {
+        self.0.heartbeat_scheduler().remove_member();
     }
 }
 

@@ -1,6 +1,5 @@
 //! Offset lookup by timestamp or by one of Kafka's special timestamp values.
 
-use super::Consumer;
 use super::options::Start;
 use crate::client::{Client, PoolId};
 use crate::error::Error;
@@ -15,32 +14,6 @@ use std::collections::BTreeMap;
 pub(crate) const EARLIEST_TIMESTAMP: i64 = -2;
 /// Special timestamp for the high watermark, or the last stable offset under `read_committed`.
 pub(crate) const LATEST_TIMESTAMP: i64 = -1;
-
-impl Consumer {
-    /// Returns `end`, an earlier end offset of the partition, or the current one if an unclean election has lowered it
-    /// below `end`. A reader that waits to reach `end` should call this after each poll, because no fetch fails if the
-    /// removed records were ahead of its position.
-    ///
-    /// Sends a request only if the last fetch has returned a lower end.
-    ///
-    /// # Errors
-    ///
-    /// See [`Client::list_offset`].
-    pub async fn reachable_end(&self, topic: &str, partition: i32, end: i64) -> Result<i64, Error> {
-        let fetched_end = self.end(topic, partition);
-        let may_be_lost = fetched_end.is_some_and(|fetched_end| (0..end).contains(&fetched_end));
-        if !may_be_lost {
-            return Ok(end);
-        }
-
-        // The high watermark of a new leader can lag, and only ListOffsets waits for it to catch up (KIP-207).
-        let (current_end, _) = self
-            .client
-            .list_offset(topic, partition, LATEST_TIMESTAMP, self.isolation())
-            .await?;
-        Ok(current_end.min(end))
-    }
-}
 
 impl Client {
     /// Returns the offset at which to start reading a partition.

@@ -4,7 +4,7 @@ use super::accumulator::{BatchResult, OutgoingBatch};
 use super::delivery::UNKNOWN_OFFSET;
 use super::options::Acks;
 use super::partition_queue::Attempt;
-use super::sender::Shared;
+use super::shared_state::Shared;
 use crate::error::Error;
 use channel::{Channel, InFlightRequest};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};

@@ -1,32 +1,17 @@
 //! The producer's background task, which does what the accumulator asks for and reports the results to it.
 
-use super::accumulator::{Accumulator, OutgoingBatch};
+use super::accumulator::OutgoingBatch;
 use super::broker_sender::BrokerSender;
-use super::options::ProducerOptions;
 use super::sequence::ProducerIdAndEpoch;
-use super::transaction::TransactionManager;
-use crate::client::{Client, OwnedConnectionPool};
+use super::shared_state::Shared;
+use crate::client::Client;
 use crate::error::Error;
-use parking_lot::Mutex;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 use types::{ProducerEpoch, ProducerId};
-
-/// The state that a producer shares with its tasks.
-pub(super) struct Shared {
-    pub(super) client: Client,
-    pub(super) pool: OwnedConnectionPool,
-    pub(super) options: ProducerOptions,
-    pub(super) transactions: Option<TransactionManager>,
-    pub(super) accumulator: Mutex<Accumulator>,
-    /// Makes the sender drain the accumulator.
-    pub(super) sender_wakeup: Notify,
-    /// Wakes the callers that wait for buffer space or a flush, after batches have completed.
-    pub(super) caller_wakeup: Notify,
-}
 
 /// Sends batches until the producer is closed and none is left.
 pub(super) async fn run(shared: Arc<Shared>) {

@@ -1,6 +1,7 @@
 //! Describes share groups (KIP-932).
 
-use super::{DescribeGroupQuery, GroupDescription, GroupMember, sorted_by_id};
+use super::description::{GroupDescription, GroupMember, sorted_by_id};
+use super::query::DescribeGroupQuery;
 use crate::error::Error;
 use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use protocol::messages::share_group_describe_response::Member;

@@ -1,6 +1,7 @@
 //! Describes streams groups (KIP-1071). As for other group types, each member is shown with the partitions it consumes.
 
-use super::{DescribeGroupQuery, GroupDescription, GroupMember, sorted_by_id};
+use super::description::{GroupDescription, GroupMember, sorted_by_id};
+use super::query::DescribeGroupQuery;
 use crate::error::Error;
 use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use protocol::messages::streams_group_describe_response::{Member, Topology};
