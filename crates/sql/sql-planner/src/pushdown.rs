@@ -19,12 +19,17 @@ impl Plan {
         let RelationNode::Source(source, _) = &self.relation.node else {
             return None;
         };
-        let mut tests = Vec::new();
-        collect_conjuncts(self.filter.as_ref()?, &mut tests);
         let is_by_key = source.is_table && source.window.is_none() && self.group.is_none();
-        allowed_keys(source, &tests)
-            .filter(|keys| is_by_key && keys.len() == 1)?
-            .pop()
+
+        let mut conjuncts = Vec::new();
+        collect_conjuncts(self.filter.as_ref()?, &mut conjuncts);
+        let mut keys = allowed_keys(source, &conjuncts)?;
+
+        if is_by_key && keys.len() == 1 {
+            keys.pop()
+        } else {
+            None
+        }
     }
 }
 
@@ -42,30 +47,38 @@ fn collect_conjuncts<'e>(test: &'e Expr, found: &mut Vec<&'e Expr>) {
 /// Returns the serialized keys of all rows that can satisfy the conditions in `tests`. Returns `None` if all rows must
 /// be read.
 fn allowed_keys(source: &Source, tests: &[&Expr]) -> Option<Vec<Vec<u8>>> {
-    let mut rows: Vec<Vec<Value>> = vec![Vec::new()];
     if source.key_column_count() == 0 {
         return None;
     }
+
+    // Build every combination of the allowed values, one key column at a time.
+    let mut rows: Vec<Vec<Value>> = vec![Vec::new()];
     for column in 0..source.key_column_count() {
         let values = tests.iter().find_map(|test| allowed_values(test, column))?;
-        rows = rows
-            .iter()
-            .flat_map(|row| {
-                values
-                    .iter()
-                    .map(|value| [&row[..], std::slice::from_ref(value)].concat())
-            })
-            .collect();
+        rows = append_each(&rows, &values);
         if rows.len() > KEYS_MAX {
             return None;
         }
     }
+
     let key_layout = source.key.internal_key_layout();
     Some(
         rows.iter()
             .filter_map(|row| key_layout.encode_without_schema(row))
             .collect(),
     )
+}
+
+/// Returns one row for each pair of a row and a value: the row with the value appended.
+fn append_each(rows: &[Vec<Value>], values: &[Value]) -> Vec<Vec<Value>> {
+    let mut combined = Vec::new();
+    for row in rows {
+        for value in values {
+            combined.push([&row[..], std::slice::from_ref(value)].concat());
+        }
+    }
+
+    combined
 }
 
 /// Returns the values that column `target_column` can have in a row that satisfies the condition `test`, if they can be
@@ -75,8 +88,12 @@ fn allowed_values(test: &Expr, target_column: usize) -> Option<Vec<Value>> {
         let is_plain = value.as_column() == Some(target_column)
             && has_canonical_encoding(&value.ty)
             && list.iter().all(is_constant);
-        return is_plain.then(|| list.iter().map(|item| item.eval_or_null(&[])).collect());
+        if !is_plain {
+            return None;
+        }
+        return Some(list.iter().map(|item| item.eval_or_null(&[])).collect());
     }
+
     match as_column_comparison(test)? {
         (column, ComparisonOp::Equal, value) if column == target_column => Some(vec![value]),
         _ => None,
@@ -104,6 +121,7 @@ fn as_column_comparison(test: &Expr) -> Option<(usize, ComparisonOp, Value)> {
     let ExprKind::Compare(comparison, a, b) = &test.kind else {
         return None;
     };
+
     let ((column, ty), comparison, constant) = match (referenced_column(a), referenced_column(b)) {
         (Some(column), None) => (column, *comparison, b),
         (None, Some(column)) => (column, swap_operands(*comparison), a),
@@ -112,6 +130,7 @@ fn as_column_comparison(test: &Expr) -> Option<(usize, ComparisonOp, Value)> {
     if !is_constant(constant) || !has_canonical_encoding(ty) {
         return None;
     }
+
     let value = constant.eval_or_null(&[]);
     let converted = cast(&value, &constant.ty, ty)?;
     let is_exact = cast(&converted, ty, &constant.ty)? == value;
@@ -158,7 +177,8 @@ impl Source {
         let (bare, _) = split_window_suffix(key, self.window)?;
         let mut values = vec![Value::Null; self.key_column_count()];
         self.key
-            .decode(bare, |_| true, |at, value| values[at] = value)?;
+            .decode(bare, |_| true, |index, value| values[index] = value)?;
+
         let mut plain = self
             .key
             .internal_key_layout()

@@ -4,13 +4,14 @@
 //! most keys are never deserialized. Each record's value is a row that holds the columns of all the query's sources,
 //! one source after another.
 
+use crate::aggregates::AggregateCall;
 use crate::ast::{JoinKind, WindowKind};
-use crate::expr::Expr;
+use crate::expr::{Expr, ExprKind};
 use crate::formats::{Format, SerdeLayout};
 use crate::limits::RECORD_BYTES_MAX;
-use crate::planner::plan::{GroupByStep, Plan};
+use crate::planner::plan::{GroupByStep, Plan, WINDOW_BOUND_COUNT};
 use crate::planner::reader::{KeyRowDecoder, SourceReader, split_window_suffix};
-use crate::planner::relation::{JoinStrategy, JoinedRelation, Relation, RelationNode};
+use crate::planner::relation::{JoinStrategy, JoinedRelation, LEFT, RIGHT, Relation, RelationNode};
 use crate::source::{KeyWindowType, PSEUDO_COLUMNS, Source};
 use crate::value::{Row, Value};
 use std::sync::Arc;
@@ -121,22 +122,20 @@ pub(crate) fn add_plan_to_topology(
     end: impl ResultSink,
 ) {
     if partitioning != Partitioning::Assumed {
-        let topics = plan.relation.topics().into_iter();
-        topology.track_event_time(
-            topics
-                .filter(|topic| !plan.relation.is_triggered_by_topic(topic))
-                .collect(),
-        );
+        let mut lookup_topics = plan.relation.topics();
+        lookup_topics.retain(|topic| !plan.relation.is_triggered_by_topic(topic));
+        topology.track_event_time(lookup_topics);
     }
-    match (PlanTopologyBuilder {
+
+    let mut builder = PlanTopologyBuilder {
         topology,
         stores: 0,
         is_inside_join: false,
         partitioning,
         has_stream_join: false,
-    })
-    .build_plan(plan)
-    {
+    };
+
+    match builder.build_plan(plan) {
         ResultRows::StreamOrTable(StreamOrTable::Events(events)) => end.consume(&events),
         ResultRows::StreamOrTable(StreamOrTable::Rows(rows)) => end.consume(&rows.to_stream()),
         ResultRows::Windows(rows) => end.consume(&rows.to_stream()),
@@ -145,44 +144,47 @@ pub(crate) fn add_plan_to_topology(
 
 /// Applies table functions, each of which returns an array. For each input row, emits as many rows as the longest array
 /// has elements, padding shorter arrays with `NULL`. `width` is the number of input columns.
-fn apply_table_functions(events: &RowStream, makers: Vec<Expr>, width: usize) -> RowStream {
+fn apply_table_functions(events: &RowStream, calls: Vec<Expr>, width: usize) -> RowStream {
     events.flat_map_values(move |_, row| {
-        // A record without a value produces no rows.
-        let makers = if row.is_some() { &makers[..] } else { &[] };
-        let row = row.as_ref().map(|row| row.0.clone()).unwrap_or_default();
-        let arrays: Vec<Value> = makers
-            .iter()
-            .map(|maker| match maker.kind {
-                crate::expr::ExprKind::Call(function, ref arguments) => {
-                    let arguments: Vec<Value> = arguments
-                        .iter()
-                        .map(|argument| argument.eval_or_null(&row))
-                        .collect();
-                    (function.eval)(&arguments, &maker.ty).unwrap_or_default()
-                }
-                _ => Value::Null,
-            })
-            .collect();
-        let items = |array: &Value| {
-            if let Value::Array(items) = array {
-                items.to_vec()
-            } else {
-                Vec::new()
+        let (input, arrays): (Vec<Value>, Vec<Vec<Value>>) = match row {
+            Some(Row(input)) => {
+                let arrays = calls.iter().map(|call| eval_table_function(call, input));
+                (input.clone(), arrays.collect())
             }
+            // A record without a value produces no rows.
+            None => (Vec::new(), Vec::new()),
         };
-        let arrays: Vec<Vec<Value>> = arrays.iter().map(items).collect();
-        let longest = arrays.iter().map(Vec::len).max().unwrap_or(0);
-        let output = move |at: usize| {
-            let items = arrays
-                .iter()
-                .map(|items| items.get(at).cloned().unwrap_or_default());
-            let mut output = row.clone();
+
+        let row_count = arrays.iter().map(Vec::len).max().unwrap_or(0);
+        (0..row_count).map(move |index| {
+            let mut output = input.clone();
             output.resize(width, Value::Null);
-            output.extend(items);
+            output.extend(
+                arrays
+                    .iter()
+                    .map(|items| items.get(index).cloned().unwrap_or_default()),
+            );
             Some(Row(output))
-        };
-        (0..longest).map(output)
+        })
     })
+}
+
+/// Returns the values that a table function produces for `row`. A call that fails produces none.
+fn eval_table_function(call: &Expr, row: &[Value]) -> Vec<Value> {
+    let ExprKind::Call(function, arguments) = &call.kind else {
+        return Vec::new();
+    };
+
+    let Row(arguments) = eval_row(arguments, row);
+    match (function.eval)(&arguments, &call.ty).unwrap_or_default() {
+        Value::Array(items) => items.to_vec(),
+        _ => Vec::new(),
+    }
+}
+
+/// Evaluates each expression against `row`. An expression that fails yields `NULL`.
+fn eval_row(exprs: &[Expr], row: &[Value]) -> Row {
+    Row(exprs.iter().map(|expr| expr.eval_or_null(row)).collect())
 }
 
 /// Returns the error that skips a record as unreadable. `reason` is logged, so it must not contain the record's data.
@@ -192,22 +194,18 @@ fn unreadable(reason: String) -> TaskError {
 
 /// Rejects a record that is too large to be decoded, because a row needs many times the memory of its record.
 fn check_record_size(raw: &streams_dsl::RawEvent<'_>) -> Result<(), TaskError> {
-    let (size, limit) = (
-        raw.key.map_or(0, <[u8]>::len) + raw.value.map_or(0, <[u8]>::len),
-        RECORD_BYTES_MAX,
-    );
-    if size > limit {
-        Err(unreadable(format!(
-            "the record has {size} bytes; the limit is {limit}"
-        )))
-    } else {
-        Ok(())
+    let size = raw.key.map_or(0, <[u8]>::len) + raw.value.map_or(0, <[u8]>::len);
+    if size > RECORD_BYTES_MAX {
+        let reason = format!("the record has {size} bytes; the limit is {RECORD_BYTES_MAX}");
+        return Err(unreadable(reason));
     }
+
+    Ok(())
 }
 
 /// Evaluates and serializes a key. Returns `None` if any part is `NULL`.
-fn eval_key(key: &SerdeLayout, by: &[Expr], row: &[Value]) -> Option<SerializedKey> {
-    let parts: Vec<Value> = by.iter().map(|one| one.eval_storable(row)).collect();
+fn eval_key(key: &SerdeLayout, exprs: &[Expr], row: &[Value]) -> Option<SerializedKey> {
+    let parts: Vec<Value> = exprs.iter().map(|expr| expr.eval_storable(row)).collect();
     if parts.iter().any(Value::is_null) {
         None
     } else {
@@ -233,12 +231,14 @@ impl PlanTopologyBuilder<'_> {
         let flow = self
             .build_relation(&plan.relation)
             .filter(plan.filter.clone());
+
         let flow = match flow {
             StreamOrTable::Events(events) if !plan.rows.is_empty() => StreamOrTable::Events(
                 apply_table_functions(&events, plan.rows.clone(), plan.relation.columns.len()),
             ),
             flow => flow,
         };
+
         match (&plan.group, flow) {
             (Some(group), StreamOrTable::Events(events)) => {
                 let events = self.partition_group_input(events, group);
@@ -252,27 +252,31 @@ impl PlanTopologyBuilder<'_> {
     /// Builds a subquery and projects its selected columns.
     fn build_projected_query(&mut self, plan: &Plan) -> StreamOrTable {
         let columns = plan.output_exprs.clone();
-        let selected = move |row: &Row| {
-            Row(columns
-                .iter()
-                .map(|column| column.eval_or_null(&row.0))
-                .collect())
-        };
-        match (self.build_plan(plan), plan.windowing()) {
-            (ResultRows::StreamOrTable(StreamOrTable::Events(events)), _) => {
-                StreamOrTable::Events(events.map_values(move |_, row| row.as_ref().map(&selected)))
+        let project = move |Row(row): &Row| eval_row(&columns, row);
+
+        match self.build_plan(plan) {
+            ResultRows::StreamOrTable(StreamOrTable::Events(events)) => {
+                StreamOrTable::Events(events.map_values(move |_, row| row.as_ref().map(&project)))
             }
-            (ResultRows::StreamOrTable(StreamOrTable::Rows(rows)), _) => {
-                StreamOrTable::Rows(rows.map_values(move |_, row| selected(row)))
+            ResultRows::StreamOrTable(StreamOrTable::Rows(rows)) => {
+                StreamOrTable::Rows(rows.map_values(move |_, row| project(row)))
             }
-            (ResultRows::Windows(rows), windowing) => {
-                let windowing = windowing.expect("windowed results should have a window type");
-                let bare = rows.to_stream().map(move |bounded, row: &Option<Row>| {
-                    let key = bounded
-                        .map(|one| append_window(one.key.clone(), windowing, (one.start, one.end)));
-                    (key, row.as_ref().map(&selected))
+            ResultRows::Windows(rows) => {
+                let windowing = plan
+                    .windowing()
+                    .expect("windowed results should have a window type");
+                let serialize_key = move |windowed: &Windowed<SerializedKey>| {
+                    append_window(
+                        windowed.key.clone(),
+                        windowing,
+                        (windowed.start, windowed.end),
+                    )
+                };
+
+                let updates = rows.to_stream().map(move |key, row: &Option<Row>| {
+                    (key.map(serialize_key), row.as_ref().map(&project))
                 });
-                StreamOrTable::Rows(bare.to_table(self.next_store_name("windows")))
+                StreamOrTable::Rows(updates.to_table(self.next_store_name("windows")))
             }
         }
     }
@@ -320,6 +324,7 @@ impl PlanTopologyBuilder<'_> {
 
     fn build_source(&mut self, source: &Arc<Source>, used: &[bool]) -> StreamOrTable {
         let mut events = self.read_source(source, used);
+
         // Repartition before the join. The source topic is partitioned by key bytes that include a schema ID, while the
         // other side of the join is partitioned by the JSON form of the key, so equal keys can be in different
         // partitions. Calling `select_key` makes the streams library repartition the records.
@@ -329,6 +334,7 @@ impl PlanTopologyBuilder<'_> {
         {
             events = events.select_key(|key, _| key.cloned());
         }
+
         if source.is_table {
             let updates = self.partition_in_order(events, streams_dsl::Precedence::Table);
             StreamOrTable::Rows(updates.to_table(self.next_store_name("rows")))
@@ -343,37 +349,40 @@ impl PlanTopologyBuilder<'_> {
         let StreamOrTable::Rows(rows) = self.build_relation(windows) else {
             unreachable!("LATEST applies only to tables")
         };
+
         let index_of = |name: &str| {
-            windows
+            let index = windows
                 .columns
                 .iter()
-                .position(|column| column.name == name)
+                .position(|column| column.name == name);
+            index.expect("windowed rows should have both pseudocolumns")
         };
-        let (time, start) = index_of(PSEUDO_COLUMNS[0])
-            .zip(index_of(PSEUDO_COLUMNS[3]))
-            .expect("windowed rows should have both pseudocolumns");
-        let (keys, windowing) = (KeyRowDecoder::new(windows), windows.window);
-        let bare = move |key: Option<&SerializedKey>, row: &Option<Row>| {
-            let key = key?;
-            let (bare, _) = split_window_suffix(key, windowing)?;
-            // Represent a deleted window as a row in which only the key columns are set. Its timestamp is `NULL`, so
-            // the filter below removes it.
-            let row = row.clone().or_else(|| keys.decode_row(key).map(Row))?;
-            Some((bare.to_vec(), row))
+        let time_column = index_of(PSEUDO_COLUMNS[0]);
+        let start_column = index_of(PSEUDO_COLUMNS[3]);
+
+        let key_decoder = KeyRowDecoder::new(windows);
+        let by_key = rows
+            .to_stream()
+            .map(move |key, row| remove_window(&key_decoder, key, row.as_ref()).unzip());
+
+        let keep_newest = move |_: &SerializedKey, row: &Option<Row>, newest: Row| {
+            let is_first = newest.0.is_empty();
+            match row {
+                Some(row) if is_first || row.0[start_column] >= newest.0[start_column] => {
+                    row.clone()
+                }
+                _ => newest,
+            }
         };
-        let by_key = rows.to_stream().map(move |key, row| bare(key, row).unzip());
-        let newest = move |_: &SerializedKey, row: &Option<Row>, known: Row| match row {
-            Some(row) if known.0.is_empty() || row.0[start] >= known.0[start] => row.clone(),
-            _ => known,
-        };
-        let newest =
-            by_key
-                .group_by_key()
-                .aggregate(Row::default, newest, self.next_store_name("latest"));
+        let store = self.next_store_name("latest");
+        let newest = by_key
+            .group_by_key()
+            .aggregate(Row::default, keep_newest, store);
+
         // Drop deleted rows, which have a `NULL` timestamp. The timestamp column can also be missing entirely, because
         // on the first update of a key the filter sees the aggregate's initial value, which is an empty row.
         StreamOrTable::Rows(
-            newest.filter(move |_, row| row.0.get(time).is_some_and(|time| !time.is_null())),
+            newest.filter(move |_, row| row.0.get(time_column).is_some_and(|time| !time.is_null())),
         )
     }
 
@@ -389,7 +398,11 @@ impl PlanTopologyBuilder<'_> {
 
     /// Builds one side of a join, rekeyed by the join key if necessary.
     fn build_keyed_join_side(&mut self, join: &JoinedRelation, side: usize) -> StreamOrTable {
-        let relation = if side == 0 { &join.left } else { &join.right };
+        let relation = if side == LEFT {
+            &join.left
+        } else {
+            &join.right
+        };
         let flow = self.build_relation(relation);
         if !join.needs_rekey[side] {
             return flow;
@@ -397,14 +410,15 @@ impl PlanTopologyBuilder<'_> {
 
         // If the other side keeps its windowed keys, the new keys need their windows too.
         let keeps_window = !join.needs_rekey[1 - side] && join.left.window == join.right.window;
-        let window = relation.window.filter(|_| keeps_window);
+        let window = if keeps_window { relation.window } else { None };
         let layout = join.key.clone();
-        let by = join.join_key_exprs[side].clone();
+        let key_exprs = join.join_key_exprs[side].clone();
         let new_key = move |old: Option<&SerializedKey>, row: &[Value]| {
-            let mut key = eval_key(&layout, &by, row)?;
+            let mut key = eval_key(&layout, &key_exprs, row)?;
             if window.is_some() {
-                let (bare, _) = split_window_suffix(old?, window)?;
-                key.extend_from_slice(&old?[bare.len()..]);
+                let old = old?;
+                let (bare, _) = split_window_suffix(old, window)?;
+                key.extend_from_slice(&old[bare.len()..]);
             }
             Some(key)
         };
@@ -418,10 +432,12 @@ impl PlanTopologyBuilder<'_> {
                 // record key.
                 let keys = KeyRowDecoder::new(relation);
                 let moved = rows.to_stream().map(move |old, row: &Option<Row>| {
-                    let of_key = || old.and_then(|old| keys.decode_row(old));
                     let new = match row {
                         Some(row) => new_key(old, &row.0),
-                        None => of_key().and_then(|row| new_key(old, &row)),
+                        None => {
+                            let key_row = old.and_then(|old| keys.decode_row(old));
+                            key_row.and_then(|key_row| new_key(old, &key_row))
+                        }
                     };
                     (new, row.clone())
                 });
@@ -431,181 +447,205 @@ impl PlanTopologyBuilder<'_> {
     }
 
     fn build_join(&mut self, join: &JoinedRelation) -> StreamOrTable {
-        let widths = [join.left.columns.len(), join.right.columns.len()];
-        let own_key = if join.has_synthetic_key {
-            join.join_key_exprs.clone()
-        } else {
-            Default::default()
-        };
-        let both = move |left: Option<&Row>, right: Option<&Row>| {
-            let mut row = Vec::with_capacity(widths[0] + widths[1] + own_key[0].len());
-            // Pad each side to its full width with `NULL`, because a side's row is empty if the query uses none of its
-            // columns.
-            for (side, end) in [(left, widths[0]), (right, widths[0] + widths[1])] {
-                row.extend_from_slice(side.map_or(&[], |side| &side.0));
-                row.resize(end, Value::Null);
-            }
-            for (a, b) in own_key[0].iter().zip(&own_key[1]) {
-                row.push(
-                    left.map(|left| a.eval_or_null(&left.0))
-                        .or(right.map(|right| b.eval_or_null(&right.0)))
-                        .unwrap_or_default(),
-                );
-            }
-            Row(row)
-        };
-        let (also, kind) = (join.extra_condition.clone(), join.kind);
-        // In a left or right join, two rows can have equal keys but fail the other `ON` conditions. In that case, emit
-        // the row from the outer side as if it had no match.
-        let both = move |left: Option<&Row>, right: Option<&Row>| {
-            let row = both(left, right);
-            match (&also, kind) {
-                (Some(also), JoinKind::Left) if right.is_some() && !also.is_true(&row.0) => {
-                    both(left, None)
-                }
-                (Some(also), JoinKind::Right) if left.is_some() && !also.is_true(&row.0) => {
-                    both(None, right)
-                }
-                _ => row,
-            }
-        };
-        let joined = match self.build_join_sides(|builder| {
-            (
-                builder.build_join_side(join, 0),
-                builder.build_join_side(join, 1),
-            )
-        }) {
+        let joiner = RowJoiner::new(join);
+        let combine = move |left: Option<&Row>, right: Option<&Row>| joiner.join(left, right);
+
+        let left = self.build_join_sides(|builder| builder.build_join_side(join, LEFT));
+        let right = self.build_join_sides(|builder| builder.build_join_side(join, RIGHT));
+
+        let joined = match (left, right) {
             (StreamOrTable::Events(left), StreamOrTable::Events(right)) => {
-                StreamOrTable::Events(join_streams(&left, &right, join, both))
+                StreamOrTable::Events(join_streams(&left, &right, join, combine))
             }
             (StreamOrTable::Events(left), StreamOrTable::Rows(right)) => {
-                StreamOrTable::Events(match join.kind {
-                    JoinKind::Inner => left
-                        .join_table(&right, move |a: &Row, b: &Row| Some(both(Some(a), Some(b)))),
-                    _ => left.left_join_table(&right, move |a: &Row, b: Option<&Row>| {
-                        Some(both(Some(a), b))
-                    }),
-                })
-            }
-            (StreamOrTable::Rows(left), StreamOrTable::Rows(right))
-                if matches!(join.strategy, JoinStrategy::ForeignKey) =>
-            {
-                let (key, by) = (join.key.clone(), join.join_key_exprs[0].clone());
-                let named = move |_: &SerializedKey, row: &Row| eval_key(&key, &by, &row.0);
-                StreamOrTable::Rows(match join.kind {
-                    JoinKind::Inner => {
-                        left.join_foreign_key(&right, named, move |a, b| both(Some(a), Some(b)))
-                    }
-                    _ => left.left_join_foreign_key(&right, named, move |a, b| both(Some(a), b)),
-                })
+                StreamOrTable::Events(join_stream_with_table(&left, &right, join.kind, combine))
             }
             (StreamOrTable::Rows(left), StreamOrTable::Rows(right)) => {
-                StreamOrTable::Rows(match join.kind {
-                    JoinKind::Inner => left.join(&right, move |a, b| both(Some(a), Some(b))),
-                    JoinKind::Left => left.left_join(&right, move |a, b| both(Some(a), b)),
-                    JoinKind::Right => right.left_join(&left, move |b, a| both(a, Some(b))),
-                    JoinKind::Full => left.outer_join(&right, both),
-                })
+                StreamOrTable::Rows(join_tables(&left, &right, join, combine))
             }
             (StreamOrTable::Rows(_), StreamOrTable::Events(_)) => {
                 unreachable!("the planner rejects table-stream joins")
             }
         };
-        joined.filter(
-            join.extra_condition
-                .clone()
-                .filter(|_| join.kind == JoinKind::Inner),
-        )
+
+        // An outer join keeps the rows that fail the extra condition, as unmatched rows.
+        if join.kind == JoinKind::Inner {
+            joined.filter(join.extra_condition.clone())
+        } else {
+            joined
+        }
     }
 
+    /// Builds the aggregation of a stream or table, including its `HAVING` condition.
     fn build_group_by(
         &mut self,
         flow: StreamOrTable,
         plan: &Plan,
         group: &GroupByStep,
     ) -> ResultRows {
-        let (key, by) = (group.key.clone(), group.group_exprs.clone());
-        let keeps_nulls = group.keeps_null_groups;
-        let key_of = move |row: &Row| match () {
-            () if by.is_empty() => Some(SerializedKey::new()),
-            () if keeps_nulls => key.encode_without_schema(
-                &by.iter()
-                    .map(|one| one.eval_storable(&row.0))
-                    .collect::<Vec<_>>(),
-            ),
-            () => eval_key(&key, &by, &row.0),
-        };
+        let key_of = group_key_function(group);
         if group.has_value_index {
             return self.build_indexed_group_by(flow, plan, group, key_of);
         }
-        let calls = Arc::new(group.aggregates.clone());
-        let (adds, undoes, initial) = (calls.clone(), calls, group.initial_state());
-        let start = move || initial.clone();
+
         let store = self.next_store_name("groups");
-        let sets = group
-            .has_value_sets
-            .then(|| self.build_value_sets(&group.aggregates));
+        let value_sets = if group.has_value_sets {
+            Some(self.build_value_sets(&group.aggregates))
+        } else {
+            None
+        };
+
         match flow {
             StreamOrTable::Rows(rows) => {
-                let groups = rows.group_by(move |_, row| (key_of(row), row.clone()));
-                let add = move |_: &SerializedKey, row: &Row, mut state: Row| {
-                    adds.iter()
-                        .zip(&mut state.0)
-                        .for_each(|(call, state)| call.add(state, &row.0));
-                    state
-                };
-                let undo = move |_: &SerializedKey, row: &Row, mut state: Row| {
-                    undoes
-                        .iter()
-                        .zip(&mut state.0)
-                        .for_each(|(call, state)| call.retract(state, &row.0));
-                    state
-                };
+                let states = aggregate_table(&rows, group, key_of, store);
                 ResultRows::StreamOrTable(StreamOrTable::Rows(finalize_aggregates(
-                    groups.aggregate(start, add, undo, store),
-                    plan,
-                    group,
+                    states, plan, group,
                 )))
             }
             StreamOrTable::Events(events) => {
-                let groups = match group.is_keyed_by_group {
-                    // A windowed aggregation does not drop records with null values the way a non-windowed one does, so
-                    // filter them out first.
-                    true if group.window.is_some() => {
-                        events.filter(|_, row| row.is_some()).group_by_key()
-                    }
-                    true => events.group_by_key(),
-                    false => events.group_by(move |_, row| row.as_ref().and_then(&key_of)),
-                };
-                let add = move |_: &SerializedKey, row: &Option<Row>, mut state: Row| {
-                    if let Some(row) = row {
-                        adds.iter()
-                            .zip(&mut state.0)
-                            .for_each(|(call, state)| call.add(state, &row.0));
-                    }
-                    state
-                };
-                match &group.window {
-                    None => ResultRows::StreamOrTable(StreamOrTable::Rows(finalize_aggregates(
-                        groups.aggregate(start, add, store),
-                        plan,
-                        group,
-                    ))),
-                    Some(_) => ResultRows::Windows(finalize_aggregates(
-                        aggregate_windows(&groups, group, start, add, sets, store),
-                        plan,
-                        group,
-                    )),
-                }
+                let groups = group_events(&events, group, key_of);
+                aggregate_stream(&groups, plan, group, value_sets, store)
             }
         }
     }
+}
+
+/// Returns an update of a windowed table under its key without the window. Returns `None` if the key is unreadable.
+fn remove_window(
+    key_decoder: &KeyRowDecoder,
+    key: Option<&SerializedKey>,
+    row: Option<&Row>,
+) -> Option<(SerializedKey, Row)> {
+    let key = key?;
+    let (bare, _) = split_window_suffix(key, key_decoder.window)?;
+
+    let row = match row {
+        Some(row) => row.clone(),
+        // Represent a deleted window as a row in which only the key columns are set. Its timestamp is `NULL`, so the
+        // caller's filter removes it.
+        None => Row(key_decoder.decode_row(key)?),
+    };
+
+    Some((bare.to_vec(), row))
+}
+
+/// Returns a function that computes the key of a row's group, or `None` if the row belongs to no group.
+fn group_key_function(
+    group: &GroupByStep,
+) -> impl Fn(&Row) -> Option<SerializedKey> + Send + Sync + use<> {
+    let layout = group.key.clone();
+    let exprs = group.group_exprs.clone();
+    let keeps_nulls = group.keeps_null_groups;
+
+    move |Row(row): &Row| {
+        if exprs.is_empty() {
+            Some(SerializedKey::new())
+        } else if keeps_nulls {
+            let parts: Vec<Value> = exprs.iter().map(|expr| expr.eval_storable(row)).collect();
+            layout.encode_without_schema(&parts)
+        } else {
+            eval_key(&layout, &exprs, row)
+        }
+    }
+}
+
+/// Returns the aggregate states of each group of a table. An update retracts the old row and adds the new one.
+fn aggregate_table(
+    rows: &RowTable,
+    group: &GroupByStep,
+    key_of: impl Fn(&Row) -> Option<SerializedKey> + Send + Sync + 'static,
+    store: String,
+) -> RowTable {
+    let initial = group.initial_state();
+    let start = move || initial.clone();
+
+    let calls = group.aggregates.clone();
+    let add = move |_: &SerializedKey, row: &Row, states: Row| add_row(&calls, row, states);
+
+    let calls = group.aggregates.clone();
+    let retract = move |_: &SerializedKey, row: &Row, states: Row| retract_row(&calls, row, states);
+
+    let groups = rows.group_by(move |_, row| (key_of(row), row.clone()));
+    groups.aggregate(start, add, retract, store)
+}
+
+/// Groups events by `key_of`, or by their current key if that is already the key of their group.
+fn group_events(
+    events: &RowStream,
+    group: &GroupByStep,
+    key_of: impl Fn(&Row) -> Option<SerializedKey> + Send + Sync + 'static,
+) -> KGroupedStream<SerializedKey, Option<Row>> {
+    if !group.is_keyed_by_group {
+        return events.group_by(move |_, row| row.as_ref().and_then(&key_of));
+    }
+
+    if group.window.is_some() {
+        // A windowed aggregation does not drop records with null values the way a non-windowed one does, so filter them
+        // out first.
+        events.filter(|_, row| row.is_some()).group_by_key()
+    } else {
+        events.group_by_key()
+    }
+}
+
+/// Aggregates grouped events into one result row for each group, or for each window of a group.
+fn aggregate_stream(
+    groups: &KGroupedStream<SerializedKey, Option<Row>>,
+    plan: &Plan,
+    group: &GroupByStep,
+    value_sets: Option<WindowIndex<Option<Row>, Row>>,
+    store: String,
+) -> ResultRows {
+    let initial = group.initial_state();
+    let start = move || initial.clone();
+
+    let calls = group.aggregates.clone();
+    let add = move |_: &SerializedKey, row: &Option<Row>, states: Row| match row {
+        Some(row) => add_row(&calls, row, states),
+        None => states,
+    };
+
+    if group.window.is_some() {
+        let states = aggregate_windows(groups, group, start, add, value_sets, store);
+        ResultRows::Windows(finalize_aggregates(states, plan, group))
+    } else {
+        let states = groups.aggregate(start, add, store);
+        let results = finalize_aggregates(states, plan, group);
+        ResultRows::StreamOrTable(StreamOrTable::Rows(results))
+    }
+}
+
+/// Adds a row to `states`, which holds the state of each of `calls`.
+fn add_row(calls: &[AggregateCall], Row(row): &Row, mut states: Row) -> Row {
+    for (call, state) in calls.iter().zip(&mut states.0) {
+        call.add(state, row);
+    }
+    states
+}
+
+/// Undoes [`add_row`].
+fn retract_row(calls: &[AggregateCall], Row(row): &Row, mut states: Row) -> Row {
+    for (call, state) in calls.iter().zip(&mut states.0) {
+        call.retract(state, row);
+    }
+    states
+}
+
+/// Merges the aggregate states of two sessions.
+fn merge_states(calls: &[AggregateCall], Row(first): Row, Row(second): Row) -> Row {
+    let pairs = first.into_iter().zip(second);
+    let merged = calls
+        .iter()
+        .zip(pairs)
+        .map(|(call, (a, b))| call.merge(a, b));
+    Row(merged.collect())
 }
 
 /// The default grace period of a window is this duration minus the window size. For a query with `EMIT FINAL`, the
 /// default grace period is zero.
 const DEFAULT_SIZE_PLUS_GRACE: Duration = Duration::from_secs(24 * 3600);
 
+/// Returns the aggregate states of each window of each group. `group` must have a window.
 fn aggregate_windows(
     groups: &KGroupedStream<SerializedKey, Option<Row>>,
     group: &GroupByStep,
@@ -623,11 +663,12 @@ fn aggregate_windows(
     } else {
         EmitStrategy::OnWindowUpdate
     };
-    let grace = |size: Duration| match (window.grace, group.emits_final) {
-        (Some(grace), _) => grace,
-        (None, true) => Duration::ZERO,
-        (None, false) => DEFAULT_SIZE_PLUS_GRACE.saturating_sub(size),
+    let grace = |size: Duration| match window.grace {
+        Some(grace) => grace,
+        None if group.emits_final => Duration::ZERO,
+        None => DEFAULT_SIZE_PLUS_GRACE.saturating_sub(size),
     };
+
     match window.window_kind {
         WindowKind::Tumbling(size) => groups
             .windowed_by(TimeWindows::of_size(size).grace(grace(size)))
@@ -644,13 +685,7 @@ fn aggregate_windows(
         }
         WindowKind::Session(gap) => {
             let calls = group.aggregates.clone();
-            let merge = move |_: &SerializedKey, a: Row, b: Row| {
-                Row(calls
-                    .iter()
-                    .zip(a.0.into_iter().zip(b.0))
-                    .map(|(call, (a, b))| call.merge(a, b))
-                    .collect())
-            };
+            let merge = move |_: &SerializedKey, a: Row, b: Row| merge_states(&calls, a, b);
             let windows = SessionWindows::of_inactivity_gap(gap).grace(grace(gap));
             groups
                 .windowed_by_session(windows)
@@ -666,54 +701,189 @@ fn finalize_aggregates<K: MaybeWindowedKey>(
     plan: &Plan,
     group: &GroupByStep,
 ) -> KTable<K, Row> {
-    let (key, calls) = (group.key.clone(), group.aggregates.clone());
-    let keys = group.group_exprs.len();
-    let mut used = vec![false; keys];
-    for one in plan.output_exprs.iter().chain(&group.having) {
-        one.for_each_column(&mut |at| {
-            if at < keys {
-                used[at] = true
-            }
-        });
-    }
-    let rows = states.map_values(move |bounded: &K, state: &Row| {
-        let mut row = Vec::with_capacity(keys + 2 + calls.len());
-        row.resize(keys + 2, Value::Null);
-        if used.contains(&true) {
-            key.decode(bounded.key(), |at| used[at], |at, value| row[at] = value);
+    let key_layout = group.key.clone();
+    let calls = group.aggregates.clone();
+    let key_count = group.group_exprs.len();
+    let used_keys = used_key_columns(plan, group);
+
+    let rows = states.map_values(move |key: &K, Row(states): &Row| {
+        let mut row = Vec::with_capacity(key_count + WINDOW_BOUND_COUNT + calls.len());
+        row.resize(key_count + WINDOW_BOUND_COUNT, Value::Null);
+
+        if used_keys.contains(&true) {
+            key_layout.decode(
+                key.key(),
+                |index| used_keys[index],
+                |index, value| row[index] = value,
+            );
         }
-        if let Some((start, end)) = bounded.window() {
-            (row[keys], row[keys + 1]) = (Value::BigInt(start.0), Value::BigInt(end.0));
+        if let Some((start, end)) = key.window() {
+            row[key_count] = Value::BigInt(start.0);
+            row[key_count + 1] = Value::BigInt(end.0);
         }
-        row.extend(
-            calls
-                .iter()
-                .zip(&state.0)
-                .map(|(call, state)| call.result(state)),
-        );
+        for (call, state) in calls.iter().zip(states) {
+            row.push(call.result(state));
+        }
+
         Row(row)
     });
+
     match group.having.clone() {
         Some(having) => rows.filter(move |_, row| having.is_true(&row.0)),
         None => rows,
     }
 }
 
+/// Returns, for each grouping column, whether the output or `HAVING` reads it.
+fn used_key_columns(plan: &Plan, group: &GroupByStep) -> Vec<bool> {
+    let mut used = vec![false; group.group_exprs.len()];
+
+    for expr in plan.output_exprs.iter().chain(&group.having) {
+        expr.for_each_column(&mut |index| {
+            if let Some(is_used) = used.get_mut(index) {
+                *is_used = true;
+            }
+        });
+    }
+
+    used
+}
+
+/// Builds the result rows of a join from the rows of its sides.
+#[derive(Clone)]
+struct RowJoiner {
+    kind: JoinKind,
+    /// The number of columns of each side.
+    widths: [usize; 2],
+    /// The expressions of each side's join key if the key is appended to the row. Empty otherwise.
+    synthetic_key_exprs: [Vec<Expr>; 2],
+    extra_condition: Option<Expr>,
+}
+
+impl RowJoiner {
+    fn new(join: &JoinedRelation) -> RowJoiner {
+        let synthetic_key_exprs = if join.has_synthetic_key {
+            join.join_key_exprs.clone()
+        } else {
+            Default::default()
+        };
+
+        RowJoiner {
+            kind: join.kind,
+            widths: [join.left.columns.len(), join.right.columns.len()],
+            synthetic_key_exprs,
+            extra_condition: join.extra_condition.clone(),
+        }
+    }
+
+    /// Returns the result for two rows with equal keys, or for one row that has no match.
+    fn join(&self, left: Option<&Row>, right: Option<&Row>) -> Row {
+        let row = self.concatenate(left, right);
+        let Some(condition) = &self.extra_condition else {
+            return row;
+        };
+
+        // In a left or right join, two rows can have equal keys but fail the other `ON` conditions. In that case, emit
+        // the row from the outer side as if it had no match.
+        match self.kind {
+            JoinKind::Left if right.is_some() && !condition.is_true(&row.0) => {
+                self.concatenate(left, None)
+            }
+            JoinKind::Right if left.is_some() && !condition.is_true(&row.0) => {
+                self.concatenate(None, right)
+            }
+            _ => row,
+        }
+    }
+
+    /// Returns the columns of the left row, the right row and the synthetic key, in this order.
+    fn concatenate(&self, left: Option<&Row>, right: Option<&Row>) -> Row {
+        let [left_width, right_width] = self.widths;
+        let [left_key_exprs, right_key_exprs] = &self.synthetic_key_exprs;
+        let mut row = Vec::with_capacity(left_width + right_width + left_key_exprs.len());
+
+        // Pad each side to its full width with `NULL`, because a side's row is empty if the query uses none of its
+        // columns.
+        for (side, end) in [(left, left_width), (right, left_width + right_width)] {
+            if let Some(Row(values)) = side {
+                row.extend_from_slice(values);
+            }
+            row.resize(end, Value::Null);
+        }
+
+        for (left_expr, right_expr) in left_key_exprs.iter().zip(right_key_exprs) {
+            let from_left = left.map(|Row(values)| left_expr.eval_or_null(values));
+            let from_right = right.map(|Row(values)| right_expr.eval_or_null(values));
+            row.push(from_left.or(from_right).unwrap_or_default());
+        }
+
+        Row(row)
+    }
+}
+
+/// Joins each event with the table's current row. `kind` is `Inner` or `Left`.
+fn join_stream_with_table(
+    events: &RowStream,
+    table: &RowTable,
+    kind: JoinKind,
+    combine: impl Fn(Option<&Row>, Option<&Row>) -> Row + Clone + Send + Sync + 'static,
+) -> RowStream {
+    if kind == JoinKind::Inner {
+        events.join_table(table, move |event: &Row, row: &Row| {
+            Some(combine(Some(event), Some(row)))
+        })
+    } else {
+        events.left_join_table(table, move |event: &Row, row: Option<&Row>| {
+            Some(combine(Some(event), row))
+        })
+    }
+}
+
+/// Joins two tables by a foreign key or by their primary keys. `combine` takes the left row first.
+fn join_tables(
+    left: &RowTable,
+    right: &RowTable,
+    join: &JoinedRelation,
+    combine: impl Fn(Option<&Row>, Option<&Row>) -> Row + Clone + Send + Sync + 'static,
+) -> RowTable {
+    if matches!(join.strategy, JoinStrategy::ForeignKey) {
+        let layout = join.key.clone();
+        let key_exprs = join.join_key_exprs[LEFT].clone();
+        let foreign_key = move |_: &SerializedKey, row: &Row| eval_key(&layout, &key_exprs, &row.0);
+
+        return if join.kind == JoinKind::Inner {
+            left.join_foreign_key(right, foreign_key, move |a, b| combine(Some(a), Some(b)))
+        } else {
+            left.left_join_foreign_key(right, foreign_key, move |a, b| combine(Some(a), b))
+        };
+    }
+
+    match join.kind {
+        JoinKind::Inner => left.join(right, move |a, b| combine(Some(a), Some(b))),
+        JoinKind::Left => left.left_join(right, move |a, b| combine(Some(a), b)),
+        JoinKind::Right => right.left_join(left, move |b, a| combine(a, Some(b))),
+        JoinKind::Full => left.outer_join(right, combine),
+    }
+}
+
+/// Joins two streams within the time window of `WITHIN`. `combine` takes the left row first.
 fn join_streams(
     left: &RowStream,
     right: &RowStream,
     join: &JoinedRelation,
-    both: impl Fn(Option<&Row>, Option<&Row>) -> Row + Clone + Send + Sync + 'static,
+    combine: impl Fn(Option<&Row>, Option<&Row>) -> Row + Clone + Send + Sync + 'static,
 ) -> RowStream {
     let JoinStrategy::Streams(within) = &join.strategy else {
         unreachable!("only stream-stream joins use WITHIN")
     };
-    let swaps = join.kind == JoinKind::Right;
-    let (before, after) = if swaps {
+
+    // A right join runs as a left join with its sides swapped.
+    let (before, after) = if join.kind == JoinKind::Right {
         (within.after, within.before)
     } else {
         (within.before, within.after)
     };
+
     let windows = JoinWindows::of_time_difference(before.max(after))
         .before(before)
         .after(after);
@@ -723,11 +893,12 @@ fn join_streams(
             .grace(DEFAULT_SIZE_PLUS_GRACE.saturating_sub(before + after))
             .emit_unmatched_eagerly(),
     };
+
     match join.kind {
-        JoinKind::Inner => left.join(right, move |a, b| Some(both(Some(a), Some(b))), windows),
-        JoinKind::Left => left.left_join(right, move |a, b| Some(both(Some(a), b)), windows),
-        JoinKind::Right => right.left_join(left, move |b, a| Some(both(a, Some(b))), windows),
-        JoinKind::Full => left.outer_join(right, move |a, b| Some(both(a, b)), windows),
+        JoinKind::Inner => left.join(right, move |a, b| Some(combine(Some(a), Some(b))), windows),
+        JoinKind::Left => left.left_join(right, move |a, b| Some(combine(Some(a), b)), windows),
+        JoinKind::Right => right.left_join(left, move |b, a| Some(combine(a, Some(b))), windows),
+        JoinKind::Full => left.outer_join(right, move |a, b| Some(combine(a, b)), windows),
     }
 }
 

@@ -9,14 +9,14 @@ use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr};
 use crate::formats::{Format, Registry, SchemaLookup};
 use crate::lexer::{TokenType as TokenKind, substitute_variables, tokenize};
-use crate::names::{Identifier, stored_name};
+use crate::names::{Identifier, TypeName, stored_name};
 use crate::parser::{Parser, ViewStatement, parse_create_view};
 use crate::plain_view::{PlainView, ViewDefinition};
-use crate::planner::plan::{Plan, plan_query};
+use crate::planner::plan::{Plan, is_window_bound, plan_query};
 use crate::planner::query::{PersistentQuery, TransientQuery};
 use crate::planner::relation::SourceResolver;
 use crate::source::{
-    FormatDefaults, PSEUDO_COLUMNS, Source, WithClauseOptions, build_declared_source,
+    DeclaredColumn, FormatDefaults, Source, WithClauseOptions, build_declared_source,
     columns_with_role, resolve_columns,
 };
 use crate::types::{Type, quote_identifier};
@@ -243,24 +243,17 @@ impl Catalog {
         topic: &str,
         samples: &[crate::SampleRecord<'_>],
     ) -> Result<()> {
-        if let Some((registry, value)) = self
-            .registry
-            .as_ref()
-            .zip(samples.iter().find_map(|(_, value)| *value))
+        let first_value = samples.iter().find_map(|(_, value)| *value);
+        if let Some(registry) = &self.registry
+            && let Some(value) = first_value
         {
             registry
                 .fetch_schema_for(value)
                 .map_err(|reason| SqlError::new(0, reason))?;
         }
-        self.sources.insert(
-            name.to_owned(),
-            Arc::new(crate::infer::infer_source(
-                name,
-                topic,
-                samples,
-                self.registry.as_ref(),
-            )),
-        );
+
+        let source = crate::infer::infer_source(name, topic, samples, self.registry.as_ref());
+        self.sources.insert(name.to_owned(), Arc::new(source));
         Ok(())
     }
 
@@ -330,14 +323,13 @@ impl Catalog {
     /// valid SQL.
     #[must_use]
     pub fn referenced_types(&self, statement: &str) -> Vec<String> {
-        let names = tokenize(statement)
-            .into_iter()
-            .flatten()
-            .filter_map(|token| match token.kind {
-                TokenKind::Word(name) | TokenKind::QuotedIdentifier(name) => Some(name),
-                _ => None,
-            });
-        let names: BTreeSet<String> = names.collect();
+        let mut names = BTreeSet::new();
+        for token in tokenize(statement).into_iter().flatten() {
+            if let TokenKind::Word(name) | TokenKind::QuotedIdentifier(name) = token.kind {
+                names.insert(name);
+            }
+        }
+
         self.types()
             .filter(|(name, _)| names.contains(*name))
             .map(|(_, declaration)| declaration)
@@ -422,6 +414,7 @@ impl Catalog {
     /// Executes a parsed statement. `text` is its canonical form, from which query IDs are derived.
     fn execute_parsed(&mut self, statement: Statement, text: &str) -> Result<StatementOutcome> {
         let done = |text: String| Ok(StatementOutcome::Done(text));
+
         match statement {
             Statement::CreateSource(create, columns) => self.create_source(&create, &columns),
             Statement::CreateAs(create, select) => self.execute_create_as(&create, &select, text),
@@ -451,31 +444,8 @@ impl Catalog {
                 name,
                 if_not_exists,
                 ty,
-            } => {
-                if Type::is_built_in(&name) && !self.is_restoring {
-                    let message = format!("{} is a built-in type; use another name", name.text);
-                    return error_at(name.position, message);
-                }
-                if self.types.contains_key(&name.text) && !if_not_exists {
-                    return error_at(
-                        name.position,
-                        format!(
-                            "a type named {} already exists; DROP TYPE {0} first",
-                            name.text
-                        ),
-                    );
-                }
-                let ty = Type::resolve(&ty, &self.types)?;
-                crate::limits::check_type(name.position, &ty)?;
-                self.types.entry(name.text.clone()).or_insert(ty);
-                done(format!("type {} is defined", name.text))
-            }
-            Statement::DropType { name, if_exists } => match self.types.remove(&name.text) {
-                None if !if_exists => {
-                    error_at(name.position, format!("type {} does not exist", name.text))
-                }
-                _ => done(format!("type {} was dropped", name.text)),
-            },
+            } => self.create_type(&name, if_not_exists, &ty),
+            Statement::DropType { name, if_exists } => self.drop_type(&name, if_exists),
             Statement::Set(name, value) => {
                 self.settings.insert(name.clone(), value.clone());
                 done(format!("{name} is {value}"))
@@ -490,15 +460,22 @@ impl Catalog {
             }
             Statement::Undefine(name) => {
                 self.variables
-                    .retain(|known, _| !known.eq_ignore_ascii_case(&name));
+                    .retain(|defined, _| !defined.eq_ignore_ascii_case(&name));
                 done(format!("{name} is not defined"))
             }
             Statement::Show { object_type } => self.show(&object_type),
-            Statement::Describe { name, is_function } => self.describe(&name, is_function),
+            Statement::Describe {
+                name,
+                is_function: true,
+            } => show::describe_function(&name),
+            Statement::Describe {
+                name,
+                is_function: false,
+            } => self.describe_relation(&name),
             Statement::Explain(statement) => self.explain(*statement, text),
             Statement::ExplainQuery(query) => Ok(StatementOutcome::ExplainQuery(query.text)),
-            Statement::QueryControl(object_type, query) => Ok(StatementOutcome::ControlQuery {
-                action: object_type,
+            Statement::QueryControl(action, query) => Ok(StatementOutcome::ControlQuery {
+                action,
                 query: query.map(|query| query.text),
             }),
             Statement::Select(select) => self
@@ -517,6 +494,43 @@ impl Catalog {
         }
     }
 
+    fn create_type(
+        &mut self,
+        name: &Identifier,
+        if_not_exists: bool,
+        written: &TypeName,
+    ) -> Result<StatementOutcome> {
+        let Identifier { text, position } = name;
+        if Type::is_built_in(name) && !self.is_restoring {
+            return error_at(
+                *position,
+                format!("{text} is a built-in type; use another name"),
+            );
+        }
+        if self.types.contains_key(text) && !if_not_exists {
+            let message = format!("a type named {text} already exists; DROP TYPE {text} first");
+            return error_at(*position, message);
+        }
+
+        let ty = Type::resolve(written, &self.types)?;
+        crate::limits::check_type(*position, &ty)?;
+
+        self.types.entry(text.clone()).or_insert(ty);
+        Ok(StatementOutcome::Done(format!("type {text} is defined")))
+    }
+
+    fn drop_type(&mut self, name: &Identifier, if_exists: bool) -> Result<StatementOutcome> {
+        let Identifier { text, position } = name;
+
+        let removed = self.types.remove(text);
+        if removed.is_none() && !if_exists {
+            return error_at(*position, format!("type {text} does not exist"));
+        }
+
+        Ok(StatementOutcome::Done(format!("type {text} was dropped")))
+    }
+
+    /// Returns the stream or table `name`. Fails if it is missing or is a plain view.
     fn lookup_source(&self, name: &Identifier) -> Result<&Arc<Source>> {
         if name.text.is_empty() {
             return error_at(
@@ -524,6 +538,7 @@ impl Catalog {
                 "missing FROM clause; specify a stream, table or topic",
             );
         }
+
         if let Some(view) = self.find_plain_view(&name.text) {
             let message = format!(
                 "{} is a view, which only bounded queries and other views can read; make it a materialized view",
@@ -531,26 +546,30 @@ impl Catalog {
             );
             return error_at(name.position, message);
         }
-        match self.sources.get(&name.text) {
-            Some(source) => Ok(source),
-            None => {
-                let known: Vec<&str> = self.sources.keys().map(String::as_str).collect();
-                let quoted = known
-                    .iter()
-                    .find(|known| known.eq_ignore_ascii_case(&name.text));
-                let near = match quoted {
-                    Some(known) if **known != known.to_uppercase() => {
-                        format!("; did you mean the quoted name `{known}`?")
-                    }
-                    Some(known) => format!("; did you mean {known}, without quotes?"),
-                    None => suggest_name(&name.text, &known),
-                };
-                let message = format!("unknown stream or table {}{near}", name.text);
-                Err(SqlError {
-                    missing_source_name: Some(name.text.clone()),
-                    ..SqlError::new(name.position, message)
-                })
-            }
+
+        if let Some(source) = self.sources.get(&name.text) {
+            return Ok(source);
+        }
+
+        let suggestion = self.suggest_source(&name.text);
+        let message = format!("unknown stream or table {}{suggestion}", name.text);
+        Err(SqlError {
+            missing_source_name: Some(name.text.clone()),
+            ..SqlError::new(name.position, message)
+        })
+    }
+
+    /// Returns the end of an error message that suggests a stream or table with a name similar to `unknown`.
+    fn suggest_source(&self, unknown: &str) -> String {
+        let names: Vec<&str> = self.sources.keys().map(String::as_str).collect();
+        let Some(name) = names.iter().find(|name| name.eq_ignore_ascii_case(unknown)) else {
+            return suggest_name(unknown, &names);
+        };
+
+        if *name == name.to_uppercase() {
+            format!("; did you mean {name}, without quotes?")
+        } else {
+            format!("; did you mean the quoted name `{name}`?")
         }
     }
 
@@ -617,6 +636,7 @@ impl Catalog {
         plan_query(self, select, is_persistent)
     }
 
+    /// Appends value columns to a stream or table. `is_table` is the kind that the statement names.
     fn execute_alter(
         &mut self,
         name: &Identifier,
@@ -640,14 +660,14 @@ impl Catalog {
                 ),
             );
         }
+
         let mut altered = (*source).clone();
         for column in resolve_columns(columns, is_table, &self.types)? {
-            if column.role != DeclaredColumnRole::Value
-                || altered
-                    .columns
-                    .iter()
-                    .any(|known| known.name == column.name)
-            {
+            let exists = altered
+                .columns
+                .iter()
+                .any(|existing| existing.name == column.name);
+            if exists || column.role != DeclaredColumnRole::Value {
                 return error_at(
                     name.position,
                     format!("only new value columns can be added to {}", name.text),
@@ -655,13 +675,13 @@ impl Catalog {
             }
             altered.columns.push(column);
         }
-        altered.value = source.value.with_columns(columns_with_role(
-            &altered.columns,
-            &DeclaredColumnRole::Value,
-        ));
+
+        let value_columns = columns_with_role(&altered.columns, &DeclaredColumnRole::Value);
+        altered.value = source.value.with_columns(value_columns);
         altered
             .value
             .check_columns_supported(name.position, false)?;
+
         self.sources.insert(name.text.clone(), Arc::new(altered));
         Ok(StatementOutcome::Done(format!(
             "added columns to {}",
@@ -671,46 +691,17 @@ impl Catalog {
 
     fn plan_transient(&self, select: &Select) -> Result<TransientQuery> {
         let mut plan = self.plan(select, false)?;
-        if let Some(one) = select.partition_by.first() {
-            return error_at(
-                one.pos,
-                "PARTITION BY applies only to queries that write to a topic; remove it",
-            );
+        check_transient_clauses(select)?;
+
+        let mut columns = Vec::new();
+        let mut keys = Vec::new();
+        let mut evaluated = Vec::new();
+        for column in &plan.columns {
+            columns.push((column.name.clone(), column.value.ty.clone()));
+            keys.push(is_table_key(&plan, &column.value));
+            evaluated.push(column.value.clone());
         }
-        if select.emit.is_none() {
-            return error_at(
-                select.pos,
-                "this planner runs only continuous queries; add EMIT CHANGES",
-            );
-        }
-        if let Some((by, _)) = select.order_by.first() {
-            return error_at(
-                by.pos,
-                "an unbounded result cannot be sorted; remove EMIT CHANGES or ORDER BY",
-            );
-        }
-        let columns = plan
-            .columns
-            .iter()
-            .map(|column| (column.name.clone(), column.value.ty.clone()))
-            .collect();
-        let is_window = |value: &Expr| {
-            let column = value
-                .as_column()
-                .filter(|_| plan.group.is_none())
-                .map(|at| &plan.relation.columns[at]);
-            column.is_some_and(|column| PSEUDO_COLUMNS[3..].contains(&column.name.as_str()))
-        };
-        let is_key = |column: &crate::planner::plan::ResultColumn| {
-            let is_one = plan.keys.iter().flatten().any(|key| *key == column.value);
-            plan.is_table() && (is_one || is_window(&column.value))
-        };
-        let keys = plan.columns.iter().map(is_key).collect();
-        let evaluated: Vec<Expr> = plan
-            .columns
-            .iter()
-            .map(|column| column.value.clone())
-            .collect();
+
         plan.mark_used_columns(evaluated);
         Ok(TransientQuery {
             plan,
@@ -740,20 +731,13 @@ impl Catalog {
             } => {
                 let source = self.lookup_source(&name)?;
                 let expected = resolve_columns(&columns, is_table, &self.types)?;
-                let expected = expected
-                    .iter()
-                    .map(|column| (&column.name, &column.data_type, &column.role));
-                let is_same = source
-                    .columns
-                    .iter()
-                    .map(|column| (&column.name, &column.data_type, &column.role))
-                    .eq(expected);
-                if source.is_table != is_table || !is_same {
+                if source.is_table != is_table || !are_same_columns(&source.columns, &expected) {
                     return error_at(
                         name.position,
                         format!("{} has {}", name.text, source.format_columns()),
                     );
                 }
+
                 source.check_has_options(&WithClauseOptions::new(name.position, &settings)?)?;
                 Ok(StatementOutcome::Done(format!(
                     "{} matches the assertion",
@@ -796,53 +780,119 @@ impl SourceResolver for Catalog {
     }
 }
 
+/// Checks that a transient query has `EMIT`, and no clause that needs a topic or a finite result.
+fn check_transient_clauses(select: &Select) -> Result<()> {
+    if let Some(first) = select.partition_by.first() {
+        return error_at(
+            first.pos,
+            "PARTITION BY applies only to queries that write to a topic; remove it",
+        );
+    }
+
+    if select.emit.is_none() {
+        return error_at(
+            select.pos,
+            "this planner runs only continuous queries; add EMIT CHANGES",
+        );
+    }
+
+    if let Some((first, _)) = select.order_by.first() {
+        return error_at(
+            first.pos,
+            "an unbounded result cannot be sorted; remove EMIT CHANGES or ORDER BY",
+        );
+    }
+
+    Ok(())
+}
+
+/// Returns whether a selected value is part of the key of the plan's result. A stream has no such values.
+fn is_table_key(plan: &Plan, value: &Expr) -> bool {
+    if !plan.is_table() {
+        return false;
+    }
+    if plan.keys.iter().flatten().any(|key| key == value) {
+        return true;
+    }
+
+    // The window of a windowed source is part of its key.
+    match value.as_column() {
+        Some(index) if plan.group.is_none() => is_window_bound(&plan.relation.columns[index].name),
+        _ => false,
+    }
+}
+
+/// Returns whether both lists have columns with the same names, types and roles, in the same order.
+fn are_same_columns(actual: &[DeclaredColumn], expected: &[DeclaredColumn]) -> bool {
+    let is_same = |(a, b): (&DeclaredColumn, &DeclaredColumn)| {
+        a.name == b.name && a.data_type == b.data_type && a.role == b.role
+    };
+
+    actual.len() == expected.len() && actual.iter().zip(expected).all(is_same)
+}
+
 /// Checks that `CREATE OR REPLACE` is compatible with the existing stream or table. The only changes allowed are
 /// appending value columns, widening value columns from `INT` to `BIGINT` or from either to `DOUBLE`, and changing the
 /// query.
-fn check_replacement(at: usize, old: &Source, created: &Source) -> Result<()> {
+fn check_replacement(pos: usize, old: &Source, created: &Source) -> Result<()> {
     let name = &created.name;
+
     if old.is_view {
-        return error_at(
-            at,
-            format!("{name} is a materialized view; DROP MATERIALIZED VIEW {name} first"),
-        );
+        let message = format!("{name} is a materialized view; DROP MATERIALIZED VIEW {name} first");
+        return error_at(pos, message);
     }
     if old.is_read_only || created.is_read_only {
-        return error_at(at, format!("{name} is a SOURCE; DROP {name} first"));
+        return error_at(pos, format!("{name} is a SOURCE; DROP {name} first"));
     }
     if old.is_table != created.is_table {
-        return error_at(
-            at,
-            format!("cannot replace a stream with a table or vice versa; DROP {name} first"),
-        );
+        let message =
+            format!("cannot replace a stream with a table or vice versa; DROP {name} first");
+        return error_at(pos, message);
     }
-    if old.key != created.key
-        || old.value.format != created.value.format
-        || old.topic != created.topic
-    {
-        return error_at(
-            at,
-            format!("cannot change the topic, key or value format of {name}; DROP {name} first"),
-        );
+
+    let has_same_storage = old.key == created.key
+        && old.value.format == created.value.format
+        && old.topic == created.topic;
+    if !has_same_storage {
+        let message =
+            format!("cannot change the topic, key or value format of {name}; DROP {name} first");
+        return error_at(pos, message);
     }
-    let is_kept = |((old_name, from), (name, to)): (&(String, Type), &(String, Type))| {
-        let is_widened = matches!(
-            (from, to),
-            (Type::Int, Type::BigInt) | (Type::Int | Type::BigInt, Type::Double)
-        );
-        // These formats store numbers of different types in incompatible ways, without a schema in each record.
-        let is_fixed = matches!(old.value.format.name(), "KAFKA" | "PROTOBUF_NOSR");
-        old_name == name && (from == to || is_widened && !is_fixed)
-    };
-    let (before, after) = (&old.value.columns, &created.value.columns);
-    if after.len() < before.len() || !before.iter().zip(after).all(is_kept) {
+
+    if !keeps_value_columns(old, created) {
         return error_at(
-            at,
+            pos,
             format!(
                 "CREATE OR REPLACE can only append columns to {name} or widen its numbers; its current columns are {}",
                 old.format_columns()
             ),
         );
     }
+
     Ok(())
+}
+
+/// Returns whether the value columns of `created` start with those of `old`, each with the same or a wider type.
+fn keeps_value_columns(old: &Source, created: &Source) -> bool {
+    let old_columns = &old.value.columns;
+    let new_columns = &created.value.columns;
+    if new_columns.len() < old_columns.len() {
+        return false;
+    }
+
+    // These formats store numbers of different types in incompatible ways, without a schema in each record.
+    let can_widen = !matches!(old.value.format.name(), "KAFKA" | "PROTOBUF_NOSR");
+
+    for ((old_name, from), (new_name, to)) in old_columns.iter().zip(new_columns) {
+        let is_widened = matches!(
+            (from, to),
+            (Type::Int, Type::BigInt) | (Type::Int | Type::BigInt, Type::Double)
+        );
+        let is_compatible = from == to || (is_widened && can_widen);
+        if old_name != new_name || !is_compatible {
+            return false;
+        }
+    }
+
+    true
 }

@@ -2,10 +2,10 @@
 
 use crate::ast::{JoinKind, SortKey};
 use crate::expr::Expr;
-use crate::planner::plan::Plan;
+use crate::planner::plan::{GroupByStep, Plan, ResultColumn, WINDOW_BOUND_COUNT};
 use crate::planner::query::{PersistentQuery, QueryBody};
 use crate::planner::relation::{
-    JoinStrategy, OverAggregation, Ranking, Relation, RelationNode, SubqueryLookup,
+    JoinStrategy, LEFT, OverAggregation, RIGHT, Ranking, Relation, RelationNode, SubqueryLookup,
 };
 
 impl PersistentQuery {
@@ -40,65 +40,71 @@ impl Plan {
         let table_functions: Vec<String> =
             self.rows.iter().map(|call| call.to_sql(&names)).collect();
         names.extend(table_functions);
+
         let Some(group) = &self.group else {
             return names;
         };
-        let keys = group.group_exprs.iter().map(|one| one.to_sql(&names));
+
+        let keys = group.group_exprs.iter().map(|expr| expr.to_sql(&names));
         let bounds = ["WINDOWSTART", "WINDOWEND"].map(str::to_owned);
         keys.chain(bounds)
             .chain(group.aggregates.iter().map(|call| call.to_sql(&names)))
             .collect()
     }
 
+    /// Appends one line for each step, from the last step to the first, followed by the steps of the input.
     fn describe_steps(&self, text: &mut String, depth: usize) {
-        let (input, names) = (self.relation.column_names(), self.projection_input_names());
-        let columns = self
-            .columns
-            .iter()
-            .map(|column| match column.value.to_sql(&names) {
-                value if value == column.name => value,
-                value => format!("{value} AS {}", column.name),
-            });
-        let mut steps = vec![format!(
-            "Project: {}",
-            columns.collect::<Vec<_>>().join(", ")
-        )];
-        steps.extend(
-            self.partition
-                .iter()
-                .map(|by| format!("Partition by: {}", Expr::list_to_sql(by, &input))),
-        );
-        if let Some(group) = &self.group {
-            steps.extend(
-                group
-                    .having
-                    .iter()
-                    .map(|test| format!("Having: {}", test.to_sql(&names))),
-            );
-            let (keys, calls) = (
-                &names[..group.group_exprs.len()],
-                &names[group.group_exprs.len() + 2..],
-            );
-            let window = group
-                .window
-                .as_ref()
-                .map(|window| format!(" window {:?}", window.window_kind));
-            let (calls, keys, window) = (
-                calls.join(", "),
-                keys.join(", "),
-                window.unwrap_or_default(),
-            );
-            steps.push(format!("Aggregate: {calls} by [{keys}]{window}"));
+        let input_names = self.relation.column_names();
+        let projection_names = self.projection_input_names();
+
+        let mut steps = vec![describe_projection(&self.columns, &projection_names)];
+        if let Some(key_exprs) = &self.partition {
+            let key = Expr::list_to_sql(key_exprs, &input_names);
+            steps.push(format!("Partition by: {key}"));
         }
-        steps.extend(
-            self.filter
-                .iter()
-                .map(|test| format!("Filter: {}", test.to_sql(&input))),
-        );
+        if let Some(group) = &self.group {
+            if let Some(having) = &group.having {
+                steps.push(format!("Having: {}", having.to_sql(&projection_names)));
+            }
+            steps.push(describe_aggregation(group, &projection_names));
+        }
+        if let Some(filter) = &self.filter {
+            steps.push(format!("Filter: {}", filter.to_sql(&input_names)));
+        }
+
         for (level, step) in steps.iter().enumerate() {
             push_line(text, depth + level, step);
         }
         self.relation.describe_steps(text, depth + steps.len());
+    }
+}
+
+fn describe_projection(columns: &[ResultColumn], names: &[String]) -> String {
+    let mut items = Vec::new();
+    for column in columns {
+        let value = column.value.to_sql(names);
+        if value == column.name {
+            items.push(value);
+        } else {
+            items.push(format!("{value} AS {}", column.name));
+        }
+    }
+
+    format!("Project: {}", items.join(", "))
+}
+
+/// Describes a grouping. `names` holds the names of the grouping columns, the window bounds and the aggregates.
+fn describe_aggregation(group: &GroupByStep, names: &[String]) -> String {
+    let key_count = group.group_exprs.len();
+    let keys = names[..key_count].join(", ");
+    let calls = names[key_count + WINDOW_BOUND_COUNT..].join(", ");
+
+    match &group.window {
+        Some(window) => format!(
+            "Aggregate: {calls} by [{keys}] window {:?}",
+            window.window_kind
+        ),
+        None => format!("Aggregate: {calls} by [{keys}]"),
     }
 }
 
@@ -111,14 +117,16 @@ impl Relation {
             .map(|column| &column.table)
             .filter(|table| !table.is_empty());
         let first = sources.next();
-        if sources.all(|table| Some(table) == first) {
-            return self
-                .columns
+        let has_single_source = sources.all(|table| Some(table) == first);
+
+        if has_single_source {
+            self.columns
                 .iter()
                 .map(|column| column.name.clone())
-                .collect();
+                .collect()
+        } else {
+            self.qualified_names()
         }
-        self.qualified_names()
     }
 
     fn qualified_names(&self) -> Vec<String> {
@@ -132,16 +140,11 @@ impl Relation {
         names.collect()
     }
 
+    /// Appends a line for this relation, and its inputs one level deeper.
     fn describe_steps(&self, text: &mut String, depth: usize) {
         let line = match &self.node {
             RelationNode::Queries(plans) | RelationNode::KeyedUnion(plans) => {
-                let is_union = plans.len() > 1;
-                if is_union {
-                    push_line(text, depth, "Union");
-                }
-                plans
-                    .iter()
-                    .for_each(|plan| plan.describe_steps(text, depth + usize::from(is_union)));
+                describe_queries(plans, text, depth);
                 return;
             }
             RelationNode::Source(source, used) => {
@@ -154,23 +157,12 @@ impl Relation {
                     columns.join(", ")
                 )
             }
-            RelationNode::Join(join) => {
-                let strategy = match &join.strategy {
-                    JoinStrategy::Streams(within) => {
-                        format!("within ({:?}, {:?})", within.before, within.after)
-                    }
-                    JoinStrategy::StreamTable => "by table lookup".to_owned(),
-                    JoinStrategy::Temporal => "as of event time".to_owned(),
-                    JoinStrategy::TableTable => "by primary key".to_owned(),
-                    JoinStrategy::ForeignKey => "by foreign key".to_owned(),
-                };
-                self.describe_join(
-                    join.kind,
-                    &strategy,
-                    &join.join_key_exprs,
-                    join.extra_condition.as_ref(),
-                )
-            }
+            RelationNode::Join(join) => self.describe_join(
+                join.kind,
+                &describe_join_strategy(&join.strategy),
+                &join.join_key_exprs,
+                join.extra_condition.as_ref(),
+            ),
             RelationNode::UnboundedJoin(join) => self.describe_join(
                 join.kind,
                 "without a time bound",
@@ -190,31 +182,59 @@ impl Relation {
                 SubqueryLookup::Scalar { .. } => "Scalar subquery".to_owned(),
             },
         };
+
         push_line(text, depth, &line);
-        self.children()
-            .into_iter()
-            .for_each(|input| input.describe_steps(text, depth + 1));
+        for input in self.children() {
+            input.describe_steps(text, depth + 1);
+        }
     }
 
     fn describe_join(
         &self,
         kind: JoinKind,
         strategy: &str,
-        keys: &[Vec<Expr>; 2],
-        rest: Option<&Expr>,
+        key_exprs: &[Vec<Expr>; 2],
+        extra_condition: Option<&Expr>,
     ) -> String {
-        let sides: Vec<Vec<String>> = self
-            .children()
-            .into_iter()
-            .map(Relation::qualified_names)
-            .collect();
-        let pairs = keys[0].iter().zip(&keys[1]);
-        let equalities =
-            pairs.map(|(a, b)| format!("{} = {}", a.to_sql(&sides[0]), b.to_sql(&sides[1])));
-        let tests: Vec<String> = equalities
-            .chain(rest.map(|test| test.to_sql(&self.qualified_names())))
-            .collect();
-        format!("{kind:?} join {strategy}: {}", tests.join(" AND "))
+        let sides = self.children();
+        let left_names = sides[LEFT].qualified_names();
+        let right_names = sides[RIGHT].qualified_names();
+
+        let mut conditions = Vec::new();
+        for (left, right) in key_exprs[LEFT].iter().zip(&key_exprs[RIGHT]) {
+            let left = left.to_sql(&left_names);
+            let right = right.to_sql(&right_names);
+            conditions.push(format!("{left} = {right}"));
+        }
+        if let Some(condition) = extra_condition {
+            conditions.push(condition.to_sql(&self.qualified_names()));
+        }
+
+        format!("{kind:?} join {strategy}: {}", conditions.join(" AND "))
+    }
+}
+
+/// Appends the steps of a single query, or of a union of several.
+fn describe_queries(plans: &[Plan], text: &mut String, mut depth: usize) {
+    if plans.len() > 1 {
+        push_line(text, depth, "Union");
+        depth += 1;
+    }
+
+    for plan in plans {
+        plan.describe_steps(text, depth);
+    }
+}
+
+fn describe_join_strategy(strategy: &JoinStrategy) -> String {
+    match strategy {
+        JoinStrategy::Streams(within) => {
+            format!("within ({:?}, {:?})", within.before, within.after)
+        }
+        JoinStrategy::StreamTable => "by table lookup".to_owned(),
+        JoinStrategy::Temporal => "as of event time".to_owned(),
+        JoinStrategy::TableTable => "by primary key".to_owned(),
+        JoinStrategy::ForeignKey => "by foreign key".to_owned(),
     }
 }
 
@@ -228,33 +248,33 @@ fn describe_ranking(ranking: &Ranking) -> String {
     )
 }
 
-/// `names` holds the names of the input's columns, followed by those of the results.
+/// Describes aggregates with `OVER`. `names` holds the names of the input's columns, followed by those of the results.
 fn describe_over_aggregation(over: &OverAggregation, names: &[String]) -> String {
     let calls: Vec<String> = over
         .aggregates
         .iter()
         .map(|call| call.to_sql(names))
         .collect();
-    let results = over.results.iter().zip(&names[over.input.columns.len()..]);
-    let results: Vec<String> = results
-        .map(|(value, name)| format!("{} AS {name}", value.to_sql(&calls)))
-        .collect();
-    let order: Vec<String> = over
-        .frame
+    let result_names = &names[over.input.columns.len()..];
+    let mut results = Vec::new();
+    for (value, name) in over.results.iter().zip(result_names) {
+        results.push(format!("{} AS {name}", value.to_sql(&calls)));
+    }
+
+    let frame = &over.frame;
+    let partition = Expr::list_to_sql(&frame.partition_by, names);
+    let order_by: Vec<String> = frame
         .order_by
         .iter()
-        .map(|by| by.to_sql(names))
+        .map(|expr| expr.to_sql(names))
         .collect();
-    let order = describe_order(
-        &Expr::list_to_sql(&over.frame.partition_by, names),
-        &order,
-        &over.frame.sort_keys,
-    );
-    let filter = over
-        .filter
-        .as_ref()
-        .map(|test| format!(" where {}", test.to_sql(names)))
-        .unwrap_or_default();
+    let order = describe_order(&partition, &order_by, &frame.sort_keys);
+
+    let filter = match &over.filter {
+        Some(condition) => format!(" where {}", condition.to_sql(names)),
+        None => String::new(),
+    };
+
     format!(
         "Aggregate over {} preceding rows: {} {order}{filter}",
         over.frame.preceding,

@@ -68,22 +68,24 @@ impl LocalQueryRunner {
     pub fn new(query: &Arc<TransientQuery>) -> Result<LocalQueryRunner, Invalid> {
         let topology = query.topology()?;
         let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
-        let (mut tasks, mut task_by_topic) = (Vec::new(), vec![None; topology.topics().len()]);
-        for (id, part) in topology.subtopologies().iter().enumerate() {
-            part.sources
-                .iter()
-                .for_each(|topic| task_by_topic[*topic] = Some(id));
+
+        let mut tasks = Vec::new();
+        let mut task_by_topic = vec![None; topology.topics().len()];
+        for (id, subtopology) in topology.subtopologies().iter().enumerate() {
+            for topic in &subtopology.sources {
+                task_by_topic[*topic] = Some(id);
+            }
             tasks.push(Task::new(&topology, id, PartitionId(0), &[], open));
         }
         let global_stores = GlobalStores::new(&topology, open);
-        let (query, in_transit) = (query.clone(), VecDeque::new());
+
         Ok(LocalQueryRunner {
-            query,
+            query: query.clone(),
             topology,
             tasks,
             task_by_topic,
             global_stores,
-            in_transit,
+            in_transit: VecDeque::new(),
             uncommitted_count: 0,
             event_time: None,
         })
@@ -109,34 +111,27 @@ impl LocalQueryRunner {
         event: &SourceRecord<'_>,
         found: &mut impl FnMut(ResultUpdate),
     ) -> Result<(), TaskError> {
-        let offset = Offset(event.offset | i64::from(event.partition) << PACKED_OFFSET_BITS);
-        let SourceRecord {
-            key,
-            value,
-            headers,
-            ..
-        } = *event;
-        // Records in Kafka's oldest message format have no timestamp.
-        let timestamp = Timestamp(event.timestamp.max(0));
-        self.process(
-            topic,
-            InputRecord {
-                offset,
-                timestamp,
-                key,
-                value,
-                headers,
-            },
-            found,
-        )?;
+        let packed_partition = i64::from(event.partition) << PACKED_OFFSET_BITS;
+        let incoming = InputRecord {
+            offset: Offset(event.offset | packed_partition),
+            // Records in Kafka's oldest message format have no timestamp.
+            timestamp: Timestamp(event.timestamp.max(0)),
+            key: event.key,
+            value: event.value,
+            headers: event.headers,
+        };
+        self.process(topic, incoming, found)?;
         self.observe_event_time(topic, event.partition);
+
         self.uncommitted_count += 1;
         if self.uncommitted_count == COMMIT_INTERVAL_RECORDS {
             self.commit();
         }
+
         self.process_in_transit(found)
     }
 
+    /// Passes a record to the task that reads `topic`, if any, and drains that task's output.
     fn process(
         &mut self,
         topic: usize,
@@ -147,13 +142,16 @@ impl LocalQueryRunner {
             return Ok(());
         };
         let now = self.wall_clock();
-        let (task, counters) = (&mut self.tasks[id], &self.query.plan.skipped_record_count);
+        let task = &mut self.tasks[id];
+        let counters = &self.query.plan.skipped_record_count;
+
         task.output()
             .set_size_limit(Some(crate::limits::PUSH_RESULTS_BYTES_MAX));
         let run = || task.process(&self.global_stores, topic, incoming, now);
         let outcome = crate::skipped::count_failed_expressions(counters, run);
         // The limit applies to the results of one record. A watermark may close any number of windows.
         task.output().set_size_limit(None);
+
         match outcome {
             Err(TaskError::Record(_)) => counters.add(streams_dsl::SkipReason::Unreadable, 1),
             outcome => outcome?,
@@ -161,6 +159,7 @@ impl LocalQueryRunner {
         if let Some(skipped) = task.output().take_skipped() {
             counters.merge(&skipped.counts.once_each());
         }
+
         self.drain_task_output(id, found);
         Ok(())
     }
@@ -172,25 +171,26 @@ impl LocalQueryRunner {
         if output.records().len() == 0 {
             return;
         }
+
         for record in output.records() {
             let name = &self.topology.topics()[record.topic];
-            match self
-                .query
-                .decode_output_record(name, record.key, record.value, record.timestamp)
-            {
-                Some(result) => found(result),
-                None if self.task_by_topic[record.topic].is_some() => {
-                    self.in_transit.push_back(InTransitRecord {
-                        topic: record.topic,
-                        key: record.key.map(<[u8]>::to_vec),
-                        value: record.value.map(<[u8]>::to_vec),
-                        timestamp: record.timestamp,
-                        headers: record.headers.clone(),
-                    })
-                }
-                None => {}
+            let update =
+                self.query
+                    .decode_output_record(name, record.key, record.value, record.timestamp);
+
+            if let Some(update) = update {
+                found(update);
+            } else if self.task_by_topic[record.topic].is_some() {
+                self.in_transit.push_back(InTransitRecord {
+                    topic: record.topic,
+                    key: record.key.map(<[u8]>::to_vec),
+                    value: record.value.map(<[u8]>::to_vec),
+                    timestamp: record.timestamp,
+                    headers: record.headers.clone(),
+                });
             }
         }
+
         output.clear();
     }
 
@@ -198,24 +198,17 @@ impl LocalQueryRunner {
         &mut self,
         found: &mut impl FnMut(ResultUpdate),
     ) -> Result<(), TaskError> {
-        while let Some(InTransitRecord {
-            topic,
-            key,
-            value,
-            timestamp,
-            headers,
-        }) = self.in_transit.pop_front()
-        {
-            let (key, value) = (key.as_deref(), value.as_deref());
+        while let Some(record) = self.in_transit.pop_front() {
             let incoming = InputRecord {
                 offset: Offset(0),
-                timestamp,
-                key,
-                value,
-                headers: &headers,
+                timestamp: record.timestamp,
+                key: record.key.as_deref(),
+                value: record.value.as_deref(),
+                headers: &record.headers,
             };
-            self.process(topic, incoming, found)?;
+            self.process(record.topic, incoming, found)?;
         }
+
         Ok(())
     }
 
@@ -236,9 +229,9 @@ impl LocalQueryRunner {
 
     fn commit(&mut self) {
         self.uncommitted_count = 0;
-        self.tasks
-            .iter_mut()
-            .for_each(|task| task.commit(|_| Offset(0)));
+        for task in &mut self.tasks {
+            task.commit(|_| Offset(0));
+        }
     }
 
     /// Flushes buffered results. Call this when no more records are currently available.
@@ -253,10 +246,12 @@ impl LocalQueryRunner {
             self.drain_task_output(id, found);
             self.process_in_transit(found)?;
         }
+
         for id in 0..self.tasks.len() {
             self.tasks[id].flush(&self.global_stores, Timestamp(0))?;
             self.drain_task_output(id, found);
         }
+
         self.commit();
         Ok(())
     }

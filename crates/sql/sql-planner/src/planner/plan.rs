@@ -8,7 +8,7 @@ use crate::compile::{CallResolver, Column, ColumnRole, Compiler, UserDefinedType
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr, ExprKind};
 use crate::formats::{Format, SerdeLayout};
-use crate::names::stored_name;
+use crate::names::{Identifier, stored_name};
 use crate::planner::reader::KeyRowDecoder;
 use crate::planner::relation::{Relation, RelationNode, SourceResolver};
 use crate::source::{KeyWindowType, PSEUDO_COLUMNS};
@@ -25,6 +25,8 @@ use groups::{has_aggregate, plan_grouped};
 pub(crate) const VALUE_INDEX_LAYOUT: &str = "with a value index\n";
 /// The line of a state layout that marks a grouping with value sets.
 pub(crate) const VALUE_SETS_LAYOUT: &str = "with value sets\n";
+/// The number of columns that hold a window's bounds: `WINDOWSTART` and `WINDOWEND`.
+pub(crate) const WINDOW_BOUND_COUNT: usize = 2;
 
 /// The steps of a query, in execution order.
 #[derive(Debug)]
@@ -89,13 +91,15 @@ impl Plan {
         let Some(group) = &self.group else {
             return KeyRowDecoder::new(&self.relation);
         };
-        let keys = group.group_exprs.len();
+
+        // A group's row holds the grouping columns, the window bounds and the aggregates.
+        let key_count = group.group_exprs.len();
         KeyRowDecoder {
             key: self.result_key().clone(),
             window: self.windowing(),
-            key_indexes: (0..keys).map(|at| vec![at]).collect(),
-            window_start_index: Some(keys),
-            column_count: keys + 2 + group.aggregates.len(),
+            key_indexes: (0..key_count).map(|index| vec![index]).collect(),
+            window_start_index: Some(key_count),
+            column_count: key_count + WINDOW_BOUND_COUNT + group.aggregates.len(),
         }
     }
 
@@ -135,18 +139,20 @@ pub(crate) fn plan_query(
 ) -> Result<Plan> {
     let bounded = select.with_rank_bound();
     let select = bounded.as_deref().unwrap_or(select);
-    let plan_with = if select.is_ranking() {
-        plan_ranking
+
+    let mut planned = if select.is_ranking() {
+        plan_ranking(sources, select, is_persistent)
     } else {
-        plan_unranked
+        plan_unranked(sources, select, is_persistent)
     };
-    let mut planned = plan_with(sources, select, is_persistent);
+
     if let Ok(plan) = &mut planned
         && let RelationNode::UnboundedJoin(join) = &mut plan.relation.node
         && let Some(filter) = &plan.filter
     {
         join.push_down(filter);
     }
+
     planned
 }
 
@@ -171,7 +177,9 @@ fn plan_unranked(
     select: &Select,
     is_persistent: bool,
 ) -> Result<Plan> {
-    if !select.distinct || !is_persistent && select.emit.is_none() {
+    let is_continuous = is_persistent || select.emit.is_some();
+    let is_continuous_distinct = select.distinct && is_continuous;
+    if !is_continuous_distinct {
         return plan_select(
             Relation::plan_from_clause(sources, &select.from, &select.joins, is_persistent)?,
             sources,
@@ -179,6 +187,7 @@ fn plan_unranked(
             is_persistent,
         );
     }
+
     // In a continuously running query, `PARTITION BY`, `ORDER BY`, `EMIT` and `LIMIT` must be applied after `DISTINCT`,
     // so move those clauses to an outer query.
     let mut inner = Select {
@@ -196,6 +205,7 @@ fn plan_unranked(
             FromClause::from_source(select.from.name.clone()),
         )
     };
+
     plan_select(
         Relation::plan_distinct(sources, inner)?,
         sources,
@@ -211,42 +221,72 @@ fn plan_select(
     select: &Select,
     is_persistent: bool,
 ) -> Result<Plan> {
-    let (types, clock) = (sources.types(), sources.clock());
+    let types = sources.types();
+    let clock = sources.clock();
     let is_grouped = is_grouped(select);
-    let mut items = WildcardContext {
+
+    let wildcards = WildcardContext {
         relation: &relation,
         partition: &select.partition_by,
         types,
         clock,
         is_persistent,
-    }
-    .expand(&select.items)?;
-    let mut filter = select.filter.clone();
-    let of_rows = items
-        .0
-        .iter_mut()
-        .map(|(_, _, item)| item)
-        .filter(|_| !is_grouped);
-    let relation = relation.with_subqueries(sources, filter.iter_mut().chain(of_rows))?;
+    };
+    let mut select_list = wildcards.expand(&select.items)?;
+    let per_row_items: &mut [ExpandedItem] = if is_grouped {
+        &mut []
+    } else {
+        &mut select_list.items
+    };
+
+    // Subqueries become columns of the relation, so they must be planned before `WHERE` is compiled.
+    let mut written_filter = select.filter.clone();
+    let selected = per_row_items.iter_mut().map(|item| &mut item.expression);
+    let relation = relation.with_subqueries(sources, written_filter.iter_mut().chain(selected))?;
+
+    let mut filter = match &written_filter {
+        Some(condition) => {
+            Some(Compiler::new(&relation.columns, types, clock).compile_condition(condition)?)
+        }
+        None => None,
+    };
+
+    let selected = per_row_items.iter_mut().map(|item| &mut item.expression);
+    let relation = relation.with_over_aggregates(sources, &mut filter, selected)?;
+
     let mut compiler = Compiler::new(&relation.columns, types, clock);
-    let mut filter = filter
-        .as_ref()
-        .map(|filter| compiler.compile_condition(filter))
-        .transpose()?;
-    let of_rows = items
-        .0
-        .iter_mut()
-        .map(|(_, _, item)| item)
-        .filter(|_| !is_grouped);
-    let relation = relation.with_over_aggregates(sources, &mut filter, of_rows)?;
-    let partition = compile_partition_by(
-        &mut Compiler::new(&relation.columns, types, clock),
-        &relation,
-        select,
-    )?;
+    let partition = compile_partition_by(&mut compiler, &relation, select)?;
+
     if is_grouped {
-        return plan_grouped(sources, select, relation, filter, items, is_persistent);
+        plan_grouped(
+            sources,
+            select,
+            relation,
+            filter,
+            select_list,
+            is_persistent,
+        )
+    } else {
+        plan_ungrouped(
+            select,
+            relation,
+            filter,
+            partition,
+            select_list,
+            is_persistent,
+        )
     }
+}
+
+/// Plans a query without grouping or aggregates. `partition` holds the expressions of `PARTITION BY`.
+fn plan_ungrouped(
+    select: &Select,
+    relation: Relation,
+    filter: Option<Expr>,
+    partition: Option<Vec<Expr>>,
+    mut select_list: SelectList,
+    is_persistent: bool,
+) -> Result<Plan> {
     if let Some(window) = &select.window {
         return error_at(window.pos, "WINDOW requires GROUP BY");
     }
@@ -256,41 +296,34 @@ fn plan_select(
             "EMIT FINAL waits for windows to close, so it requires WINDOW .. and GROUP BY",
         );
     }
-    let mut makers = TableFunctionCalls {
+
+    let mut table_functions = TableFunctionCalls {
         input_column_count: relation.columns.len(),
         calls: Vec::new(),
     };
-    let items = SelectList(
-        items.0,
-        items.1,
-        items.2,
-        partition.clone().unwrap_or_default(),
-    );
-    let columns = items.compile(&relation.columns, &mut makers, is_persistent)?;
-    if let Some((first, _)) = makers.calls.first()
+    select_list.new_key = partition.clone().unwrap_or_default();
+    let columns = select_list.compile(&relation.columns, &mut table_functions, is_persistent)?;
+
+    let calls = table_functions.calls;
+    if let Some((pos, _)) = calls.first()
         && relation.is_table
     {
-        return Err(SqlError::requires_stream(*first, "a table function"));
+        return Err(SqlError::requires_stream(*pos, "a table function"));
     }
+
     let keys = match &partition {
-        Some(by) => by.iter().map(|one| vec![one.clone()]).collect(),
+        Some(key_exprs) => key_exprs.iter().map(|expr| vec![expr.clone()]).collect(),
         None => relation
             .keys
             .iter()
-            .map(|equal| {
-                equal
-                    .iter()
-                    .filter(|one| one.as_column().is_some())
-                    .cloned()
-                    .collect()
-            })
+            .map(|exprs| plain_columns(exprs))
             .collect(),
     };
-    let rows = makers.calls.into_iter().map(|(_, rows)| rows).collect();
+
     Ok(Plan {
         relation,
         filter,
-        rows,
+        rows: calls.into_iter().map(|(_, call)| call).collect(),
         group: None,
         partition,
         columns,
@@ -299,6 +332,20 @@ fn plan_select(
         output_exprs: Vec::new(),
         skipped_record_count: Arc::default(),
     })
+}
+
+/// Returns the expressions that are plain column references.
+fn plain_columns(exprs: &[Expr]) -> Vec<Expr> {
+    exprs
+        .iter()
+        .filter(|expr| expr.as_column().is_some())
+        .cloned()
+        .collect()
+}
+
+/// Returns whether `name` is `WINDOWSTART` or `WINDOWEND`.
+pub(crate) fn is_window_bound(name: &str) -> bool {
+    PSEUDO_COLUMNS[3..].contains(&name)
 }
 
 fn is_grouped(select: &Select) -> bool {
@@ -310,21 +357,14 @@ fn is_grouped(select: &Select) -> bool {
 }
 
 /// Converts a 1-based column position to an index.
-fn position_to_index(at: usize, number: i32, count: usize) -> Result<usize> {
-    let index = usize::try_from(number)
-        .ok()
-        .and_then(|number| number.checked_sub(1));
-    index.filter(|index| *index < count).map_or_else(
-        || {
-            error_at(
-                at,
-                format!(
-                    "column position {number} is out of range; the number of columns is {count}"
-                ),
-            )
-        },
-        Ok,
-    )
+fn position_to_index(pos: usize, number: i32, count: usize) -> Result<usize> {
+    match usize::try_from(number) {
+        Ok(position) if (1..=count).contains(&position) => Ok(position - 1),
+        _ => error_at(
+            pos,
+            format!("column position {number} is out of range; the number of columns is {count}"),
+        ),
+    }
 }
 
 /// Compiles `PARTITION BY`. `PARTITION BY NULL` yields an empty key.
@@ -342,27 +382,25 @@ fn compile_partition_by(
             "cannot change the key of a table; use GROUP BY to derive a new table",
         );
     }
-    if let [
-        Expression {
-            kind: Written::Null,
-            ..
-        },
-    ] = &select.partition_by[..]
-    {
+
+    let is_only_null = select.partition_by.len() == 1 && matches!(first.kind, Written::Null);
+    if is_only_null {
         return Ok(Some(Vec::new()));
     }
-    let mut by = Vec::new();
-    for one in &select.partition_by {
-        let found = compiler.compile(one)?;
-        if found.ty == Type::Null {
+
+    let mut key_exprs = Vec::new();
+    for written in &select.partition_by {
+        let expr = compiler.compile(written)?;
+        if expr.ty == Type::Null {
             return error_at(
-                one.pos,
+                written.pos,
                 "PARTITION BY NULL removes the key and cannot be combined with other expressions",
             );
         }
-        by.push(found);
+        key_exprs.push(expr);
     }
-    Ok(Some(by))
+
+    Ok(Some(key_exprs))
 }
 
 /// Context for expanding `*` in the select list.
@@ -375,169 +413,214 @@ struct WildcardContext<'a> {
 }
 
 /// A select list in which `*` has been expanded, along with the user-defined types and the clock needed to compile it.
-/// If the query changes the record key, the last field holds the expressions of the new key.
-struct SelectList(
-    Vec<(usize, Option<String>, Expression)>,
-    UserDefinedTypes,
-    Clock,
-    Vec<Expr>,
-);
+struct SelectList {
+    items: Vec<ExpandedItem>,
+    types: UserDefinedTypes,
+    clock: Clock,
+    /// The expressions of the new key, if the query changes the record key.
+    new_key: Vec<Expr>,
+}
+
+/// One selected column.
+struct ExpandedItem {
+    pos: usize,
+    /// The alias or default name, or `None` if a name must be generated.
+    name: Option<String>,
+    expression: Expression,
+}
 
 impl WildcardContext<'_> {
+    /// Expands `*`, `source.*` and `value->*`, so that each item selects one column.
     fn expand(&self, items: &[(usize, SelectItem)]) -> Result<SelectList> {
-        let mut named = Vec::new();
-        for (at, item) in items {
+        let mut expanded = Vec::new();
+
+        for (pos, item) in items {
             match item {
-                SelectItem::Wildcard => self.expand_wildcard(*at, None, &mut named),
-                SelectItem::QualifiedWildcard(table) => {
-                    if !self
-                        .relation
-                        .columns
-                        .iter()
-                        .any(|column| column.table == table.text)
-                    {
-                        return error_at(
-                            table.position,
-                            format!("source {} is not in this query", table.text),
-                        );
-                    }
-                    self.expand_wildcard(*at, Some(&table.text), &mut named);
+                SelectItem::Wildcard => self.expand_wildcard(*pos, None, &mut expanded),
+                SelectItem::QualifiedWildcard(source) => {
+                    self.check_has_source(source)?;
+                    self.expand_wildcard(*pos, Some(&source.text), &mut expanded);
                 }
-                SelectItem::Fields(value) => {
-                    let compiled = Compiler::new(&self.relation.columns, self.types, self.clock)
-                        .compile(value)?
-                        .ty;
-                    let Type::Struct(fields) = &compiled else {
-                        return error_at(
-                            value.pos,
-                            format!("->* requires a STRUCT, not {compiled}"),
-                        );
-                    };
-                    for (name, _) in fields.iter() {
-                        let kind = Written::Field(Box::new(value.clone()), name.clone());
-                        named.push((
-                            *at,
-                            Some(name.clone()),
-                            Expression {
-                                pos: value.pos,
-                                kind,
-                            },
-                        ));
-                    }
-                }
-                SelectItem::Value(value, Some(name)) => {
-                    if PSEUDO_COLUMNS.contains(&name.text.as_str()) {
-                        return error_at(
-                            name.position,
-                            format!(
-                                "{} is a reserved pseudocolumn name; use another name",
-                                name.text
-                            ),
-                        );
-                    }
-                    named.push((*at, Some(name.text.clone()), value.clone()));
-                }
-                SelectItem::Value(value, None) => {
-                    named.push((*at, self.default_column_name(value), value.clone()))
-                }
+                SelectItem::Fields(value) => self.expand_fields(*pos, value, &mut expanded)?,
+                SelectItem::Value(value, alias) => expanded.push(ExpandedItem {
+                    pos: *pos,
+                    name: self.item_name(value, alias.as_ref())?,
+                    expression: value.clone(),
+                }),
             }
         }
-        Ok(SelectList(
-            named,
-            self.types.clone(),
-            self.clock,
-            Vec::new(),
-        ))
+
+        Ok(SelectList {
+            items: expanded,
+            types: self.types.clone(),
+            clock: self.clock,
+            new_key: Vec::new(),
+        })
     }
 
-    /// Appends the columns that `*` expands to.
-    fn expand_wildcard(
+    fn check_has_source(&self, source: &Identifier) -> Result<()> {
+        let columns = &self.relation.columns;
+        if columns.iter().any(|column| column.table == source.text) {
+            return Ok(());
+        }
+
+        error_at(
+            source.position,
+            format!("source {} is not in this query", source.text),
+        )
+    }
+
+    /// Returns the alias of a selected value, or else its default name.
+    fn item_name(&self, value: &Expression, alias: Option<&Identifier>) -> Result<Option<String>> {
+        let Some(Identifier { text, position }) = alias else {
+            return Ok(self.default_column_name(value));
+        };
+
+        if PSEUDO_COLUMNS.contains(&text.as_str()) {
+            let message = format!("{text} is a reserved pseudocolumn name; use another name");
+            return error_at(*position, message);
+        }
+
+        Ok(Some(text.clone()))
+    }
+
+    /// Appends the columns that `value->*` expands to.
+    fn expand_fields(
         &self,
         pos: usize,
-        table: Option<&str>,
-        named: &mut Vec<(usize, Option<String>, Expression)>,
-    ) {
-        let columns = &self.relation.columns;
-        let is_join = matches!(self.relation.node, RelationNode::Join(..))
-            && !self.relation.is_standard_join();
-        let is_match = |column: &&Column| {
-            let is_table = table.is_none_or(|table| column.table == table);
-            // In a transient query, `*` also includes the `WINDOWSTART` and `WINDOWEND` columns.
-            let is_window =
-                !self.is_persistent && PSEUDO_COLUMNS[3..].contains(&column.name.as_str());
-            (matches!(
-                column.role,
-                ColumnRole::Key | ColumnRole::Value | ColumnRole::Header
-            ) || is_window)
-                && is_table
+        value: &Expression,
+        expanded: &mut Vec<ExpandedItem>,
+    ) -> Result<()> {
+        let mut compiler = Compiler::new(&self.relation.columns, self.types, self.clock);
+        let ty = compiler.compile(value)?.ty;
+        let Type::Struct(fields) = &ty else {
+            return error_at(value.pos, format!("->* requires a STRUCT, not {ty}"));
         };
-        let mut found: Vec<&Column> = columns.iter().filter(is_match).collect();
-        // Sort the columns that `*` expands to. A key column that was generated for a join comes first. If
-        // `PARTITION BY` replaces the key, the old key columns come last.
-        let is_header = |column: &Column| column.role == ColumnRole::Header;
-        let is_old_key =
-            |column: &Column| !self.partition.is_empty() && column.role == ColumnRole::Key;
-        let rank = |column: &Column| match column.role {
-            ColumnRole::Key => 0,
-            ColumnRole::Time => 1,
-            _ => 2,
-        };
-        if !is_join {
-            found.sort_by_key(|column| (rank(column), is_header(column)));
+
+        for (name, _) in fields.iter() {
+            let expression = Expression {
+                pos: value.pos,
+                kind: Written::Field(Box::new(value.clone()), name.clone()),
+            };
+            expanded.push(ExpandedItem {
+                pos,
+                name: Some(name.clone()),
+                expression,
+            });
         }
-        found.sort_by_key(|column| (!column.table.is_empty(), is_old_key(column)));
+
+        Ok(())
+    }
+
+    /// Appends the columns that `*` expands to, or `table.*` if `table` is given.
+    fn expand_wildcard(&self, pos: usize, table: Option<&str>, expanded: &mut Vec<ExpandedItem>) {
+        let columns = self.wildcard_columns(table);
+
         // Make `*` cover the whole new key, by adding each `PARTITION BY` expression that is not already a source
         // column.
-        for one in self.partition {
-            let is_match = |name: &String| found.iter().any(|column| column.name == *name);
-            if !matches!(&one.kind, Written::Null)
-                && !matches!(&one.kind, Written::Column { name, .. } if is_match(name))
-            {
-                named.push((pos, self.default_column_name(one), one.clone()));
+        for key in self.partition {
+            let is_missing = match &key.kind {
+                Written::Null => false,
+                Written::Column { name, .. } => columns.iter().all(|column| column.name != *name),
+                _ => true,
+            };
+            if is_missing {
+                expanded.push(ExpandedItem {
+                    pos,
+                    name: self.default_column_name(key),
+                    expression: key.clone(),
+                });
             }
         }
-        for column in &found {
-            let is_duplicate = self.relation.is_standard_join()
-                && found
-                    .iter()
-                    .any(|other| other.name == column.name && other.table != column.table);
-            let name = match (is_join || is_duplicate) && !column.table.is_empty() {
-                true => format!("{}_{}", column.table, column.name),
-                false => column.name.clone(),
+
+        for column in &columns {
+            let kind = Written::Column {
+                table: Some(column.table.clone()),
+                name: column.name.clone(),
             };
-            let table = Some(column.table.clone());
-            named.push((
+            expanded.push(ExpandedItem {
                 pos,
-                Some(name),
-                Expression {
-                    pos,
-                    kind: Written::Column {
-                        table,
-                        name: column.name.clone(),
-                    },
-                },
-            ));
+                name: Some(self.wildcard_column_name(column, &columns)),
+                expression: Expression { pos, kind },
+            });
         }
+    }
+
+    /// Returns the source columns that `*` or `table.*` covers, in the order in which they are selected.
+    fn wildcard_columns(&self, table: Option<&str>) -> Vec<&Column> {
+        let mut columns = Vec::new();
+        for column in &self.relation.columns {
+            let is_declared = matches!(
+                column.role,
+                ColumnRole::Key | ColumnRole::Value | ColumnRole::Header
+            );
+            // In a transient query, `*` also includes the `WINDOWSTART` and `WINDOWEND` columns.
+            let is_transient_window = !self.is_persistent && is_window_bound(&column.name);
+            let is_in_table = table.is_none_or(|table| column.table == table);
+
+            if is_in_table && (is_declared || is_transient_window) {
+                columns.push(column);
+            }
+        }
+
+        if !self.is_ksqldb_join() {
+            columns.sort_by_key(|column| match column.role {
+                ColumnRole::Key => 0,
+                ColumnRole::Time => 1,
+                ColumnRole::Header => 3,
+                _ => 2,
+            });
+        }
+
+        // A key column that was generated for a join comes first. If `PARTITION BY` replaces the key, the old key
+        // columns come last.
+        columns.sort_by_key(|column| {
+            let has_source = !column.table.is_empty();
+            let is_old_key = !self.partition.is_empty() && column.role == ColumnRole::Key;
+            (has_source, is_old_key)
+        });
+
+        columns
+    }
+
+    /// Returns the output name of one of the `columns` that `*` expands to.
+    fn wildcard_column_name(&self, column: &Column, columns: &[&Column]) -> String {
+        let needs_prefix = if self.relation.is_standard_join() {
+            columns
+                .iter()
+                .any(|other| other.name == column.name && other.table != column.table)
+        } else {
+            self.is_ksqldb_join()
+        };
+
+        if needs_prefix && !column.table.is_empty() {
+            format!("{}_{}", column.table, column.name)
+        } else {
+            column.name.clone()
+        }
+    }
+
+    /// Returns whether the relation is a join that follows ksqlDB's rules for naming and ordering columns.
+    fn is_ksqldb_join(&self) -> bool {
+        matches!(self.relation.node, RelationNode::Join(..)) && !self.relation.is_standard_join()
     }
 
     /// Returns the default output name of a column or field reference.
     fn default_column_name(&self, value: &Expression) -> Option<String> {
-        match &value.kind {
-            Written::Column { table, name } => {
-                let columns = &self.relation.columns;
-                let name = stored_name(name, |name| {
-                    columns.iter().any(|column| column.name == name)
-                })
-                .into_owned();
-                let is_twice = !self.relation.is_standard_join()
-                    && columns.iter().filter(|column| column.name == name).count() > 1;
-                Some(match table {
-                    Some(table) if is_twice && !table.is_empty() => format!("{table}_{name}"),
-                    _ => name,
-                })
-            }
-            Written::Field(_, name) => Some(name.clone()),
-            _ => None,
+        let (table, written_name) = match &value.kind {
+            Written::Column { table, name } => (table, name),
+            Written::Field(_, name) => return Some(name.clone()),
+            _ => return None,
+        };
+
+        let columns = &self.relation.columns;
+        let name = stored_name(written_name, |name| has_column(columns, name)).into_owned();
+
+        let match_count = columns.iter().filter(|column| column.name == name).count();
+        let is_ambiguous = match_count > 1 && !self.relation.is_standard_join();
+        match table {
+            Some(table) if is_ambiguous && !table.is_empty() => Some(format!("{table}_{name}")),
+            _ => Some(name),
         }
     }
 }
@@ -551,10 +634,15 @@ impl SelectList {
         is_persistent: bool,
     ) -> Result<Vec<ResultColumn>> {
         let mut selected: Vec<ResultColumn> = Vec::new();
-        let mut next = 0;
-        let is_key = |value: &Expr| self.3.contains(value);
-        for (at, name, written) in &self.0 {
-            let mut compiler = Compiler::new(columns, &self.1, self.2);
+        let mut next_generated_number = 0;
+
+        for ExpandedItem {
+            pos,
+            name,
+            expression: written,
+        } in &self.items
+        {
+            let mut compiler = Compiler::new(columns, &self.types, self.clock);
             compiler.call_resolver = Some(&mut *calls);
             let value = compiler.compile(written)?;
             if value.ty == Type::Null {
@@ -563,49 +651,64 @@ impl SelectList {
                     "cannot infer the type of NULL; cast it, as in CAST(NULL AS STRING)",
                 );
             }
-            let is_used = |name: &str| {
-                columns.iter().any(|column| column.name == name)
-                    || selected.iter().any(|column| column.name == name)
-            };
+
+            let is_key = self.new_key.contains(&value);
+            let is_field = matches!(written.kind, Written::Field(..));
             let name = match name {
-                Some(name)
-                    if matches!(written.kind, Written::Field(..))
-                        && is_used(name)
-                        && !is_key(&value) =>
-                {
-                    let next = (1..)
-                        .map(|at| format!("{name}_{at}"))
-                        .find(|name| !is_used(name));
-                    next.unwrap_or_default()
-                }
+                Some(name) if is_field && !is_key => unused_field_name(name, columns, &selected),
                 Some(name) => name.clone(),
-                None => loop {
-                    let name = format!("KSQL_COL_{next}");
-                    next += 1;
-                    if !columns.iter().any(|column| column.name == name) {
-                        break name;
-                    }
-                },
+                None => generate_column_name(columns, &mut next_generated_number),
             };
-            if is_persistent && PSEUDO_COLUMNS.contains(&name.as_str()) && !is_key(&value) {
+
+            if is_persistent && PSEUDO_COLUMNS.contains(&name.as_str()) && !is_key {
                 return error_at(
                     written.pos,
                     format!("{name} is a reserved pseudocolumn name; add an alias: {name} AS t"),
                 );
             }
-            if selected.iter().any(|known| known.name == name) {
-                return error_at(
-                    *at,
-                    format!("duplicate column name {name}; add an alias: .. AS {name}_2"),
-                );
+            if selected.iter().any(|column| column.name == name) {
+                let message = format!("duplicate column name {name}; add an alias: .. AS {name}_2");
+                return error_at(*pos, message);
             }
+
             selected.push(ResultColumn {
-                pos: *at,
+                pos: *pos,
                 name,
                 value,
             });
         }
+
         Ok(selected)
+    }
+}
+
+/// Returns whether one of `columns` is called `name`.
+pub(crate) fn has_column(columns: &[Column], name: &str) -> bool {
+    columns.iter().any(|column| column.name == name)
+}
+
+/// Returns the first of `field`, `field_1`, `field_2` and so on that no input or selected column has as its name.
+fn unused_field_name(field: &str, columns: &[Column], selected: &[ResultColumn]) -> String {
+    let mut name = field.to_owned();
+    let mut suffix = 0;
+
+    while has_column(columns, &name) || selected.iter().any(|column| column.name == name) {
+        suffix += 1;
+        name = format!("{field}_{suffix}");
+    }
+
+    name
+}
+
+/// Returns the next name `KSQL_COL_n` that no input column has, and advances `next_number` past it.
+fn generate_column_name(columns: &[Column], next_number: &mut usize) -> String {
+    loop {
+        let name = format!("KSQL_COL_{next_number}");
+        *next_number += 1;
+
+        if !has_column(columns, &name) {
+            return name;
+        }
     }
 }
 
@@ -625,120 +728,135 @@ impl CallResolver for TableFunctionCalls {
         let Written::Call { name, .. } = &written.kind else {
             return Ok(None);
         };
-        if !crate::functions::find(name).is_some_and(|function| function.is_table_function) {
+        let is_table_function =
+            crate::functions::find(name).is_some_and(|function| function.is_table_function);
+        if !is_table_function {
             return Ok(None);
         }
+
         compiler.allows_table_functions = true;
-        let rows = compiler.compile(written);
+        let compiled = compiler.compile(written);
         compiler.allows_table_functions = false;
-        let rows = rows?;
-        self.calls.push((written.pos, rows.clone()));
-        Ok(Some(Expr::column(
-            self.input_column_count + self.calls.len() - 1,
-            rows.ty,
-        )))
+        let call = compiled?;
+
+        let column_index = self.input_column_count + self.calls.len();
+        self.calls.push((written.pos, call.clone()));
+        Ok(Some(Expr::column(column_index, call.ty)))
     }
 }
 
 impl Plan {
     /// Finds the key columns in the select list. For each key column, returns the index of the selected column that has
     /// the same value.
-    pub(crate) fn selected_key_indexes(&self, at: usize) -> Result<Vec<usize>> {
-        let mut found = Vec::new();
-        for key_exprs in &self.keys {
-            let shows = |expr: &Expr| {
-                let mut columns = self
-                    .columns
-                    .iter()
-                    .enumerate()
-                    .filter(|(_, column)| column.value == *expr);
-                columns.next().map(|(first, _)| (first, columns.next()))
-            };
-            match key_exprs.iter().find_map(shows) {
-                Some((one, None)) => found.push(one),
-                Some((one, Some((_, other)))) => {
-                    let (one, name) = (&self.columns[one].name, &other.name);
-                    return error_at(
-                        other.pos,
-                        format!(
-                            "column {name} selects the key column {one} a second time; to copy the key into the value, use AS_VALUE({one}) AS {name}"
-                        ),
-                    );
-                }
-                None if key_exprs.is_empty() => {
-                    return error_at(
-                        at,
-                        "the key must be selected: add it to the select lists of both the subquery and this query",
-                    );
-                }
-                None => {
-                    let name = |expr: &Expr| self.column_name(expr);
-                    let names: Vec<String> = key_exprs.iter().map(name).collect();
-                    return error_at(
-                        at,
-                        format!(
-                            "the select list must include the key: add {}",
-                            names.join(" or ")
-                        ),
-                    );
-                }
-            }
-        }
-        Ok(found)
+    pub(crate) fn selected_key_indexes(&self, pos: usize) -> Result<Vec<usize>> {
+        self.keys
+            .iter()
+            .map(|key_exprs| self.selected_key_index(pos, key_exprs))
+            .collect()
     }
 
-    fn column_name(&self, expr: &Expr) -> String {
-        let expr = match (&self.group, &expr.kind) {
-            (Some(group), ExprKind::Column(at)) => group.group_exprs.get(*at).unwrap_or(expr),
-            _ => expr,
+    /// Returns the index of the column that selects a key column, whose value equals each of `key_exprs`.
+    fn selected_key_index(&self, pos: usize, key_exprs: &[Expr]) -> Result<usize> {
+        if key_exprs.is_empty() {
+            return error_at(
+                pos,
+                "the key must be selected: add it to the select lists of both the subquery and this query",
+            );
+        }
+
+        for expr in key_exprs {
+            if let Some(index) = self.columns.iter().position(|column| column.value == *expr) {
+                self.check_key_selected_once(index)?;
+                return Ok(index);
+            }
+        }
+
+        let names: Vec<String> = key_exprs
+            .iter()
+            .map(|expr| self.column_name(expr))
+            .collect();
+        let names = names.join(" or ");
+        error_at(
+            pos,
+            format!("the select list must include the key: add {names}"),
+        )
+    }
+
+    /// Fails if a later column has the same value as the key column at `index`.
+    fn check_key_selected_once(&self, index: usize) -> Result<()> {
+        let key = &self.columns[index];
+        let later_columns = &self.columns[index + 1..];
+        let Some(duplicate) = later_columns
+            .iter()
+            .find(|column| column.value == key.value)
+        else {
+            return Ok(());
         };
-        match expr.kind {
-            ExprKind::Column(at) => match &self.relation.columns[at] {
-                Column { table, name, .. }
-                    if !table.is_empty()
-                        && self.keys.iter().any(|key_exprs| key_exprs.len() > 1) =>
-                {
-                    format!("{table}.{name}")
-                }
-                column => column.name.clone(),
-            },
-            _ if self.group.is_some() => "the GROUP BY expression".to_owned(),
-            _ => "the PARTITION BY expression".to_owned(),
+
+        let key_name = &key.name;
+        let name = &duplicate.name;
+        let message = format!(
+            "column {name} selects the key column {key_name} a second time; \
+             to copy the key into the value, use AS_VALUE({key_name}) AS {name}"
+        );
+        error_at(duplicate.pos, message)
+    }
+
+    /// Returns how an error message refers to a key expression.
+    fn column_name(&self, key_expr: &Expr) -> String {
+        let input_expr = match (&self.group, &key_expr.kind) {
+            (Some(group), ExprKind::Column(index)) => {
+                group.group_exprs.get(*index).unwrap_or(key_expr)
+            }
+            _ => key_expr,
+        };
+
+        let ExprKind::Column(index) = input_expr.kind else {
+            let clause = if self.group.is_some() {
+                "GROUP BY"
+            } else {
+                "PARTITION BY"
+            };
+            return format!("the {clause} expression");
+        };
+
+        let Column { table, name, .. } = &self.relation.columns[index];
+        let has_alternatives = self.keys.iter().any(|key_exprs| key_exprs.len() > 1);
+        if has_alternatives && !table.is_empty() {
+            format!("{table}.{name}")
+        } else {
+            name.clone()
         }
     }
 
     /// Marks the source columns that the query reads, so that only those columns are decoded. A column is read if it is
     /// used by the `evaluated` expressions or by an earlier step of the plan, such as `WHERE`.
     pub(crate) fn mark_used_columns(&mut self, evaluated: Vec<Expr>) {
+        let mut exprs: Vec<&Expr> = Vec::new();
+        exprs.extend(&self.filter);
+        exprs.extend(&self.rows);
+        exprs.extend(self.partition.iter().flatten());
+
+        if let Some(group) = &self.group {
+            if !group.is_keyed_by_group {
+                exprs.extend(&group.group_exprs);
+            }
+            exprs.extend(group.aggregates.iter().flat_map(|call| &call.arguments));
+        } else {
+            exprs.extend(&evaluated);
+        }
+
+        // The columns after those of the relation hold the results of table functions.
         let width = self.relation.columns.len();
         let mut used = vec![false; width];
-        let mut mark_used = |one: &Expr| {
-            one.for_each_column(&mut |at| {
-                if at < width {
-                    used[at] = true;
+        for expr in exprs {
+            expr.for_each_column(&mut |index| {
+                if index < width {
+                    used[index] = true;
                 }
             });
-        };
-        self.filter
-            .iter()
-            .chain(&self.rows)
-            .chain(self.partition.iter().flatten())
-            .for_each(&mut mark_used);
-        match &self.group {
-            Some(group) if group.is_keyed_by_group => group
-                .aggregates
-                .iter()
-                .flat_map(|call| &call.arguments)
-                .for_each(&mut mark_used),
-            Some(group) => {
-                group
-                    .group_exprs
-                    .iter()
-                    .chain(group.aggregates.iter().flat_map(|call| &call.arguments))
-                    .for_each(&mut mark_used);
-            }
-            None => evaluated.iter().for_each(&mut mark_used),
         }
+
         self.relation.mark_used_columns(&used);
         self.output_exprs = evaluated;
     }

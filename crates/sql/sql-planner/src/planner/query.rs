@@ -224,19 +224,24 @@ impl PersistentQuery {
             return false;
         };
 
-        let has_state = |query: &PersistentQuery| {
-            let topology = query.topology("query");
-            topology.map_or(true, |topology| {
-                topology
-                    .subtopologies()
-                    .iter()
-                    .any(|part| !part.stores.is_empty())
-            })
+        if self.topics() != other.topics() || self.into.topic != other.into.topic {
+            return false;
+        }
+
+        let are_stateless = self.is_stateless() && other.is_stateless();
+        are_stateless || plan.state_fingerprint() == other_plan.state_fingerprint()
+    }
+
+    /// Returns whether the query has a valid topology without state stores.
+    fn is_stateless(&self) -> bool {
+        let Ok(topology) = self.topology("query") else {
+            return false;
         };
-        self.topics() == other.topics()
-            && self.into.topic == other.into.topic
-            && (!has_state(self) && !has_state(other)
-                || plan.state_fingerprint() == other_plan.state_fingerprint())
+
+        topology
+            .subtopologies()
+            .iter()
+            .all(|part| part.stores.is_empty())
     }
 
     /// Defines the query's topology.
@@ -300,53 +305,123 @@ impl ResultWriter {
         }
     }
 
+    /// Returns the output key for a result key. `window` is the result's window, if `key` does not end with it.
     fn encode_key(
         &self,
         key: &SerializedKey,
         window: Option<(Timestamp, Timestamp)>,
     ) -> Result<Option<SerializedKey>, StreamsTaskError> {
-        let written = match &self.key {
+        match &self.key {
             OutputKey::Generated(layout) => {
-                let bytes = match (self.window, window) {
-                    (Some(windowing), Some(window)) => {
-                        append_window(key.clone(), windowing, window)
-                    }
-                    _ => key.clone(),
-                };
+                let bytes = with_window(key.clone(), self.window, window);
                 let text = Value::from(format!("#{}", crate::encoding::encode_base64(&bytes)));
-                return layout
-                    .encode_for_topic(&[text])
-                    .map_err(|error| StreamsTaskError::Result(error.into()));
+                encode_for_topic(layout, &[text])
             }
+
             OutputKey::Converted(from, to) => {
-                let Some((bare, _)) =
-                    split_window_suffix(key, self.window.filter(|_| window.is_none()))
-                else {
-                    return Ok(None);
-                };
-                let mut parts = vec![Value::Null; from.columns.len()];
-                if from
-                    .decode(bare, |_| true, |at, value| parts[at] = value)
-                    .is_none()
-                {
-                    return Ok(None);
-                }
-                let Some(mut written) = to
-                    .encode_for_topic(&parts)
-                    .map_err(|error| StreamsTaskError::Result(error.into()))?
-                else {
-                    return Ok(None);
-                };
-                written.extend_from_slice(&key[bare.len()..]);
-                written
+                let suffix_type = if window.is_none() { self.window } else { None };
+                let converted = convert_key(key, suffix_type, from, to)?;
+                Ok(converted.map(|key| with_window(key, self.window, window)))
             }
-            _ => key.clone(),
-        };
-        Ok(Some(match (self.window, window) {
-            (Some(windowing), Some(window)) => append_window(written, windowing, window),
-            _ => written,
-        }))
+
+            OutputKey::None | OutputKey::Unchanged | OutputKey::Computed(..) => {
+                Ok(Some(with_window(key.clone(), self.window, window)))
+            }
+        }
     }
+
+    /// Evaluates the `PARTITION BY` expressions for a result with the given key and row. A single `NULL` yields no key.
+    fn compute_key(
+        &self,
+        layout: &SerdeLayout,
+        key_exprs: &[Expr],
+        key: Option<&SerializedKey>,
+        value: Option<&Row>,
+    ) -> Result<Option<SerializedKey>, StreamsTaskError> {
+        let row = match value {
+            Some(Row(row)) => row.clone(),
+            None => {
+                let key_row = key.and_then(|key| self.keys.decode_row(key));
+                key_row.unwrap_or_else(|| empty_row(self.keys.column_count))
+            }
+        };
+
+        // A record without a value has no value columns. Treating them as `NULL` would invent a key for it, such as the
+        // default of a `COALESCE`, and in a compacted topic that would delete the key's record.
+        let mut parts = Vec::with_capacity(key_exprs.len());
+        for expr in key_exprs {
+            if value.is_some() || self.keys.can_evaluate(expr) {
+                parts.push(expr.eval_storable(&row));
+            } else {
+                parts.push(Value::Null);
+            }
+        }
+
+        if parts.len() == 1 && parts[0].is_null() {
+            return Ok(None);
+        }
+        encode_for_topic(layout, &parts)
+    }
+
+    /// Returns the timestamp for a result row, or `None` if its `TIMESTAMP` column has no valid time.
+    fn output_timestamp(&self, row: &[Value], input: Timestamp) -> Option<Timestamp> {
+        let Some((expr, time_column)) = &self.time else {
+            return Some(input);
+        };
+
+        let time = extract_timestamp(&expr.eval_or_null(row), time_column)?;
+        if time >= 0 {
+            Some(Timestamp(time))
+        } else {
+            None
+        }
+    }
+}
+
+/// Converts a key from one layout to another, and keeps its window suffix. Returns `None` if the key is unreadable.
+fn convert_key(
+    key: &[u8],
+    suffix_type: Option<KeyWindowType>,
+    from: &SerdeLayout,
+    to: &SerdeLayout,
+) -> Result<Option<SerializedKey>, StreamsTaskError> {
+    let Some((bare, _)) = split_window_suffix(key, suffix_type) else {
+        return Ok(None);
+    };
+
+    let mut parts = vec![Value::Null; from.columns.len()];
+    let decoded = from.decode(bare, |_| true, |index, value| parts[index] = value);
+    if decoded.is_none() {
+        return Ok(None);
+    }
+
+    let Some(mut converted) = encode_for_topic(to, &parts)? else {
+        return Ok(None);
+    };
+    converted.extend_from_slice(&key[bare.len()..]);
+    Ok(Some(converted))
+}
+
+/// Appends `window` to `key`, if the result is windowed and the window is not yet part of the key.
+fn with_window(
+    key: SerializedKey,
+    windowing: Option<KeyWindowType>,
+    window: Option<(Timestamp, Timestamp)>,
+) -> SerializedKey {
+    match (windowing, window) {
+        (Some(windowing), Some(window)) => append_window(key, windowing, window),
+        _ => key,
+    }
+}
+
+/// Serializes the key or value of a result.
+fn encode_for_topic(
+    layout: &SerdeLayout,
+    values: &[Value],
+) -> Result<Option<Vec<u8>>, StreamsTaskError> {
+    layout
+        .encode_for_topic(values)
+        .map_err(|error| StreamsTaskError::Result(error.into()))
 }
 
 /// The sink of a persistent query.
@@ -383,71 +458,42 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
         record: Record<'_, K, Option<Row>>,
     ) -> Result<(), StreamsTaskError> {
         let writer = &*self.writer;
-        let output_key = match &writer.key {
+        let input_key = record.key.map(MaybeWindowedKey::key);
+
+        // In the common case the output key equals the input key, so forward the input bytes without copying them.
+        let keeps_key = matches!(writer.key, OutputKey::Unchanged) && writer.window.is_none();
+        let new_key = match &writer.key {
             OutputKey::None => None,
-            OutputKey::Unchanged if writer.window.is_none() => None,
-            OutputKey::Computed(layout, by) => {
-                let of_key = || record.key.and_then(|key| writer.keys.decode_row(key.key()));
-                let row = record
-                    .value
-                    .as_ref()
-                    .map(|row| row.0.clone())
-                    .or_else(of_key);
-                let row = row.unwrap_or_else(|| empty_row(writer.keys.column_count));
-                // A record without a value has no value columns. Treating them as `NULL` would invent a key for it,
-                // such as the default of a `COALESCE`, and in a compacted topic that would delete the key's record.
-                let part =
-                    |one: &Expr| match record.value.is_some() || writer.keys.can_evaluate(one) {
-                        true => one.eval_storable(&row),
-                        false => Value::Null,
-                    };
-                let parts: Vec<Value> = by.iter().map(part).collect();
-                if parts.len() == 1 && parts[0].is_null() {
-                    None
-                } else {
-                    layout
-                        .encode_for_topic(&parts)
-                        .map_err(|error| StreamsTaskError::Result(error.into()))?
-                }
+            OutputKey::Unchanged if keeps_key => None,
+            OutputKey::Computed(layout, key_exprs) => {
+                writer.compute_key(layout, key_exprs, input_key, record.value.as_ref())?
             }
             _ => match record.key {
                 Some(key) => writer.encode_key(key.key(), key.window())?,
                 None => None,
             },
         };
-        let mut timestamp = record.timestamp;
-        let value = match record.value {
-            Some(Row(row)) => {
-                if let Some((column, time_column)) = &writer.time {
-                    // Drop records whose timestamp cannot be extracted.
-                    let Some(time) = extract_timestamp(&column.eval_or_null(row), time_column)
-                        .filter(|time| *time >= 0)
-                    else {
-                        context.report_skip(streams_dsl::SkipReason::InvalidTimestamp);
-                        return Ok(());
-                    };
-                    timestamp = Timestamp(time);
-                }
-                self.values.clear();
-                crate::expr::eval_result_row(&writer.values, row, &mut self.values)?;
-                writer.discard_failed_expressions(&mut self.values);
-                writer
-                    .value
-                    .encode_for_topic(&self.values)
-                    .map_err(|error| StreamsTaskError::Result(error.into()))?
-            }
-            None => None,
+        let key = if keeps_key {
+            input_key
+        } else {
+            new_key.as_ref()
         };
-        // In the common case the output key equals the input key, so forward the input bytes without copying them.
-        let same = record
-            .key
-            .filter(|_| matches!(writer.key, OutputKey::Unchanged) && writer.window.is_none());
-        context.forward_borrowed(
-            same.map(MaybeWindowedKey::key).or(output_key.as_ref()),
-            &value,
-            timestamp,
-            record.headers,
-        )
+
+        let Some(Row(row)) = record.value else {
+            return context.forward_borrowed(key, &None, record.timestamp, record.headers);
+        };
+
+        let Some(timestamp) = writer.output_timestamp(row, record.timestamp) else {
+            context.report_skip(streams_dsl::SkipReason::InvalidTimestamp);
+            return Ok(());
+        };
+
+        self.values.clear();
+        crate::expr::eval_result_row(&writer.values, row, &mut self.values)?;
+        writer.discard_failed_expressions(&mut self.values);
+        let value = encode_for_topic(&writer.value, &self.values)?;
+
+        context.forward_borrowed(key, &value, timestamp, record.headers)
     }
 }
 
@@ -552,10 +598,13 @@ impl TransientQuery {
         value: Option<&[u8]>,
         timestamp: Timestamp,
     ) -> Option<ResultUpdate> {
-        let row = value.and_then(|value| Row::decode(value).ok());
-        (topic == TransientQuery::OUTPUT_TOPIC).then(|| ResultUpdate {
+        if topic != TransientQuery::OUTPUT_TOPIC {
+            return None;
+        }
+
+        Some(ResultUpdate {
             key: key.map(<[u8]>::to_vec),
-            row,
+            row: value.and_then(|value| Row::decode(value).ok()),
             timestamp,
         })
     }
@@ -566,6 +615,15 @@ struct QueryResultSink {
     keys: KeyRowDecoder,
     window: Option<KeyWindowType>,
     is_table: bool,
+}
+
+impl QueryResultSink {
+    /// Evaluates the selected columns.
+    fn project(&self, row: &[Value]) -> Result<Row, StreamsTaskError> {
+        let mut values = Vec::new();
+        crate::expr::eval_result_row(&self.columns, row, &mut values)?;
+        Ok(Row(values))
+    }
 }
 
 impl ResultSink for QueryResultSink {
@@ -588,30 +646,22 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for ResultRowProcessor {
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, K, Option<Row>>,
     ) -> Result<(), StreamsTaskError> {
-        let QueryResultSink {
-            columns,
-            keys,
-            window,
-            is_table,
-        } = &*self.0;
-        let key = record.key.map(|key| match (*window, key.window()) {
-            (Some(windowing), Some(window)) => append_window(key.key().clone(), windowing, window),
-            _ => key.key().clone(),
-        });
-        let row = |row: &[Value]| {
-            let mut values = Vec::new();
-            crate::expr::eval_result_row(columns, row, &mut values).map(|()| Row(values))
-        };
+        let sink = &*self.0;
+        let key = record
+            .key
+            .map(|key| with_window(key.key().clone(), sink.window, key.window()));
+
         let result = match record.value {
-            Some(Row(found)) => Some(row(found)),
+            Some(Row(row)) => Some(sink.project(row)?),
             // A push query reports a deletion as a row with only its key columns set.
-            None if *is_table => key
-                .as_ref()
-                .and_then(|key| keys.decode_row(key))
-                .map(|found| row(&found)),
+            None if sink.is_table => {
+                let key_row = key.as_ref().and_then(|key| sink.keys.decode_row(key));
+                key_row.map(|row| sink.project(&row)).transpose()?
+            }
             None => None,
         };
-        context.forward_with_timestamp(&key, &result.transpose()?, record.timestamp, Headers::NONE)
+
+        context.forward_with_timestamp(&key, &result, record.timestamp, Headers::NONE)
     }
 }
 

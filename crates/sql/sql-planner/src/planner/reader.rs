@@ -35,25 +35,41 @@ pub(crate) fn split_window_suffix(
     key: &[u8],
     windowing: Option<KeyWindowType>,
 ) -> Option<SplitWindowedKey<'_>> {
-    let time = |bytes: &[u8]| Some(i64::from_be_bytes(bytes.try_into().ok()?));
-    Some(match windowing {
-        None => (key, None),
+    match windowing {
+        None => Some((key, None)),
         Some(KeyWindowType::Time(size)) => {
-            let (key, start) = key.split_at_checked(key.len().checked_sub(8)?)?;
-            let start = time(start)?;
-            (
-                key,
-                Some((
-                    start,
-                    start.saturating_add(i64::try_from(size.as_millis()).unwrap_or(i64::MAX)),
-                )),
-            )
+            let (bare, start) = split_last_time(key)?;
+            let size_ms = i64::try_from(size.as_millis()).unwrap_or(i64::MAX);
+            Some((bare, Some((start, start.saturating_add(size_ms)))))
         }
+        // A session's suffix holds its end, followed by its start.
         Some(KeyWindowType::Session) => {
-            let (key, times) = key.split_at_checked(key.len().checked_sub(16)?)?;
-            (key, Some((time(&times[8..])?, time(&times[..8])?)))
+            let (rest, start) = split_last_time(key)?;
+            let (bare, end) = split_last_time(rest)?;
+            Some((bare, Some((start, end))))
         }
-    })
+    }
+}
+
+/// Splits a big-endian timestamp off the end of `bytes`.
+fn split_last_time(bytes: &[u8]) -> Option<(&[u8], i64)> {
+    let (rest, time) = bytes.split_last_chunk()?;
+    Some((rest, i64::from_be_bytes(*time)))
+}
+
+/// Returns whether equal keys of `source` can have different bytes in its topic.
+fn needs_key_rewrite(source: &Source) -> bool {
+    let is_nested = |ty: &Type| matches!(ty, Type::Struct(_) | Type::Array(_));
+
+    match source.key.format {
+        Format::Delimited(_) | Format::SchemaBased(_) => true,
+        Format::Json => {
+            source.is_table
+                || source.key_column_count() != 1
+                || source.key.columns.iter().any(|(_, ty)| is_nested(ty))
+        }
+        Format::Kafka | Format::None => false,
+    }
 }
 
 /// Reads the records of one source.
@@ -80,24 +96,15 @@ impl SourceReader {
     pub(crate) fn new(source: Arc<Source>, mut used_columns: Vec<bool>) -> SourceReader {
         let index = |name: &str| source.columns.iter().position(|column| column.name == name);
         let time = source.time.as_ref().and_then(|time| index(&time.name));
-        if let Some(at) = time {
-            used_columns[at] = true;
+        if let Some(time_index) = time {
+            used_columns[time_index] = true;
         }
-        let keys = source.key_column_count();
-        let is_nested = |ty: &Type| matches!(ty, Type::Struct(_) | Type::Array(_));
-        let rewrites_key = match source.key.format {
-            Format::Delimited(_) => true,
-            Format::Json => {
-                source.is_table
-                    || keys != 1
-                    || source.key.columns.iter().any(|(_, ty)| is_nested(ty))
-            }
-            Format::SchemaBased(_) => true,
-            Format::Kafka | Format::None => false,
-        };
-        used_columns[..keys]
-            .iter_mut()
-            .for_each(|is_used| *is_used |= rewrites_key);
+
+        let rewrites_key = needs_key_rewrite(&source);
+        if rewrites_key {
+            used_columns[..source.key_column_count()].fill(true);
+        }
+
         SourceReader::with_columns(source, &used_columns, time, rewrites_key)
     }
 
@@ -139,12 +146,25 @@ impl SourceReader {
 
     /// Fetches the schemas that a record refers to, so that a registry failure is not mistaken for a malformed record.
     pub(crate) fn fetch_schemas(&self, raw: &RawEvent<'_>) -> Result<(), FormatError> {
-        self.source
-            .key
-            .fetch_schema(raw.key.filter(|_| self.source.key_column_count() > 0))?;
-        self.source
-            .value
-            .fetch_schema(raw.value.filter(|_| !self.source.value.columns.is_empty()))
+        let source = &*self.source;
+        let value = if source.value.columns.is_empty() {
+            None
+        } else {
+            raw.value
+        };
+
+        source.key.fetch_schema(self.declared_key(raw.key))?;
+        source.value.fetch_schema(value)
+    }
+
+    /// Returns the record's key, or `None` if the source has no key columns and therefore ignores it.
+    #[inline]
+    fn declared_key<'k>(&self, key: Option<&'k [u8]>) -> Option<&'k [u8]> {
+        if self.source.key_column_count() > 0 {
+            key
+        } else {
+            None
+        }
     }
 
     /// Decodes a record into its key bytes, row and timestamp. Returns `None` if it is not in the source's format.
@@ -158,59 +178,79 @@ impl SourceReader {
         } else {
             Vec::new()
         };
-        let mut key = raw
-            .key
-            .filter(|_| source.key_column_count() > 0)
-            .map(<[u8]>::to_vec);
-        let (mut window, mut nested_values_left) = (None, crate::limits::NESTED_VALUES_MAX);
-        if let Some(bytes) = raw.key.filter(|_| source.key_column_count() > 0) {
-            let (bare, found) = split_window_suffix(bytes, source.window)?;
-            window = found;
+        let mut nested_values_left = crate::limits::NESTED_VALUES_MAX;
+
+        let mut key = None;
+        let mut window = None;
+        if let Some(bytes) = self.declared_key(raw.key) {
+            let (bare, key_window) = split_window_suffix(bytes, source.window)?;
             self.key.decode(bare, &mut row, &mut nested_values_left)?;
-            if self.rewrites_key {
-                let mut written = self
-                    .canonical_key_layout
-                    .encode_without_schema(&row[..source.key_column_count()]);
-                if let (Some(written), Some(_)) = (&mut written, found) {
-                    written.extend_from_slice(&bytes[bare.len()..]);
-                }
-                key = written;
-            }
+            key = self.internal_key(bytes, bare.len(), &row);
+            window = key_window;
         }
+
         if let Some(value) = raw.value {
             self.value
                 .decode(value, &mut row, &mut nested_values_left)?;
         }
         self.read_headers(raw.headers, &mut row);
-        let timestamp = match (
-            self.time,
-            raw.value.is_some() || self.time.is_some_and(|at| at < source.key_column_count()),
-        ) {
-            (Some(at), true) => Timestamp(
-                extract_timestamp(&row[at], source.time.as_ref()?).filter(|time| *time >= 0)?,
-            ),
-            _ => raw.timestamp,
-        };
-        if raw.value.is_none() || !self.uses_any_column {
-            return Some((key, raw.value.map(|_| Row(row)), timestamp));
+        let timestamp = self.event_time(raw, &row)?;
+
+        if raw.value.is_none() {
+            return Some((key, None, timestamp));
         }
-        let pseudo = source.columns.len();
-        row[pseudo] = Value::BigInt(timestamp.0);
-        // Recover the record's partition. When a single task processes all partitions of a topic, the real partition
-        // number is stored in the high bits of the offset.
-        row[pseudo + 1] = Value::Int(raw.partition.0 + (raw.offset.0 >> PACKED_OFFSET_BITS) as i32);
-        row[pseudo + 2] = Value::BigInt(raw.offset.0 & ((1 << PACKED_OFFSET_BITS) - 1));
-        if let Some((start, end)) = window {
-            (row[pseudo + 3], row[pseudo + 4]) = (Value::BigInt(start), Value::BigInt(end));
+        if self.uses_any_column {
+            let pseudo_columns = &mut row[source.columns.len()..];
+            set_pseudo_columns(pseudo_columns, raw, timestamp, window);
         }
         Some((key, Some(Row(row)), timestamp))
+    }
+
+    /// Returns the key that a record has inside the topology. `row` holds its decoded key columns, and the window
+    /// suffix of `bytes` begins at `suffix_start`.
+    fn internal_key(
+        &self,
+        bytes: &[u8],
+        suffix_start: usize,
+        row: &[Value],
+    ) -> Option<SerializedKey> {
+        if !self.rewrites_key {
+            return Some(bytes.to_vec());
+        }
+
+        let key_columns = &row[..self.source.key_column_count()];
+        let mut key = self
+            .canonical_key_layout
+            .encode_without_schema(key_columns)?;
+        key.extend_from_slice(&bytes[suffix_start..]);
+        Some(key)
+    }
+
+    /// Returns the time of a decoded record, or `None` if its `TIMESTAMP` column has no valid time.
+    fn event_time(&self, raw: &RawEvent<'_>, row: &[Value]) -> Option<Timestamp> {
+        let Some(index) = self.time else {
+            return Some(raw.timestamp);
+        };
+
+        // A record without a value has only its key columns.
+        let has_time_column = raw.value.is_some() || index < self.source.key_column_count();
+        if !has_time_column {
+            return Some(raw.timestamp);
+        }
+
+        let time = extract_timestamp(&row[index], self.source.time.as_ref()?)?;
+        if time >= 0 {
+            Some(Timestamp(time))
+        } else {
+            None
+        }
     }
 
     /// Explains why [`SourceReader::read`] rejected a record with this key and value. The reason names the column and
     /// its type, but does not quote the record.
     pub(crate) fn unreadable_reason(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> String {
         let source = &*self.source;
-        if let Some(key) = key.filter(|_| source.key_column_count() > 0) {
+        if let Some(key) = self.declared_key(key) {
             let Some((bare, _)) = split_window_suffix(key, source.window) else {
                 return "the key is too short to contain a window".to_owned();
             };
@@ -218,18 +258,21 @@ impl SourceReader {
                 return reason;
             }
         }
-        match (
-            value.and_then(|value| self.value.diagnose(value, "value")),
-            &source.time,
-        ) {
-            (Some(reason), _) => reason,
-            (None, Some(time)) => {
+
+        if let Some(value) = value
+            && let Some(reason) = self.value.diagnose(value, "value")
+        {
+            return reason;
+        }
+
+        match &source.time {
+            Some(time) => {
                 format!(
                     "the TIMESTAMP column {} is NULL, negative or not in the declared format",
                     time.name
                 )
             }
-            (None, None) => "the record does not match the declared formats".to_owned(),
+            None => "the record does not match the declared formats".to_owned(),
         }
     }
 
@@ -257,28 +300,56 @@ impl SourceReader {
         ))
     }
 
+    /// Fills the header columns that the query uses.
     fn read_headers(&self, headers: &Headers, row: &mut impl ColumnSink) {
-        let bytes = |value: &Option<Vec<u8>>| {
-            value
-                .as_ref()
-                .map_or(Value::Null, |value| Value::Bytes(value.as_slice().into()))
-        };
-        for &at in &self.header_columns {
-            let value = if let DeclaredColumnRole::Header(name) = &self.source.columns[at].role {
-                // If several headers have the same name, the last one wins.
-                headers
-                    .0
-                    .iter()
-                    .rfind(|(known, _)| known == name)
-                    .map_or(Value::Null, |(_, value)| bytes(value))
-            } else {
-                let pair = |(name, value): &(String, Option<Vec<u8>>)| {
-                    Value::Struct(vec![name.as_str().into(), bytes(value)].into())
-                };
-                headers.0.iter().map(pair).collect::<Vec<_>>().into()
+        for &index in &self.header_columns {
+            let value = match &self.source.columns[index].role {
+                DeclaredColumnRole::Header(name) => last_header_value(headers, name),
+                _ => all_headers(headers),
             };
-            row.put_value(at, value);
+            row.put_value(index, value);
         }
+    }
+}
+
+/// Returns the value of the header `name`, or `NULL`. If several headers have that name, the last one wins.
+fn last_header_value(headers: &Headers, name: &str) -> Value {
+    match headers.0.iter().rfind(|(key, _)| key == name) {
+        Some((_, value)) => bytes_or_null(value.as_deref()),
+        None => Value::Null,
+    }
+}
+
+/// Returns an array with a struct of name and value for each header.
+fn all_headers(headers: &Headers) -> Value {
+    let entries = headers.0.iter().map(|(name, value)| {
+        Value::Struct(vec![name.as_str().into(), bytes_or_null(value.as_deref())].into())
+    });
+    entries.collect::<Vec<_>>().into()
+}
+
+fn bytes_or_null(bytes: Option<&[u8]>) -> Value {
+    bytes.map_or(Value::Null, |bytes| Value::Bytes(bytes.into()))
+}
+
+/// Fills `columns`, the part of a row that holds the [`PSEUDO_COLUMNS`] in their order.
+fn set_pseudo_columns(
+    columns: &mut [Value],
+    raw: &RawEvent<'_>,
+    timestamp: Timestamp,
+    window: Option<(i64, i64)>,
+) {
+    // Recover the record's partition. When a single task processes all partitions of a topic, the real partition
+    // number is stored in the high bits of the offset.
+    let partition = raw.partition.0 + (raw.offset.0 >> PACKED_OFFSET_BITS) as i32;
+    let offset = raw.offset.0 & ((1 << PACKED_OFFSET_BITS) - 1);
+
+    columns[0] = Value::BigInt(timestamp.0);
+    columns[1] = Value::Int(partition);
+    columns[2] = Value::BigInt(offset);
+    if let Some((start, end)) = window {
+        columns[3] = Value::BigInt(start);
+        columns[4] = Value::BigInt(end);
     }
 }
 
@@ -334,18 +405,18 @@ impl KeyRowDecoder {
     pub(crate) fn decode_row(&self, key: &SerializedKey) -> Option<Vec<Value>> {
         let mut row = empty_row(self.column_count);
         let (bare, window) = split_window_suffix(key, self.window)?;
-        if let (Some(at), Some((start, end))) = (self.window_start_index, window) {
-            (row[at], row[at + 1]) = (Value::BigInt(start), Value::BigInt(end));
+        if let (Some(index), Some((start, end))) = (self.window_start_index, window) {
+            row[index] = Value::BigInt(start);
+            row[index + 1] = Value::BigInt(end);
         }
-        self.key.decode(
-            bare,
-            |_| true,
-            |at, value| {
-                self.key_indexes[at]
-                    .iter()
-                    .for_each(|index| row[*index] = value.clone())
-            },
-        )?;
+
+        let set_key_column = |key_column: usize, value: Value| {
+            for index in &self.key_indexes[key_column] {
+                row[*index] = value.clone();
+            }
+        };
+        self.key.decode(bare, |_| true, set_key_column)?;
+
         Some(row)
     }
 }

@@ -5,8 +5,9 @@ use crate::compile::{Column, ColumnRole, UserDefinedTypes};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr};
 use crate::formats::{Format, SerdeLayout};
-use crate::planner::plan::Plan;
+use crate::planner::plan::{Plan, has_column};
 use crate::source::{KeyWindowType, PSEUDO_COLUMNS, Source};
+use crate::types::Type;
 use conditions::{JoinConditions, combine_with_and};
 pub(crate) use over_aggregation::OverAggregation;
 pub(crate) use ranking::Ranking;
@@ -21,6 +22,11 @@ mod ranking;
 mod subqueries;
 mod temporal_join;
 mod unbounded_join;
+
+/// The index of a join's left side in an array with one entry for each side.
+pub(crate) const LEFT: usize = 0;
+/// The index of a join's right side in an array with one entry for each side.
+pub(crate) const RIGHT: usize = 1;
 
 /// A stream or table of rows with named columns.
 #[derive(Debug)]
@@ -123,20 +129,19 @@ impl Relation {
     }
 
     /// Converts a windowed table to a non-windowed table that contains only the latest window of each key.
-    fn latest_window_per_key(self, at: usize) -> Result<Relation> {
+    fn latest_window_per_key(self, pos: usize) -> Result<Relation> {
         if !self.is_table || self.window.is_none() {
             let hint = "it selects the newest window of each key, so remove LATEST if the source has no windows";
-            return error_at(at, format!("LATEST requires a windowed table: {hint}"));
+            return error_at(pos, format!("LATEST requires a windowed table: {hint}"));
         }
-        let (columns, keys) = (self.columns.clone(), self.keys.clone());
-        let (key, first_source) = (self.key.clone(), self.first_source.clone());
+
         Ok(Relation {
-            columns,
+            columns: self.columns.clone(),
             is_table: true,
-            key,
+            key: self.key.clone(),
             window: None,
-            keys,
-            first_source,
+            keys: self.keys.clone(),
+            first_source: self.first_source.clone(),
             node: RelationNode::LatestWindowPerKey(Box::new(self)),
         })
     }
@@ -148,25 +153,11 @@ impl Relation {
         joins: &[Join],
         is_persistent: bool,
     ) -> Result<Relation> {
-        let one = |from: &FromClause| -> Result<Relation> {
-            if !from.queries.is_empty() {
-                return Relation::from_queries(sources, from, is_persistent);
-            }
-            let source = sources.source(from)?;
-            let alias = from
-                .alias
-                .as_ref()
-                .map_or(&source.name, |alias| &alias.text);
-            let relation = Relation::from_source(source.clone(), alias);
-            if from.latest_window_only {
-                relation.latest_window_per_key(from.name.position)
-            } else {
-                Ok(relation)
-            }
-        };
-        let mut relation = one(from)?;
+        let mut relation = Relation::plan_from_item(sources, from, is_persistent)?;
+
         for join in joins {
-            let right = one(&join.source)?;
+            let right = Relation::plan_from_item(sources, &join.source, is_persistent)?;
+
             let alias = &right.columns[0].table;
             if relation.columns.iter().any(|column| column.table == *alias) {
                 return error_at(
@@ -174,19 +165,40 @@ impl Relation {
                     format!("duplicate source name {alias}; add an alias: JOIN {alias} b"),
                 );
             }
-            if let Some(time) = &join.source.as_of {
-                relation = relation.join_temporal(sources, join, right, time)?;
-                continue;
-            }
+
             let is_unbounded = join.within.is_none() && !relation.is_table && !right.is_table;
-            let join_with = if is_unbounded {
-                Relation::join_unbounded
-            } else {
-                Relation::join
-            };
-            relation = join_with(relation, sources, join, right)?;
+            relation = match &join.source.as_of {
+                Some(time) => relation.join_temporal(sources, join, right, time),
+                None if is_unbounded => relation.join_unbounded(sources, join, right),
+                None => relation.join(sources, join, right),
+            }?;
         }
+
         Ok(relation)
+    }
+
+    /// Plans the source or subquery that follows `FROM` or `JOIN`.
+    fn plan_from_item(
+        sources: &dyn SourceResolver,
+        from: &FromClause,
+        is_persistent: bool,
+    ) -> Result<Relation> {
+        if !from.queries.is_empty() {
+            return Relation::from_queries(sources, from, is_persistent);
+        }
+
+        let source = sources.source(from)?;
+        let alias = from
+            .alias
+            .as_ref()
+            .map_or(&source.name, |alias| &alias.text);
+        let relation = Relation::from_source(source.clone(), alias);
+
+        if from.latest_window_only {
+            relation.latest_window_per_key(from.name.position)
+        } else {
+            Ok(relation)
+        }
     }
 
     /// Returns whether the relation is a join that ksqlDB does not have. Such a join does not add the names of its
@@ -199,99 +211,62 @@ impl Relation {
     }
 
     /// Returns whether the records are keyed by exactly these expressions, in this order.
-    fn is_keyed_by(&self, on: &[Expr]) -> bool {
-        let is_key = |(equal, one): (&Vec<Expr>, &Expr)| equal.contains(one);
-        !self.keys.is_empty() && self.keys.len() == on.len() && self.keys.iter().zip(on).all(is_key)
+    pub(super) fn is_keyed_by(&self, exprs: &[Expr]) -> bool {
+        if self.keys.is_empty() || self.keys.len() != exprs.len() {
+            return false;
+        }
+
+        self.keys
+            .iter()
+            .zip(exprs)
+            .all(|(equal_exprs, expr)| equal_exprs.contains(expr))
     }
 
+    /// Plans a join of this relation, as the left side, with `right`.
     fn join(self, sources: &dyn SourceResolver, join: &Join, right: Relation) -> Result<Relation> {
         let left = self;
+
         let mut conditions = JoinConditions::analyze(sources, &left, &right, &join.on)?;
         if right.is_table {
             conditions.match_key_columns(&right.keys);
         } else {
-            // Sort the equality conditions to match the order of the left side's key columns. The order in which they
-            // were written in `ON` does not matter, but their order in this list determines the column order of the
-            // join key.
-            let key_index =
-                |[one, _]: &[Expr; 2]| left.keys.iter().position(|equal| equal.contains(one));
-            conditions
-                .equi_pairs
-                .sort_by_key(|pair| key_index(pair).unwrap_or(usize::MAX));
+            conditions.sort_by_left_key(&left.keys);
         }
-        let on = [0, 1].map(|side| {
-            conditions
-                .equi_pairs
-                .iter()
-                .map(|pair| pair[side].clone())
-                .collect::<Vec<Expr>>()
-        });
-        let also = combine_with_and(conditions.residual_conditions);
-        let strategy = left.choose_join_strategy(join, &right, &on)?;
-        if also.is_some() {
+        let join_key_exprs = conditions.key_exprs();
+        let extra_condition = combine_with_and(conditions.residual_conditions);
+
+        let strategy = left.choose_join_strategy(join, &right, &join_key_exprs)?;
+        if extra_condition.is_some() {
             check_extra_condition(join, &strategy)?;
         }
-        let sides = [&left, &right];
-        let is_keyed = [0, 1].map(|side| sides[side].is_keyed_by(&on[side]));
-        // The key stays windowed only if both sides have the same window type.
-        let keeps_windows = is_keyed == [true; 2] && left.window == right.window;
-        let stays = |side: usize| is_keyed[side] && (keeps_windows || sides[side].window.is_none());
-        let lead = if right.is_table && stays(1) || !stays(0) && stays(1) {
-            1
-        } else {
-            0
-        };
-        let mut key = sides[lead].key.clone();
-        key.columns = on[lead]
-            .iter()
-            .enumerate()
-            .map(|(at, one)| (format!("K{at}"), one.ty.clone()))
-            .collect();
-        key.wraps_single_value = key.columns.len() != 1;
-        if stays(lead) && key.wraps_single_value {
-            // The bytes of a JSON key contain the names of its columns, so the other side must use the same ones.
-            for (column, existing) in key.columns.iter_mut().zip(&sides[lead].key.columns) {
-                column.0.clone_from(&existing.0);
-            }
+
+        let mut join_key = JoinKey::choose(join.pos, [&left, &right], &join_key_exprs)?;
+        if matches!(strategy, JoinStrategy::ForeignKey) {
+            // The result of a foreign-key join keeps the key of the left side.
+            join_key.needs_rekey = [false; 2];
+            join_key.window = left.window;
         }
-        if key.format == Format::None || key.check_columns_supported(join.pos, true).is_err() {
-            if stays(lead) {
-                key.check_columns_supported(join.pos, true)?;
-            }
-            key.format = Format::Json;
-            key.check_columns_supported(join.pos, true)?;
-        }
-        let rekeys = [0, 1].map(|side| !stays(side) || !sides[side].key.has_same_encoding(&key));
-        if let JoinStrategy::ForeignKey = strategy {
-            return Ok(Relation::build_join(
-                left,
-                right,
-                join.kind,
-                strategy,
-                (on, also),
-                [false; 2],
-                key,
-                None,
-            ));
-        }
-        let window = if keeps_windows { left.window } else { None };
-        Ok(Relation::build_join(
+
+        let joined = JoinedRelation {
             left,
             right,
-            join.kind,
+            kind: join.kind,
             strategy,
-            (on, also),
-            rekeys,
-            key,
-            Some(window),
-        ))
+            join_key_exprs,
+            extra_condition,
+            needs_rekey: join_key.needs_rekey,
+            key: join_key.layout,
+            has_synthetic_key: false,
+        };
+        Ok(joined.into_relation(join_key.window))
     }
 
+    /// Chooses how this relation is joined with `right`. A stream-stream join must have `WITHIN`.
     fn choose_join_strategy(
         &self,
         join: &Join,
         right: &Relation,
-        on: &[Vec<Expr>; 2],
+        key_exprs: &[Vec<Expr>; 2],
     ) -> Result<JoinStrategy> {
         if let Some(within) = &join.within {
             if self.is_table || right.is_table {
@@ -302,157 +277,100 @@ impl Relation {
             }
             return Ok(JoinStrategy::Streams(within.clone()));
         }
-        let (name, other) = (&self.columns[0].table, &right.columns[0].table);
-        match (self.is_table, right.is_table) {
-            (false, false) => {
-                unreachable!("a stream-stream join without WITHIN should be an unbounded join")
-            }
-            (true, false) => error_at(
-                join.pos,
-                format!(
-                    "the stream must be on the left of a stream-table join; use FROM {other} JOIN {name}"
-                ),
-            ),
-            (is_table, true) => {
-                let keys: Vec<&str> = right
-                    .key
-                    .columns
-                    .iter()
-                    .map(|(name, _)| name.as_str())
-                    .collect();
-                let has_same_windows = self.window == right.window && self.is_keyed_by(&on[0]);
-                if right.window.is_some() && !has_same_windows {
-                    return error_at(
-                        join.pos,
-                        format!(
-                            "{other} is windowed, so it has one row per window for each key; use JOIN LATEST({other}) to join with the newest window"
-                        ),
-                    );
-                }
-                if !right.is_keyed_by(&on[1]) {
-                    let keys = keys.join(", ");
-                    return error_at(
-                        join.pos,
-                        format!(
-                            "a join with table {other} must match on all of its key columns: {keys}"
-                        ),
-                    );
-                }
-                match (is_table, join.kind) {
-                    (false, JoinKind::Full | JoinKind::Right) => error_at(
-                        join.pos,
-                        "a stream cannot be RIGHT or FULL joined with a table; use JOIN or LEFT JOIN",
-                    ),
-                    (false, _) => Ok(JoinStrategy::StreamTable),
-                    // Use a primary-key join only if both sides have the same window type. If only the left side is
-                    // windowed, a foreign-key join is needed instead, because many left rows (one per window of a key)
-                    // match the same right row.
-                    (true, _) if self.is_keyed_by(&on[0]) && self.window == right.window => {
-                        Ok(JoinStrategy::TableTable)
-                    }
-                    (true, JoinKind::Full | JoinKind::Right) => error_at(
-                        join.pos,
-                        format!(
-                            "a foreign-key join cannot be RIGHT or FULL, because unmatched rows of {other} have no key in {name}; use JOIN or LEFT JOIN"
-                        ),
-                    ),
-                    (true, _) => Ok(JoinStrategy::ForeignKey),
-                }
-            }
+
+        let left_name = &self.columns[0].table;
+        let right_name = &right.columns[0].table;
+        if !right.is_table {
+            assert!(
+                self.is_table,
+                "a stream-stream join without WITHIN should be an unbounded join"
+            );
+            let message = format!(
+                "the stream must be on the left of a stream-table join; use FROM {right_name} JOIN {left_name}"
+            );
+            return error_at(join.pos, message);
         }
+        self.check_table_lookup(join.pos, right, key_exprs)?;
+
+        let keeps_unmatched_right = matches!(join.kind, JoinKind::Full | JoinKind::Right);
+        if !self.is_table {
+            if keeps_unmatched_right {
+                return error_at(
+                    join.pos,
+                    "a stream cannot be RIGHT or FULL joined with a table; use JOIN or LEFT JOIN",
+                );
+            }
+            return Ok(JoinStrategy::StreamTable);
+        }
+
+        // Use a primary-key join only if both sides have the same window type. If only the left side is windowed, a
+        // foreign-key join is needed instead, because many left rows (one per window of a key) match the same right
+        // row.
+        if self.is_keyed_by(&key_exprs[LEFT]) && self.window == right.window {
+            return Ok(JoinStrategy::TableTable);
+        }
+
+        if keeps_unmatched_right {
+            let message = format!(
+                "a foreign-key join cannot be RIGHT or FULL, because unmatched rows of {right_name} have no key in \
+                 {left_name}; use JOIN or LEFT JOIN"
+            );
+            return error_at(join.pos, message);
+        }
+        Ok(JoinStrategy::ForeignKey)
     }
 
-    #[expect(clippy::too_many_arguments, reason = "each argument becomes a field")]
-    fn build_join(
-        left: Relation,
-        right: Relation,
-        kind: JoinKind,
-        strategy: JoinStrategy,
-        (join_key_exprs, extra_condition): ([Vec<Expr>; 2], Option<Expr>),
-        needs_rekey: [bool; 2],
-        key: SerdeLayout,
-        window: Option<Option<KeyWindowType>>,
-    ) -> Relation {
-        let width = left.columns.len();
-        let mut columns = [&left.columns[..], &right.columns[..]].concat();
-        let equal = |relation: &Relation, one: &Expr, shift: usize| {
-            let same = relation.keys.iter().find(|equal| equal.contains(one));
-            let equal = same.cloned().unwrap_or_else(|| vec![one.clone()]);
-            equal
-                .into_iter()
-                .map(|one| one.with_shifted_columns(shift))
-                .collect::<Vec<Expr>>()
-        };
-        let mut keys: Vec<Vec<Expr>> = join_key_exprs[0]
-            .iter()
-            .zip(&join_key_exprs[1])
-            .map(|(a, b)| [equal(&left, a, 0), equal(&right, b, width)].concat())
-            .collect();
-        let is_foreign = matches!(strategy, JoinStrategy::ForeignKey);
-        let has_synthetic_key = !is_foreign
-            && (kind == JoinKind::Full
-                || keys
-                    .iter()
-                    .any(|equal| !equal.iter().any(|one| one.as_column().is_some())));
-        if has_synthetic_key {
-            for (at, equal) in keys.iter_mut().enumerate() {
-                let mut name = if at == 0 {
-                    "ROWKEY".to_owned()
-                } else {
-                    format!("ROWKEY_{at}")
-                };
-                let mut next = at + 1;
-                while columns.iter().any(|column| column.name == name) {
-                    name = format!("ROWKEY_{next}");
-                    next += 1;
-                }
-                let synthetic = Expr::column(columns.len(), join_key_exprs[0][at].ty.clone());
-                *equal = if kind == JoinKind::Full {
-                    vec![synthetic]
-                } else {
-                    [&equal[..], &[synthetic]].concat()
-                };
-                columns.push(Column {
-                    table: String::new(),
-                    name,
-                    sql_type: join_key_exprs[0][at].ty.clone(),
-                    role: ColumnRole::Key,
-                });
-            }
+    /// Checks that each row of this relation matches at most one row of `table`, the right side of a join.
+    fn check_table_lookup(
+        &self,
+        pos: usize,
+        table: &Relation,
+        key_exprs: &[Vec<Expr>; 2],
+    ) -> Result<()> {
+        let name = &table.columns[0].table;
+
+        let has_same_windows = self.window == table.window && self.is_keyed_by(&key_exprs[LEFT]);
+        if table.window.is_some() && !has_same_windows {
+            let message = format!(
+                "{name} is windowed, so it has one row per window for each key; \
+                 use JOIN LATEST({name}) to join with the newest window"
+            );
+            return error_at(pos, message);
         }
-        let (keys, synthetic) = if is_foreign {
-            (left.keys.clone(), left.key.clone())
-        } else {
-            (keys, key.clone())
-        };
-        Relation {
-            is_table: left.is_table && right.is_table,
-            window: window.unwrap_or(left.window),
-            key: synthetic,
-            keys,
-            first_source: left.first_source.clone(),
-            columns,
-            node: RelationNode::Join(Box::new(JoinedRelation {
-                left,
-                right,
-                kind,
-                strategy,
-                join_key_exprs,
-                extra_condition,
-                needs_rekey,
-                key,
-                has_synthetic_key,
-            })),
+
+        if !table.is_keyed_by(&key_exprs[RIGHT]) {
+            let key_columns = &table.key.columns;
+            let keys: Vec<&str> = key_columns.iter().map(|(key, _)| key.as_str()).collect();
+            let keys = keys.join(", ");
+            let message =
+                format!("a join with table {name} must match on all of its key columns: {keys}");
+            return error_at(pos, message);
         }
+
+        Ok(())
+    }
+
+    /// Returns the expressions that are known to equal `expr`, with `shift` added to their column indexes.
+    fn equal_exprs(&self, expr: &Expr, shift: usize) -> Vec<Expr> {
+        let equal_exprs = match self.keys.iter().find(|exprs| exprs.contains(expr)) {
+            Some(exprs) => exprs.clone(),
+            None => vec![expr.clone()],
+        };
+
+        equal_exprs
+            .into_iter()
+            .map(|equal| equal.with_shifted_columns(shift))
+            .collect()
     }
 
     /// Marks the columns that are needed, so that sources decode no others.
     pub(crate) fn mark_used_columns(&mut self, needed: &[bool]) {
         match &mut self.node {
-            RelationNode::Source(_, used) => used
-                .iter_mut()
-                .zip(needed)
-                .for_each(|(used, needed)| *used |= needed),
+            RelationNode::Source(_, used) => {
+                for (is_used, is_needed) in used.iter_mut().zip(needed) {
+                    *is_used |= is_needed;
+                }
+            }
             // Subqueries in `FROM` have already marked their own sources.
             RelationNode::Queries(_) | RelationNode::KeyedUnion(_) | RelationNode::Distinct(_) => {}
             RelationNode::Ranking(_) => {}
@@ -462,35 +380,15 @@ impl Relation {
             RelationNode::LatestWindowPerKey(windows) => {
                 // Always decode the pseudo columns, such as `WINDOWSTART`, because they are needed to find each key's
                 // latest window.
-                let is_needed = |column: &Column| PSEUDO_COLUMNS.contains(&column.name.as_str());
-                let needed = needed
-                    .iter()
-                    .zip(&windows.columns)
-                    .map(|(needed, column)| *needed || is_needed(column));
-                let needed: Vec<bool> = needed.collect();
-                windows.mark_used_columns(&needed);
-            }
-            RelationNode::Join(join) => {
-                let width = join.left.columns.len();
-                let JoinedRelation {
-                    left,
-                    right,
-                    join_key_exprs,
-                    extra_condition,
-                    ..
-                } = &mut **join;
-                let mut needed = needed.to_vec();
-                extra_condition.iter().for_each(|extra_condition| {
-                    extra_condition.for_each_column(&mut |at| needed[at] = true)
-                });
-                for (side, relation, shift) in [(0, left, 0), (1, right, width)] {
-                    let mut needed = needed[shift..shift + relation.columns.len()].to_vec();
-                    join_key_exprs[side]
-                        .iter()
-                        .for_each(|one| one.for_each_column(&mut |at| needed[at] = true));
-                    relation.mark_used_columns(&needed);
+                let mut needed_in_windows = Vec::new();
+                for (is_needed, column) in needed.iter().zip(&windows.columns) {
+                    let is_pseudo = PSEUDO_COLUMNS.contains(&column.name.as_str());
+                    needed_in_windows.push(*is_needed || is_pseudo);
                 }
+
+                windows.mark_used_columns(&needed_in_windows);
             }
+            RelationNode::Join(join) => join.mark_used_columns(needed),
         }
     }
 
@@ -511,13 +409,14 @@ impl Relation {
     }
 
     /// Visits each source together with its used columns.
-    pub(crate) fn for_each_source(&self, see: &mut dyn FnMut(&Arc<Source>, &[bool])) {
+    pub(crate) fn for_each_source(&self, visit: &mut dyn FnMut(&Arc<Source>, &[bool])) {
         if let RelationNode::Source(source, used) = &self.node {
-            see(source, used);
+            visit(source, used);
         }
-        self.children()
-            .into_iter()
-            .for_each(|part| part.for_each_source(see));
+
+        for child in self.children() {
+            child.for_each_source(visit);
+        }
     }
 
     /// Returns whether a record of `topic` can cause the relation to emit a result. Returns false if the topic is used
@@ -543,32 +442,38 @@ impl Relation {
 
     /// Returns the input streams and tables.
     pub(crate) fn sources(&self) -> Vec<Arc<Source>> {
-        let mut found: Vec<Arc<Source>> = Vec::new();
+        let mut sources: Vec<Arc<Source>> = Vec::new();
         self.for_each_source(&mut |source, _| {
-            if !found.iter().any(|known| known.name == source.name) {
-                found.push(source.clone());
+            if !sources.iter().any(|listed| listed.name == source.name) {
+                sources.push(source.clone());
             }
         });
-        found
+        sources
     }
 
     /// Appends a description of the state store contents.
     pub(crate) fn describe_state(&self, text: &mut String) {
         match &self.node {
             RelationNode::Source(source, used) => {
-                let used = self.columns.iter().zip(used).filter(|(_, used)| **used);
-                let columns: Vec<String> = used
-                    .map(|(column, _)| format!("{} {}", column.name, column.sql_type))
-                    .collect();
+                let mut columns = Vec::new();
+                for (column, is_used) in self.columns.iter().zip(used) {
+                    if *is_used {
+                        columns.push(format!("{} {}", column.name, column.sql_type));
+                    }
+                }
+
                 text.push_str(&format!("{}: {}\n", source.topic, columns.join(", ")));
             }
             RelationNode::Queries(plans) | RelationNode::KeyedUnion(plans) => {
-                plans.iter().for_each(|plan| plan.describe_state(text))
+                for plan in plans {
+                    plan.describe_state(text);
+                }
             }
             RelationNode::Subquery(subquery) => subquery.describe_state(text),
-            RelationNode::Distinct(all) => {
-                all.describe_state(text);
-                let types: Vec<String> = all
+            RelationNode::Distinct(input) => {
+                input.describe_state(text);
+
+                let types: Vec<String> = input
                     .columns
                     .iter()
                     .map(|column| column.sql_type.to_string())
@@ -577,7 +482,9 @@ impl Relation {
             }
             RelationNode::LatestWindowPerKey(windows) => windows.describe_state(text),
             RelationNode::UnboundedJoin(join) => {
-                join.sides.iter().for_each(|side| side.describe_state(text))
+                for side in &join.sides {
+                    side.describe_state(text);
+                }
             }
             RelationNode::Ranking(ranking) => ranking.input.describe_state(text),
             RelationNode::OverAggregation(over) => over.describe_state(text),
@@ -590,13 +497,13 @@ impl Relation {
 
     /// Returns the input topics.
     pub(crate) fn topics(&self) -> Vec<String> {
-        let mut found = Vec::new();
+        let mut topics = Vec::new();
         self.for_each_source(&mut |source, _| {
-            if !found.contains(&source.topic) {
-                found.push(source.topic.clone());
+            if !topics.contains(&source.topic) {
+                topics.push(source.topic.clone());
             }
         });
-        found
+        topics
     }
 
     /// Returns the input topics with the names and types of their used columns.
@@ -610,6 +517,180 @@ impl Relation {
             text.push(';');
         });
         text
+    }
+}
+
+/// The key by which the sides of a join are matched.
+struct JoinKey {
+    layout: SerdeLayout,
+    /// For each side, whether its records do not have this key yet.
+    needs_rekey: [bool; 2],
+    window: Option<KeyWindowType>,
+}
+
+impl JoinKey {
+    /// Chooses the join key so that a side that is already keyed by its `key_exprs` can keep its key.
+    fn choose(pos: usize, sides: [&Relation; 2], key_exprs: &[Vec<Expr>; 2]) -> Result<JoinKey> {
+        let [left, right] = sides;
+        let is_keyed = [LEFT, RIGHT].map(|side| sides[side].is_keyed_by(&key_exprs[side]));
+
+        // The key stays windowed only if both sides have the same window type.
+        let keeps_windows = is_keyed[LEFT] && is_keyed[RIGHT] && left.window == right.window;
+        let can_keep_key = [LEFT, RIGHT]
+            .map(|side| is_keyed[side] && (keeps_windows || sides[side].window.is_none()));
+
+        // The lead side provides the format of the key.
+        let right_leads = can_keep_key[RIGHT] && (right.is_table || !can_keep_key[LEFT]);
+        let lead = if right_leads { RIGHT } else { LEFT };
+        let mut layout = sides[lead].key.clone();
+        layout.columns = numbered_key_columns(&key_exprs[lead]);
+        layout.wraps_single_value = layout.columns.len() != 1;
+
+        if can_keep_key[lead] && layout.wraps_single_value {
+            // The bytes of a JSON key contain the names of its columns, so the other side must use the same ones.
+            let lead_columns = &sides[lead].key.columns;
+            for ((name, _), (lead_name, _)) in layout.columns.iter_mut().zip(lead_columns) {
+                name.clone_from(lead_name);
+            }
+        }
+
+        let needs_json =
+            layout.format == Format::None || layout.check_columns_supported(pos, true).is_err();
+        if needs_json {
+            if can_keep_key[lead] {
+                // Report the columns that the lead side's own format cannot represent.
+                layout.check_columns_supported(pos, true)?;
+            }
+            layout.format = Format::Json;
+            layout.check_columns_supported(pos, true)?;
+        }
+
+        let needs_rekey = [LEFT, RIGHT]
+            .map(|side| !can_keep_key[side] || !sides[side].key.has_same_encoding(&layout));
+        let window = if keeps_windows { left.window } else { None };
+        Ok(JoinKey {
+            layout,
+            needs_rekey,
+            window,
+        })
+    }
+}
+
+/// Returns the columns `K0`, `K1` and so on of a key that is computed from `exprs`.
+pub(crate) fn numbered_key_columns(exprs: &[Expr]) -> Vec<(String, Type)> {
+    exprs
+        .iter()
+        .enumerate()
+        .map(|(index, expr)| (format!("K{index}"), expr.ty.clone()))
+        .collect()
+}
+
+impl JoinedRelation {
+    /// Derives the columns and the key of the join's result, and sets `has_synthetic_key`.
+    fn into_relation(mut self, window: Option<KeyWindowType>) -> Relation {
+        let mut columns = [&self.left.columns[..], &self.right.columns[..]].concat();
+
+        let (mut keys, key) = if matches!(self.strategy, JoinStrategy::ForeignKey) {
+            (self.left.keys.clone(), self.left.key.clone())
+        } else {
+            (self.result_key_exprs(), self.key.clone())
+        };
+
+        self.has_synthetic_key = self.needs_synthetic_key(&keys);
+        if self.has_synthetic_key {
+            self.append_synthetic_key(&mut columns, &mut keys);
+        }
+
+        Relation {
+            is_table: self.left.is_table && self.right.is_table,
+            window,
+            key,
+            keys,
+            first_source: self.left.first_source.clone(),
+            columns,
+            node: RelationNode::Join(Box::new(self)),
+        }
+    }
+
+    /// Returns, for each column of the join key, the expressions over the joined row that equal it.
+    fn result_key_exprs(&self) -> Vec<Vec<Expr>> {
+        let [left_exprs, right_exprs] = &self.join_key_exprs;
+        let left_width = self.left.columns.len();
+
+        let mut keys = Vec::new();
+        for (left_expr, right_expr) in left_exprs.iter().zip(right_exprs) {
+            let mut equal_exprs = self.left.equal_exprs(left_expr, 0);
+            equal_exprs.extend(self.right.equal_exprs(right_expr, left_width));
+            keys.push(equal_exprs);
+        }
+
+        keys
+    }
+
+    /// Returns whether some column of the join key is not guaranteed to be held by a column of either side.
+    fn needs_synthetic_key(&self, keys: &[Vec<Expr>]) -> bool {
+        if matches!(self.strategy, JoinStrategy::ForeignKey) {
+            return false;
+        }
+
+        let is_computed = |exprs: &Vec<Expr>| exprs.iter().all(|expr| expr.as_column().is_none());
+        self.kind == JoinKind::Full || keys.iter().any(is_computed)
+    }
+
+    /// Appends a `ROWKEY` column for each column of the join key, and adds it to that column's entry in `keys`.
+    fn append_synthetic_key(&self, columns: &mut Vec<Column>, keys: &mut [Vec<Expr>]) {
+        for (index, equal_exprs) in keys.iter_mut().enumerate() {
+            let ty = &self.join_key_exprs[LEFT][index].ty;
+
+            // Either side of a full join can be missing, so only the new column always holds the key.
+            if self.kind == JoinKind::Full {
+                equal_exprs.clear();
+            }
+            equal_exprs.push(Expr::column(columns.len(), ty.clone()));
+
+            let name = unused_row_key_name(columns, index);
+            columns.push(Column {
+                table: String::new(),
+                name,
+                sql_type: ty.clone(),
+                role: ColumnRole::Key,
+            });
+        }
+    }
+
+    /// Marks the columns that must be decoded. `needed` has one flag for each column of the joined row.
+    fn mark_used_columns(&mut self, needed: &[bool]) {
+        let mut needed = needed.to_vec();
+        if let Some(condition) = &self.extra_condition {
+            condition.for_each_column(&mut |index| needed[index] = true);
+        }
+
+        let left_width = self.left.columns.len();
+        let sides = [
+            (LEFT, &mut self.left, 0),
+            (RIGHT, &mut self.right, left_width),
+        ];
+        for (side, relation, start) in sides {
+            let needed_in_side = &mut needed[start..start + relation.columns.len()];
+            for expr in &self.join_key_exprs[side] {
+                expr.for_each_column(&mut |index| needed_in_side[index] = true);
+            }
+            relation.mark_used_columns(needed_in_side);
+        }
+    }
+}
+
+/// Returns the first name of `ROWKEY`, `ROWKEY_1`, `ROWKEY_2` and so on that no column has, starting at `number`.
+fn unused_row_key_name(columns: &[Column], mut number: usize) -> String {
+    loop {
+        let name = match number {
+            0 => "ROWKEY".to_owned(),
+            _ => format!("ROWKEY_{number}"),
+        };
+        if !has_column(columns, &name) {
+            return name;
+        }
+        number += 1;
     }
 }
 

@@ -21,6 +21,18 @@ pub(super) struct RowChange {
     pub(super) new: Option<Row>,
 }
 
+impl RowChange {
+    /// Returns the change for an event of a stream.
+    pub(super) fn for_event(input: u8, row: Option<Row>) -> RowChange {
+        RowChange {
+            input,
+            id: None,
+            old: None,
+            new: row,
+        }
+    }
+}
+
 /// The encoding is the input's index, followed by the other fields as blocks. A block is a 4-byte length and that many
 /// bytes. The length -1 means `None`.
 impl Datum for RowChange {
@@ -45,9 +57,10 @@ impl Datum for RowChange {
 /// Converts a row from a query's repartition topic to a JSON array. Returns `None` if the bytes are not such a row.
 #[must_use]
 pub fn internal_row_to_json(bytes: &[u8]) -> Option<Vec<u8>> {
-    let row = Row::decode(bytes)
-        .ok()
-        .or_else(|| RowChange::decode(bytes).ok()?.new)?;
+    let row = match Row::decode(bytes) {
+        Ok(row) => row,
+        Err(_) => RowChange::decode(bytes).ok()?.new?,
+    };
     Some(crate::skipped::row_to_json(&row))
 }
 
@@ -68,12 +81,14 @@ fn write_block<T: Datum>(value: Option<&T>, bytes: &mut Vec<u8>) {
 
 fn read_block<T: Datum>(bytes: &mut &[u8]) -> Result<Option<T>, DeserializationError> {
     let (length, rest) = bytes.split_first_chunk::<4>().ok_or_else(truncated)?;
-    let length = usize::try_from(i32::from_be_bytes(*length)).ok();
-    let (block, rest) = rest
-        .split_at_checked(length.unwrap_or(0))
-        .ok_or_else(truncated)?;
+    let Ok(length) = usize::try_from(i32::from_be_bytes(*length)) else {
+        *bytes = rest;
+        return Ok(None);
+    };
+
+    let (block, rest) = rest.split_at_checked(length).ok_or_else(truncated)?;
     *bytes = rest;
-    length.map(|_| T::decode(block)).transpose()
+    T::decode(block).map(Some)
 }
 
 /// A row with the key that it is routed by.
@@ -127,21 +142,14 @@ impl PlanTopologyBuilder<'_> {
                     Route::NullKey => (None, None),
                     Route::Filtered => return None,
                 };
-                Some((
-                    key,
-                    RowChange {
-                        input,
-                        id: None,
-                        old: None,
-                        new,
-                    },
-                ))
+                Some((key, RowChange::for_event(input, new)))
             }),
             StreamOrTable::Rows(rows) => {
                 let name = self.next_store_name("previous");
                 let route: Router = Arc::new(route);
                 let previous: KeyValueStore<SerializedKey, KeyedRow> =
                     self.topology.key_value_store(&name);
+
                 rows.to_stream().process(&[&name], move || TableChanges {
                     input,
                     route: route.clone(),
@@ -182,6 +190,7 @@ impl Processor<SerializedKey, Option<Row>> for TableChanges {
     ) -> Result<(), TaskError> {
         let id = record.key.expect("a table's row should have a key");
         let old = context.get(&self.previous, id)?;
+
         let new = match record.value.as_ref().map(|row| (self.route)(row)) {
             Some(Route::To(new)) => Some(new),
             Some(Route::NullKey) => {
@@ -190,10 +199,12 @@ impl Processor<SerializedKey, Option<Row>> for TableChanges {
             }
             Some(Route::Filtered) | None => None,
         };
+
         if old == new {
             return Ok(());
         }
         context.put(&self.previous, id, new.as_ref());
+
         let input = self.input;
         let change = |old: Option<Row>, new: Option<Row>| RowChange {
             input,
@@ -201,17 +212,20 @@ impl Processor<SerializedKey, Option<Row>> for TableChanges {
             old,
             new,
         };
+
         match (old, new) {
             (Some(old), Some(new)) if old.key == new.key => {
                 context.forward(&new.key, &change(Some(old.row), Some(new.row)))
             }
+            // A row that moves to another key is deleted there first, and then inserted.
             (old, new) => {
                 if let Some(old) = old {
                     context.forward(&old.key, &change(Some(old.row), None))?;
                 }
-                new.map_or(Ok(()), |new| {
-                    context.forward(&new.key, &change(None, Some(new.row)))
-                })
+                if let Some(new) = new {
+                    context.forward(&new.key, &change(None, Some(new.row)))?;
+                }
+                Ok(())
             }
         }
     }
@@ -237,19 +251,18 @@ impl EventIds {
         if let Some(id) = &change.id {
             return Ok(id.clone());
         }
-        let key = vec![u8::MAX];
-        let end = context
-            .get(store, &key)?
-            .and_then(|row| row.0[0].as_i64())
-            .unwrap_or(0);
-        let id = self.next.unwrap_or(end);
-        if id >= end {
-            context.put(
-                store,
-                &key,
-                Some(&Row(vec![Value::BigInt(id + EventIds::BLOCK_SIZE)])),
-            );
+
+        let block_end_key = vec![u8::MAX];
+        let stored = context.get(store, &block_end_key)?;
+        let block_end = stored.and_then(|row| row.0[0].as_i64()).unwrap_or(0);
+
+        // A new task does not know which IDs of the stored block are in use, so it starts after that block.
+        let id = self.next.unwrap_or(block_end);
+        if id >= block_end {
+            let new_block_end = Row(vec![Value::BigInt(id + EventIds::BLOCK_SIZE)]);
+            context.put(store, &block_end_key, Some(&new_block_end));
         }
+
         self.next = Some(id + 1);
         Ok(id.to_be_bytes().to_vec())
     }
@@ -268,8 +281,11 @@ pub(super) fn write_sortable(value: &Value, order: SortKey, bytes: &mut Vec<u8>)
         bytes.push(if order.nulls_first { 0 } else { 2 });
         return;
     }
+
     bytes.push(1);
     let start = bytes.len();
+
+    // Flipping the sign bit makes signed integers sort as unsigned bytes.
     match value {
         Value::Null => unreachable!("NULL should have been written above"),
         Value::Boolean(value) => bytes.push(u8::from(*value)),
@@ -279,40 +295,47 @@ pub(super) fn write_sortable(value: &Value, order: SortKey, bytes: &mut Vec<u8>)
         Value::BigInt(number) | Value::Timestamp(number) => {
             bytes.extend_from_slice(&(number ^ i64::MIN).to_be_bytes())
         }
-        Value::Double(number) => {
-            // Adding zero turns -0 into 0. Every NaN becomes the largest value, as in PostgreSQL.
-            let bits = if number.is_nan() {
-                u64::MAX >> 1
-            } else {
-                (number + 0.0).to_bits()
-            };
-            bytes.extend_from_slice(
-                &(if bits >> 63 == 1 {
-                    !bits
-                } else {
-                    bits | (1 << 63)
-                })
-                .to_be_bytes(),
-            );
-        }
-        Value::Decimal(number) => {
-            let power = |exponent: u32| {
-                power_of_ten(exponent.min(MAX_PRECISION)).expect("38 digits should fit")
-            };
-            let unit = power(number.scale);
-            let fraction =
-                number.unscaled % unit * power(MAX_PRECISION.saturating_sub(number.scale));
-            bytes.extend_from_slice(&((number.unscaled / unit) ^ i128::MIN).to_be_bytes());
-            bytes.extend_from_slice(&(fraction ^ i128::MIN).to_be_bytes());
-        }
+        Value::Double(number) => bytes.extend_from_slice(&sortable_bits(*number).to_be_bytes()),
+        Value::Decimal(number) => write_decimal(number.unscaled, number.scale, bytes),
         Value::Text(text) => write_terminated(text.as_bytes(), bytes),
         Value::Bytes(block) => write_terminated(block, bytes),
         Value::Array(items) | Value::Struct(items) => write_items(items.iter(), bytes),
         Value::Map(pairs) => write_items(pairs.iter().flat_map(|(key, value)| [key, value]), bytes),
     }
+
     if order.is_descending {
-        bytes[start..].iter_mut().for_each(|byte| *byte = !*byte);
+        for byte in &mut bytes[start..] {
+            *byte = !*byte;
+        }
     }
+}
+
+/// Maps a floating-point number to an integer with the same order.
+fn sortable_bits(number: f64) -> u64 {
+    const SIGN_BIT: u64 = 1 << 63;
+
+    // Adding zero turns -0 into 0. Every NaN becomes the largest value, as in PostgreSQL.
+    let bits = if number.is_nan() {
+        u64::MAX >> 1
+    } else {
+        (number + 0.0).to_bits()
+    };
+
+    let is_negative = bits & SIGN_BIT != 0;
+    if is_negative { !bits } else { bits | SIGN_BIT }
+}
+
+/// Appends the integer part of a decimal, and then its fraction at the maximum scale.
+fn write_decimal(unscaled: i128, scale: u32, bytes: &mut Vec<u8>) {
+    let power =
+        |exponent: u32| power_of_ten(exponent.min(MAX_PRECISION)).expect("38 digits should fit");
+
+    let unit = power(scale);
+    let integer = unscaled / unit;
+    let fraction = unscaled % unit * power(MAX_PRECISION.saturating_sub(scale));
+
+    bytes.extend_from_slice(&(integer ^ i128::MIN).to_be_bytes());
+    bytes.extend_from_slice(&(fraction ^ i128::MIN).to_be_bytes());
 }
 
 /// Appends `block` and the terminator `0 0`. A zero in `block` is written as `0 255`.

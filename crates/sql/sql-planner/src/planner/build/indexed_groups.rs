@@ -7,16 +7,16 @@
 use super::changes::{ASCENDING, KeyedRow, Route, RowChange, write_sortable, write_terminated};
 use super::{
     DEFAULT_SIZE_PLUS_GRACE, PlanTopologyBuilder, ResultRows, SerializedKey, StreamOrTable,
-    aggregate_windows, finalize_aggregates,
+    aggregate_windows, eval_row, finalize_aggregates,
 };
 use crate::aggregates::{AggregateCall, ValueIndex};
-use crate::ast::{SortKey, WindowKind};
+use crate::ast::{SortKey, Window, WindowKind};
 use crate::expr::Expr;
 use crate::planner::plan::{GroupByStep, Plan};
 use crate::value::{Row, Value};
 use std::sync::Arc;
 use std::time::Duration;
-use streams_dsl::{Datum, KeyValueStore, Processor, ProcessorContext, Record, TaskError};
+use streams_dsl::{Datum, KStream, KeyValueStore, Processor, ProcessorContext, Record, TaskError};
 
 /// Maximum number of expired entries that are read from the store at a time.
 const EXPIRY_BATCH_ENTRIES: usize = 1024;
@@ -41,64 +41,16 @@ impl PlanTopologyBuilder<'_> {
         key_of: impl Fn(&Row) -> Option<SerializedKey> + Send + Sync + 'static,
     ) -> ResultRows {
         let is_table = matches!(flow, StreamOrTable::Rows(_));
-        let (mut arguments, mut calls) = (Vec::<Expr>::new(), Vec::new());
-        for call in &group.aggregates {
-            let (index, column) = (call.value_index(is_table), arguments.len());
-            calls.push(IndexedCall {
-                call: call.reading_columns_from(column),
-                index,
-                column,
-            });
-            arguments.extend(call.arguments.iter().cloned());
-        }
-        let evaluate = move |row: &Row| {
-            Row(arguments
-                .iter()
-                .map(|one| one.eval_or_null(&row.0))
-                .collect())
-        };
-        let changes = match flow {
-            // An event without a group gets a null key, so that it is dropped and counted as in any other aggregation.
-            StreamOrTable::Events(events) => events.flat_map(move |_, row: &Option<Row>| {
-                let row = row.as_ref()?;
-                Some((
-                    key_of(row),
-                    RowChange {
-                        input: 0,
-                        id: None,
-                        old: None,
-                        new: Some(evaluate(row)),
-                    },
-                ))
-            }),
-            rows @ StreamOrTable::Rows(_) => self.build_changes(rows, 0, move |row: &Row| {
-                key_of(row).map_or(Route::NullKey, |key| {
-                    Route::To(KeyedRow {
-                        key,
-                        row: evaluate(row),
-                    })
-                })
-            }),
-        };
-        let (name, calls) = (self.next_store_name("values"), Arc::new(calls));
-        let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
-        let window = group
-            .window
-            .as_ref()
-            .map(|window| match window.window_kind {
-                WindowKind::Tumbling(size) => (
-                    millis(size),
-                    millis(window.grace.unwrap_or(DEFAULT_SIZE_PLUS_GRACE)),
-                ),
-                WindowKind::Hopping(..) | WindowKind::Session(_) => {
-                    unreachable!("only tumbling windows have an index")
-                }
-            });
+        let (calls, arguments) = index_calls(&group.aggregates, is_table);
+        let calls = Arc::new(calls);
+        let changes = self.build_argument_changes(flow, arguments, key_of);
+
+        let name = self.next_store_name("values");
         let indexer = ValueIndexer {
             calls: calls.clone(),
             values: self.topology.key_value_store(&name),
             is_table,
-            window,
+            window: group.window.as_ref().map(IndexWindow::new),
             expired_before: 0,
         };
         let deltas = changes
@@ -106,23 +58,96 @@ impl PlanTopologyBuilder<'_> {
             .repartition()
             .process(&[&name], move || indexer.clone());
         let groups = deltas.mark_as_partitioned().group_by_key();
-        let initial = Row(calls.iter().map(|one| one.call.initial_state()).collect());
+
+        let initial = Row(calls
+            .iter()
+            .map(|indexed| indexed.call.initial_state())
+            .collect());
         let start = move || initial.clone();
         let add = move |_: &SerializedKey, delta: &Option<Row>, state: Row| {
             apply_delta(&calls, delta.as_ref(), state)
         };
+
         let store = self.next_store_name("groups");
         if group.window.is_some() {
-            return ResultRows::Windows(finalize_aggregates(
-                aggregate_windows(&groups, group, start, add, None, store),
-                plan,
-                group,
-            ));
+            let states = aggregate_windows(&groups, group, start, add, None, store);
+            ResultRows::Windows(finalize_aggregates(states, plan, group))
+        } else {
+            let states = groups.aggregate(start, add, store);
+            let results = finalize_aggregates(states, plan, group);
+            ResultRows::StreamOrTable(StreamOrTable::Rows(results))
         }
-        let states = groups.aggregate(start, add, store);
-        ResultRows::StreamOrTable(StreamOrTable::Rows(finalize_aggregates(
-            states, plan, group,
-        )))
+    }
+
+    /// Converts the input to changes that are keyed by group, and whose rows hold the values of `arguments`.
+    fn build_argument_changes(
+        &mut self,
+        flow: StreamOrTable,
+        arguments: Vec<Expr>,
+        key_of: impl Fn(&Row) -> Option<SerializedKey> + Send + Sync + 'static,
+    ) -> KStream<SerializedKey, RowChange> {
+        match flow {
+            // An event without a group gets a null key, so that it is dropped and counted as in any other aggregation.
+            StreamOrTable::Events(events) => events.flat_map(move |_, row: &Option<Row>| {
+                let row = row.as_ref()?;
+                let key = key_of(row);
+                let values = eval_row(&arguments, &row.0);
+                Some((key, RowChange::for_event(0, Some(values))))
+            }),
+
+            rows @ StreamOrTable::Rows(_) => self.build_changes(rows, 0, move |row: &Row| {
+                let Some(key) = key_of(row) else {
+                    return Route::NullKey;
+                };
+                let row = eval_row(&arguments, &row.0);
+                Route::To(KeyedRow { key, row })
+            }),
+        }
+    }
+}
+
+/// Returns the aggregates rewritten to read their arguments from consecutive columns, and those columns' expressions.
+fn index_calls(aggregates: &[AggregateCall], is_table: bool) -> (Vec<IndexedCall>, Vec<Expr>) {
+    let mut calls = Vec::new();
+    let mut arguments = Vec::new();
+
+    for call in aggregates {
+        let column = arguments.len();
+        calls.push(IndexedCall {
+            call: call.reading_columns_from(column),
+            index: call.value_index(is_table),
+            column,
+        });
+        arguments.extend(call.arguments.iter().cloned());
+    }
+
+    (calls, arguments)
+}
+
+/// The tumbling window of an indexed grouping.
+#[derive(Clone, Copy)]
+struct IndexWindow {
+    size_ms: i64,
+    /// An upper bound on the grace period.
+    grace_ms: i64,
+}
+
+impl IndexWindow {
+    fn new(window: &Window) -> IndexWindow {
+        let WindowKind::Tumbling(size) = window.window_kind else {
+            unreachable!("only tumbling windows have an index")
+        };
+
+        let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+        IndexWindow {
+            size_ms: millis(size),
+            grace_ms: millis(window.grace.unwrap_or(DEFAULT_SIZE_PLUS_GRACE)),
+        }
+    }
+
+    /// Returns the start of the window that contains `time_ms`. A negative time belongs to the first window.
+    fn start_of(self, time_ms: i64) -> i64 {
+        time_ms.max(0) / self.size_ms * self.size_ms
     }
 }
 
@@ -132,12 +157,14 @@ fn apply_delta(calls: &[IndexedCall], delta: Option<&Row>, mut state: Row) -> Ro
     let Some([old, new, extremes @ ..]) = delta.map(|delta| &delta.0[..]) else {
         unreachable!("the indexer should emit only deltas")
     };
+
     let mut extremes = extremes.iter();
     for (IndexedCall { call, index, .. }, state) in calls.iter().zip(&mut state.0) {
         if let Some(ValueIndex::Min | ValueIndex::Max) = index {
             *state = extremes.next().cloned().unwrap_or_default();
             continue;
         }
+
         if let Value::Struct(row) = old {
             call.retract(state, row);
         }
@@ -145,6 +172,7 @@ fn apply_delta(calls: &[IndexedCall], delta: Option<&Row>, mut state: Row) -> Ro
             call.add(state, row);
         }
     }
+
     state
 }
 
@@ -156,8 +184,7 @@ struct ValueIndexer {
     /// Each entry holds the number of rows with the value and, for `MIN` and `MAX`, the value.
     values: KeyValueStore<Vec<u8>, Row>,
     is_table: bool,
-    /// The size of the tumbling window and an upper bound on its grace period, in milliseconds.
-    window: Option<(i64, i64)>,
+    window: Option<IndexWindow>,
     /// The window start before which entries were last deleted. This only avoids scans: entries that an aborted
     /// transaction restores are deleted when the next window expires.
     expired_before: i64,
@@ -169,27 +196,26 @@ impl ValueIndexer {
     fn count(
         &self,
         context: &mut Context<'_, '_>,
-        (prefix, index): (&[u8], ValueIndex),
+        prefix: &[u8],
+        index: ValueIndex,
         value: &mut Value,
         step: i64,
     ) -> Result<(), TaskError> {
         if value.is_null() {
             return Ok(());
         }
+
+        let order = SortKey {
+            is_descending: index == ValueIndex::Max,
+            ..ASCENDING
+        };
         let mut key = prefix.to_vec();
-        write_sortable(
-            value,
-            SortKey {
-                is_descending: index == ValueIndex::Max,
-                ..ASCENDING
-            },
-            &mut key,
-        );
-        let before = context
-            .get(&self.values, &key)?
-            .and_then(|entry| entry.0[0].as_i64())
-            .unwrap_or(0);
+        write_sortable(value, order, &mut key);
+
+        let stored = context.get(&self.values, &key)?;
+        let before = stored.and_then(|entry| entry.0[0].as_i64()).unwrap_or(0);
         let after = before + step;
+
         // A stream never removes a value, so only the first occurrence is written.
         if self.is_table || before == 0 {
             let kept = if index == ValueIndex::Distinct {
@@ -197,33 +223,46 @@ impl ValueIndexer {
             } else {
                 value.clone()
             };
-            context.put(
-                &self.values,
-                &key,
-                (after > 0).then_some(&Row(vec![Value::BigInt(after), kept])),
-            );
+            let entry = Row(vec![Value::BigInt(after), kept]);
+            let entry = if after > 0 { Some(&entry) } else { None };
+            context.put(&self.values, &key, entry);
         }
+
         if before > 0 && after > 0 {
             *value = Value::Null;
         }
         Ok(())
     }
 
+    /// Returns the value of the first entry with `prefix`, which is the minimum or maximum. Returns `NULL` if the group
+    /// has no values.
+    fn first_value(&self, context: &Context<'_, '_>, prefix: &[u8]) -> Result<Value, TaskError> {
+        let Some((_, entry)) = context.scan_prefix(&self.values, prefix, None, 1).pop() else {
+            return Ok(Value::Null);
+        };
+
+        let Row(mut entry) = Row::decode(&entry).map_err(TaskError::Row)?;
+        Ok(entry.pop().unwrap_or_default())
+    }
+
     /// Deletes the entries of the windows that no longer accept records.
-    fn expire(&mut self, context: &mut Context<'_, '_>, size_ms: i64, grace_ms: i64) {
-        let boundary = context.window_time().0.saturating_sub(grace_ms).max(0) / size_ms * size_ms;
+    fn expire(&mut self, context: &mut Context<'_, '_>, window: IndexWindow) {
+        let boundary = window.start_of(context.window_time().0.saturating_sub(window.grace_ms));
         if boundary <= self.expired_before {
             return;
         }
         self.expired_before = boundary;
+
+        // Each key begins with the 8 bytes of its window's start, so the expired entries come first.
         let mut after = None::<Vec<u8>>;
         loop {
             let mut batch =
                 context.scan_prefix(&self.values, &[], after.as_deref(), EXPIRY_BATCH_ENTRIES);
             batch.retain(|(key, _)| key[..8] < boundary.to_be_bytes()[..]);
-            batch
-                .iter()
-                .for_each(|(key, _)| context.put(&self.values, key, None));
+            for (key, _) in &batch {
+                context.put(&self.values, key, None);
+            }
+
             if batch.len() < EXPIRY_BATCH_ENTRIES {
                 return;
             }
@@ -244,41 +283,42 @@ impl Processor<SerializedKey, RowChange> for ValueIndexer {
         let Some(group) = record.key else {
             return context.forward_borrowed(None, &None, record.timestamp, record.headers);
         };
+
         let mut prefix = Vec::with_capacity(group.len() + 16);
-        if let Some((size_ms, grace_ms)) = self.window {
-            self.expire(context, size_ms, grace_ms);
-            prefix
-                .extend_from_slice(&(record.timestamp.0.max(0) / size_ms * size_ms).to_be_bytes());
+        if let Some(window) = self.window {
+            self.expire(context, window);
+            prefix.extend_from_slice(&window.start_of(record.timestamp.0).to_be_bytes());
         }
         write_terminated(group, &mut prefix);
-        let (mut old, mut new) = (record.value.old.clone(), record.value.new.clone());
-        let (mut delta, group_length) = (vec![Value::Null; 2], prefix.len());
+        let group_prefix_length = prefix.len();
+
+        let mut old = record.value.old.clone();
+        let mut new = record.value.new.clone();
+        // The first two columns receive the old and the new arguments, after they have been counted.
+        let mut delta = vec![Value::Null; 2];
+
         for call in self.calls.iter() {
             let Some(index) = call.index else { continue };
-            prefix.truncate(group_length);
+            prefix.truncate(group_prefix_length);
             prefix.extend_from_slice(&(call.column as u32).to_be_bytes());
+
             // The new value is counted first, so that an unchanged value never leaves the group.
-            for (row, step) in [(&mut new, 1), (&mut old, -1)] {
-                if let Some(row) = row {
-                    self.count(context, (&prefix[..], index), &mut row.0[call.column], step)?;
-                }
+            if let Some(Row(arguments)) = &mut new {
+                self.count(context, &prefix, index, &mut arguments[call.column], 1)?;
             }
+            if let Some(Row(arguments)) = &mut old {
+                self.count(context, &prefix, index, &mut arguments[call.column], -1)?;
+            }
+
             if index != ValueIndex::Distinct {
-                let first = context.scan_prefix(&self.values, &prefix, None, 1).pop();
-                let entry = first
-                    .map(|(_, entry)| Row::decode(&entry))
-                    .transpose()
-                    .map_err(TaskError::Row)?;
-                delta.push(
-                    entry
-                        .and_then(|mut entry| entry.0.pop())
-                        .unwrap_or_default(),
-                );
+                delta.push(self.first_value(context, &prefix)?);
             }
         }
+
         let as_struct =
             |row: Option<Row>| row.map_or(Value::Null, |row| Value::Struct(row.0.into()));
-        (delta[0], delta[1]) = (as_struct(old), as_struct(new));
+        delta[0] = as_struct(old);
+        delta[1] = as_struct(new);
         context.forward(group, &Some(Row(delta)))
     }
 }

@@ -27,15 +27,16 @@ type Context<'c, 't> = ProcessorContext<'c, 't, Option<SerializedKey>, Option<Ro
 
 impl PlanTopologyBuilder<'_> {
     pub(super) fn build_over_aggregation(&mut self, over: &OverAggregation) -> StreamOrTable {
-        let (width, mut aggregates, mut appended) = (
-            over.input.columns.len(),
-            over.aggregates.clone(),
-            Vec::new(),
-        );
+        let width = over.input.columns.len();
+
+        // The aggregate arguments and the `ORDER BY` values are appended to each input row.
+        let mut aggregates = over.aggregates.clone();
+        let mut appended = Vec::new();
         for argument in aggregates.iter_mut().flat_map(|call| &mut call.arguments) {
             let column = Expr::column(appended.len(), argument.ty.clone());
             appended.push(std::mem::replace(argument, column));
         }
+
         let name = self.next_store_name("frames");
         let layout = Arc::new(FrameLayout {
             arguments: width..width + appended.len(),
@@ -46,23 +47,13 @@ impl PlanTopologyBuilder<'_> {
             rows: self.topology.key_value_store(&name),
         });
         appended.extend(over.frame.order_by.iter().cloned());
-        let (input, partition_by) = (
-            self.build_relation(&over.input),
-            over.frame.partition_by.clone(),
-        );
-        let changes = self.build_changes(input.filter(over.filter.clone()), 0, move |row: &Row| {
-            let (mut key, mut values) = (vec![0], row.0.clone());
-            partition_by
-                .iter()
-                .for_each(|by| write_sortable(&by.eval_or_null(&row.0), ASCENDING, &mut key));
-            // A row is empty if the query uses none of its columns.
-            values.resize(width, Value::Null);
-            values.extend(appended.iter().map(|one| one.eval_or_null(&row.0)));
-            Route::To(KeyedRow {
-                key,
-                row: Row(values),
-            })
+
+        let input = self.build_relation(&over.input).filter(over.filter.clone());
+        let partition_by = over.frame.partition_by.clone();
+        let changes = self.build_changes(input, 0, move |row: &Row| {
+            route_to_partition(row, width, &partition_by, &appended)
         });
+
         let updates = changes
             .named(&name)
             .repartition()
@@ -72,6 +63,30 @@ impl PlanTopologyBuilder<'_> {
             });
         StreamOrTable::Rows(self.build_result_table(&updates, "over"))
     }
+}
+
+/// Keys a row by its `partition_by` values, and extends its `width` columns with the values of `appended`.
+fn route_to_partition(
+    Row(row): &Row,
+    width: usize,
+    partition_by: &[Expr],
+    appended: &[Expr],
+) -> Route {
+    // The first byte keeps the key apart from the entry of `EventIds`.
+    let mut key = vec![0];
+    for expr in partition_by {
+        write_sortable(&expr.eval_or_null(row), ASCENDING, &mut key);
+    }
+
+    let mut values = row.clone();
+    // A row is empty if the query uses none of its columns.
+    values.resize(width, Value::Null);
+    values.extend(appended.iter().map(|expr| expr.eval_or_null(row)));
+
+    Route::To(KeyedRow {
+        key,
+        row: Row(values),
+    })
 }
 
 struct FrameLayout {
@@ -155,32 +170,50 @@ impl FrameLayout {
         position: &[u8],
         current: Option<Row>,
     ) -> Result<(), TaskError> {
-        let affected: Vec<Row> = current
-            .into_iter()
-            .chain(self.neighbors(context, partition, FOLLOWING, position)?)
-            .collect();
+        let following = self.neighbors(context, partition, FOLLOWING, position)?;
+        let affected: Vec<Row> = current.into_iter().chain(following).collect();
         if affected.is_empty() {
             return Ok(());
         }
+
         let earlier = self.neighbors(context, partition, PRECEDING, position)?;
         let mut arguments: Vec<&[Value]> = earlier.iter().rev().map(|row| &row.0[..]).collect();
+
         for Row(row) in &affected {
+            // A row's frame consists of the row itself and up to `preceding` rows before it.
             arguments.push(&row[self.arguments.clone()]);
-            let frame = &arguments[arguments.len().saturating_sub(self.preceding + 1)..];
-            let aggregate = |call: &AggregateCall| {
-                let mut state = call.initial_state();
-                frame.iter().for_each(|row| call.add(&mut state, row));
-                call.result(&state)
-            };
-            let aggregated: Vec<Value> = self.aggregates.iter().map(aggregate).collect();
+            let frame_start = arguments.len().saturating_sub(self.preceding + 1);
+            let aggregated = self.aggregate_frame(&arguments[frame_start..]);
+
             let mut result = row[..self.arguments.start].to_vec();
-            result.extend(self.results.iter().map(|one| one.eval_or_null(&aggregated)));
+            result.extend(
+                self.results
+                    .iter()
+                    .map(|expr| expr.eval_or_null(&aggregated)),
+            );
+
             let Some(Value::Bytes(id)) = row.last() else {
                 unreachable!("a stored row should end with its ID")
             };
             context.forward(&Some([partition, &id[..]].concat()), &Some(Row(result)))?;
         }
+
         Ok(())
+    }
+
+    /// Returns the result of each aggregate over `frame`, which holds the aggregate arguments of each row.
+    fn aggregate_frame(&self, frame: &[&[Value]]) -> Vec<Value> {
+        let mut results = Vec::with_capacity(self.aggregates.len());
+
+        for call in &self.aggregates {
+            let mut state = call.initial_state();
+            for arguments in frame {
+                call.add(&mut state, arguments);
+            }
+            results.push(call.result(&state));
+        }
+
+        results
     }
 }
 
@@ -198,30 +231,36 @@ impl Processor<SerializedKey, RowChange> for SlidingFrames {
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, SerializedKey, RowChange>,
     ) -> Result<(), TaskError> {
-        let (layout, change) = (&*self.layout, record.value);
+        let layout = &*self.layout;
+        let change = record.value;
         let partition = &record.key.expect("a row change should have a key")[..];
         let id = self.ids.id_of(context, &layout.rows, change)?;
-        let [old, new] =
-            [&change.old, &change.new].map(|row| row.as_ref().map(|row| layout.position(row, &id)));
-        let vacated = old.filter(|old| Some(old) != new.as_ref());
+
+        let old_position = change.old.as_ref().map(|row| layout.position(row, &id));
+        let new_position = change.new.as_ref().map(|row| layout.position(row, &id));
+        let vacated = if old_position == new_position {
+            None
+        } else {
+            old_position
+        };
+
         // Apply the whole change before emitting, so that no result is computed from half of an update.
         if let Some(position) = &vacated {
             layout.put(context, partition, position, None);
         }
-        if let Some((position, row)) = new.zip(change.new.as_ref()) {
-            let stored = Row(row
-                .0
-                .iter()
-                .cloned()
-                .chain([Value::Bytes(id.as_slice().into())])
-                .collect());
+
+        if let (Some(Row(row)), Some(position)) = (&change.new, new_position) {
+            let id_column = Value::Bytes(id.as_slice().into());
+            let stored = Row(row.iter().cloned().chain([id_column]).collect());
             layout.put(context, partition, &position, Some(&stored));
             layout.emit_from(context, partition, &position, Some(stored))?;
         } else {
             context.forward(&Some([partition, &id[..]].concat()), &None)?;
         }
-        vacated.map_or(Ok(()), |position| {
-            layout.emit_from(context, partition, &position, None)
-        })
+
+        if let Some(position) = &vacated {
+            layout.emit_from(context, partition, position, None)?;
+        }
+        Ok(())
     }
 }

@@ -56,10 +56,12 @@ impl PlanTopologyBuilder<'_> {
             return self.partition_in_order(events, Precedence::Stream);
         };
         self.has_stream_join = true;
+
         // Without a grace period, an outer join reports a missing match immediately, so the input order matters.
-        match join.kind != JoinKind::Inner && within.grace.is_none() {
-            true => self.partition_in_order(events, Precedence::Stream),
-            false => self.partition_by_key(events),
+        if join.kind != JoinKind::Inner && within.grace.is_none() {
+            self.partition_in_order(events, Precedence::Stream)
+        } else {
+            self.partition_by_key(events)
         }
     }
 
@@ -70,19 +72,24 @@ impl PlanTopologyBuilder<'_> {
         events: RowStream,
         group: &GroupByStep,
     ) -> RowStream {
-        match self.partitioning {
-            _ if !group.is_keyed_by_group => events,
-            // An outer join emits unmatched events after the watermark has passed them. A window must therefore be in a
-            // later task, whose watermark allows for that delay.
-            Partitioning::SinglePartition if self.has_stream_join && group.window.is_some() => {
-                events.named(&self.next_store_name("keyed")).repartition()
-            }
-            _ if group.aggregates.iter().any(|call| call.depends_on_order()) => {
-                self.partition_in_order(events, Precedence::Stream)
-            }
+        if !group.is_keyed_by_group {
+            return events;
+        }
+
+        // An outer join emits unmatched events after the watermark has passed them. A window must therefore be in a
+        // later task, whose watermark allows for that delay.
+        let is_window_after_join = self.has_stream_join && group.window.is_some();
+        if self.partitioning == Partitioning::SinglePartition && is_window_after_join {
+            return events.named(&self.next_store_name("keyed")).repartition();
+        }
+
+        if group.aggregates.iter().any(|call| call.depends_on_order()) {
+            self.partition_in_order(events, Precedence::Stream)
+        } else if group.has_value_index {
             // The value index has its own repartition topic.
-            _ if group.has_value_index => events,
-            _ => self.partition_by_key(events),
+            events
+        } else {
+            self.partition_by_key(events)
         }
     }
 }

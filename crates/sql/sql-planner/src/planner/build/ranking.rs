@@ -28,17 +28,20 @@ impl PlanTopologyBuilder<'_> {
             key: ranking.key.clone(),
             rows: self.topology.key_value_store(&name),
         });
+
         let input = self.build_relation(&ranking.input);
         let changes = self.build_changes(input, 0, move |row: &Row| {
+            // The first byte keeps the key apart from the entry of `EventIds`.
             let mut key = vec![0];
-            row.0[partition.clone()]
-                .iter()
-                .for_each(|value| write_sortable(value, ASCENDING, &mut key));
+            for value in &row.0[partition.clone()] {
+                write_sortable(value, ASCENDING, &mut key);
+            }
             Route::To(KeyedRow {
                 key,
                 row: row.clone(),
             })
         });
+
         let updates = changes
             .named(&name)
             .repartition()
@@ -79,14 +82,39 @@ impl RankLayout {
         is_present: bool,
     ) -> Result<(), TaskError> {
         let rank = Value::BigInt(index as i64 + 1);
+
+        // The key holds the `PARTITION BY` values, followed by the rank if the layout has a column for it.
         let mut key = row.0.split_off(self.partition.start);
         key.truncate(self.partition.len());
         key.resize(self.key.columns.len(), rank.clone());
+        let key = self.key.encode_without_schema(&key);
+
         row.0[self.rank_column] = rank;
-        context.forward(
-            &self.key.encode_without_schema(&key),
-            &is_present.then_some(row),
-        )
+        let result = if is_present { Some(row) } else { None };
+        context.forward(&key, &result)
+    }
+
+    /// Emits the results that differ between two lists of a partition's first store entries.
+    fn emit_differences(
+        &self,
+        context: &mut Context<'_, '_>,
+        before: &[(Vec<u8>, Vec<u8>)],
+        after: &[(Vec<u8>, Vec<u8>)],
+    ) -> Result<(), TaskError> {
+        for index in 0..before.len().max(after.len()) {
+            let old = before.get(index).map(|(_, row)| row);
+            let new = after.get(index).map(|(_, row)| row);
+            if old == new {
+                continue;
+            }
+
+            // The key of a deleted result is derived from its old row.
+            let encoded = new.or(old).expect("one of the lists should be this long");
+            let row = Row::decode(encoded).map_err(TaskError::Row)?;
+            self.emit(context, index, row, new.is_some())?;
+        }
+
+        Ok(())
     }
 
     /// Keeps the first event of a partition. The event is stored under the partition's key, so this needs no scan.
@@ -96,12 +124,13 @@ impl RankLayout {
         partition: &SerializedKey,
         row: &Row,
     ) -> Result<(), TaskError> {
-        let first = context.get(&self.rows, partition)?;
-        if first
-            .is_some_and(|first| self.store_key(&[], &first, &[]) <= self.store_key(&[], row, &[]))
+        let sort_key = |row: &Row| self.store_key(&[], row, &[]);
+        if let Some(first) = context.get(&self.rows, partition)?
+            && sort_key(&first) <= sort_key(row)
         {
             return Ok(());
         }
+
         context.put(&self.rows, partition, Some(row));
         self.emit(context, 0, row.clone(), true)
     }
@@ -121,56 +150,45 @@ impl Processor<SerializedKey, RowChange> for TopRows {
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, SerializedKey, RowChange>,
     ) -> Result<(), TaskError> {
-        let (layout, change) = (&*self.layout, record.value);
+        let layout = &*self.layout;
+        let change = record.value;
         let partition = record.key.expect("a row change should have a key");
         let is_event = change.id.is_none();
-        if let Some(row) = change
-            .new
-            .as_ref()
-            .filter(|_| is_event && layout.max_rank == 1)
+
+        if is_event
+            && layout.max_rank == 1
+            && let Some(row) = &change.new
         {
             return layout.keep_first(context, partition, row);
         }
+
         let id = self.ids.id_of(context, &layout.rows, change)?;
         let key_of = |row: &Row| layout.store_key(partition, row, &id);
-        let (old_key, new_key) = (
-            change.old.as_ref().map(key_of),
-            change.new.as_ref().map(key_of),
-        );
+        let old_key = change.old.as_ref().map(key_of);
+        let new_key = change.new.as_ref().map(key_of);
+
         let before = context.scan_prefix(&layout.rows, partition, None, layout.max_rank);
         // The key of the last result, if the partition already has all of its results.
         let last = before.get(layout.max_rank - 1).map(|(key, _)| key);
-        let affects_result = old_key
-            .iter()
-            .chain(&new_key)
-            .any(|key| last.is_none_or(|last| key <= last));
+        let is_in_result = |key: &Vec<u8>| last.is_none_or(|last| key <= last);
+        let affects_result = old_key.iter().chain(&new_key).any(is_in_result);
         if is_event && !affects_result {
             return Ok(());
         }
-        if let Some(removed) = if is_event { last } else { old_key.as_ref() } {
+
+        // Only the first rows of a stream are stored, so an event evicts the last of them.
+        let removed = if is_event { last } else { old_key.as_ref() };
+        if let Some(removed) = removed {
             context.put(&layout.rows, removed, None);
         }
         if let Some(key) = &new_key {
             context.put(&layout.rows, key, change.new.as_ref());
         }
+
         if !affects_result {
             return Ok(());
         }
         let after = context.scan_prefix(&layout.rows, partition, None, layout.max_rank);
-        for index in 0..before.len().max(after.len()) {
-            let (old, new) = (
-                before.get(index).map(|(_, row)| row),
-                after.get(index).map(|(_, row)| row),
-            );
-            if let Some(row) = new.or(old).filter(|_| old != new) {
-                layout.emit(
-                    context,
-                    index,
-                    Row::decode(row).map_err(TaskError::Row)?,
-                    new.is_some(),
-                )?;
-            }
-        }
-        Ok(())
+        layout.emit_differences(context, &before, &after)
     }
 }

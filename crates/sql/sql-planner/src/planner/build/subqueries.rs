@@ -9,58 +9,52 @@ impl PlanTopologyBuilder<'_> {
     /// Builds the lookup for a subquery in an expression. Returns the rows of the outer query, with their keys
     /// unchanged and the subquery's result appended as an extra column.
     pub(super) fn build_subquery(&mut self, subquery: &Subquery) -> StreamOrTable {
-        let (table, outer) = self.build_join_sides(|builder| {
-            (
-                builder.build_subquery_table(subquery),
-                builder.build_relation(&subquery.outer),
-            )
-        });
+        let table = self.build_join_sides(|builder| builder.build_subquery_table(subquery));
+        let outer = self.build_join_sides(|builder| builder.build_relation(&subquery.outer));
         let width = subquery.outer.columns.len();
+
         match &subquery.lookup {
             SubqueryLookup::Contains { value, key, .. } => {
-                let (key, by) = (key.clone(), [value.clone()]);
-                let is_found = |found: Option<&Row>| Value::Boolean(found.is_some());
-                append_lookup_column(
-                    self,
-                    outer,
-                    &table,
-                    width,
-                    move |row| eval_key(&key, &by, &row.0),
-                    is_found,
-                )
+                let layout = key.clone();
+                let key_exprs = [value.clone()];
+
+                let probe = move |row: &Row| eval_key(&layout, &key_exprs, &row.0);
+                let has_match = |matched: Option<&Row>| Value::Boolean(matched.is_some());
+                append_lookup_column(self, outer, &table, width, probe, has_match)
             }
             SubqueryLookup::Scalar { key, default } => {
-                let (key, default) = (key.clone(), default.clone());
-                let value =
-                    move |found: Option<&Row>| found.map_or(&default, |row| &row.0[0]).clone();
-                append_lookup_column(
-                    self,
-                    outer,
-                    &table,
-                    width,
-                    move |_| Some(key.clone()),
-                    value,
-                )
+                let key = key.clone();
+                let default = default.clone();
+
+                let probe = move |_: &Row| Some(key.clone());
+                let value = move |matched: Option<&Row>| match matched {
+                    Some(Row(values)) => values[0].clone(),
+                    None => default.clone(),
+                };
+                append_lookup_column(self, outer, &table, width, probe, value)
             }
         }
     }
 
     /// Builds the table that holds a subquery's results, keyed so that rows of the outer query can look them up.
     fn build_subquery_table(&mut self, subquery: &Subquery) -> RowTable {
-        match (self.build_relation(&subquery.inner), &subquery.lookup) {
-            (
-                flow,
-                SubqueryLookup::Contains {
-                    key,
-                    dedup_expr: Some(item),
-                    ..
-                },
-            ) => {
-                let (key, by) = (key.clone(), [item.clone()]);
-                self.build_distinct_table(flow, move |row| eval_key(&key, &by, &row.0))
-            }
-            (StreamOrTable::Rows(rows), _) => rows,
-            (StreamOrTable::Events(_), _) => {
+        let flow = self.build_relation(&subquery.inner);
+
+        if let SubqueryLookup::Contains {
+            key,
+            dedup_expr: Some(item),
+            ..
+        } = &subquery.lookup
+        {
+            let layout = key.clone();
+            let key_exprs = [item.clone()];
+            return self
+                .build_distinct_table(flow, move |row| eval_key(&layout, &key_exprs, &row.0));
+        }
+
+        match flow {
+            StreamOrTable::Rows(rows) => rows,
+            StreamOrTable::Events(_) => {
                 unreachable!("only a table can be looked up by its own key")
             }
         }
@@ -80,26 +74,22 @@ fn append_lookup_column(
 ) -> StreamOrTable {
     match outer {
         StreamOrTable::Rows(rows) => {
-            let joined =
-                move |row: &Row, found: Option<&Row>| append_column(row, width, column(found));
-            StreamOrTable::Rows(rows.left_join_foreign_key(
-                table,
-                move |_: &SerializedKey, row: &Row| probe(row),
-                joined,
-            ))
+            let foreign_key = move |_: &SerializedKey, row: &Row| probe(row);
+            let join =
+                move |row: &Row, matched: Option<&Row>| append_column(row, width, column(matched));
+
+            StreamOrTable::Rows(rows.left_join_foreign_key(table, foreign_key, join))
         }
         StreamOrTable::Events(events) => {
-            let joined = move |row: &Row, found: Option<&Row>| {
-                Some(append_column(row, width + 1, column(found)))
-            };
-            let probes = builder.partition_in_order(
-                rekey_by_lookup_key(&events, width, probe),
-                Precedence::Stream,
-            );
-            StreamOrTable::Events(restore_original_key(
-                &probes.left_join_table(table, joined),
-                width,
-            ))
+            let rekeyed = rekey_by_lookup_key(&events, width, probe);
+            let rekeyed = builder.partition_in_order(rekeyed, Precedence::Stream);
+
+            // The rekeyed rows have one more column, which holds the original key.
+            let joined = rekeyed.left_join_table(table, move |row: &Row, matched: Option<&Row>| {
+                Some(append_column(row, width + 1, column(matched)))
+            });
+
+            StreamOrTable::Events(restore_original_key(&joined, width))
         }
     }
 }

@@ -8,7 +8,7 @@ use super::changes::{write_sortable, write_terminated};
 use super::{Partitioning, PlanTopologyBuilder, SerializedKey, StreamOrTable};
 use crate::ast::{JoinKind, SortKey};
 use crate::expr::Expr;
-use crate::planner::relation::{JoinedRelation, RelationNode};
+use crate::planner::relation::{JoinedRelation, LEFT, RelationNode};
 use crate::value::{Row, Value};
 use streams_dsl::{
     Datum, KeyValueStore, Precedence, Processor, ProcessorContext, Record, SkipReason, TaskError,
@@ -19,31 +19,36 @@ type Context<'c, 't> = ProcessorContext<'c, 't, Option<SerializedKey>, Option<Ro
 
 impl PlanTopologyBuilder<'_> {
     pub(super) fn build_temporal_join(&mut self, join: &JoinedRelation) -> StreamOrTable {
-        let (StreamOrTable::Events(events), RelationNode::Source(table, used)) = (
-            self.build_join_sides(|builder| builder.build_join_side(join, 0)),
-            &join.right.node,
-        ) else {
+        let left = self.build_join_sides(|builder| builder.build_join_side(join, LEFT));
+        let (StreamOrTable::Events(events), RelationNode::Source(table, used)) =
+            (left, &join.right.node)
+        else {
             unreachable!("a temporal join should have a stream and a declared table")
         };
+
         let updates = self.read_source(table, used);
         let updates = match self.partitioning {
             // A key that carries a schema ID was rewritten, so it can belong to another partition.
             Partitioning::Assumed => updates.repartition(),
             _ => self.partition_in_order(updates, Precedence::Table),
         };
+
         let name = self.next_store_name("versions");
         let versions = Versions(self.topology.key_value_store(&name));
+        let widths = [join.left.columns.len(), join.right.columns.len()];
         let lookup = VersionLookup {
             versions: versions.clone(),
-            widths: [join.left.columns.len(), join.right.columns.len()],
+            widths,
             time_column: join.left.columns.len() + table.columns.len(),
             is_outer: join.kind == JoinKind::Left,
             condition: join.extra_condition.clone(),
         };
+
         let newest = updates
             .process(&[&name], move || versions.clone())
             .mark_as_partitioned();
-        let (newest, widths) = (newest.to_table(self.next_store_name("rows")), lookup.widths);
+        let newest = newest.to_table(self.next_store_name("rows"));
+
         let joined = events.left_join_table(&newest, move |event: &Row, version: Option<&Row>| {
             combine(
                 widths,
@@ -96,13 +101,15 @@ impl Versions {
         time: Timestamp,
     ) -> Result<Row, TaskError> {
         let (prefix, version) = Versions::locate(key, time);
-        let found = context
-            .scan_prefix(&self.0, &prefix, Some(&version[..version.len() - 1]), 1)
-            .pop();
-        found.map_or_else(
-            || Ok(Row::default()),
-            |(_, row)| Row::decode(&row).map_err(TaskError::Row),
-        )
+        let scan_start = &version[..version.len() - 1];
+
+        match context
+            .scan_prefix(&self.0, &prefix, Some(scan_start), 1)
+            .pop()
+        {
+            Some((_, row)) => Row::decode(&row).map_err(TaskError::Row),
+            None => Ok(Row::default()),
+        }
     }
 }
 
@@ -119,16 +126,15 @@ impl Processor<SerializedKey, Option<Row>> for Versions {
             context.report_skip(SkipReason::NullKey);
             return Ok(());
         };
+
+        let deletion = Row::default();
+        let row = record.value.as_ref().unwrap_or(&deletion);
         let (prefix, version) = Versions::locate(key, record.timestamp);
-        context.put(
-            &self.0,
-            &version,
-            Some(record.value.as_ref().unwrap_or(&Row::default())),
-        );
-        let is_newest = context
-            .scan_prefix(&self.0, &prefix, None, 1)
-            .iter()
-            .any(|(newest, _)| *newest == version);
+        context.put(&self.0, &version, Some(row));
+
+        // Versions are stored newest first.
+        let newest = context.scan_prefix(&self.0, &prefix, None, 1).pop();
+        let is_newest = newest.is_some_and(|(newest_key, _)| newest_key == version);
         if is_newest {
             context.forward(key, record.value)
         } else {
@@ -162,24 +168,22 @@ impl Processor<SerializedKey, Row> for VersionLookup {
             context.report_skip(SkipReason::NullKey);
             return Ok(());
         }
+
         let event = &record.value.0[..self.widths[0]];
-        let is_valid = record.value.0[self.time_column]
-            .as_i64()
-            .is_some_and(|time| time <= record.timestamp.0);
-        let row = match record.key.filter(|_| !is_valid) {
-            Some(key) => combine(
-                self.widths,
-                event,
-                &self.versions.as_of(context, key, record.timestamp)?.0,
-            ),
-            None => record.value.clone(),
+        let newest_time = record.value.0[self.time_column].as_i64();
+        let is_newest_valid = newest_time.is_some_and(|time| time <= record.timestamp.0);
+        let row = match record.key {
+            Some(key) if !is_newest_valid => {
+                let Row(version) = self.versions.as_of(context, key, record.timestamp)?;
+                combine(self.widths, event, &version)
+            }
+            _ => record.value.clone(),
         };
-        if !row.0[self.time_column].is_null()
-            && self
-                .condition
-                .as_ref()
-                .is_none_or(|test| test.is_true(&row.0))
-        {
+
+        let has_version = !row.0[self.time_column].is_null();
+        let condition = self.condition.as_ref();
+        let is_match = has_version && condition.is_none_or(|test| test.is_true(&row.0));
+        if is_match {
             context.forward(&None, &Some(row))
         } else if self.is_outer {
             context.forward(&None, &Some(combine(self.widths, event, &[])))

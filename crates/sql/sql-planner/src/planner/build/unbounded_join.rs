@@ -11,7 +11,7 @@ use super::changes::{
 use super::{PlanTopologyBuilder, SerializedKey, StreamOrTable};
 use crate::ast::JoinKind;
 use crate::expr::Expr;
-use crate::planner::relation::UnboundedJoin;
+use crate::planner::relation::{LEFT, RIGHT, UnboundedJoin};
 use crate::value::{Row, Value};
 use std::sync::Arc;
 use streams_dsl::{
@@ -38,10 +38,13 @@ impl PlanTopologyBuilder<'_> {
         join: &UnboundedJoin,
         is_table: bool,
     ) -> StreamOrTable {
-        let is_outer = [JoinKind::Left, JoinKind::Right]
-            .map(|kind| join.kind == kind || join.kind == JoinKind::Full);
-        let left = self.build_join_changes(join, 0, is_outer[0]);
-        let right = self.build_join_changes(join, 1, is_outer[1]);
+        let is_outer = [
+            matches!(join.kind, JoinKind::Left | JoinKind::Full),
+            matches!(join.kind, JoinKind::Right | JoinKind::Full),
+        ];
+        let left = self.build_join_changes(join, 0, is_outer[LEFT]);
+        let right = self.build_join_changes(join, 1, is_outer[RIGHT]);
+
         let name = self.next_store_name("sides");
         let layout = Arc::new(JoinLayout {
             widths: [join.sides[0].columns.len(), join.sides[1].columns.len()],
@@ -50,17 +53,21 @@ impl PlanTopologyBuilder<'_> {
             condition: join.condition.clone(),
             rows: self.topology.key_value_store(&name),
         });
+
         let changes = left.merge(&right).named(&name).repartition();
         let results = changes.process(&[&name], move || JoinRows {
             layout: layout.clone(),
             ids: EventIds::default(),
         });
-        match is_table {
-            true => StreamOrTable::Rows(self.build_result_table(&results, "joined")),
-            false => StreamOrTable::Events(results),
+
+        if is_table {
+            StreamOrTable::Rows(self.build_result_table(&results, "joined"))
+        } else {
+            StreamOrTable::Events(results)
         }
     }
 
+    /// Builds one side of the join as changes that are keyed by the join key. `input` is the index of the side.
     fn build_join_changes(
         &mut self,
         join: &UnboundedJoin,
@@ -68,19 +75,17 @@ impl PlanTopologyBuilder<'_> {
         is_outer: bool,
     ) -> KStream<SerializedKey, RowChange> {
         let side = usize::from(input);
-        let (by, filters) = (join.key_exprs[side].clone(), join.filters[side].clone());
+        let key_exprs = join.key_exprs[side].clone();
+        let filters = join.filters[side].clone();
+
         let flow = self.build_relation(&join.sides[side]);
         self.build_changes(flow, input, move |row: &Row| {
             if !filters.iter().all(|test| test.is_true(&row.0)) {
                 return Route::Filtered;
             }
-            let mut key = vec![MATCHABLE];
-            for value in by.iter().map(|one| one.eval_or_null(&row.0)) {
-                if value.is_null() {
-                    key[0] = UNMATCHABLE;
-                }
-                write_sortable(&value, ASCENDING, &mut key);
-            }
+
+            let key = encode_join_key(&key_exprs, row);
+            // An outer side emits a row even if it can never have a match.
             if is_outer || key[0] == MATCHABLE {
                 Route::To(KeyedRow {
                     key,
@@ -91,6 +96,21 @@ impl PlanTopologyBuilder<'_> {
             }
         })
     }
+}
+
+/// Returns [`MATCHABLE`] or [`UNMATCHABLE`], followed by the values of `key_exprs`.
+fn encode_join_key(key_exprs: &[Expr], Row(row): &Row) -> SerializedKey {
+    let mut key = vec![MATCHABLE];
+
+    for expr in key_exprs {
+        let value = expr.eval_or_null(row);
+        if value.is_null() {
+            key[0] = UNMATCHABLE;
+        }
+        write_sortable(&value, ASCENDING, &mut key);
+    }
+
+    key
 }
 
 /// Each array has the left side first.
@@ -125,14 +145,16 @@ impl JoinLayout {
 
     /// Returns the key of the result for the rows with the given IDs. A stream of results has no key.
     fn result_key(&self, join_key: &[u8], ids: [Option<&[u8]>; 2]) -> Option<SerializedKey> {
-        self.is_table.then(|| {
-            let mut key = join_key.to_vec();
-            for id in ids {
-                key.push(u8::from(id.is_some()));
-                write_terminated(id.unwrap_or_default(), &mut key);
-            }
-            key
-        })
+        if !self.is_table {
+            return None;
+        }
+
+        let mut key = join_key.to_vec();
+        for id in ids {
+            key.push(u8::from(id.is_some()));
+            write_terminated(id.unwrap_or_default(), &mut key);
+        }
+        Some(key)
     }
 
     /// Joins a new row of `side` with each stored row of the other side. Returns the number of matches.
@@ -166,16 +188,15 @@ impl JoinLayout {
                 let other_id = &key[prefix.len()..];
 
                 let joined = self.combine(by_side(side, row, other));
-                if self
-                    .condition
-                    .as_ref()
-                    .is_some_and(|test| !test.is_true(&joined.0))
+                if let Some(condition) = &self.condition
+                    && !condition.is_true(&joined.0)
                 {
                     continue;
                 }
                 match_count += 1;
 
                 if self.is_outer[other_side] && *other_matches == 0 {
+                    // The other row was emitted as unmatched, so withdraw that result.
                     let unmatched_ids = by_side(other_side, Some(other_id), None);
                     context.forward(&self.result_key(join_key, unmatched_ids), &None)?;
                     context.put(&self.rows, key, Some(&stored_row(other, *other_time, 1)));
@@ -214,11 +235,13 @@ impl Processor<SerializedKey, RowChange> for JoinRows {
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, SerializedKey, RowChange>,
     ) -> Result<(), TaskError> {
-        let (layout, change) = (&*self.layout, record.value);
+        let layout = &*self.layout;
+        let change = record.value;
         let Some(join_key) = record.key else {
             context.report_skip(SkipReason::NullKey);
             return Ok(());
         };
+
         let side = usize::from(change.input);
         let id = self.ids.id_of(context, &layout.rows, change)?;
         let Row(row) = change.new.as_ref().expect("an event should have a row");

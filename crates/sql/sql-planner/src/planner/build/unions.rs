@@ -2,10 +2,12 @@
 
 use super::{PlanTopologyBuilder, RowStream, RowTable, SerializedKey, StreamOrTable};
 use crate::encoding::encode_base64;
+use crate::formats::SerdeLayout;
 use crate::json::{self, TimeFormat};
 use crate::planner::plan::Plan;
 use crate::planner::reader::split_window_suffix;
 use crate::planner::relation::Relation;
+use crate::source::KeyWindowType;
 use crate::types::Type;
 use crate::value::{Row, Value};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,25 +23,18 @@ impl PlanTopologyBuilder<'_> {
         if flows.len() == 1 {
             return flows.remove(0);
         }
+
         let is_table = flows
             .iter()
             .any(|flow| matches!(flow, StreamOrTable::Rows(_)));
-        let flows = (0_u16..)
-            .map(u16::to_be_bytes)
-            .zip(flows)
-            .map(|(number, flow)| match (flow, is_table) {
-                (StreamOrTable::Events(events), false) => events,
-                (StreamOrTable::Events(events), true) => assign_unique_keys(number, &events),
-                (StreamOrTable::Rows(rows), _) => {
-                    rows.to_stream().map(move |key, row: &Option<Row>| {
-                        (
-                            key.map(|key: &SerializedKey| [&number[..], &key[..]].concat()),
-                            row.clone(),
-                        )
-                    })
-                }
-            });
-        let all = merge_streams(flows);
+        let numbered = (0_u16..).map(u16::to_be_bytes).zip(flows);
+        let streams = numbered.map(|(number, flow)| match flow {
+            StreamOrTable::Events(events) if is_table => assign_unique_keys(number, &events),
+            StreamOrTable::Events(events) => events,
+            StreamOrTable::Rows(rows) => prefix_keys(number, &rows),
+        });
+
+        let all = merge_streams(streams);
         if is_table {
             StreamOrTable::Rows(all.to_table(self.next_store_name("rows")))
         } else {
@@ -54,23 +49,15 @@ impl PlanTopologyBuilder<'_> {
             let StreamOrTable::Rows(rows) = self.build_projected_query(plan) else {
                 unreachable!("the planner should pass only tables to a keyed union")
             };
-            let (layout, windowing) = (plan.result_key().clone(), plan.windowing());
-            let text = move |key: &SerializedKey| {
-                let (bare, window) = split_window_suffix(key, windowing)?;
-                // A key without columns is empty for an aggregate without `GROUP BY`, and binary for an unbounded join.
-                let key_text = if layout.columns.is_empty() {
-                    encode_base64(bare)
-                } else {
-                    layout.bytes_to_json(bare)?
-                };
-                let window = window
-                    .map(|(start, end)| format!("@{start}-{end}"))
-                    .unwrap_or_default();
-                Some(format!("{number}:{key_text}{window}").into_bytes())
-            };
-            rows.to_stream()
-                .map(move |key, row: &Option<Row>| (key.and_then(&text), row.clone()))
+            let layout = plan.result_key().clone();
+            let windowing = plan.windowing();
+
+            rows.to_stream().map(move |key, row: &Option<Row>| {
+                let new_key = key.and_then(|key| union_key(number, key, &layout, windowing));
+                (new_key, row.clone())
+            })
         });
+
         let all = merge_streams(changes);
         StreamOrTable::Rows(with_key_column(&all.to_table(self.next_store_name("rows"))))
     }
@@ -84,10 +71,12 @@ impl PlanTopologyBuilder<'_> {
             .map(|column| column.sql_type.clone())
             .collect();
         let key_of = move |row: &Row| Some(row_to_json(row, &types).into_bytes());
+
         match self.build_relation(all) {
             StreamOrTable::Events(events) => {
                 let name = self.next_store_name("seen");
                 let seen = self.topology.key_value_store(&name);
+
                 let by_row = events
                     .select_key(move |_, row| key_of(row.as_ref()?))
                     .repartition();
@@ -108,18 +97,18 @@ impl PlanTopologyBuilder<'_> {
         key_of: impl Fn(&Row) -> Option<SerializedKey> + Send + Sync + 'static,
     ) -> RowTable {
         let store = self.next_store_name("distinct");
+
         match flow {
             StreamOrTable::Events(events) => events
                 .select_key(move |_, row| key_of(row.as_ref()?))
                 .to_table(store),
             StreamOrTable::Rows(rows) => {
                 let groups = rows.group_by(move |_, row| (key_of(row), row.clone()));
-                let counts = groups.aggregate(
-                    || Row(vec![Value::BigInt(0)]),
-                    count_aggregator(1),
-                    count_aggregator(-1),
-                    store,
-                );
+                let no_rows = || Row(vec![Value::BigInt(0)]);
+                let counts =
+                    groups.aggregate(no_rows, count_aggregator(1), count_aggregator(-1), store);
+
+                // A state is the count followed by the row's columns.
                 counts
                     .filter(|_, state| duplicate_count(state) > 0)
                     .map_values(|_, state| Row(state.0[1..].to_vec()))
@@ -131,6 +120,37 @@ impl PlanTopologyBuilder<'_> {
 fn merge_streams(all: impl Iterator<Item = RowStream>) -> RowStream {
     all.reduce(|all, events| all.merge(&events))
         .expect("a union should have at least one query")
+}
+
+/// Returns the key in a keyed union for a row of the query `number`. Returns `None` if `key` is unreadable.
+fn union_key(
+    number: usize,
+    key: &[u8],
+    layout: &SerdeLayout,
+    windowing: Option<KeyWindowType>,
+) -> Option<SerializedKey> {
+    let (bare, window) = split_window_suffix(key, windowing)?;
+
+    // A key without columns is empty for an aggregate without `GROUP BY`, and binary for an unbounded join.
+    let key_text = if layout.columns.is_empty() {
+        encode_base64(bare)
+    } else {
+        layout.bytes_to_json(bare)?
+    };
+
+    let text = match window {
+        Some((start, end)) => format!("{number}:{key_text}@{start}-{end}"),
+        None => format!("{number}:{key_text}"),
+    };
+    Some(text.into_bytes())
+}
+
+/// Returns the updates of a table with `number` in front of each key, to keep the rows of different queries apart.
+fn prefix_keys(number: [u8; 2], rows: &RowTable) -> RowStream {
+    rows.to_stream().map(move |key, row: &Option<Row>| {
+        let prefixed = key.map(|key: &SerializedKey| [&number[..], &key[..]].concat());
+        (prefixed, row.clone())
+    })
 }
 
 /// Gives each stream record a unique key, so that a union with tables can treat the record as a table row that is never
@@ -145,21 +165,19 @@ fn assign_unique_keys(number: [u8; 2], events: &RowStream) -> RowStream {
 
 /// Appends the key to each row as a string column.
 fn with_key_column(rows: &RowTable) -> RowTable {
-    rows.map_values(|key: &SerializedKey, row: &Row| {
-        Row(row
-            .0
-            .iter()
-            .cloned()
-            .chain([Value::text(String::from_utf8_lossy(key))])
-            .collect())
+    rows.map_values(|key: &SerializedKey, Row(row): &Row| {
+        let key_column = Value::text(String::from_utf8_lossy(key));
+        Row(row.iter().cloned().chain([key_column]).collect())
     })
 }
 
 /// Formats a row as a JSON array. In this form `NULL` equals `NULL`, as SQL's `DISTINCT` requires.
 fn row_to_json(row: &Row, types: &[Type]) -> String {
     let mut text = String::from("[");
-    for (at, (value, ty)) in row.0.iter().zip(types).enumerate() {
-        text.push_str(if at > 0 { "," } else { "" });
+    for (index, (value, ty)) in row.0.iter().zip(types).enumerate() {
+        if index > 0 {
+            text.push(',');
+        }
         json::write_value(value, ty, TimeFormat::Numeric, &mut text);
     }
     text + "]"
@@ -171,8 +189,8 @@ fn count_aggregator(
     step: i64,
 ) -> impl Fn(&SerializedKey, &Row, Row) -> Row + Send + Sync + 'static {
     move |_, row, state| {
-        Row([Value::BigInt(duplicate_count(&state) + step)]
-            .into_iter()
+        let count = Value::BigInt(duplicate_count(&state) + step);
+        Row(std::iter::once(count)
             .chain(row.0.iter().cloned())
             .collect())
     }

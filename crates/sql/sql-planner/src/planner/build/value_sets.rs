@@ -60,6 +60,16 @@ impl ValueSet {
         Value::Array([self.size, self.id, self.segment].map(Value::BigInt).into())
     }
 
+    /// Returns the set that an [`EXPIRY`] key lists. The key does not contain the size, which is set to zero.
+    fn from_expiry_key(key: &[u8]) -> ValueSet {
+        let (segment, id) = key[1..].split_at(size_of::<i64>());
+        ValueSet {
+            size: 0,
+            id: decode_number(id),
+            segment: decode_number(segment),
+        }
+    }
+
     fn expiry_key(self) -> Vec<u8> {
         [
             prefixed(EXPIRY, self.segment).as_slice(),
@@ -86,19 +96,20 @@ impl PlanTopologyBuilder<'_> {
         &mut self,
         calls: &[AggregateCall],
     ) -> WindowIndex<Option<Row>, Row> {
-        let distinct = calls
-            .iter()
-            .enumerate()
-            .filter(|(_, call)| call.is_count_distinct());
-        let arguments = distinct
-            .map(|(at, call)| (at, call.arguments[0].clone()))
-            .collect();
+        let mut arguments = Vec::new();
+        for (index, call) in calls.iter().enumerate() {
+            if call.is_count_distinct() {
+                arguments.push((index, call.arguments[0].clone()));
+            }
+        }
+
         let name = self.next_store_name("sets");
         let entries = self.topology.key_value_store(&name);
         let sets = ValueSets {
             entries: entries.clone(),
             arguments,
         };
+
         WindowIndex::new(
             &entries,
             move |context, row: &Option<Row>, state: &mut Row, segments| {
@@ -117,43 +128,61 @@ impl ValueSets {
         state: &mut Row,
         segments: WindowSegments,
     ) -> Result<(), TaskError> {
-        let segment = self
-            .expire(context, segments.oldest_retained)?
-            .max(segments.current);
-        for (at, argument) in &self.arguments {
-            let mut sets = ValueSet::all_in_state(&state.0[*at]);
-            sets.sort_by_key(|set| set.size);
-            let mut set = match sets.pop() {
-                Some(set) if set.segment == segment => set,
-                Some(set) => {
-                    context.put(&self.entries, &set.expiry_key(), None);
-                    self.schedule_expiry(context, ValueSet { segment, ..set })
-                }
-                None => {
-                    let id = self.read_number(context, NEXT_ID)?;
-                    self.write_number(context, NEXT_ID, id + 1);
-                    self.schedule_expiry(
-                        context,
-                        ValueSet {
-                            size: 0,
-                            id,
-                            segment,
-                        },
-                    )
-                }
-            };
-            for smaller in sets {
-                self.delete(context, smaller, Some(&mut set))?;
-            }
+        let first_segment = self.expire(context, segments.oldest_retained)?;
+        let segment = first_segment.max(segments.current);
+
+        for (index, argument) in &self.arguments {
+            let sets = ValueSet::all_in_state(&state.0[*index]);
+            let mut set = self.merge(context, sets, segment)?;
+
             let value = row.map_or(Value::Null, |row| argument.eval_or_null(&row.0));
             if !value.is_null() {
                 let mut encoded = Vec::new();
                 write_sortable(&value, ASCENDING, &mut encoded);
                 self.insert(context, &mut set, &encoded)?;
             }
-            state.0[*at] = set.to_state();
+
+            state.0[*index] = set.to_state();
         }
+
         Ok(())
+    }
+
+    /// Merges `sets` into the largest of them, or creates a set if there are none. The result expires with `segment`.
+    fn merge(
+        &self,
+        context: &mut Context<'_, '_>,
+        mut sets: Vec<ValueSet>,
+        segment: i64,
+    ) -> Result<ValueSet, TaskError> {
+        sets.sort_by_key(|set| set.size);
+        let mut merged = match sets.pop() {
+            Some(largest) if largest.segment == segment => largest,
+            Some(largest) => {
+                context.put(&self.entries, &largest.expiry_key(), None);
+                self.schedule_expiry(context, ValueSet { segment, ..largest })
+            }
+            None => self.create(context, segment)?,
+        };
+
+        for smaller in sets {
+            self.delete(context, smaller, Some(&mut merged))?;
+        }
+
+        Ok(merged)
+    }
+
+    /// Creates an empty set that expires with `segment`.
+    fn create(&self, context: &mut Context<'_, '_>, segment: i64) -> Result<ValueSet, TaskError> {
+        let id = self.read_number(context, NEXT_ID)?;
+        self.write_number(context, NEXT_ID, id + 1);
+
+        let set = ValueSet {
+            size: 0,
+            id,
+            segment,
+        };
+        Ok(self.schedule_expiry(context, set))
     }
 
     fn schedule_expiry(&self, context: &mut Context<'_, '_>, set: ValueSet) -> ValueSet {
@@ -183,7 +212,9 @@ impl ValueSets {
         mut target: Option<&mut ValueSet>,
     ) -> Result<(), TaskError> {
         context.put(&self.entries, &set.expiry_key(), None);
-        let (prefix, mut after) = (prefixed(MEMBER, set.id), None::<Vec<u8>>);
+
+        let prefix = prefixed(MEMBER, set.id);
+        let mut after = None::<Vec<u8>>;
         loop {
             let mut batch =
                 context.scan_prefix(&self.entries, &prefix, after.as_deref(), BATCH_ENTRIES);
@@ -193,6 +224,7 @@ impl ValueSets {
                     self.insert(context, target, &key[prefix.len()..])?;
                 }
             }
+
             if batch.len() < BATCH_ENTRIES {
                 return Ok(());
             }
@@ -211,6 +243,7 @@ impl ValueSets {
             return Ok(first);
         }
         self.write_number(context, FIRST_SEGMENT, oldest_retained);
+
         let mut after = prefixed(EXPIRY, first);
         loop {
             let batch = context.scan_prefix(
@@ -222,20 +255,14 @@ impl ValueSets {
             if batch.is_empty() {
                 return Ok(oldest_retained);
             }
+
             for (key, _) in batch {
-                let (segment, id) = (decode_number(&key[1..9]), decode_number(&key[9..]));
-                if segment >= oldest_retained {
+                let set = ValueSet::from_expiry_key(&key);
+                if set.segment >= oldest_retained {
                     return Ok(oldest_retained);
                 }
-                self.delete(
-                    context,
-                    ValueSet {
-                        size: 0,
-                        id,
-                        segment,
-                    },
-                    None,
-                )?;
+
+                self.delete(context, set, None)?;
                 after = key;
             }
         }

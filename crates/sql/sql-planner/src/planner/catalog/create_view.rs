@@ -1,13 +1,14 @@
 //! Creates a materialized view: has its query planned, and declares the stream or table that holds its rows.
 
+use super::sinks::check_sink_layouts;
 use super::{Catalog, StatementOutcome};
 use crate::ast::{CreateHeader, DeclaredColumnRole};
 use crate::error::{Result, SqlError, error_at};
-use crate::formats::{Format, KeyOrValue};
+use crate::formats::Format;
 use crate::named_relations::NamedRelations;
 use crate::parser::ViewStatement;
 use crate::planner::query::PersistentQuery;
-use crate::source::{DeclaredColumn, PSEUDO_COLUMNS, SchemaSubject, Source, WithClauseOptions};
+use crate::source::{DeclaredColumn, PSEUDO_COLUMNS, Source, WithClauseOptions};
 use crate::types::Type;
 use crate::view::{QueryColumn, ViewDataflow, ViewKey, ViewPlanner};
 use crate::view_column::ViewColumn;
@@ -63,6 +64,7 @@ impl Catalog {
         Ok(PersistentQuery::for_view(dataflow, view))
     }
 
+    /// Plans a materialized view and adds it to the catalog. With `EXPLAIN`, only describes its plan.
     pub(super) fn create_view(
         &mut self,
         statement: &ViewStatement<'_>,
@@ -79,17 +81,14 @@ impl Catalog {
 
         if self.find_relation(&name.text).is_some() {
             if statement.header.if_not_exists {
-                return Ok(StatementOutcome::Done(format!(
-                    "{} already exists",
-                    name.text
-                )));
+                let message = format!("{} already exists", name.text);
+                return Ok(StatementOutcome::Done(message));
             }
+
+            let message = format!("{0} already exists; DROP {0} first", name.text);
             return Err(SqlError {
                 sqlstate: Some("42P07"),
-                ..SqlError::new(
-                    name.position,
-                    format!("{0} already exists; DROP {0} first", name.text),
-                )
+                ..SqlError::new(name.position, message)
             });
         }
 
@@ -105,11 +104,8 @@ impl Catalog {
         }
 
         let view = Arc::new(self.declare_view(statement, &*dataflow)?);
-        if dataflow
-            .sources()
-            .iter()
-            .any(|source| source.topic == view.topic)
-        {
+        let inputs = dataflow.sources();
+        if inputs.iter().any(|source| source.topic == view.topic) {
             let message = format!(
                 "a view cannot write to topic {}, which it reads; use another name",
                 view.topic
@@ -137,6 +133,7 @@ impl Catalog {
         self.view_planner.clone().ok_or_else(missing)
     }
 
+    /// Derives the stream or table that holds the rows of a view.
     fn declare_view(
         &self,
         statement: &ViewStatement<'_>,
@@ -160,7 +157,8 @@ impl Catalog {
             Some(topic) => topic.to_owned(),
             None => self.unused_view_topic(&format!("{prefix}{}", name.text)),
         };
-        let owns_topic = topic == name.text || chosen_topic.is_none() && prefix.is_empty();
+        let has_default_topic = chosen_topic.is_none() && prefix.is_empty();
+        let owns_topic = topic == name.text || has_default_topic;
 
         let mut defaults = self.format_defaults()?;
         defaults.wraps_single_value = true;
@@ -176,21 +174,7 @@ impl Catalog {
             value_format,
             &declared.fields,
         )?;
-
-        for (side, layout) in [(KeyOrValue::Key, &key), (KeyOrValue::Value, &value)] {
-            layout.check_writable(name.position)?;
-
-            if let Some(registry) = defaults.registry_for_inference() {
-                let subject = SchemaSubject {
-                    registry,
-                    options: &options,
-                    topic: &topic,
-                    side,
-                    format: layout.format,
-                };
-                subject.check_matches_schema(layout)?;
-            }
-        }
+        check_sink_layouts(name.position, &topic, &key, &value, &options, &defaults)?;
 
         // A row that combines several records does not age with any one of them.
         let mut topic_settings = options.topic_settings(is_table)?;
@@ -315,21 +299,23 @@ fn declare_columns(columns: &[QueryColumn], key: &ViewKey) -> DeclaredColumns {
             );
         }
         ViewKey::Columns(positions) => {
-            for &at in positions {
-                field_of_column[at] = Some(declare(
-                    &names[at],
-                    &columns[at].record_type,
-                    DeclaredColumnRole::Key,
-                ));
+            for &index in positions {
+                let record_type = &columns[index].record_type;
+                let field = declare(&names[index], record_type, DeclaredColumnRole::Key);
+                field_of_column[index] = Some(field);
             }
         }
     }
 
     let mut view_columns = Vec::new();
-    for (at, column) in columns.iter().enumerate() {
-        let field = match field_of_column[at] {
+    for (index, column) in columns.iter().enumerate() {
+        let field = match field_of_column[index] {
             Some(field) => field,
-            None => declare(&names[at], &column.record_type, DeclaredColumnRole::Value),
+            None => declare(
+                &names[index],
+                &column.record_type,
+                DeclaredColumnRole::Value,
+            ),
         };
         view_columns.push(ViewColumn {
             name: column.name.clone(),

@@ -1,7 +1,7 @@
 //! Builds the records for `INSERT INTO .. VALUES`.
 
 use super::{Catalog, InsertedRecord};
-use crate::ast::{DeclaredColumnRole, Expression, ExpressionKind as Written};
+use crate::ast::{Expression, ExpressionKind as Written};
 use crate::compile::Compiler;
 use crate::error::{Result, error_at};
 use crate::formats::SerdeLayout;
@@ -74,7 +74,8 @@ impl Catalog {
         values: &[Expression],
     ) -> Result<InsertedRecord> {
         let into = self.lookup_writable_source(name)?;
-        let all: Vec<Identifier> = into
+
+        let all_columns: Vec<Identifier> = into
             .columns
             .iter()
             .map(|column| Identifier {
@@ -82,39 +83,24 @@ impl Catalog {
                 position: name.position,
             })
             .collect();
-        let columns = if columns.is_empty() { &all } else { columns };
-        if columns.len() != values.len() {
-            return error_at(
-                name.position,
-                format!(
-                    "INSERT has {} columns but {} values",
-                    columns.len(),
-                    values.len()
-                ),
-            );
-        }
-        if let Some(column) = into.columns.iter().find(|column| {
-            matches!(
-                column.role,
-                DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_)
-            )
-        }) {
-            return error_at(
-                name.position,
-                format!(
-                    "{} is a header column, which INSERT cannot write",
-                    column.name
-                ),
-            );
-        }
-        let (mut row, mut timestamp) = (vec![Value::Null; into.columns.len()], None);
+        let columns = if columns.is_empty() {
+            &all_columns
+        } else {
+            columns
+        };
+        check_insert_columns(name.position, &into, columns.len(), values.len())?;
+
+        let mut row = vec![Value::Null; into.columns.len()];
+        let mut timestamp = None;
         for (column, value) in columns.iter().zip(values) {
             let index = into
                 .columns
                 .iter()
-                .position(|known| known.name == column.text);
+                .position(|declared| declared.name == column.text);
             match index {
-                Some(at) => row[at] = self.eval_constant_as(value, &into.columns[at].data_type)?,
+                Some(index) => {
+                    row[index] = self.eval_constant_as(value, &into.columns[index].data_type)?
+                }
                 None if column.text == PSEUDO_COLUMNS[0] => {
                     timestamp = self.eval_constant_as(value, &Type::BigInt)?.as_i64()
                 }
@@ -126,64 +112,103 @@ impl Catalog {
                 }
             }
         }
-        let (keys, values) = row.split_at(into.key_column_count());
-        if into.is_table && keys.iter().any(Value::is_null) {
-            return error_at(
-                name.position,
-                format!(
-                    "cannot insert into table {}: the key is missing or NULL",
-                    name.text
-                ),
-            );
-        }
-        // Serialize with a fresh copy of the `SerdeLayout`, which looks up its schema again. The original lives as long
-        // as the node, so it may not know about schemas registered since the last insert.
-        let write = |layout: &SerdeLayout, values| {
-            layout
-                .with_columns(layout.columns.clone())
-                .encode_for_topic(values)
-        };
-        let key = if keys.iter().all(Value::is_null) {
-            Ok(None)
-        } else {
-            write(&into.key, keys)
-        };
-        let key = key.or_else(|reason| error_at(name.position, reason))?;
-        let value = write(&into.value, values).or_else(|reason| error_at(name.position, reason))?;
-        Ok(InsertedRecord {
-            topic: into.topic.clone(),
-            key,
-            value,
-            timestamp,
-        })
+
+        encode_row(name, &into, &row, timestamp)
     }
 
+    /// Evaluates a constant expression, and converts its value to the type `to`.
     fn eval_constant_as(&self, written: &Expression, to: &Type) -> Result<Value> {
         if let Written::Null = written.kind {
             return Ok(Value::Null);
         }
+
         let mut compiler = Compiler::new(&[], &self.types, self.clock);
-        let value = match compiler.compile(written) {
-            Ok(found) if found.ty != Type::String && crate::cast::is_castable(&found.ty, to) => {
-                let evaluated = found.eval_constant(written.pos)?;
-                let fits = value_size_bytes(&evaluated, to, VALUE_BYTES_MAX) <= VALUE_BYTES_MAX;
-                let cast = fits
-                    .then(|| crate::cast::cast(&evaluated, &found.ty, to))
-                    .flatten();
-                match cast {
-                    Some(cast) => cast,
-                    None => {
-                        return error_at(
-                            written.pos,
-                            format!("this value cannot be converted to {to}"),
-                        );
-                    }
-                }
+        let expr = match compiler.compile(written) {
+            Ok(expr) if expr.ty != Type::String && crate::cast::is_castable(&expr.ty, to) => expr,
+            _ => {
+                let expr = compiler.compile_as_type(written, to)?;
+                return expr.eval_constant(written.pos);
             }
-            _ => compiler
-                .compile_as_type(written, to)?
-                .eval_constant(written.pos)?,
         };
-        Ok(value)
+
+        let value = expr.eval_constant(written.pos)?;
+        let fits = value_size_bytes(&value, to, VALUE_BYTES_MAX) <= VALUE_BYTES_MAX;
+        if fits && let Some(converted) = crate::cast::cast(&value, &expr.ty, to) {
+            return Ok(converted);
+        }
+
+        error_at(
+            written.pos,
+            format!("this value cannot be converted to {to}"),
+        )
     }
+}
+
+/// Checks that there is one value for each listed column, and that `into` has no header columns.
+fn check_insert_columns(
+    pos: usize,
+    into: &Source,
+    column_count: usize,
+    value_count: usize,
+) -> Result<()> {
+    if column_count != value_count {
+        let message = format!("INSERT has {column_count} columns but {value_count} values");
+        return error_at(pos, message);
+    }
+
+    if let Some(index) = (0..into.columns.len()).find(|index| into.is_header_column(*index)) {
+        let name = &into.columns[index].name;
+        return error_at(
+            pos,
+            format!("{name} is a header column, which INSERT cannot write"),
+        );
+    }
+
+    Ok(())
+}
+
+/// Serializes a row of `into`, which the statement refers to as `name`.
+fn encode_row(
+    name: &Identifier,
+    into: &Source,
+    row: &[Value],
+    timestamp: Option<i64>,
+) -> Result<InsertedRecord> {
+    let (keys, values) = row.split_at(into.key_column_count());
+    if into.is_table && keys.iter().any(Value::is_null) {
+        return error_at(
+            name.position,
+            format!(
+                "cannot insert into table {}: the key is missing or NULL",
+                name.text
+            ),
+        );
+    }
+
+    let key = if keys.iter().all(Value::is_null) {
+        None
+    } else {
+        encode_with_current_schema(name.position, &into.key, keys)?
+    };
+    let value = encode_with_current_schema(name.position, &into.value, values)?;
+
+    Ok(InsertedRecord {
+        topic: into.topic.clone(),
+        key,
+        value,
+        timestamp,
+    })
+}
+
+/// Serializes with a fresh copy of `layout`, which looks up its schema again. The original lives as long as the node,
+/// so it may not know about schemas registered since the last insert.
+fn encode_with_current_schema(
+    pos: usize,
+    layout: &SerdeLayout,
+    values: &[Value],
+) -> Result<Option<Vec<u8>>> {
+    let fresh = layout.with_columns(layout.columns.clone());
+    fresh
+        .encode_for_topic(values)
+        .or_else(|reason| error_at(pos, reason))
 }

@@ -131,11 +131,13 @@ impl Catalog {
         }
 
         let source = self.sources.get(name)?;
-        Some(match () {
-            () if source.is_view => RelationKind::MaterializedView,
-            () if source.is_table => RelationKind::Table,
-            () => RelationKind::Stream,
-        })
+        if source.is_view {
+            Some(RelationKind::MaterializedView)
+        } else if source.is_table {
+            Some(RelationKind::Table)
+        } else {
+            Some(RelationKind::Stream)
+        }
     }
 
     /// Returns the views that read the relation `name`, directly or through other views.
@@ -145,23 +147,33 @@ impl Catalog {
         let mut pending = vec![name];
 
         while let Some(input) = pending.pop() {
-            let plain = self.plain_views().filter(|view| view.reads(input));
-            let materialized = self
-                .materialized_inputs
-                .iter()
-                .filter(|(_, inputs)| inputs.iter().any(|known| known == input));
-            let readers = plain
-                .map(|view| &view.name)
-                .chain(materialized.map(|(reader, _)| reader));
-
-            for reader in readers {
-                if reader != name && dependents.insert(reader.clone()) {
+            for reader in self.direct_readers(input) {
+                if reader != name && !dependents.contains(reader) {
+                    dependents.insert(reader.to_owned());
                     pending.push(reader);
                 }
             }
         }
 
         dependents
+    }
+
+    /// Returns the plain and materialized views whose queries name the relation `input`.
+    fn direct_readers(&self, input: &str) -> Vec<&str> {
+        let mut readers = Vec::new();
+
+        for view in self.plain_views() {
+            if view.reads(input) {
+                readers.push(view.name.as_str());
+            }
+        }
+        for (reader, inputs) in &self.materialized_inputs {
+            if inputs.iter().any(|name| name == input) {
+                readers.push(reader.as_str());
+            }
+        }
+
+        readers
     }
 
     pub(super) fn drop_relation(&mut self, statement: &DropRelation) -> Result<StatementOutcome> {
@@ -223,45 +235,43 @@ impl Catalog {
         let DropRelation { name, kind, .. } = statement;
         let is_ksql = matches!(kind, RelationKind::Stream | RelationKind::Table);
 
-        let found = if is_ksql {
+        let stored = if is_ksql {
             self.kind_of(&name.text).map(|_| name.text.clone())
         } else {
             self.find_relation(&name.text)
         };
-        let Some(found) = found else {
-            return match () {
-                () if statement.if_exists => Ok(None),
+        let Some(stored) = stored else {
+            if statement.if_exists {
+                return Ok(None);
+            }
+            if is_ksql {
                 // The name may be that of a topic, from which the caller can infer a stream.
-                () if is_ksql => self.lookup_source(name).map(|_| None),
-                () => {
-                    let kind = kind.to_string().to_lowercase();
-                    coded_error_at(
-                        "42P01",
-                        name.position,
-                        format!("{kind} {} does not exist", name.text),
-                    )
-                }
-            };
+                return self.lookup_source(name).map(|_| None);
+            }
+
+            let kind = kind.to_string().to_lowercase();
+            let message = format!("{kind} {} does not exist", name.text);
+            return coded_error_at("42P01", name.position, message);
         };
 
-        let actual = self.kind_of(&found).expect("the relation should exist");
-        let ksql_kind = self
-            .sources
-            .get(&found)
-            .map(|source| match source.is_table {
-                true => RelationKind::Table,
-                false => RelationKind::Stream,
-            });
-        if *kind != actual && Some(*kind) != ksql_kind {
-            let problem = match is_ksql {
-                true => format!("is a {actual}"),
-                false => format!("is not a {}", kind.to_string().to_lowercase()),
-            };
-            let message = format!("{found} {problem}; use DROP {actual} {found}");
-            return coded_error_at("42809", name.position, message);
+        // A materialized view can also be dropped as the stream or table that holds its rows.
+        let actual = self.kind_of(&stored).expect("the relation should exist");
+        let matches_ksql_kind = match self.sources.get(&stored) {
+            Some(source) if source.is_table => *kind == RelationKind::Table,
+            Some(_) => *kind == RelationKind::Stream,
+            None => false,
+        };
+        if *kind == actual || matches_ksql_kind {
+            return Ok(Some(stored));
         }
 
-        Ok(Some(found))
+        let problem = if is_ksql {
+            format!("is a {actual}")
+        } else {
+            format!("is not a {}", kind.to_string().to_lowercase())
+        };
+        let message = format!("{stored} {problem}; use DROP {actual} {stored}");
+        coded_error_at("42809", name.position, message)
     }
 
     /// Returns the topic of a new materialized view: `preferred`, with a number if another view has that topic, which

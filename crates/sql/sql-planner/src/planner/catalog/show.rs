@@ -7,96 +7,27 @@ use crate::functions;
 use crate::names::Identifier;
 use crate::source::{DeclaredColumn, Source};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 impl Catalog {
     pub(super) fn show(&self, object_type: &Identifier) -> Result<StatementOutcome> {
-        let text = |text: &str| text.to_owned();
-        let sources = |is_table: bool| {
-            let row = |source: &Arc<Source>| {
-                vec![
-                    source.name.clone(),
-                    source.topic.clone(),
-                    text(source.key.format.name()),
-                    text(source.value.format.name()),
-                ]
-            };
-            let rows = self
-                .sources
-                .values()
-                .filter(|source| source.is_table == is_table)
-                .map(row)
-                .collect();
-            let listing_kind = if is_table {
-                ListingKind::Tables
-            } else {
-                ListingKind::Streams
-            };
-            Ok(StatementOutcome::Table {
-                listing_kind,
-                columns: vec!["Name", "Topic", "Key format", "Value format"],
-                rows,
-            })
-        };
-        let pairs = |listing_kind: ListingKind,
-                     columns: Vec<&'static str>,
-                     contents: &BTreeMap<String, String>| {
-            let rows = contents
-                .iter()
-                .map(|(name, value)| vec![name.clone(), value.clone()])
-                .collect();
-            Ok(StatementOutcome::Table {
-                listing_kind,
-                columns,
-                rows,
-            })
-        };
         match object_type.text.as_str() {
-            "STREAMS" => sources(false),
-            "TABLES" => sources(true),
+            "STREAMS" => Ok(self.show_sources(ListingKind::Streams)),
+            "TABLES" => Ok(self.show_sources(ListingKind::Tables)),
             "VIEWS" => Ok(self.show_views()),
             "TOPICS" => Ok(StatementOutcome::Topics),
             "QUERIES" => Ok(StatementOutcome::Queries),
-            "TYPES" => {
-                let rows = self
-                    .types
-                    .iter()
-                    .map(|(name, contents)| vec![name.clone(), contents.to_string()])
-                    .collect();
-                Ok(StatementOutcome::Table {
-                    listing_kind: ListingKind::Types,
-                    columns: vec!["Type", "Is"],
-                    rows,
-                })
-            }
-            "PROPERTIES" => pairs(
+            "TYPES" => Ok(list_pairs(ListingKind::Types, ["Type", "Is"], &self.types)),
+            "PROPERTIES" => Ok(list_pairs(
                 ListingKind::Settings,
-                vec!["Setting", "Value"],
+                ["Setting", "Value"],
                 &self.settings,
-            ),
-            "VARIABLES" => pairs(
+            )),
+            "VARIABLES" => Ok(list_pairs(
                 ListingKind::Variables,
-                vec!["Variable", "Value"],
+                ["Variable", "Value"],
                 &self.variables,
-            ),
-            "FUNCTIONS" => {
-                let scalars = functions::FUNCTIONS_BY_CATEGORY
-                    .iter()
-                    .flat_map(|all| all.iter().map(|one| (one.name, one.description)));
-                let aggregates = crate::aggregates::ALL_AGGREGATES
-                    .iter()
-                    .map(|one| (one.name, one.description));
-                let mut rows: Vec<Vec<String>> = scalars
-                    .chain(aggregates)
-                    .map(|(name, object_type)| vec![text(name), text(object_type)])
-                    .collect();
-                rows.sort();
-                Ok(StatementOutcome::Table {
-                    listing_kind: ListingKind::Functions,
-                    columns: vec!["Function", "Gives"],
-                    rows,
-                })
-            }
+            )),
+            "FUNCTIONS" => Ok(show_functions()),
             other => error_at(
                 object_type.position,
                 format!(
@@ -106,47 +37,44 @@ impl Catalog {
         }
     }
 
-    pub(super) fn describe(
-        &self,
-        name: &Identifier,
-        is_function: bool,
-    ) -> Result<StatementOutcome> {
-        if is_function {
-            let Some(function) = functions::find(&name.text) else {
-                return error_at(
-                    name.position,
-                    format!("function {} does not exist", name.text),
-                );
-            };
-            return Ok(StatementOutcome::Done(format!(
-                "{}: {}",
-                function.usage(),
-                function.description
-            )));
+    /// Lists the tables if `listing_kind` is [`ListingKind::Tables`], and the streams otherwise.
+    fn show_sources(&self, listing_kind: ListingKind) -> StatementOutcome {
+        let lists_tables = listing_kind == ListingKind::Tables;
+
+        let mut rows = Vec::new();
+        for source in self.sources.values() {
+            if source.is_table == lists_tables {
+                rows.push(vec![
+                    source.name.clone(),
+                    source.topic.clone(),
+                    source.key.format.name().to_owned(),
+                    source.value.format.name().to_owned(),
+                ]);
+            }
         }
+
+        StatementOutcome::Table {
+            listing_kind,
+            columns: vec!["Name", "Topic", "Key format", "Value format"],
+            rows,
+        }
+    }
+
+    /// Lists the columns of a stream, table or view.
+    pub(super) fn describe_relation(&self, name: &Identifier) -> Result<StatementOutcome> {
         if let Some(view) = self.find_plain_view(&name.text) {
             return Ok(super::relations::describe_plain_view(view));
         }
 
         let source = self.lookup_source(name)?;
-        let row = |column: &DeclaredColumn| {
-            let role = match &column.role {
-                DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey if source.is_table => {
-                    "primary key".to_owned()
-                }
-                DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey => "key".to_owned(),
-                DeclaredColumnRole::Value => String::new(),
-                DeclaredColumnRole::Headers => "headers".to_owned(),
-                DeclaredColumnRole::Header(name) => format!("header {name}"),
-            };
-            vec![column.name.clone(), column.data_type.to_string(), role]
-        };
-        let (listing_kind, rows) = (
-            ListingKind::Columns(source.name.clone()),
-            source.columns.iter().map(row).collect(),
-        );
+        let rows = source
+            .columns
+            .iter()
+            .map(|column| describe_column(source, column))
+            .collect();
+
         Ok(StatementOutcome::Table {
-            listing_kind,
+            listing_kind: ListingKind::Columns(source.name.clone()),
             columns: vec!["Column", "Type", ""],
             rows,
         })
@@ -164,9 +92,77 @@ impl Catalog {
             }
             _ => return error_at(0, "only a query can be explained; use EXPLAIN SELECT .."),
         };
+
         match topology {
             Ok(topology) => Ok(StatementOutcome::Done(format!("{plan}\n{topology}"))),
             Err(invalid) => error_at(0, invalid.to_string()),
         }
     }
+}
+
+/// Lists each entry of `pairs` as a row of its name and its value.
+fn list_pairs(
+    listing_kind: ListingKind,
+    columns: [&'static str; 2],
+    pairs: &BTreeMap<String, impl ToString>,
+) -> StatementOutcome {
+    let rows = pairs
+        .iter()
+        .map(|(name, value)| vec![name.clone(), value.to_string()])
+        .collect();
+
+    StatementOutcome::Table {
+        listing_kind,
+        columns: columns.to_vec(),
+        rows,
+    }
+}
+
+fn show_functions() -> StatementOutcome {
+    let row = |name: &str, description: &str| vec![name.to_owned(), description.to_owned()];
+
+    let mut rows = Vec::new();
+    for function in functions::FUNCTIONS_BY_CATEGORY
+        .iter()
+        .flat_map(|category| category.iter())
+    {
+        rows.push(row(function.name, function.description));
+    }
+    for aggregate in crate::aggregates::ALL_AGGREGATES {
+        rows.push(row(aggregate.name, aggregate.description));
+    }
+    rows.sort();
+
+    StatementOutcome::Table {
+        listing_kind: ListingKind::Functions,
+        columns: vec!["Function", "Gives"],
+        rows,
+    }
+}
+
+pub(super) fn describe_function(name: &Identifier) -> Result<StatementOutcome> {
+    let Some(function) = functions::find(&name.text) else {
+        return error_at(
+            name.position,
+            format!("function {} does not exist", name.text),
+        );
+    };
+
+    let description = format!("{}: {}", function.usage(), function.description);
+    Ok(StatementOutcome::Done(description))
+}
+
+/// Returns the name, type and role of a column of `source`.
+fn describe_column(source: &Source, column: &DeclaredColumn) -> Vec<String> {
+    let role = match &column.role {
+        DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey if source.is_table => {
+            "primary key".to_owned()
+        }
+        DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey => "key".to_owned(),
+        DeclaredColumnRole::Value => String::new(),
+        DeclaredColumnRole::Headers => "headers".to_owned(),
+        DeclaredColumnRole::Header(name) => format!("header {name}"),
+    };
+
+    vec![column.name.clone(), column.data_type.to_string(), role]
 }

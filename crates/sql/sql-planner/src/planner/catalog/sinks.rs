@@ -6,7 +6,7 @@ use crate::cast::is_implicit_cast;
 use crate::compile::cast_to;
 use crate::error::{Result, error_at};
 use crate::expr::Expr;
-use crate::formats::{Format, KeyOrValue};
+use crate::formats::{Format, KeyOrValue, SerdeLayout};
 use crate::names::Identifier;
 use crate::planner::plan::{Plan, key_format};
 use crate::planner::query::{OutputKey, PersistentQuery, ResultWriter};
@@ -24,13 +24,18 @@ impl Catalog {
                 "ORDER BY and LIMIT are not allowed in a persistent query, whose output is unbounded",
             );
         }
+
         let plan = self.plan(select, true)?;
+
         // Earlier versions ignored RETENTION, and their stored queries must keep running.
-        if let Some(window) = find_nested_retention(&plan.relation).filter(|_| !self.is_restoring) {
+        if !self.is_restoring
+            && let Some(window) = find_nested_retention(&plan.relation)
+        {
             let message = "RETENTION sets the retention of a result topic, which a subquery does not have; remove it, or \
                            set RETENTION_MS for the outer query";
             return error_at(window.pos, message);
         }
+
         if plan.relation.has_stream_table_union() {
             let fix = "the queries in a UNION must be all streams or all tables (GROUP BY turns a stream into a table)";
             return error_at(
@@ -38,6 +43,7 @@ impl Catalog {
                 format!("a topic cannot hold both stream events and table rows; {fix}"),
             );
         }
+
         Ok(plan)
     }
 
@@ -47,49 +53,20 @@ impl Catalog {
         select: &Select,
         text: &str,
     ) -> Result<StatementOutcome> {
-        let plan = self.plan_persistent(select)?;
-        let name = &create.name;
-        match (create.is_table, plan.is_table()) {
-            (true, false) => {
-                let hint = "use CREATE STREAM, or add GROUP BY to produce a table";
-                return error_at(
-                    name.position,
-                    format!("this query produces a stream of events, not table rows; {hint}"),
-                );
-            }
-            (false, true) => {
-                return error_at(
-                    name.position,
-                    "this query produces a table, not a stream; use CREATE TABLE",
-                );
-            }
-            _ => {}
-        }
-        let is_one_table =
-            create.is_table && matches!(plan.relation.node, RelationNode::Source(..));
-        if is_one_table && plan.relation.window.is_some() && plan.group.is_none() {
-            return error_at(
-                name.position,
-                "cannot create a table directly from a windowed table; declare a stream on the windowed table's topic with CREATE STREAM and query that instead",
-            );
-        }
+        let mut plan = self.plan_persistent(select)?;
+        check_result_kind(create, &plan)?;
+
         if self.should_keep_existing(create)? {
-            return Ok(StatementOutcome::Done(format!(
-                "{} already exists",
-                name.text
-            )));
+            let message = format!("{} already exists", create.name.text);
+            return Ok(StatementOutcome::Done(message));
         }
-        let (created, plan, writer) = self.derive_sink(create, select, plan)?;
+
+        let (created, writer) = self.derive_sink(create, select, &mut plan)?;
         let into = self.register_source(create, created)?;
-        Ok(StatementOutcome::StartPersistentQuery(Arc::new(
-            PersistentQuery::new(
-                if create.is_table { "CTAS" } else { "CSAS" },
-                text,
-                plan,
-                into,
-                writer,
-            ),
-        )))
+
+        let kind = if create.is_table { "CTAS" } else { "CSAS" };
+        let query = PersistentQuery::new(kind, text, plan, into, writer);
+        Ok(StatementOutcome::StartPersistentQuery(Arc::new(query)))
     }
 
     /// Derives a query's output stream or table and the writer for its records.
@@ -97,75 +74,36 @@ impl Catalog {
         &self,
         create: &CreateHeader,
         select: &Select,
-        mut plan: Plan,
-    ) -> Result<(Source, Plan, ResultWriter)> {
-        let (name, defaults) = (&create.name, self.format_defaults()?);
+        plan: &mut Plan,
+    ) -> Result<(Source, ResultWriter)> {
+        let name = &create.name;
+        let defaults = self.format_defaults()?;
         let options = WithClauseOptions::new(name.position, &create.settings)?;
-        let key_indexes = sink_key_indexes(&plan, select.pos)?;
-        let first = plan.relation.first_source.clone();
-        let column = |role: DeclaredColumnRole| {
-            move |column: &crate::planner::plan::ResultColumn| DeclaredColumn {
-                name: column.name.clone(),
-                data_type: column.value.ty.clone(),
-                role: role.clone(),
-            }
-        };
-        let is_value = |at: &usize| !key_indexes.contains(at);
-        let values: Vec<usize> = (0..plan.columns.len()).filter(is_value).collect();
-        if values.is_empty() {
+
+        let key_indexes = sink_key_indexes(plan, select.pos)?;
+        let value_indexes = value_indexes(plan, &key_indexes);
+        if value_indexes.is_empty() {
             let message = "the result has no value columns; select a non-key column, or copy the key into the value with AS_VALUE(..)";
             return error_at(select.pos, message);
         }
-        let keys = key_indexes
-            .iter()
-            .map(|at| &plan.columns[*at])
-            .map(column(DeclaredColumnRole::Key));
-        let keys = keys.chain(
-            (create.is_table && key_indexes.is_empty()).then(|| generated_key_column(&plan)),
-        );
-        let columns: Vec<DeclaredColumn> = keys
-            .chain(
-                values
-                    .iter()
-                    .map(|at| &plan.columns[*at])
-                    .map(column(DeclaredColumnRole::Value)),
-            )
-            .collect();
-        let key_format = sink_key_format(create, &plan, &key_indexes, &options, &defaults)?;
-        let window = plan.windowing().filter(|_| !key_indexes.is_empty());
-        let value_format = match (options.parse_format(false)?, first.value.format) {
-            (Some(format), _) => format.check_registry(options.pos, defaults.registry.is_some())?,
-            (None, format) => options.apply_delimiter(format, "VALUE_DELIMITER")?,
-        };
-        let topic = options.string_option("KAFKA_TOPIC").map_or_else(
-            || {
-                format!(
-                    "{}{}",
-                    self.setting_value("ksql.output.topic.name.prefix")
-                        .unwrap_or_default(),
-                    name.text
-                )
-            },
-            str::to_owned,
-        );
+        let columns = sink_columns(create, plan, &key_indexes, &value_indexes);
+
+        let key_format = sink_key_format(create, plan, &key_indexes, &options, &defaults)?;
+        let value_format = sink_value_format(plan, &options, &defaults)?;
+        let topic = self.sink_topic(&name.text, &options);
         let (key, value) =
             defaults.key_and_value_layouts(&options, &topic, key_format, value_format, &columns)?;
-        for (side, layout) in [(KeyOrValue::Key, &key), (KeyOrValue::Value, &value)] {
-            layout.check_writable(name.position)?;
-            if let Some(registry) = defaults.registry_for_inference() {
-                SchemaSubject {
-                    registry,
-                    options: &options,
-                    topic: &topic,
-                    side,
-                    format: layout.format,
-                }
-                .check_matches_schema(layout)?;
-            }
-        }
+        check_sink_layouts(name.position, &topic, &key, &value, &options, &defaults)?;
+
+        // The window is a suffix of the key, so it is lost unless the key is selected.
+        let window = if key_indexes.is_empty() {
+            None
+        } else {
+            plan.windowing()
+        };
         let is_compacted = create.is_table && window.is_none();
         let mut topic_settings = options.topic_settings(is_compacted)?;
-        match result_retention_ms(&plan, is_compacted, topic_settings.retention_ms) {
+        match result_retention_ms(plan, is_compacted, topic_settings.retention_ms) {
             Ok(retention_ms) => topic_settings.retention_ms = retention_ms,
             Err(_) if self.is_restoring => {}
             Err(error) => return Err(error),
@@ -186,8 +124,18 @@ impl Catalog {
             value,
             window,
         };
-        let writer = create_sink_writer(&mut plan, &source, &key_indexes, &values);
-        Ok((source, plan, writer))
+        let writer = create_sink_writer(plan, &source, &key_indexes, &value_indexes);
+        Ok((source, writer))
+    }
+
+    /// Returns the topic of the output stream or table `name`.
+    fn sink_topic(&self, name: &str, options: &WithClauseOptions) -> String {
+        if let Some(topic) = options.string_option("KAFKA_TOPIC") {
+            return topic.to_owned();
+        }
+
+        let prefix = self.setting_value("ksql.output.topic.name.prefix");
+        format!("{}{name}", prefix.unwrap_or_default())
     }
 
     pub(super) fn execute_insert_select(
@@ -197,29 +145,8 @@ impl Catalog {
         text: &str,
     ) -> Result<StatementOutcome> {
         let into = self.lookup_writable_source(name)?;
-        if into.is_table {
-            return error_at(
-                name.position,
-                format!(
-                    "INSERT INTO .. SELECT requires a stream, but {} is a table; a table can be written by only one query",
-                    name.text
-                ),
-            );
-        }
-        if into.columns.iter().any(|column| {
-            matches!(
-                column.role,
-                DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_)
-            )
-        }) {
-            return error_at(
-                name.position,
-                format!(
-                    "{} has header columns, which a query cannot write",
-                    name.text
-                ),
-            );
-        }
+        check_insert_target(name, &into)?;
+
         let mut plan = self.plan_persistent(select)?;
         if plan.is_table() {
             return error_at(
@@ -227,41 +154,184 @@ impl Catalog {
                 "this query produces a table, which cannot be inserted into a stream",
             );
         }
+
         let key_indexes = plan.selected_key_indexes(select.pos)?;
-        let values: Vec<usize> = (0..plan.columns.len())
-            .filter(|at| !key_indexes.contains(at))
-            .collect();
-        // Cast numeric result columns to the wider types of the target stream's columns where needed.
-        for (at, target) in values.iter().zip(&into.columns[into.key_column_count()..]) {
-            let value = &mut plan.columns[*at].value;
-            if value.ty.is_number() && is_implicit_cast(&value.ty, &target.data_type) {
-                *value = cast_to(value.clone(), &target.data_type);
-            }
-        }
-        let selected = key_indexes
+        let value_indexes = value_indexes(&plan, &key_indexes);
+        widen_numbers(&mut plan, &value_indexes, &into);
+
+        let selected: Vec<(&String, &Type)> = key_indexes
             .iter()
-            .chain(&values)
-            .map(|at| (&plan.columns[*at].name, &plan.columns[*at].value.ty));
-        let target = into
+            .chain(&value_indexes)
+            .map(|index| (&plan.columns[*index].name, &plan.columns[*index].value.ty))
+            .collect();
+        let target: Vec<(&String, &Type)> = into
             .columns
             .iter()
-            .map(|column| (&column.name, &column.data_type));
-        if key_indexes.len() != into.key_column_count() || !selected.clone().eq(target) {
-            let selected: Vec<String> = selected.map(|(name, ty)| format!("{name} {ty}")).collect();
-            return error_at(
-                select.pos,
-                format!(
-                    "schema mismatch: {} has {}, but the query produces {}",
-                    name.text,
-                    into.format_columns(),
-                    selected.join(", ")
-                ),
-            );
+            .map(|column| (&column.name, &column.data_type))
+            .collect();
+        if key_indexes.len() != into.key_column_count() || selected != target {
+            return schema_mismatch(select.pos, name, &into, &selected);
         }
-        let writer = create_sink_writer(&mut plan, &into, &key_indexes, &values);
-        Ok(StatementOutcome::StartPersistentQuery(Arc::new(
-            PersistentQuery::new("INSERTQUERY", text, plan, into, writer),
-        )))
+
+        let writer = create_sink_writer(&mut plan, &into, &key_indexes, &value_indexes);
+        let query = PersistentQuery::new("INSERTQUERY", text, plan, into, writer);
+        Ok(StatementOutcome::StartPersistentQuery(Arc::new(query)))
+    }
+}
+
+/// Checks that the statement can create the stream or table that it names from the plan's result.
+fn check_result_kind(create: &CreateHeader, plan: &Plan) -> Result<()> {
+    let name = &create.name;
+
+    if create.is_table && !plan.is_table() {
+        let hint = "use CREATE STREAM, or add GROUP BY to produce a table";
+        return error_at(
+            name.position,
+            format!("this query produces a stream of events, not table rows; {hint}"),
+        );
+    }
+    if !create.is_table && plan.is_table() {
+        return error_at(
+            name.position,
+            "this query produces a table, not a stream; use CREATE TABLE",
+        );
+    }
+
+    let reads_one_source = matches!(plan.relation.node, RelationNode::Source(..));
+    let copies_windows = plan.relation.window.is_some() && plan.group.is_none();
+    if create.is_table && reads_one_source && copies_windows {
+        let message = "cannot create a table directly from a windowed table; declare a stream on the windowed table's \
+                       topic with CREATE STREAM and query that instead";
+        return error_at(name.position, message);
+    }
+
+    Ok(())
+}
+
+/// Checks that a query can insert into `into`, which the statement refers to as `name`.
+fn check_insert_target(name: &Identifier, into: &Source) -> Result<()> {
+    let Identifier { text, position } = name;
+
+    if into.is_table {
+        let message = format!(
+            "INSERT INTO .. SELECT requires a stream, but {text} is a table; a table can be written by only one query"
+        );
+        return error_at(*position, message);
+    }
+
+    if (0..into.columns.len()).any(|index| into.is_header_column(index)) {
+        let message = format!("{text} has header columns, which a query cannot write");
+        return error_at(*position, message);
+    }
+
+    Ok(())
+}
+
+/// Casts numeric result columns to the wider types of the target stream's columns where needed.
+fn widen_numbers(plan: &mut Plan, value_indexes: &[usize], into: &Source) {
+    let targets = &into.columns[into.key_column_count()..];
+
+    for (index, target) in value_indexes.iter().zip(targets) {
+        let value = &mut plan.columns[*index].value;
+        if value.ty.is_number() && is_implicit_cast(&value.ty, &target.data_type) {
+            *value = cast_to(value.clone(), &target.data_type);
+        }
+    }
+}
+
+/// Returns the error for a query whose `selected` columns differ from those of the stream `into`.
+fn schema_mismatch<T>(
+    pos: usize,
+    name: &Identifier,
+    into: &Source,
+    selected: &[(&String, &Type)],
+) -> Result<T> {
+    let selected: Vec<String> = selected
+        .iter()
+        .map(|(column, ty)| format!("{column} {ty}"))
+        .collect();
+
+    let message = format!(
+        "schema mismatch: {} has {}, but the query produces {}",
+        name.text,
+        into.format_columns(),
+        selected.join(", ")
+    );
+    error_at(pos, message)
+}
+
+/// Returns the indexes of the result columns that are not in the key.
+fn value_indexes(plan: &Plan, key_indexes: &[usize]) -> Vec<usize> {
+    (0..plan.columns.len())
+        .filter(|index| !key_indexes.contains(index))
+        .collect()
+}
+
+/// Returns the columns of the output: first the key columns, then the value columns.
+fn sink_columns(
+    create: &CreateHeader,
+    plan: &Plan,
+    key_indexes: &[usize],
+    value_indexes: &[usize],
+) -> Vec<DeclaredColumn> {
+    let declare = |index: usize, role: DeclaredColumnRole| DeclaredColumn {
+        name: plan.columns[index].name.clone(),
+        data_type: plan.columns[index].value.ty.clone(),
+        role,
+    };
+
+    let mut columns = Vec::new();
+    for index in key_indexes {
+        columns.push(declare(*index, DeclaredColumnRole::Key));
+    }
+    if create.is_table && key_indexes.is_empty() {
+        columns.push(generated_key_column(plan));
+    }
+    for index in value_indexes {
+        columns.push(declare(*index, DeclaredColumnRole::Value));
+    }
+
+    columns
+}
+
+/// Checks that keys and values can be written in these layouts, and that they match the schemas of `topic`.
+pub(super) fn check_sink_layouts(
+    pos: usize,
+    topic: &str,
+    key: &SerdeLayout,
+    value: &SerdeLayout,
+    options: &WithClauseOptions,
+    defaults: &FormatDefaults,
+) -> Result<()> {
+    for (side, layout) in [(KeyOrValue::Key, key), (KeyOrValue::Value, value)] {
+        layout.check_writable(pos)?;
+
+        if let Some(registry) = defaults.registry_for_inference() {
+            let subject = SchemaSubject {
+                registry,
+                options,
+                topic,
+                side,
+                format: layout.format,
+            };
+            subject.check_matches_schema(layout)?;
+        }
+    }
+
+    Ok(())
+}
+
+/// Returns the value format that `options` set, or else that of the query's first source.
+fn sink_value_format(
+    plan: &Plan,
+    options: &WithClauseOptions,
+    defaults: &FormatDefaults,
+) -> Result<Format> {
+    let source_format = plan.relation.first_source.value.format;
+
+    match options.parse_format(false)? {
+        Some(format) => format.check_registry(options.pos, defaults.registry.is_some()),
+        None => options.apply_delimiter(source_format, "VALUE_DELIMITER"),
     }
 }
 
@@ -344,6 +414,7 @@ fn generated_key_column(plan: &Plan) -> DeclaredColumn {
     }
 }
 
+/// Returns the key format that `options` set, or else one that is derived from the query.
 fn sink_key_format(
     create: &CreateHeader,
     plan: &Plan,
@@ -354,6 +425,7 @@ fn sink_key_format(
     let has_no_key = key_indexes.is_empty() && !create.is_table;
     // The keys of rankings can have several columns and contain `NULL`, which JSON can represent.
     let needs_json = plan.result_key().format == Format::Json && plan.relation.has_ranking();
+
     match options.parse_format(true)? {
         Some(Format::None) if has_no_key => Ok(Format::None),
         Some(format) if has_no_key && options.string_option("KEY_FORMAT").is_some() => {
@@ -377,37 +449,30 @@ fn create_sink_writer(
     plan: &mut Plan,
     into: &Source,
     key_indexes: &[usize],
-    values: &[usize],
+    value_indexes: &[usize],
 ) -> ResultWriter {
-    let values: Vec<Expr> = values
+    let values: Vec<Expr> = value_indexes
         .iter()
-        .map(|at| plan.columns[*at].value.clone())
+        .map(|index| plan.columns[*index].value.clone())
         .collect();
-    let time = into.time.as_ref().and_then(|time| {
-        let column = plan
+    let mut evaluated = values.clone();
+
+    let mut time = None;
+    if let Some(time_column) = &into.time
+        && let Some(column) = plan
             .columns
             .iter()
-            .find(|column| column.name == time.name)?;
-        Some((column.value.clone(), time.clone()))
-    });
-    let from = plan.result_key();
-    let is_same =
-        from.format == into.key.format && (from.format != Format::Json || key_indexes.len() == 1);
-    let key = match &plan.partition {
-        _ if key_indexes.is_empty() && into.is_table => OutputKey::Generated(into.key.clone()),
-        _ if key_indexes.is_empty() => OutputKey::None,
-        Some(by) => OutputKey::Computed(into.key.clone(), by.clone()),
-        None if is_same => OutputKey::Unchanged,
-        None => OutputKey::Converted(from.clone(), into.key.clone()),
-    };
-    let (keys, window) = (plan.result_keys(), plan.windowing());
-    plan.mark_used_columns(
-        values
-            .iter()
-            .chain(time.iter().map(|(column, _)| column))
-            .cloned()
-            .collect(),
-    );
+            .find(|column| column.name == time_column.name)
+    {
+        evaluated.push(column.value.clone());
+        time = Some((column.value.clone(), time_column.clone()));
+    }
+
+    let key = output_key(plan, into, key_indexes.len());
+    let keys = plan.result_keys();
+    let window = plan.windowing();
+    plan.mark_used_columns(evaluated);
+
     ResultWriter {
         key,
         values,
@@ -415,5 +480,29 @@ fn create_sink_writer(
         time,
         keys,
         window,
+    }
+}
+
+/// Decides how the keys of `into` are produced from a plan that selects `key_count` key columns.
+fn output_key(plan: &Plan, into: &Source, key_count: usize) -> OutputKey {
+    if key_count == 0 {
+        return if into.is_table {
+            OutputKey::Generated(into.key.clone())
+        } else {
+            OutputKey::None
+        };
+    }
+
+    if let Some(key_exprs) = &plan.partition {
+        return OutputKey::Computed(into.key.clone(), key_exprs.clone());
+    }
+
+    // A JSON key with several columns contains their names, which the query may have changed.
+    let from = plan.result_key();
+    let contains_names = from.format == Format::Json && key_count > 1;
+    if from.format == into.key.format && !contains_names {
+        OutputKey::Unchanged
+    } else {
+        OutputKey::Converted(from.clone(), into.key.clone())
     }
 }

@@ -6,6 +6,15 @@ use std::collections::BTreeMap;
 use streams_dsl::{IdlePartitions, InputPartitionId, PartitionTime, TaskError};
 use types::Timestamp;
 
+/// The event time before any record has been processed.
+const NO_EVENT_TIME: i64 = -1;
+
+/// The time of a partition of which no record has been processed.
+const UNREAD_PARTITION: PartitionTime = PartitionTime {
+    event_time: NO_EVENT_TIME,
+    is_caught_up: false,
+};
+
 pub(super) struct EventTime {
     /// Returns the wall-clock time in milliseconds since the Unix epoch.
     clock: fn() -> i64,
@@ -25,24 +34,17 @@ impl LocalQueryRunner {
         partitions: impl IntoIterator<Item = (usize, i32)>,
         clock: fn() -> i64,
     ) {
-        let timed = partitions
+        let partitions: BTreeMap<InputPartitionId, PartitionTime> = partitions
             .into_iter()
-            .filter(|(topic, _)| self.topology.drives_event_time(*topic));
-        let partitions: BTreeMap<InputPartitionId, PartitionTime> = timed
-            .map(|id| {
-                (
-                    id,
-                    PartitionTime {
-                        event_time: -1,
-                        is_caught_up: false,
-                    },
-                )
-            })
+            .filter(|(topic, _)| self.topology.drives_event_time(*topic))
+            .map(|id| (id, UNREAD_PARTITION))
             .collect();
+
         let is_single_partition = partitions.len() <= 1;
-        self.tasks
-            .iter_mut()
-            .for_each(|task| task.track_event_time(is_single_partition));
+        for task in &mut self.tasks {
+            task.track_event_time(is_single_partition);
+        }
+
         let windowed_tasks = if is_single_partition {
             Vec::new()
         } else {
@@ -59,24 +61,22 @@ impl LocalQueryRunner {
     /// Tracks event time for a partition that was added after [`LocalQueryRunner::track_event_time`]. Windows that have
     /// closed stay closed.
     pub fn track_added_partition(&mut self, topic: usize, partition: i32) {
-        let is_timed = self.topology.drives_event_time(topic);
-        let Some(time) = self.event_time.as_mut().filter(|_| is_timed) else {
+        if !self.topology.drives_event_time(topic) {
+            return;
+        }
+        let Some(time) = &mut self.event_time else {
             return;
         };
+
         if time.partitions.len() == 1 {
             // From now on, windows wait for the watermark. Each task keeps the time that it has reached.
             time.windowed_tasks = self.topology.windowed_subtopologies();
-            self.tasks
-                .iter_mut()
-                .for_each(|task| task.track_event_time(false));
+            for task in &mut self.tasks {
+                task.track_event_time(false);
+            }
         }
-        time.partitions.insert(
-            (topic, partition),
-            PartitionTime {
-                event_time: -1,
-                is_caught_up: false,
-            },
-        );
+
+        time.partitions.insert((topic, partition), UNREAD_PARTITION);
     }
 
     /// Returns whether windows close only in [`LocalQueryRunner::advance_watermark`]. If so, call that method about
@@ -100,28 +100,26 @@ impl LocalQueryRunner {
         found: &mut impl FnMut(ResultUpdate),
     ) -> Result<(), TaskError> {
         let now = self.wall_clock();
-        let Some(time) = self
-            .event_time
-            .as_mut()
-            .filter(|time| !time.windowed_tasks.is_empty())
-        else {
+        let Some(time) = &mut self.event_time else {
             return Ok(());
         };
-        time.partitions
-            .iter_mut()
-            .for_each(|(id, partition)| partition.is_caught_up = is_caught_up(id.0, id.1));
-        let watermark = time
-            .idle
-            .watermarks(&time.partitions, now.0)
-            .into_values()
-            .min()
-            .unwrap_or(-1);
+        if time.windowed_tasks.is_empty() {
+            return Ok(());
+        }
+
+        for ((topic, partition), partition_time) in &mut time.partitions {
+            partition_time.is_caught_up = is_caught_up(*topic, *partition);
+        }
+        let watermarks = time.idle.watermarks(&time.partitions, now.0);
+        let watermark = watermarks.into_values().min().unwrap_or(NO_EVENT_TIME);
+
         for (id, delay_ms) in time.windowed_tasks.clone() {
             let watermark = Timestamp(watermark.saturating_sub(delay_ms));
             self.tasks[id].advance_watermark(&self.global_stores, watermark, now)?;
             self.drain_task_output(id, found);
             self.process_in_transit(found)?;
         }
+
         Ok(())
     }
 
@@ -132,14 +130,17 @@ impl LocalQueryRunner {
 
     /// Advances the event time of a partition after one of its records has been processed.
     pub(super) fn observe_event_time(&mut self, topic: usize, partition: i32) {
-        let task = self.task_by_topic.get(topic).copied().flatten();
-        if let Some(Timestamp(seen)) = task.and_then(|id| self.tasks[id].take_event_time())
-            && let Some(known) = self
-                .event_time
-                .as_mut()
-                .and_then(|time| time.partitions.get_mut(&(topic, partition)))
+        let Some(id) = self.task_by_topic.get(topic).copied().flatten() else {
+            return;
+        };
+        let Some(Timestamp(seen)) = self.tasks[id].take_event_time() else {
+            return;
+        };
+
+        if let Some(time) = &mut self.event_time
+            && let Some(partition_time) = time.partitions.get_mut(&(topic, partition))
         {
-            known.event_time = known.event_time.max(seen);
+            partition_time.event_time = partition_time.event_time.max(seen);
         }
     }
 }

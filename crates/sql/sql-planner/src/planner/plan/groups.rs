@@ -1,8 +1,8 @@
 //! Plans `GROUP BY` and aggregate functions.
 
 use super::{
-    GroupByStep, Plan, SelectList, VALUE_INDEX_LAYOUT, VALUE_SETS_LAYOUT, empty_row,
-    position_to_index,
+    GroupByStep, Plan, SelectList, VALUE_INDEX_LAYOUT, VALUE_SETS_LAYOUT, WINDOW_BOUND_COUNT,
+    empty_row, has_column, position_to_index,
 };
 use crate::aggregates::{self, AggregateCall, ValueIndex};
 use crate::ast::{Emit, Expression, ExpressionKind as Written, Select, WindowKind};
@@ -10,25 +10,36 @@ use crate::compile::{CallResolver, Column, Compiler};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{ComparisonOp, Expr, ExprKind};
 use crate::formats::{Format, SerdeLayout};
-use crate::planner::relation::{Relation, SourceResolver};
+use crate::planner::relation::{Relation, SourceResolver, numbered_key_columns};
 use crate::source::PSEUDO_COLUMNS;
 use crate::types::Type;
 use crate::value::{Row, Value};
+use std::sync::Arc;
 
 /// Returns whether an expression contains an aggregate function.
 pub(super) fn has_aggregate(written: &Expression) -> bool {
-    let mut has = matches!(&written.kind, Written::Call { name, .. } if aggregates::find_aggregate(name).is_some());
-    written.for_each_child(&mut |part| has |= has_aggregate(part));
-    has
+    if let Written::Call { name, .. } = &written.kind
+        && aggregates::find_aggregate(name).is_some()
+    {
+        return true;
+    }
+
+    let mut is_in_child = false;
+    written.for_each_child(&mut |child| is_in_child |= has_aggregate(child));
+    is_in_child
 }
 
 impl GroupByStep {
     /// Returns the state of an empty group that has no value index.
     pub(crate) fn initial_state(&self) -> Row {
-        let state = |call: &AggregateCall| match self.has_value_sets && call.is_count_distinct() {
-            true => Value::Array([].into()),
-            false => call.initial_state(),
+        let state = |call: &AggregateCall| {
+            if self.has_value_sets && call.is_count_distinct() {
+                Value::Array([].into())
+            } else {
+                call.initial_state()
+            }
         };
+
         Row(self.aggregates.iter().map(state).collect())
     }
 }
@@ -37,28 +48,32 @@ impl Plan {
     /// Appends a description of the state store contents: columns and aggregate states.
     pub(crate) fn describe_state(&self, text: &mut String) {
         self.relation.describe_state(text);
-        if let Some(group) = &self.group {
-            let by: Vec<String> = group
-                .group_exprs
-                .iter()
-                .map(|one| one.ty.to_string())
-                .collect();
-            let calls: Vec<String> = group
-                .aggregates
-                .iter()
-                .map(AggregateCall::describe)
-                .collect();
-            text.push_str(&format!(
-                "groups by {}: {}\n",
-                by.join(", "),
-                calls.join(", ")
-            ));
-            if group.has_value_index {
-                text.push_str(VALUE_INDEX_LAYOUT);
-            }
-            if group.has_value_sets {
-                text.push_str(VALUE_SETS_LAYOUT);
-            }
+
+        let Some(group) = &self.group else {
+            return;
+        };
+
+        let key_types: Vec<String> = group
+            .group_exprs
+            .iter()
+            .map(|expr| expr.ty.to_string())
+            .collect();
+        let calls: Vec<String> = group
+            .aggregates
+            .iter()
+            .map(AggregateCall::describe)
+            .collect();
+        text.push_str(&format!(
+            "groups by {}: {}\n",
+            key_types.join(", "),
+            calls.join(", ")
+        ));
+
+        if group.has_value_index {
+            text.push_str(VALUE_INDEX_LAYOUT);
+        }
+        if group.has_value_sets {
+            text.push_str(VALUE_SETS_LAYOUT);
         }
     }
 
@@ -79,27 +94,24 @@ impl Plan {
 
     /// Returns the row that an ungrouped aggregate such as `SELECT COUNT(*)` yields for empty input.
     pub(crate) fn empty_input_row(&self) -> Option<Vec<Value>> {
-        let group = self
-            .group
-            .as_ref()
-            .filter(|group| group.group_exprs.is_empty() && group.window.is_none())?;
-        let mut row = empty_row(2);
-        row.extend(
-            group
-                .aggregates
-                .iter()
-                .map(|call| call.result(&call.initial_state())),
-        );
-        let passes = group
-            .having
-            .as_ref()
-            .is_none_or(|having| having.is_true(&row));
-        passes.then(|| {
-            self.output_exprs
-                .iter()
-                .map(|column| column.eval_or_null(&row))
-                .collect()
-        })
+        let group = self.group.as_ref()?;
+        if !group.group_exprs.is_empty() || group.window.is_some() {
+            return None;
+        }
+
+        let mut row = empty_row(WINDOW_BOUND_COUNT);
+        for call in &group.aggregates {
+            row.push(call.result(&call.initial_state()));
+        }
+
+        if let Some(having) = &group.having
+            && !having.is_true(&row)
+        {
+            return None;
+        }
+
+        let output = self.output_exprs.iter().map(|expr| expr.eval_or_null(&row));
+        Some(output.collect())
     }
 }
 
@@ -117,7 +129,7 @@ impl GroupCompiler<'_> {
     /// Returns the index of the first aggregate column in the row that represents a group. That row holds the grouping
     /// columns, then the window start and end, and then the aggregates in the order in which they are compiled.
     fn first_aggregate_index(&self) -> usize {
-        self.group_exprs.len() + 2
+        self.group_exprs.len() + WINDOW_BOUND_COUNT
     }
 
     fn compile_aggregate(
@@ -130,6 +142,7 @@ impl GroupCompiler<'_> {
         let Some(aggregate) = aggregates::find_aggregate(name) else {
             return error_at(written.pos, "this is not an aggregate function");
         };
+
         if self.is_table && !aggregate.can_retract {
             let hint = "this aggregate cannot undo a row's contribution when the row is updated";
             return error_at(
@@ -143,6 +156,7 @@ impl GroupCompiler<'_> {
                 format!("the arguments of {name} cannot contain an aggregate"),
             );
         }
+
         let arguments = arguments
             .iter()
             .map(|argument| compiler.compile(argument))
@@ -177,12 +191,13 @@ impl GroupCompiler<'_> {
     fn exclude_empty_groups(&mut self, at: usize, having: Option<Expr>) -> Result<Expr> {
         let count = AggregateCall::new(at, aggregates::COUNT_AGGREGATE, Vec::new(), None)?;
         let count = self.add_aggregate_column(count);
-        let none = Expr::literal(Value::BigInt(0), Type::BigInt);
-        let kind = ExprKind::Compare(ComparisonOp::Greater, Box::new(count), Box::new(none));
+        let zero = Expr::literal(Value::BigInt(0), Type::BigInt);
+        let kind = ExprKind::Compare(ComparisonOp::Greater, Box::new(count), Box::new(zero));
         let has_rows = Expr {
             kind,
             ty: Type::Boolean,
         };
+
         Ok(match having {
             Some(having) => Expr {
                 kind: ExprKind::And(Box::new(has_rows), Box::new(having)),
@@ -201,15 +216,44 @@ impl GroupCompiler<'_> {
             call
         };
 
-        let known = self.aggregates.iter().position(|known| *known == call);
-        let (at, ty) = (
-            known.unwrap_or(self.aggregates.len()),
-            call.input_type.clone(),
-        );
-        if known.is_none() {
-            self.aggregates.push(call);
+        let ty = call.input_type.clone();
+        let index = match self
+            .aggregates
+            .iter()
+            .position(|existing| *existing == call)
+        {
+            Some(index) => index,
+            None => {
+                self.aggregates.push(call);
+                self.aggregates.len() - 1
+            }
+        };
+
+        Expr::column(self.first_aggregate_index() + index, ty)
+    }
+
+    /// Compiles a reference to an input column that is not in `GROUP BY`. Only a window bound is allowed.
+    fn compile_ungrouped_column(
+        &self,
+        compiler: &mut Compiler<'_>,
+        written: &Expression,
+        name: &str,
+    ) -> Result<Expr> {
+        let window_bounds = &PSEUDO_COLUMNS[3..];
+        if self.has_window
+            && let Some(bound) = window_bounds.iter().position(|bound| *bound == name)
+        {
+            return Ok(Expr::column(self.group_exprs.len() + bound, Type::BigInt));
         }
-        Expr::column(self.first_aggregate_index() + at, ty)
+
+        // An unknown column is reported as such, not as an ungrouped one.
+        compiler.compile(written)?;
+
+        let message = format!(
+            "column {name} is neither grouped nor aggregated; \
+             add it to GROUP BY, or use an aggregate such as LATEST_BY_OFFSET({name})"
+        );
+        error_at(written.pos, message)
     }
 }
 
@@ -224,52 +268,34 @@ impl CallResolver for GroupCompiler<'_> {
         } = &written.kind
         {
             if aggregates::find_aggregate(name).is_some() {
-                return self
-                    .compile_aggregate(compiler, written, name, arguments)
-                    .map(Some);
+                let column = self.compile_aggregate(compiler, written, name, arguments)?;
+                return Ok(Some(column));
             }
+
             if crate::functions::find(name).is_some_and(|function| function.is_table_function) {
-                return error_at(
-                    written.pos,
-                    format!(
-                        "table function {name} cannot be applied to the result of GROUP BY; apply it in a separate query"
-                    ),
+                let message = format!(
+                    "table function {name} cannot be applied to the result of GROUP BY; apply it in a separate query"
                 );
+                return error_at(written.pos, message);
             }
         }
+
         // If the same expression appears in `GROUP BY`, compile it as a reference to that grouping column, even if the
         // expression is a literal.
-        if let Ok(found) = compiler.compile(written) {
-            if let Some(at) = self.group_exprs.iter().position(|by| *by == found) {
-                return Ok(Some(Expr::column(at, found.ty)));
+        if let Ok(compiled) = compiler.compile(written) {
+            if let Some(index) = self.group_exprs.iter().position(|expr| *expr == compiled) {
+                return Ok(Some(Expr::column(index, compiled.ty)));
             }
-            let mut is_constant = true;
-            found.for_each_column(&mut |_| is_constant = false);
-            if let ExprKind::Local(_) = found.kind {
-                return Ok(Some(found));
-            }
-            if is_constant && !matches!(written.kind, Written::Column { .. }) {
-                return Ok(None);
+            if let ExprKind::Local(_) = compiled.kind {
+                return Ok(Some(compiled));
             }
         }
+
         let Written::Column { name, .. } = &written.kind else {
             return Ok(None);
         };
-        if let Some(at) = PSEUDO_COLUMNS[3..].iter().position(|window| window == name)
-            && self.has_window
-        {
-            return Ok(Some(Expr::column(
-                self.group_exprs.len() + at,
-                Type::BigInt,
-            )));
-        }
-        compiler.compile(written)?;
-        error_at(
-            written.pos,
-            format!(
-                "column {name} is neither grouped nor aggregated; add it to GROUP BY, or use an aggregate such as LATEST_BY_OFFSET({name})"
-            ),
-        )
+        self.compile_ungrouped_column(compiler, written, name)
+            .map(Some)
     }
 }
 
@@ -287,14 +313,17 @@ pub(crate) fn compile_aggregates(
         has_window: false,
         is_table: false,
     };
+
     let mut values = Vec::new();
     for call in calls {
         let mut compiler = Compiler::new(columns, sources.types(), sources.clock());
         compiler.call_resolver = Some(&mut grouping);
         let mut value = compiler.compile(call)?;
+
         value.remove_leading_columns(grouping.first_aggregate_index());
         values.push(value);
     }
+
     Ok((grouping.aggregates, values))
 }
 
@@ -303,78 +332,76 @@ fn compile_group_by(
     sources: &dyn SourceResolver,
     select: &Select,
     relation: &Relation,
-    items: &SelectList,
+    select_list: &SelectList,
     is_persistent: bool,
 ) -> Result<Vec<Expr>> {
-    let mut by: Vec<Expr> = Vec::new();
-    // `DISTINCT` is planned as a grouping by all selected columns.
-    let all = items
-        .0
-        .iter()
-        .map(|(_, _, written)| written)
-        .filter(|_| select.distinct);
-    for one in select.group_by.iter().chain(all) {
-        let one = resolve_select_item(items, relation, one, is_persistent)?;
-        if has_aggregate(one) {
-            return error_at(one.pos, "aggregate functions are not allowed in GROUP BY");
-        }
-        let found =
-            Compiler::new(&relation.columns, sources.types(), sources.clock()).compile(one)?;
-        if by.contains(&found) {
-            return error_at(one.pos, "duplicate grouping expression");
-        }
-        by.push(found);
+    let mut written_exprs: Vec<&Expression> = select.group_by.iter().collect();
+    if select.distinct {
+        // `DISTINCT` is planned as a grouping by all selected columns.
+        written_exprs.extend(select_list.items.iter().map(|item| &item.expression));
     }
-    Ok(by)
+
+    let mut group_exprs: Vec<Expr> = Vec::new();
+    for written in written_exprs {
+        let written = resolve_select_item(select_list, relation, written, is_persistent)?;
+        if has_aggregate(written) {
+            return error_at(
+                written.pos,
+                "aggregate functions are not allowed in GROUP BY",
+            );
+        }
+
+        let mut compiler = Compiler::new(&relation.columns, sources.types(), sources.clock());
+        let expr = compiler.compile(written)?;
+        if group_exprs.contains(&expr) {
+            return error_at(written.pos, "duplicate grouping expression");
+        }
+        group_exprs.push(expr);
+    }
+
+    Ok(group_exprs)
 }
 
 /// Resolves a `GROUP BY` item that refers to a selected column by its 1-based position or its alias. An input column
 /// takes precedence over an alias. Under ksqlDB's rules, a number is a constant and aliases are unknown.
 fn resolve_select_item<'a>(
-    items: &'a SelectList,
+    select_list: &'a SelectList,
     relation: &Relation,
-    one: &'a Expression,
+    written: &'a Expression,
     has_ksqldb_rules: bool,
 ) -> Result<&'a Expression> {
-    Ok(match &one.kind {
-        _ if has_ksqldb_rules => one,
-        Written::Int(number) => &items.0[position_to_index(one.pos, *number, items.0.len())?].2,
-        Written::Column { table: None, name }
-            if relation.columns.iter().all(|column| column.name != *name) =>
-        {
-            items
-                .0
-                .iter()
-                .find(|(_, alias, _)| alias.as_ref() == Some(name))
-                .map_or(one, |(_, _, value)| value)
+    if has_ksqldb_rules {
+        return Ok(written);
+    }
+
+    let items = &select_list.items;
+    match &written.kind {
+        Written::Int(position) => {
+            let index = position_to_index(written.pos, *position, items.len())?;
+            Ok(&items[index].expression)
         }
-        _ => one,
-    })
+        Written::Column { table: None, name } if !has_column(&relation.columns, name) => {
+            let aliased = items.iter().find(|item| item.name.as_ref() == Some(name));
+            Ok(aliased.map_or(written, |item| &item.expression))
+        }
+        _ => Ok(written),
+    }
 }
 
-/// Returns whether the records are already keyed by the grouping expressions.
-fn is_keyed_by(relation: &Relation, by: &[Expr]) -> bool {
-    let is_key = |(equal, one): (&Vec<Expr>, &Expr)| equal.contains(one);
-    relation.window.is_none()
-        && !relation.is_table
-        && !by.is_empty()
-        && relation.keys.len() == by.len()
-        && relation.keys.iter().zip(by).all(is_key)
+/// Returns whether the relation is a stream whose records are already keyed by the grouping expressions.
+fn is_keyed_by(relation: &Relation, group_exprs: &[Expr]) -> bool {
+    relation.window.is_none() && !relation.is_table && relation.is_keyed_by(group_exprs)
 }
 
 /// Returns the serialization layout of the `GROUP BY` key. Uses the input's key format if that format can represent the
 /// grouping columns, and JSON otherwise.
-fn group_key_layout(at: usize, format: Format, by: &[Expr]) -> Result<SerdeLayout> {
-    let columns = by
-        .iter()
-        .enumerate()
-        .map(|(at, one)| (format!("K{at}"), one.ty.clone()))
-        .collect();
-    let mut key = SerdeLayout::for_keys(format, columns);
-    if key.format == Format::None || key.check_columns_supported(at, true).is_err() {
+fn group_key_layout(pos: usize, format: Format, group_exprs: &[Expr]) -> Result<SerdeLayout> {
+    let mut key = SerdeLayout::for_keys(format, numbered_key_columns(group_exprs));
+    if key.format == Format::None || key.check_columns_supported(pos, true).is_err() {
         key.format = Format::Json;
     }
-    key.check_columns_supported(at, true)?;
+
+    key.check_columns_supported(pos, true)?;
     Ok(key)
 }
 
@@ -392,28 +419,34 @@ fn plan_group_step(
         .window
         .as_ref()
         .is_none_or(|window| matches!(window.window_kind, WindowKind::Tumbling(_)));
-    let mut indexes = aggregates
+    let needs_index = aggregates
         .iter()
-        .filter_map(|call| call.value_index(relation.is_table));
-    let needs_index =
-        indexes.any(|index| index != ValueIndex::Distinct || sources.indexes_distinct_values());
+        .any(|call| match call.value_index(relation.is_table) {
+            Some(ValueIndex::Distinct) => sources.indexes_distinct_values(),
+            Some(ValueIndex::Min | ValueIndex::Max) => true,
+            None => false,
+        });
     let has_value_index = can_index && needs_index;
+
+    let counts_distinct = aggregates.iter().any(AggregateCall::is_count_distinct);
+    let has_value_sets = !can_index && counts_distinct && sources.has_value_sets();
+
     let keeps_null_groups = select.distinct && select.group_by.is_empty();
     let format = if keeps_null_groups {
         Format::Json
     } else {
         relation.key.format
     };
+    let key = group_key_layout(select.pos, format, &group_exprs)?;
+    let is_keyed_by_group =
+        !keeps_null_groups && !has_value_index && is_keyed_by(relation, &group_exprs);
+
     Ok(GroupByStep {
-        is_keyed_by_group: !keeps_null_groups
-            && !has_value_index
-            && is_keyed_by(relation, &group_exprs),
+        is_keyed_by_group,
         keeps_null_groups,
-        key: group_key_layout(select.pos, format, &group_exprs)?,
+        key,
         has_value_index,
-        has_value_sets: !can_index
-            && sources.has_value_sets()
-            && aggregates.iter().any(AggregateCall::is_count_distinct),
+        has_value_sets,
         window: select.window.clone(),
         emits_final: select.emit == Some(Emit::Final),
         group_exprs,
@@ -428,74 +461,89 @@ pub(super) fn plan_grouped(
     select: &Select,
     relation: Relation,
     filter: Option<Expr>,
-    items: SelectList,
+    select_list: SelectList,
     is_persistent: bool,
 ) -> Result<Plan> {
-    if let Some(one) = select.partition_by.first() {
+    if let Some(first) = select.partition_by.first() {
         let message = "PARTITION BY cannot be used in a grouped query, whose key is its grouping columns; remove PARTITION BY";
-        return error_at(one.pos, message);
+        return error_at(first.pos, message);
     }
-    let group_exprs = compile_group_by(sources, select, &relation, &items, is_persistent)?;
+
+    let group_exprs = compile_group_by(sources, select, &relation, &select_list, is_persistent)?;
+    check_window(select, &relation)?;
+
+    let mut grouping = GroupCompiler {
+        group_exprs: &group_exprs,
+        aggregates: Vec::new(),
+        sources,
+        has_window: select.window.is_some(),
+        is_table: relation.is_table,
+    };
+    let columns = select_list.compile(&relation.columns, &mut grouping, is_persistent)?;
+    let having = compile_having(&mut grouping, select, &relation, is_persistent)?;
+
+    let aggregates = grouping.aggregates;
+    if aggregates.is_empty() && is_persistent {
+        let message =
+            "GROUP BY requires an aggregate such as COUNT(*); to change the key, use PARTITION BY";
+        return error_at(select.pos, message);
+    }
+
+    let mut keys = Vec::new();
+    for (index, expr) in group_exprs.iter().enumerate() {
+        keys.push(vec![Expr::column(index, expr.ty.clone())]);
+    }
+    let group = plan_group_step(sources, select, &relation, group_exprs, aggregates, having)?;
+
+    Ok(Plan {
+        relation,
+        filter,
+        rows: Vec::new(),
+        group: Some(group),
+        partition: None,
+        columns,
+        keys,
+        limit: select.limit,
+        output_exprs: Vec::new(),
+        skipped_record_count: Arc::default(),
+    })
+}
+
+/// Checks that a grouped query has a window if it needs one, and none if it reads a table.
+fn check_window(select: &Select, relation: &Relation) -> Result<()> {
     if select.emit == Some(Emit::Final) && select.window.is_none() {
         return error_at(
             select.pos,
             "EMIT FINAL requires a window, for example WINDOW TUMBLING (SIZE 1 HOUR)",
         );
     }
-    let (has_window, is_table) = (select.window.is_some(), relation.is_table);
-    if has_window && is_table {
+    if select.window.is_some() && relation.is_table {
         return Err(SqlError::requires_stream(select.pos, "WINDOW"));
     }
-    let mut grouping = GroupCompiler {
-        group_exprs: &group_exprs,
-        aggregates: Vec::new(),
-        sources,
-        has_window,
-        is_table,
-    };
-    let columns = items.compile(&relation.columns, &mut grouping, is_persistent)?;
-    let mut over_groups = |written: &Expression, is_condition: bool| {
+
+    Ok(())
+}
+
+/// Compiles the condition that a group must satisfy to be part of the result.
+fn compile_having(
+    grouping: &mut GroupCompiler<'_>,
+    select: &Select,
+    relation: &Relation,
+    is_persistent: bool,
+) -> Result<Option<Expr>> {
+    let sources = grouping.sources;
+
+    let mut having = None;
+    if let Some(written) = &select.having {
         let mut compiler = Compiler::new(&relation.columns, sources.types(), sources.clock());
-        compiler.call_resolver = Some(&mut grouping);
-        if is_condition {
-            compiler.compile_condition(written)
-        } else {
-            compiler.compile(written)
-        }
-    };
-    let having = select
-        .having
-        .as_ref()
-        .map(|having| over_groups(having, true))
-        .transpose()?;
-    let having =
-        match is_table && !is_persistent && select.emit.is_none() && !group_exprs.is_empty() {
-            true => Some(grouping.exclude_empty_groups(select.pos, having)?),
-            false => having,
-        };
-    let aggregates = std::mem::take(&mut grouping.aggregates);
-    if aggregates.is_empty() && is_persistent {
-        let message =
-            "GROUP BY requires an aggregate such as COUNT(*); to change the key, use PARTITION BY";
-        return error_at(select.pos, message);
+        compiler.call_resolver = Some(&mut *grouping);
+        having = Some(compiler.compile_condition(written)?);
     }
-    let keys = group_exprs
-        .iter()
-        .enumerate()
-        .map(|(at, one)| vec![Expr::column(at, one.ty.clone())])
-        .collect();
-    let group = plan_group_step(sources, select, &relation, group_exprs, aggregates, having)?;
-    let (rows, output_exprs, skipped_record_count) = (Vec::new(), Vec::new(), Default::default());
-    Ok(Plan {
-        relation,
-        filter,
-        rows,
-        group: Some(group),
-        partition: None,
-        columns,
-        keys,
-        limit: select.limit,
-        output_exprs,
-        skipped_record_count,
-    })
+
+    let is_continuous = is_persistent || select.emit.is_some();
+    if relation.is_table && !is_continuous && !grouping.group_exprs.is_empty() {
+        having = Some(grouping.exclude_empty_groups(select.pos, having)?);
+    }
+
+    Ok(having)
 }

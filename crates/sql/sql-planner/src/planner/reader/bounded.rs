@@ -126,16 +126,20 @@ impl RecordDecoder {
             .and_then(|time| source.fields().position(|(name, ..)| name == time.name));
         let rewrites_key =
             source.is_table && !matches!(source.key.format, Format::Kafka | Format::None);
-        let is_used = |at: usize| {
-            is_selected(at) || time == Some(at) || rewrites_key && at < source.key_column_count()
+
+        // The timestamp column and the columns of a rewritten key are needed even if they are not selected.
+        let is_used = |index: usize| {
+            let is_rewritten_key = rewrites_key && index < source.key_column_count();
+            is_selected(index) || time == Some(index) || is_rewritten_key
         };
         let used: Vec<bool> = (0..source.columns.len()).map(is_used).collect();
+
         RecordDecoder {
             row: RowBuffer {
                 slots: vec![Slot::Value(Value::Null); used.len()],
                 text: String::new(),
             },
-            used_columns: (0..used.len()).filter(|at| used[*at]).collect(),
+            used_columns: (0..used.len()).filter(|index| used[*index]).collect(),
             reader: SourceReader::with_columns(source, &used, time, rewrites_key),
             window: None,
             nested_values_left: MAX_NESTED_VALUES,
@@ -167,29 +171,35 @@ impl RecordDecoder {
     /// Returns a [`DecodeError`] if the key cannot be decoded.
     #[inline]
     pub fn read_key(&mut self, key: Option<&[u8]>) -> Result<(), DecodeError> {
-        let RecordDecoder {
-            reader,
-            row,
-            used_columns,
-            window,
-            nested_values_left,
-            ..
-        } = self;
-        for at in used_columns.iter() {
-            row.slots[*at] = Slot::Value(Value::Null);
-        }
-        row.text.clear();
-        (*window, *nested_values_left) = (None, MAX_NESTED_VALUES);
-        let Some(key) = key.filter(|_| reader.source.key_column_count() > 0) else {
+        self.start_record();
+
+        let reader = &self.reader;
+        let Some(key) = reader.declared_key(key) else {
             return Ok(());
         };
-        let (bare, found) =
+        let (bare, window) =
             split_window_suffix(key, reader.source.window).ok_or(DecodeError::Unreadable)?;
-        *window = found;
-        decode_or_classify(&reader.source.key, bare, nested_values_left, |left| {
-            reader.key.decode(bare, row, left)
-        })
+        self.window = window;
+
+        let decode = |values_left: &mut usize| reader.key.decode(bare, &mut self.row, values_left);
+        decode_or_classify(
+            &reader.source.key,
+            bare,
+            &mut self.nested_values_left,
+            decode,
+        )
         .map_err(|error| error.or_type_mismatch(|| reader.type_mismatch(Some(key), None)))
+    }
+
+    /// Discards what was decoded from the previous record.
+    #[inline]
+    fn start_record(&mut self) {
+        for index in &self.used_columns {
+            self.row.slots[*index] = Slot::Value(Value::Null);
+        }
+        self.row.text.clear();
+        self.window = None;
+        self.nested_values_left = MAX_NESTED_VALUES;
     }
 
     /// Decodes the value of the current record, and returns its `ROWTIME` in milliseconds since the Unix epoch.
@@ -204,26 +214,30 @@ impl RecordDecoder {
         value: Option<&[u8]>,
         timestamp_ms: i64,
     ) -> Result<i64, DecodeError> {
-        let RecordDecoder {
-            reader,
-            row,
-            nested_values_left,
-            ..
-        } = self;
+        let reader = &self.reader;
         let source = &*reader.source;
+
         if let Some(value) = value {
-            decode_or_classify(&source.value, value, nested_values_left, |left| {
-                reader.value.decode(value, row, left)
-            })
-            .map_err(|error| error.or_type_mismatch(|| reader.type_mismatch(None, Some(value))))?;
+            let decode =
+                |values_left: &mut usize| reader.value.decode(value, &mut self.row, values_left);
+            decode_or_classify(&source.value, value, &mut self.nested_values_left, decode)
+                .map_err(|error| {
+                    error.or_type_mismatch(|| reader.type_mismatch(None, Some(value)))
+                })?;
         }
-        match (reader.time, &source.time) {
-            (Some(at), Some(column)) if value.is_some() || at < source.key_column_count() => {
-                extract_timestamp(&row.value(at), column)
-                    .filter(|time| *time >= 0)
-                    .ok_or(DecodeError::Unreadable)
-            }
-            _ => Ok(timestamp_ms),
+
+        let (Some(index), Some(time_column)) = (reader.time, &source.time) else {
+            return Ok(timestamp_ms);
+        };
+        // A record without a value has only its key columns.
+        let has_time_column = value.is_some() || index < source.key_column_count();
+        if !has_time_column {
+            return Ok(timestamp_ms);
+        }
+
+        match extract_timestamp(&self.row.value(index), time_column) {
+            Some(time) if time >= 0 => Ok(time),
+            _ => Err(DecodeError::Unreadable),
         }
     }
 
@@ -271,6 +285,7 @@ impl RecordDecoder {
         if !self.reader.rewrites_key || source.key_column_count() == 0 {
             return to.extend_from_slice(key);
         }
+
         let values: Vec<Value> = (0..source.key_column_count())
             .map(|at| self.row.value(at))
             .collect();
@@ -280,6 +295,7 @@ impl RecordDecoder {
                 .encode_without_schema(&values)
                 .unwrap_or_default(),
         );
+
         if let Some((start, end)) = self.window {
             to.extend([start.to_be_bytes(), end.to_be_bytes()].as_flattened());
         }
@@ -303,12 +319,14 @@ fn decode_or_classify(
     if decode(nested_values_left).is_some() {
         return Ok(());
     }
+
     if *nested_values_left == 0 {
         return Err(DecodeError::TooLarge);
     }
     if !layout.format.needs_registry() {
         return Err(DecodeError::Unreadable);
     }
+
     // A decoder cannot tell a failed schema lookup from malformed data. Look the schema up again, which either reports
     // the failure or caches the schema for a second attempt.
     layout

@@ -20,26 +20,32 @@ impl LayoutDecoder {
         layout: &SerdeLayout,
         target: impl Fn(&str) -> Option<usize>,
     ) -> LayoutDecoder {
-        let names: BTreeSet<String> = layout
+        let targets = layout
+            .columns
+            .iter()
+            .map(|(name, _)| target(name))
+            .collect();
+
+        let folded_names: BTreeSet<String> = layout
             .columns
             .iter()
             .map(|(name, _)| name.to_ascii_uppercase())
             .collect();
-        LayoutDecoder {
-            layout: layout.clone(),
-            targets: layout
+        let has_distinct_names = folded_names.len() == layout.columns.len();
+        let prefixes = if layout.format == Format::Json && has_distinct_names {
+            layout
                 .columns
                 .iter()
-                .map(|(name, _)| target(name))
-                .collect(),
-            prefixes: match layout.format == Format::Json && names.len() == layout.columns.len() {
-                true => layout
-                    .columns
-                    .iter()
-                    .map(|(name, _)| FieldPrefix::new(name))
-                    .collect(),
-                false => Vec::new(),
-            },
+                .map(|(name, _)| FieldPrefix::new(name))
+                .collect()
+        } else {
+            Vec::new()
+        };
+
+        LayoutDecoder {
+            layout: layout.clone(),
+            targets,
+            prefixes,
         }
     }
 
@@ -70,36 +76,47 @@ impl LayoutDecoder {
     ) -> Option<()> {
         match (self.layout.format, &self.layout.columns[..]) {
             (_, []) => Some(()),
-            (Format::Json, columns) => {
-                let mut reader = Reader::new(std::str::from_utf8(bytes).ok()?);
-                reader.nested_values_left = *nested_values_left;
-                reader.rejects_fractions = self.layout.rejects_fractions;
-                let read = match columns {
-                    [(_, ty)] if !self.layout.wraps_single_value => {
-                        reader.read_column(ty, self.targets[0], sink)
-                    }
-                    _ => reader.read_columns(columns, &self.prefixes, &self.targets, sink),
-                };
-                *nested_values_left = reader.nested_values_left;
-                read.ok()
-            }
+            (Format::Json, _) => self.decode_json(bytes, sink, nested_values_left),
+
             (Format::Kafka, [(_, Type::String)]) => {
                 let text = std::str::from_utf8(bytes).ok()?;
-                if let Some(at) = self.targets[0] {
-                    sink.put_text(at, text);
+                if let Some(target) = self.targets[0] {
+                    sink.put_text(target, text);
                 }
                 Some(())
             }
-            _ => self.layout.decode(
-                bytes,
-                |_| true,
-                |at, value| {
-                    if let Some(at) = self.targets[at] {
-                        sink.put_value(at, value);
+
+            _ => {
+                let put_column = |column: usize, value: Value| {
+                    if let Some(target) = self.targets[column] {
+                        sink.put_value(target, value);
                     }
-                },
-            ),
+                };
+                self.layout.decode(bytes, |_| true, put_column)
+            }
         }
+    }
+
+    #[inline]
+    fn decode_json(
+        &self,
+        bytes: &[u8],
+        sink: &mut impl ColumnSink,
+        nested_values_left: &mut usize,
+    ) -> Option<()> {
+        let mut reader = Reader::new(std::str::from_utf8(bytes).ok()?);
+        reader.nested_values_left = *nested_values_left;
+        reader.rejects_fractions = self.layout.rejects_fractions;
+
+        let read = match &self.layout.columns[..] {
+            [(_, ty)] if !self.layout.wraps_single_value => {
+                reader.read_column(ty, self.targets[0], sink)
+            }
+            columns => reader.read_columns(columns, &self.prefixes, &self.targets, sink),
+        };
+
+        *nested_values_left = reader.nested_values_left;
+        read.ok()
     }
 
     /// Returns the reason why the bytes are unreadable, or `None` if they are readable. `part` is `key` or `value`.
@@ -114,6 +131,7 @@ impl LayoutDecoder {
         if columns.is_empty() || first_are_valid(columns.len()) {
             return None;
         }
+
         let format_name = format.name();
         if !first_are_valid(0) {
             let detail = match (format, &columns[..]) {
@@ -128,9 +146,11 @@ impl LayoutDecoder {
             };
             return Some(format!("the {part} is not valid {format_name}{detail}"));
         }
+
         // Search by bisection, because each step decodes the record again.
         let counts: Vec<usize> = (1..columns.len()).collect();
-        let (name, ty) = &columns[counts.partition_point(|count| first_are_valid(*count))];
+        let first_invalid = counts.partition_point(|count| first_are_valid(*count));
+        let (name, ty) = &columns[first_invalid];
         Some(format!(
             "column {name} in the {format_name} {part} is not a valid {ty}"
         ))

@@ -1,6 +1,6 @@
 //! Analyzes the `ON` conditions of a join.
 
-use super::{Relation, SourceResolver};
+use super::{LEFT, RIGHT, Relation, SourceResolver};
 use crate::ast::{BinaryOp, Expression, ExpressionKind as Written};
 use crate::compile::{Column, Compiler};
 use crate::error::{Result, SqlError, error_at};
@@ -23,32 +23,39 @@ pub(super) struct JoinConditions<'a> {
 }
 
 impl<'a> JoinConditions<'a> {
+    /// Splits `on` into equalities between the sides and other conditions. Fails if it has no such equality.
     pub(super) fn analyze(
         sources: &'a dyn SourceResolver,
-        left_columns: &'a Relation,
-        right_columns: &'a Relation,
+        left: &'a Relation,
+        right: &'a Relation,
         on: &Expression,
     ) -> Result<JoinConditions<'a>> {
-        let all_columns = [&left_columns.columns[..], &right_columns.columns[..]].concat();
-        let (left_columns, right_columns) = (&left_columns.columns[..], &right_columns.columns[..]);
-        let mut found = JoinConditions {
+        let mut conditions = JoinConditions {
             sources,
-            left_columns,
-            right_columns,
-            all_columns,
+            left_columns: &left.columns,
+            right_columns: &right.columns,
+            all_columns: [&left.columns[..], &right.columns[..]].concat(),
             equi_pairs: Vec::new(),
             residual_conditions: Vec::new(),
             non_equi_reason: None,
         };
-        found.add_condition(on)?;
-        match found
-            .non_equi_reason
-            .take()
-            .filter(|_| found.equi_pairs.is_empty())
-        {
-            Some(reason) => Err(reason),
-            None => Ok(found),
+        conditions.add_condition(on)?;
+
+        let non_equi_reason = conditions.non_equi_reason.take();
+        match non_equi_reason {
+            Some(reason) if conditions.equi_pairs.is_empty() => Err(reason),
+            _ => Ok(conditions),
         }
+    }
+
+    /// Returns the expressions of `equi_pairs` as one list for the left side and one for the right.
+    pub(super) fn key_exprs(&self) -> [Vec<Expr>; 2] {
+        [LEFT, RIGHT].map(|side| {
+            self.equi_pairs
+                .iter()
+                .map(|pair| pair[side].clone())
+                .collect()
+        })
     }
 
     fn compiler<'c>(&'c self, columns: &'c [Column]) -> Compiler<'c> {
@@ -60,6 +67,7 @@ impl<'a> JoinConditions<'a> {
             self.add_condition(a)?;
             return self.add_condition(b);
         }
+
         match self.compile_equi_pair(on) {
             Ok(pair) => self.equi_pairs.push(pair),
             Err(reason) => {
@@ -80,11 +88,12 @@ impl<'a> JoinConditions<'a> {
                 "a join requires an equality condition, such as ON a.x = b.y",
             );
         };
-        let (a, b) = match (self.side_of(a)?, self.side_of(b)?) {
-            (0, 1) => (a, b),
-            (1, 0) => (b, a),
+
+        let (written_left, written_right) = match (self.side_of(a)?, self.side_of(b)?) {
+            (LEFT, RIGHT) => (a, b),
+            (RIGHT, LEFT) => (b, a),
             (side, _) => {
-                let name = if side == 0 {
+                let name = if side == LEFT {
                     &self.right_columns[0].table
                 } else {
                     &self.left_columns[0].table
@@ -95,84 +104,118 @@ impl<'a> JoinConditions<'a> {
                 );
             }
         };
-        let (left, right) = (
-            self.compiler(self.left_columns).compile(a)?,
-            self.compiler(self.right_columns).compile(b)?,
-        );
-        let Some(common) = left
-            .ty
-            .common_supertype(&right.ty)
-            .filter(|common| *common != Type::Null)
-        else {
-            return error_at(
-                on.pos,
-                format!(
+        let left = self.compiler(self.left_columns).compile(written_left)?;
+        let right = self.compiler(self.right_columns).compile(written_right)?;
+
+        match left.ty.common_supertype(&right.ty) {
+            Some(common) if common != Type::Null => Ok([
+                cast_if_different(left, &common),
+                cast_if_different(right, &common),
+            ]),
+            _ => {
+                let message = format!(
                     "cannot compare {} with {}; CAST one of them",
                     left.ty, right.ty
-                ),
-            );
-        };
-        let to = |side: Expr| match side.ty == common {
-            true => side,
-            false => Expr {
-                kind: ExprKind::Cast(Box::new(side)),
-                ty: common.clone(),
-            },
-        };
-        Ok([to(left), to(right)])
+                );
+                error_at(on.pos, message)
+            }
+        }
     }
 
-    /// Returns the side (0 for left, 1 for right) whose columns an expression uses.
+    /// Returns the side, [`LEFT`] or [`RIGHT`], whose columns an expression uses.
     fn side_of(&self, written: &Expression) -> Result<usize> {
-        let (mut is_left, mut is_right) = (false, false);
-        self.compiler(&self.all_columns)
-            .compile(written)?
-            .for_each_column(&mut |at| {
-                is_left |= at < self.left_columns.len();
-                is_right |= at >= self.left_columns.len();
-            });
-        match (is_left, is_right) {
-            (true, false) => Ok(0),
-            (false, true) => Ok(1),
-            (false, false) => error_at(
+        let expr = self.compiler(&self.all_columns).compile(written)?;
+
+        match used_sides(&expr, self.left_columns.len()) {
+            UsedSides::Left => Ok(LEFT),
+            UsedSides::Right => Ok(RIGHT),
+            UsedSides::Neither => error_at(
                 written.pos,
                 "this side of the join condition is constant; it must refer to a column",
             ),
-            _ => error_at(
+            UsedSides::Both => error_at(
                 written.pos,
                 "each side of = must refer to only one source, but this expression uses columns from both sides of the join",
             ),
         }
     }
 
+    /// Sorts `equi_pairs` to match the order of the left side's key columns. The order in which they were written in
+    /// `ON` does not matter, but their order in this list determines the column order of the join key.
+    pub(super) fn sort_by_left_key(&mut self, keys: &[Vec<Expr>]) {
+        self.equi_pairs.sort_by_key(|[left, _]| {
+            let key_index = keys.iter().position(|exprs| exprs.contains(left));
+            key_index.unwrap_or(usize::MAX)
+        });
+    }
+
     /// Keeps exactly one entry in `equi_pairs` for each key column of the right-hand table, so that the entries form
     /// the key to look up in that table. All other entries move to `residual_conditions`. Does nothing if some key
     /// column has no entry.
     pub(super) fn match_key_columns(&mut self, keys: &[Vec<Expr>]) {
-        let key_index =
-            |[_, right]: &[Expr; 2]| keys.iter().position(|equal| equal.contains(right));
-        let (mut found, mut more) = (vec![None; keys.len()], Vec::new());
+        let mut pair_by_key_column = vec![None; keys.len()];
+        let mut other_pairs = Vec::new();
         for pair in &self.equi_pairs {
-            match key_index(pair) {
-                Some(at) if found[at].is_none() => found[at] = Some(pair.clone()),
-                _ => more.push(pair.clone()),
+            let key_index = keys.iter().position(|exprs| exprs.contains(&pair[RIGHT]));
+            match key_index {
+                Some(index) if pair_by_key_column[index].is_none() => {
+                    pair_by_key_column[index] = Some(pair.clone());
+                }
+                _ => other_pairs.push(pair.clone()),
             }
         }
-        let found: Option<Vec<[Expr; 2]>> = found.into_iter().collect();
-        let Some(found) = found.filter(|found| !found.is_empty()) else {
+
+        let covers_key = !keys.is_empty() && pair_by_key_column.iter().all(Option::is_some);
+        if !covers_key {
             return;
-        };
-        let width = self.left_columns.len();
-        let equal = |[left, right]: [Expr; 2]| Expr {
-            kind: ExprKind::Compare(
-                ComparisonOp::Equal,
-                Box::new(left),
-                Box::new(right.with_shifted_columns(width)),
-            ),
-            ty: Type::Boolean,
-        };
-        self.residual_conditions.extend(more.into_iter().map(equal));
-        self.equi_pairs = found;
+        }
+        self.equi_pairs = pair_by_key_column.into_iter().flatten().collect();
+
+        for [left, right] in other_pairs {
+            // In the joined row, the right side's columns follow those of the left side.
+            let right = right.with_shifted_columns(self.left_columns.len());
+            self.residual_conditions.push(Expr {
+                kind: ExprKind::Compare(ComparisonOp::Equal, Box::new(left), Box::new(right)),
+                ty: Type::Boolean,
+            });
+        }
+    }
+}
+
+/// The sides of a join whose columns an expression uses.
+pub(super) enum UsedSides {
+    Neither,
+    Left,
+    Right,
+    Both,
+}
+
+/// Returns the sides that `expr` uses. It is evaluated against a joined row with `left_width` columns from the left.
+pub(super) fn used_sides(expr: &Expr, left_width: usize) -> UsedSides {
+    let mut uses_left = false;
+    let mut uses_right = false;
+    expr.for_each_column(&mut |index| {
+        uses_left |= index < left_width;
+        uses_right |= index >= left_width;
+    });
+
+    match (uses_left, uses_right) {
+        (false, false) => UsedSides::Neither,
+        (true, false) => UsedSides::Left,
+        (false, true) => UsedSides::Right,
+        (true, true) => UsedSides::Both,
+    }
+}
+
+/// Wraps `expr` in a cast, unless it already has the type `ty`.
+pub(super) fn cast_if_different(expr: Expr, ty: &Type) -> Expr {
+    if expr.ty == *ty {
+        return expr;
+    }
+
+    Expr {
+        kind: ExprKind::Cast(Box::new(expr)),
+        ty: ty.clone(),
     }
 }
 

@@ -40,20 +40,31 @@ pub(crate) struct OverAggregation {
     pub(crate) results: Vec<Expr>,
 }
 
-/// Replaces each aggregate with `OVER` by a reference to its result column, and appends its position, the name of that
-/// column and its definition to `found`. A lambda is skipped, because its parameters are not columns of the input.
-fn extract_calls(expression: &mut Expression, found: &mut Vec<(usize, String, OverAggregate)>) {
+/// An aggregate with `OVER` that was replaced by a reference to its result column.
+struct ExtractedCall {
+    pos: usize,
+    column_name: String,
+    over: OverAggregate,
+}
+
+/// Replaces each aggregate with `OVER` by a reference to its result column, and appends it to `calls`. A lambda is
+/// skipped, because its parameters are not columns of the input.
+fn extract_calls(expression: &mut Expression, calls: &mut Vec<ExtractedCall>) {
     match &expression.kind {
         Written::OverAggregate(over) => {
-            let name = format!("frame {}", found.len() + 1);
-            found.push((expression.pos, name.clone(), (**over).clone()));
+            let name = format!("frame {}", calls.len() + 1);
+            calls.push(ExtractedCall {
+                pos: expression.pos,
+                column_name: name.clone(),
+                over: (**over).clone(),
+            });
             expression.kind = Written::Column {
                 table: Some(String::new()),
                 name,
             };
         }
         Written::Lambda { .. } => {}
-        _ => expression.for_each_child_mut(&mut |part| extract_calls(part, found)),
+        _ => expression.for_each_child_mut(&mut |child| extract_calls(child, calls)),
     }
 }
 
@@ -66,64 +77,79 @@ impl Relation {
         filter: &mut Option<Expr>,
         expressions: impl Iterator<Item = &'e mut Expression>,
     ) -> Result<Relation> {
-        let mut found = Vec::new();
-        expressions.for_each(|expression| extract_calls(expression, &mut found));
+        let mut extracted = Vec::new();
+        for expression in expressions {
+            extract_calls(expression, &mut extracted);
+        }
+
+        // Calls with equal frames share one operator.
         let mut frames: Vec<(Frame, Vec<(String, Expression)>)> = Vec::new();
-        for (at, name, over) in found {
-            let frame = self.compile_frame(sources, at, &over)?;
-            if let Some((_, calls)) = frames.iter_mut().find(|(known, _)| *known == frame) {
-                calls.push((name, over.call));
+        for ExtractedCall {
+            pos,
+            column_name,
+            over,
+        } in extracted
+        {
+            let frame = self.compile_frame(sources, pos, &over)?;
+            let call = (column_name, over.call);
+
+            if let Some((_, calls)) = frames.iter_mut().find(|(existing, _)| *existing == frame) {
+                calls.push(call);
             } else if frames.len() < MAX_FRAMES {
-                frames.push((frame, vec![(name, over.call)]));
+                frames.push((frame, vec![call]));
             } else {
                 return error_at(
-                    at,
+                    pos,
                     format!(
                         "a continuous SELECT can have at most {MAX_FRAMES} different OVER clauses"
                     ),
                 );
             }
         }
+
+        // Only the first operator gets the filter. The later ones read its output.
         for (frame, calls) in frames {
             self = self.with_frame(sources, filter.take(), frame, calls)?;
         }
+
         Ok(self)
     }
 
     fn compile_frame(
         &self,
         sources: &dyn SourceResolver,
-        at: usize,
+        pos: usize,
         over: &OverAggregate,
     ) -> Result<Frame> {
-        let Some(preceding) = usize::try_from(over.preceding)
-            .ok()
-            .filter(|rows| *rows <= MAX_PRECEDING_ROWS)
-        else {
-            return error_at(
-                at,
-                format!(
-                    "the frame of a continuous query is at most {MAX_PRECEDING_ROWS} PRECEDING"
-                ),
-            );
+        let preceding = match usize::try_from(over.preceding) {
+            Ok(rows) if rows <= MAX_PRECEDING_ROWS => rows,
+            _ => {
+                return error_at(
+                    pos,
+                    format!(
+                        "the frame of a continuous query is at most {MAX_PRECEDING_ROWS} PRECEDING"
+                    ),
+                );
+            }
         };
+
         let mut compiler = Compiler::new(&self.columns, sources.types(), sources.clock());
+        let mut partition_by = Vec::new();
+        for written in &over.partition_by {
+            partition_by.push(compiler.compile(written)?);
+        }
+
+        let mut order_by = Vec::new();
+        let mut sort_keys = Vec::new();
+        for (written, sort_key) in &over.order_by {
+            order_by.push(compiler.compile(written)?);
+            sort_keys.push(*sort_key);
+        }
+
         Ok(Frame {
-            partition_by: over
-                .partition_by
-                .iter()
-                .map(|by| compiler.compile(by))
-                .collect::<Result<_>>()?,
-            order_by: over
-                .order_by
-                .iter()
-                .map(|(by, _)| compiler.compile(by))
-                .collect::<Result<_>>()?,
-            sort_keys: over
-                .order_by
-                .iter()
-                .map(|(_, sort_key)| *sort_key)
-                .collect(),
+            partition_by,
+            order_by,
+            sort_keys,
             preceding,
         })
     }
@@ -138,9 +164,11 @@ impl Relation {
     ) -> Result<Relation> {
         let (names, calls): (Vec<String>, Vec<Expression>) = calls.into_iter().unzip();
         let (aggregates, results) = compile_aggregates(sources, &self.columns, &calls)?;
+
         if let (RelationNode::UnboundedJoin(join), Some(filter)) = (&mut self.node, &filter) {
             join.push_down(filter);
         }
+
         let mut columns: Vec<Column> = self.columns.iter().map(Column::without_key_role).collect();
         for (name, result) in names.into_iter().zip(&results) {
             columns.push(Column {
@@ -150,10 +178,8 @@ impl Relation {
                 role: ColumnRole::Pseudo,
             });
         }
-        let (key, first_source) = (
-            SerdeLayout::for_keys(Format::None, Vec::new()),
-            self.first_source.clone(),
-        );
+
+        let first_source = self.first_source.clone();
         let aggregation = OverAggregation {
             input: self,
             filter,
@@ -161,14 +187,14 @@ impl Relation {
             aggregates,
             results,
         };
-        let node = RelationNode::OverAggregation(Box::new(aggregation));
+
         // A change of one row changes the results of later rows, which only a table can express. No column holds its
         // key.
         Ok(Relation {
-            node,
+            node: RelationNode::OverAggregation(Box::new(aggregation)),
             columns,
             is_table: true,
-            key,
+            key: SerdeLayout::for_keys(Format::None, Vec::new()),
             window: None,
             keys: vec![Vec::new()],
             first_source,
@@ -181,12 +207,12 @@ impl OverAggregation {
     pub(super) fn mark_used_columns(&mut self, needed: &[bool]) {
         let mut needed = needed[..self.input.columns.len()].to_vec();
         let arguments = self.aggregates.iter().flat_map(|call| &call.arguments);
-        for one in arguments
+        for expr in arguments
             .chain(&self.filter)
             .chain(&self.frame.partition_by)
             .chain(&self.frame.order_by)
         {
-            one.for_each_column(&mut |at| needed[at] = true);
+            expr.for_each_column(&mut |index| needed[index] = true);
         }
         self.input.mark_used_columns(&needed);
     }

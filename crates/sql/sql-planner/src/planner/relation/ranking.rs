@@ -2,14 +2,14 @@
 
 use super::{Relation, RelationNode, SourceResolver};
 use crate::ast::{
-    BinaryOp, Expression, ExpressionKind as Written, FromClause, RowNumber, Select, SelectItem,
-    SortKey,
+    BinaryOp, Expression, ExpressionKind as Written, RowNumber, Select, SelectItem, SortKey,
 };
 use crate::compile::{Column, ColumnRole};
 use crate::error::{Result, error_at};
 use crate::expr::Expr;
 use crate::formats::{Format, SerdeLayout};
 use crate::names::Identifier;
+use crate::planner::plan::ResultColumn;
 use crate::types::Type;
 
 /// Maximum bound on a row number. One record can change the rank of that many rows.
@@ -33,19 +33,15 @@ pub(crate) struct Ranking {
 impl Select {
     /// Returns the index, name and definition of the first selected `ROW_NUMBER` that has a name.
     fn row_number(&self) -> Option<(usize, &Identifier, &RowNumber)> {
-        self.items
-            .iter()
-            .enumerate()
-            .find_map(|(at, (_, item))| match item {
-                SelectItem::Value(
-                    Expression {
-                        kind: Written::RowNumber(over),
-                        ..
-                    },
-                    Some(name),
-                ) => Some((at, name, &**over)),
-                _ => None,
-            })
+        for (index, (_, item)) in self.items.iter().enumerate() {
+            if let SelectItem::Value(value, Some(name)) = item
+                && let Written::RowNumber(over) = &value.kind
+            {
+                return Some((index, name, &**over));
+            }
+        }
+
+        None
     }
 
     /// If `WHERE` bounds a `ROW_NUMBER` of the subquery after `FROM`, returns a copy of this query in which the
@@ -54,21 +50,21 @@ impl Select {
         let [inner] = &self.from.queries[..] else {
             return None;
         };
-        let (at, name, _) = inner
-            .row_number()
-            .filter(|(_, _, over)| over.max_rank.is_none())?;
+        let (index, name, over) = inner.row_number()?;
+        if over.max_rank.is_some() {
+            return None;
+        }
+
         let bound = upper_bound(self.filter.as_ref()?, &self.from.name.text, &name.text)?;
+
         let mut bounded = Box::new(self.clone());
-        if let SelectItem::Value(
-            Expression {
-                kind: Written::RowNumber(over),
-                ..
-            },
-            _,
-        ) = &mut bounded.from.queries[0].items[at].1
+        let (_, item) = &mut bounded.from.queries[0].items[index];
+        if let SelectItem::Value(value, _) = item
+            && let Written::RowNumber(over) = &mut value.kind
         {
             over.max_rank = Some(bound);
         }
+
         Some(bounded)
     }
 
@@ -81,6 +77,7 @@ impl Select {
 
 /// Returns the highest value of the column `source.column` that can satisfy `test`.
 fn upper_bound(test: &Expression, source: &str, column: &str) -> Option<i64> {
+    // Returns the number if `value` is the column and `limit` is an integer literal.
     let bound = |value: &Expression, limit: &Expression| match (&value.kind, &limit.kind) {
         (Written::Column { table, name }, Written::Int(limit))
             if name == column && table.as_deref().is_none_or(|table| table == source) =>
@@ -89,6 +86,7 @@ fn upper_bound(test: &Expression, source: &str, column: &str) -> Option<i64> {
         }
         _ => None,
     };
+
     match &test.kind {
         Written::Binary(BinaryOp::And, a, b) => [a, b]
             .into_iter()
@@ -111,85 +109,42 @@ fn upper_bound(test: &Expression, source: &str, column: &str) -> Option<i64> {
 impl Relation {
     /// Plans a query for which [`Select::is_ranking`] is true.
     pub(crate) fn plan_ranking(sources: &dyn SourceResolver, select: &Select) -> Result<Relation> {
-        let (at, name, over) = select
+        let (item_index, name, over) = select
             .row_number()
             .expect("the query should select ROW_NUMBER");
         let pos = name.position;
-        let max_rank = over.max_rank.and_then(|bound| usize::try_from(bound).ok());
-        let Some(max_rank) = max_rank.filter(|bound| (1..=MAX_RANK).contains(bound)) else {
-            return error_at(
-                pos,
-                format!(
-                    "the upper bound on {} must be between 1 and {MAX_RANK}",
-                    name.text
-                ),
-            );
-        };
+
+        let max_rank = checked_max_rank(name, over)?;
         if select.distinct {
             return error_at(
                 pos,
                 "ROW_NUMBER cannot be combined with DISTINCT; move DISTINCT to a subquery",
             );
         }
-        // Plan the query with a placeholder for the row number, and with the values of `OVER` as extra columns.
-        let mut unranked = select.clone();
-        unranked.items[at].1 = SelectItem::Value(
-            Expression {
-                pos,
-                kind: Written::BigInt(0),
-            },
-            Some(name.clone()),
-        );
-        for (number, value) in (1..).zip(
-            over.partition_by
-                .iter()
-                .chain(over.order_by.iter().map(|(by, _)| by)),
-        ) {
-            let name = Identifier {
-                text: format!("over {number}"),
-                position: value.pos,
-            };
-            unranked
-                .items
-                .push((value.pos, SelectItem::Value(value.clone(), Some(name))));
-        }
-        let from = FromClause::from_queries(
-            Identifier {
-                text: "QUERY".to_owned(),
-                position: pos,
-            },
-            vec![unranked],
-        );
-        let input = Relation::from_queries(sources, &from, false)?;
+
+        let unranked = unranked_query(select, item_index, name, over);
+        let input = Relation::from_unnamed_query(sources, pos, unranked)?;
         let RelationNode::Queries(plans) = &input.node else {
             unreachable!("a subquery should be a Queries node")
         };
-        let (partition_width, selected) = (over.partition_by.len(), &plans[0].columns);
+
+        let selected = &plans[0].columns;
+        let partition_width = over.partition_by.len();
         let result_width = selected.len() - partition_width - over.order_by.len();
-        let rank_column = selected.iter().position(|column| column.name == name.text);
-        let Some(rank_column) = rank_column else {
-            unreachable!("the row number should keep its name")
-        };
-        let (mut keys, mut key_columns) = (Vec::new(), Vec::new());
-        for (number, by) in selected[result_width..][..partition_width]
+        let rank_column = selected
             .iter()
-            .enumerate()
-        {
-            let equal = (0..result_width)
-                .filter(|at| *at != rank_column && selected[*at].value == by.value);
-            keys.push(
-                equal
-                    .map(|at| Expr::column(at, by.value.ty.clone()))
-                    .collect::<Vec<Expr>>(),
-            );
-            key_columns.push((format!("K{number}"), by.value.ty.clone()));
-        }
-        if max_rank > 1 || partition_width == 0 {
-            keys.push(vec![Expr::column(rank_column, Type::BigInt)]);
-            key_columns.push((format!("K{partition_width}"), Type::BigInt));
-        }
-        let key = SerdeLayout::for_keys(Format::Json, key_columns);
+            .position(|column| column.name == name.text)
+            .expect("the row number should keep its name");
+
+        let (result_columns, over_columns) = selected.split_at(result_width);
+        let (keys, key) = ranking_key(
+            result_columns,
+            &over_columns[..partition_width],
+            rank_column,
+            max_rank,
+        );
         key.check_columns_supported(pos, true)?;
+
         let as_value = |column: &Column| Column {
             role: ColumnRole::Value,
             ..column.clone()
@@ -210,9 +165,9 @@ impl Relation {
             max_rank,
             key: key.clone(),
         };
-        let node = RelationNode::Ranking(Box::new(ranking));
+
         Ok(Relation {
-            node,
+            node: RelationNode::Ranking(Box::new(ranking)),
             columns,
             is_table: true,
             key,
@@ -227,4 +182,81 @@ impl Relation {
         matches!(self.node, RelationNode::Ranking(_))
             || self.children().into_iter().any(Relation::has_ranking)
     }
+}
+
+/// Returns the bound on the row number `name`. Fails unless it is between 1 and [`MAX_RANK`].
+fn checked_max_rank(name: &Identifier, over: &RowNumber) -> Result<usize> {
+    if let Some(bound) = over.max_rank
+        && let Ok(max_rank) = usize::try_from(bound)
+        && (1..=MAX_RANK).contains(&max_rank)
+    {
+        return Ok(max_rank);
+    }
+
+    let message = format!(
+        "the upper bound on {} must be between 1 and {MAX_RANK}",
+        name.text
+    );
+    error_at(name.position, message)
+}
+
+/// Returns `select` with a placeholder for the row number at `item_index`, and the values of `OVER` as extra columns.
+fn unranked_query(
+    select: &Select,
+    item_index: usize,
+    name: &Identifier,
+    over: &RowNumber,
+) -> Select {
+    let mut unranked = select.clone();
+
+    let placeholder = Expression {
+        pos: name.position,
+        kind: Written::BigInt(0),
+    };
+    let (_, row_number) = &mut unranked.items[item_index];
+    *row_number = SelectItem::Value(placeholder, Some(name.clone()));
+
+    let order_by = over.order_by.iter().map(|(value, _)| value);
+    for (index, value) in over.partition_by.iter().chain(order_by).enumerate() {
+        let alias = Identifier {
+            text: format!("over {}", index + 1),
+            position: value.pos,
+        };
+        let item = SelectItem::Value(value.clone(), Some(alias));
+        unranked.items.push((value.pos, item));
+    }
+
+    unranked
+}
+
+/// Returns the result columns that equal each key column of a ranking, and the layout of its key.
+fn ranking_key(
+    result_columns: &[ResultColumn],
+    partition_by: &[ResultColumn],
+    rank_column: usize,
+    max_rank: usize,
+) -> (Vec<Vec<Expr>>, SerdeLayout) {
+    let mut keys = Vec::new();
+    let mut key_columns = Vec::new();
+
+    for (number, partition) in partition_by.iter().enumerate() {
+        let ty = &partition.value.ty;
+        let mut equal_columns = Vec::new();
+        for (index, column) in result_columns.iter().enumerate() {
+            if index != rank_column && column.value == partition.value {
+                equal_columns.push(Expr::column(index, ty.clone()));
+            }
+        }
+
+        keys.push(equal_columns);
+        key_columns.push((format!("K{number}"), ty.clone()));
+    }
+
+    let partition_identifies_row = max_rank == 1 && !partition_by.is_empty();
+    if !partition_identifies_row {
+        keys.push(vec![Expr::column(rank_column, Type::BigInt)]);
+        key_columns.push((format!("K{}", partition_by.len()), Type::BigInt));
+    }
+
+    (keys, SerdeLayout::for_keys(Format::Json, key_columns))
 }

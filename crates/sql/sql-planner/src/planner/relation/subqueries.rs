@@ -6,12 +6,11 @@
 //! Queries that terminate do not use this module: their subqueries are evaluated first and replaced by their rows.
 
 use super::{Relation, RelationNode, SourceResolver};
-use crate::ast::{Expression, ExpressionKind as Written, FromClause, Select};
+use crate::ast::{Expression, ExpressionKind as Written, Select};
 use crate::compile::{Column, ColumnRole, Compiler, cast_to};
 use crate::error::{Result, error_at};
 use crate::expr::Expr;
 use crate::formats::{Format, SerdeLayout};
-use crate::names::Identifier;
 use crate::planner::build::SerializedKey;
 use crate::types::Type;
 use crate::value::Value;
@@ -53,18 +52,20 @@ impl Relation {
         expressions: impl Iterator<Item = &'e mut Expression>,
     ) -> Result<Relation> {
         let mut count = 0;
+
         for expression in expressions {
-            while let Some(found) = expression.first_subquery() {
+            while let Some(subquery) = expression.first_subquery() {
                 count += 1;
                 if count > MAX_SUBQUERIES {
                     let fix = "CREATE a stream or table for a part of it";
                     return error_at(
-                        found.pos,
+                        subquery.pos,
                         format!(
                             "a continuous SELECT can have at most {MAX_SUBQUERIES} subqueries; {fix}"
                         ),
                     );
                 }
+
                 // Replace the subquery with a reference to its result column. The reference has an empty table name, so
                 // that it cannot clash with a source column.
                 let name = format!("subquery {count}");
@@ -73,15 +74,17 @@ impl Relation {
                     name: name.clone(),
                 };
                 let written = Expression {
-                    pos: found.pos,
-                    kind: std::mem::replace(&mut found.kind, column),
+                    pos: subquery.pos,
+                    kind: std::mem::replace(&mut subquery.kind, column),
                 };
                 self = self.with_subquery(sources, &written, name)?;
             }
         }
+
         Ok(self)
     }
 
+    /// Appends the column `name`, which holds the result of the subquery expression `written`.
     fn with_subquery(
         self,
         sources: &dyn SourceResolver,
@@ -92,20 +95,20 @@ impl Relation {
             .as_subquery()
             .expect("the expression should be a subquery");
         let inner = plan_subquery_relation(sources, written.pos, select)?;
+
         let (lookup, sql_type) = match value {
             Some(value) => {
                 let compiled = Compiler::new(&self.columns, sources.types(), sources.clock())
                     .compile(value)?;
-                (
-                    plan_in_lookup(written.pos, compiled, &inner)?,
-                    Type::Boolean,
-                )
+                let lookup = plan_in_lookup(written.pos, compiled, &inner)?;
+                (lookup, Type::Boolean)
             }
             None => (
                 plan_scalar_lookup(written.pos, &inner)?,
                 inner.columns[0].sql_type.clone(),
             ),
         };
+
         let mut columns = self.columns.clone();
         columns.push(Column {
             table: String::new(),
@@ -113,25 +116,19 @@ impl Relation {
             sql_type,
             role: ColumnRole::Pseudo,
         });
-        let (key, keys, first_source) = (
-            self.key.clone(),
-            self.keys.clone(),
-            self.first_source.clone(),
-        );
-        let (is_table, window) = (self.is_table, self.window);
-        let node = RelationNode::Subquery(Box::new(Subquery {
-            outer: self,
-            inner,
-            lookup,
-        }));
+
         Ok(Relation {
-            node,
             columns,
-            is_table,
-            key,
-            window,
-            keys,
-            first_source,
+            is_table: self.is_table,
+            key: self.key.clone(),
+            window: self.window,
+            keys: self.keys.clone(),
+            first_source: self.first_source.clone(),
+            node: RelationNode::Subquery(Box::new(Subquery {
+                outer: self,
+                inner,
+                lookup,
+            })),
         })
     }
 }
@@ -166,14 +163,8 @@ fn plan_subquery_relation(
     position: usize,
     select: &Select,
 ) -> Result<Relation> {
-    let from = FromClause::from_queries(
-        Identifier {
-            text: "QUERY".to_owned(),
-            position,
-        },
-        vec![select.clone()],
-    );
-    let inner = Relation::from_queries(sources, &from, false)?;
+    let inner = Relation::from_unnamed_query(sources, position, select.clone())?;
+
     match inner.columns.len() {
         1 => Ok(inner),
         count => error_at(
@@ -183,11 +174,12 @@ fn plan_subquery_relation(
     }
 }
 
-fn plan_in_lookup(at: usize, value: Expr, inner: &Relation) -> Result<SubqueryLookup> {
+/// Plans the lookup for `value IN (inner)`.
+fn plan_in_lookup(pos: usize, value: Expr, inner: &Relation) -> Result<SubqueryLookup> {
     let item = Expr::column(0, inner.columns[0].sql_type.clone());
     let Some(common) = value.ty.common_supertype(&item.ty) else {
         return error_at(
-            at,
+            pos,
             format!(
                 "the subquery returns {}, which cannot be compared with {}; add a CAST",
                 item.ty, value.ty
@@ -195,15 +187,18 @@ fn plan_in_lookup(at: usize, value: Expr, inner: &Relation) -> Result<SubqueryLo
         );
     };
     let value = cast_to(value, &common);
-    let is_key =
+
+    // A table whose key is the selected column has no duplicates, so it can be looked up directly.
+    let selects_table_key =
         inner.is_table && inner.window.is_none() && inner.is_keyed_by(std::slice::from_ref(&item));
-    if is_key && item.ty == common {
+    if selects_table_key && item.ty == common {
         return Ok(SubqueryLookup::Contains {
             value,
             key: inner.key.clone(),
             dedup_expr: None,
         });
     }
+
     let key = SerdeLayout::for_keys(Format::Json, vec![("K0".to_owned(), common.clone())]);
     Ok(SubqueryLookup::Contains {
         value,
@@ -214,39 +209,34 @@ fn plan_in_lookup(at: usize, value: Expr, inner: &Relation) -> Result<SubqueryLo
 
 /// Plans a scalar subquery. Rejects the subquery unless its form guarantees at most one row, because a continuously
 /// running query has no way to report an error when a second row arrives later.
-fn plan_scalar_lookup(at: usize, inner: &Relation) -> Result<SubqueryLookup> {
+fn plan_scalar_lookup(pos: usize, inner: &Relation) -> Result<SubqueryLookup> {
     let RelationNode::Queries(plans) = &inner.node else {
         unreachable!("a subquery should be planned as a Queries node")
     };
     let plan = &plans[0];
-    if plan
-        .group
-        .as_ref()
-        .is_some_and(|group| group.group_exprs.is_empty() && group.window.is_none())
-    {
-        let default = plan
-            .empty_input_row()
-            .and_then(|row| row.into_iter().next())
-            .unwrap_or_default();
+
+    let is_single_group = match &plan.group {
+        Some(group) => group.group_exprs.is_empty() && group.window.is_none(),
+        None => false,
+    };
+    if is_single_group {
+        let empty_input_row = plan.empty_input_row().unwrap_or_default();
+        let default = empty_input_row.into_iter().next().unwrap_or_default();
         return Ok(SubqueryLookup::Scalar {
             key: SerializedKey::new(),
             default,
         });
     }
-    match plan.point_lookup_key() {
-        Some(key) => Ok(SubqueryLookup::Scalar {
+
+    if let Some(key) = plan.point_lookup_key() {
+        return Ok(SubqueryLookup::Scalar {
             key,
             default: Value::Null,
-        }),
-        None => {
-            let fix =
-                "select an aggregate without GROUP BY, or specify a table's full key in WHERE";
-            error_at(
-                at,
-                format!(
-                    "this subquery may return several rows, but a single value is required; {fix}"
-                ),
-            )
-        }
+        });
     }
+
+    let fix = "select an aggregate without GROUP BY, or specify a table's full key in WHERE";
+    let message =
+        format!("this subquery may return several rows, but a single value is required; {fix}");
+    error_at(pos, message)
 }

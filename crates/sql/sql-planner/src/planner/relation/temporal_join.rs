@@ -22,35 +22,32 @@ impl Relation {
                 format!("FOR SYSTEM_TIME AS OF requires {requirement}: {TEMPORAL_JOIN_FORM}"),
             )
         };
+
         if self.is_table {
             return reject("a stream on the left of the join");
         }
-        if !(right.is_table
+
+        let is_plain_table = right.is_table
             && right.window.is_none()
-            && matches!(right.node, RelationNode::Source(..)))
-        {
+            && matches!(right.node, RelationNode::Source(..));
+        if !is_plain_table {
             return reject(
                 "the name of a table without windows, not a stream, a subquery or LATEST",
             );
         }
-        let column = match &time.kind {
-            Written::Column { .. } => {
-                Compiler::new(&self.columns, sources.types(), sources.clock())
-                    .compile(time)?
-                    .as_column()
-            }
-            _ => None,
-        };
-        if !column.is_some_and(|at| self.is_event_time(at)) {
+
+        if !self.names_event_time(sources, time)? {
             return reject(
                 "the stream's event time, which is ROWTIME or the column that its TIMESTAMP option names",
             );
         }
+
         let mut joined = self.join(sources, join, right)?;
         let RelationNode::Join(lookup) = &mut joined.node else {
             unreachable!("a join should be a Join node")
         };
         lookup.strategy = JoinStrategy::Temporal;
+
         let columns = joined
             .columns
             .iter()
@@ -64,16 +61,28 @@ impl Relation {
         })
     }
 
-    /// Returns whether the column with the index `at` is known to hold the time of each event of this stream.
-    fn is_event_time(&self, at: usize) -> bool {
+    /// Returns whether `time` is a reference to a column that holds the event time of this stream.
+    fn names_event_time(&self, sources: &dyn SourceResolver, time: &Expression) -> Result<bool> {
+        if !matches!(time.kind, Written::Column { .. }) {
+            return Ok(false);
+        }
+
+        let mut compiler = Compiler::new(&self.columns, sources.types(), sources.clock());
+        let column = compiler.compile(time)?.as_column();
+        Ok(column.is_some_and(|index| self.is_event_time(index)))
+    }
+
+    /// Returns whether the column at `index` is known to hold the time of each event of this stream.
+    fn is_event_time(&self, index: usize) -> bool {
         match &self.node {
             RelationNode::Source(source, _) => {
                 // `ROWTIME` follows the declared columns.
-                at == source.columns.len()
-                    || source
-                        .time
-                        .as_ref()
-                        .is_some_and(|time| time.name == self.columns[at].name)
+                if index == source.columns.len() {
+                    return true;
+                }
+
+                let time_column = source.time.as_ref();
+                time_column.is_some_and(|time| time.name == self.columns[index].name)
             }
             RelationNode::Join(join)
                 if matches!(
@@ -81,14 +90,14 @@ impl Relation {
                     JoinStrategy::StreamTable | JoinStrategy::Temporal
                 ) =>
             {
-                at < join.left.columns.len() && join.left.is_event_time(at)
+                index < join.left.columns.len() && join.left.is_event_time(index)
             }
             RelationNode::Queries(plans) => plans.iter().all(|plan| {
-                let column = plan.columns[at]
-                    .value
-                    .as_column()
-                    .filter(|at| *at < plan.relation.columns.len());
-                column.is_some_and(|at| plan.relation.is_event_time(at))
+                let Some(input_index) = plan.columns[index].value.as_column() else {
+                    return false;
+                };
+                let input = &plan.relation;
+                input_index < input.columns.len() && input.is_event_time(input_index)
             }),
             _ => false,
         }

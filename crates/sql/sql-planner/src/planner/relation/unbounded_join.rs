@@ -1,7 +1,7 @@
 //! Joins without a time bound, which store both sides and always equal the join of all rows read so far.
 
-use super::conditions::{JoinConditions, combine_with_and};
-use super::{Relation, RelationNode, SourceResolver};
+use super::conditions::{JoinConditions, UsedSides, combine_with_and, used_sides};
+use super::{LEFT, RIGHT, Relation, RelationNode, SourceResolver};
 use crate::ast::{Join, JoinKind};
 use crate::compile::Column;
 use crate::error::Result;
@@ -22,6 +22,7 @@ pub(crate) struct UnboundedJoin {
 }
 
 impl Relation {
+    /// Plans a join without `WITHIN` of this stream, as the left side, with the stream `right`.
     pub(super) fn join_unbounded(
         self,
         sources: &dyn SourceResolver,
@@ -29,20 +30,16 @@ impl Relation {
         right: Relation,
     ) -> Result<Relation> {
         let conditions = JoinConditions::analyze(sources, &self, &right, &join.on)?;
-        let key_exprs = [0, 1].map(|side| {
-            conditions
-                .equi_pairs
-                .iter()
-                .map(|pair| pair[side].clone())
-                .collect::<Vec<Expr>>()
-        });
+        let key_exprs = conditions.key_exprs();
         let condition = combine_with_and(conditions.residual_conditions);
+
         let columns = self
             .columns
             .iter()
             .chain(&right.columns)
             .map(Column::without_key_role)
             .collect();
+
         // An outer join withdraws an unmatched row when a match arrives, which only a table can express.
         let is_table = join.kind != JoinKind::Inner;
         // The key of such a table identifies a pair of rows. No column holds it.
@@ -51,10 +48,8 @@ impl Relation {
         } else {
             Vec::new()
         };
-        let (key, first_source) = (
-            SerdeLayout::for_keys(Format::None, Vec::new()),
-            self.first_source.clone(),
-        );
+
+        let first_source = self.first_source.clone();
         let mut joined = UnboundedJoin {
             sides: [self, right],
             kind: join.kind,
@@ -65,12 +60,12 @@ impl Relation {
         if let Some(condition) = &condition {
             joined.push_down(condition);
         }
-        let node = RelationNode::UnboundedJoin(Box::new(joined));
+
         Ok(Relation {
-            node,
+            node: RelationNode::UnboundedJoin(Box::new(joined)),
             columns,
             is_table,
-            key,
+            key: SerdeLayout::for_keys(Format::None, Vec::new()),
             window: None,
             keys,
             first_source,
@@ -85,21 +80,22 @@ impl UnboundedJoin {
         if self.kind != JoinKind::Inner {
             return;
         }
+
         if let ExprKind::And(a, b) = &test.kind {
             self.push_down(a);
             self.push_down(b);
             return;
         }
-        let (width, mut uses) = (self.sides[0].columns.len(), [false; 2]);
-        test.for_each_column(&mut |at| uses[usize::from(at >= width)] = true);
-        match uses {
-            [true, false] => self.filters[0].push(test.clone()),
-            [false, true] => {
+
+        let left_width = self.sides[LEFT].columns.len();
+        match used_sides(test, left_width) {
+            UsedSides::Left => self.filters[LEFT].push(test.clone()),
+            UsedSides::Right => {
                 let mut test = test.clone();
-                test.remove_leading_columns(width);
-                self.filters[1].push(test);
+                test.remove_leading_columns(left_width);
+                self.filters[RIGHT].push(test);
             }
-            _ => {}
+            UsedSides::Neither | UsedSides::Both => {}
         }
     }
 
@@ -107,13 +103,14 @@ impl UnboundedJoin {
     pub(super) fn mark_used_columns(&mut self, needed: &[bool]) {
         let mut needed = needed.to_vec();
         if let Some(condition) = &self.condition {
-            condition.for_each_column(&mut |at| needed[at] = true);
+            condition.for_each_column(&mut |index| needed[index] = true);
         }
-        let (left, right) = needed.split_at_mut(self.sides[0].columns.len());
-        for (side, needed) in [left, right].into_iter().enumerate() {
-            self.key_exprs[side]
-                .iter()
-                .for_each(|one| one.for_each_column(&mut |at| needed[at] = true));
+
+        let (left, right) = needed.split_at_mut(self.sides[LEFT].columns.len());
+        for (side, needed) in [(LEFT, left), (RIGHT, right)] {
+            for expr in &self.key_exprs[side] {
+                expr.for_each_column(&mut |index| needed[index] = true);
+            }
             self.sides[side].mark_used_columns(needed);
         }
     }
