@@ -35,19 +35,23 @@ impl BufferedChange {
         bytes.extend_from_slice(&self.offset.0.to_be_bytes());
         write_nullable_bytes(&mut bytes, Some(self.topic.as_bytes()));
         bytes.extend_from_slice(&partition.0.to_be_bytes());
+
         bytes.extend_from_slice(&encode_length(self.headers.0.len()));
         for (name, value) in &self.headers.0 {
             write_nullable_bytes(&mut bytes, Some(name.as_bytes()));
             write_nullable_bytes(&mut bytes, value.as_deref());
         }
+
         write_nullable_bytes(&mut bytes, self.last_emitted_value.as_deref());
-        match &self.old_value {
-            Some(_) if self.old_value == self.last_emitted_value => {
-                bytes.extend_from_slice(&REPEATED_VALUE_LENGTH_MARKER.to_be_bytes())
-            }
-            old => write_nullable_bytes(&mut bytes, old.as_deref()),
+        let repeats_last_emitted =
+            self.old_value.is_some() && self.old_value == self.last_emitted_value;
+        if repeats_last_emitted {
+            bytes.extend_from_slice(&REPEATED_VALUE_LENGTH_MARKER.to_be_bytes());
+        } else {
+            write_nullable_bytes(&mut bytes, self.old_value.as_deref());
         }
         write_nullable_bytes(&mut bytes, self.new.as_deref());
+
         bytes.extend_from_slice(&order.0.to_be_bytes());
         bytes
     }
@@ -58,14 +62,19 @@ impl BufferedChange {
         let offset = Offset(i64::from_be_bytes(reader.read_array()?));
         let topic = reader.read_string()?;
         let _partition: [u8; 4] = reader.read_array()?;
+
         let mut headers = Headers::default();
-        for _ in 0..i32::from_be_bytes(reader.read_array()?) {
-            headers
-                .0
-                .push((reader.read_string()?, reader.read_nullable_bytes(None)?));
+        let header_count = i32::from_be_bytes(reader.read_array()?);
+        for _ in 0..header_count {
+            let name = reader.read_string()?;
+            let value = reader.read_nullable_bytes(None)?;
+            headers.0.push((name, value));
         }
+
         let last_emitted_value = reader.read_nullable_bytes(None)?;
         let old_value = reader.read_nullable_bytes(last_emitted_value.as_ref())?;
+        let new = reader.read_nullable_bytes(None)?;
+
         Ok(BufferedChange {
             timestamp,
             topic,
@@ -73,7 +82,7 @@ impl BufferedChange {
             headers,
             last_emitted_value,
             old_value,
-            new: reader.read_nullable_bytes(None)?,
+            new,
         })
     }
 }
@@ -108,11 +117,10 @@ impl BufferedChangeReader<'_> {
     }
 
     fn read_string(&mut self) -> Result<String, DeserializationError> {
-        String::from_utf8(
-            self.read_nullable_bytes(None)?
-                .ok_or_else(truncated_error)?,
-        )
-        .map_err(|_| truncated_error())
+        let bytes = self
+            .read_nullable_bytes(None)?
+            .ok_or_else(truncated_error)?;
+        String::from_utf8(bytes).map_err(|_| truncated_error())
     }
 
     /// Reads a length-prefixed value. `before` is the value that [`REPEATED_VALUE_LENGTH_MARKER`] refers to.

@@ -25,6 +25,13 @@ pub trait Datum: Sized + Clone + Send + Sync + 'static {
     fn decode(bytes: &[u8]) -> Result<Self, DeserializationError>;
 }
 
+/// Returns the encoding of `datum` in a new buffer.
+pub(crate) fn encode_datum(datum: &impl Datum) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    datum.encode(&mut bytes);
+    bytes
+}
+
 impl Datum for String {
     fn encode(&self, bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(self.as_bytes());
@@ -129,6 +136,13 @@ impl<K: Clone + Send + Sync + 'static> Key for K {}
 pub(crate) trait KeyCodec<K>: Send + Sync {
     fn encode(&self, key: &K, bytes: &mut Vec<u8>);
     fn decode(&self, bytes: &[u8]) -> Result<K, DeserializationError>;
+
+    /// Returns the encoding of `key` in a new buffer.
+    fn encode_to_vec(&self, key: &K) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.encode(key, &mut bytes);
+        bytes
+    }
 }
 
 /// A shared reference to a key codec. Each stream or table passes its codec on to the operators downstream of it.

@@ -5,8 +5,11 @@ const SEED: u64 = 104_729;
 const C1: u64 = 0x87c3_7b91_1142_53d5;
 const C2: u64 = 0x4cf5_ad43_2745_937f;
 
+/// Returns the hash of `data`. The steps and constants are those of the reference `MurmurHash3_x64_128`.
 pub(crate) fn hash128(data: &[u8]) -> [u8; 16] {
-    let (mut h1, mut h2) = (SEED, SEED);
+    let mut h1 = SEED;
+    let mut h2 = SEED;
+
     let blocks = data.chunks_exact(16);
     let tail = blocks.remainder();
     for block in blocks {
@@ -22,16 +25,25 @@ pub(crate) fn hash128(data: &[u8]) -> [u8; 16] {
             .wrapping_mul(5)
             .wrapping_add(0x3849_5ab5);
     }
-    let mut last = [0; 16];
-    last[..tail.len()].copy_from_slice(tail);
-    let (k1, k2) = split_block(&last);
+
+    // Zero padding does not affect the hash, because both mix functions map 0 to 0.
+    let mut padded_tail = [0; 16];
+    padded_tail[..tail.len()].copy_from_slice(tail);
+    let (k1, k2) = split_block(&padded_tail);
+    h1 ^= mix_k1(k1);
+    h2 ^= mix_k2(k2);
+
     let length = data.len() as u64;
-    (h1, h2) = (h1 ^ mix_k1(k1) ^ length, h2 ^ mix_k2(k2) ^ length);
+    h1 ^= length;
+    h2 ^= length;
     h1 = h1.wrapping_add(h2);
     h2 = h2.wrapping_add(h1);
-    (h1, h2) = (fmix64(h1), fmix64(h2));
+
+    h1 = fmix64(h1);
+    h2 = fmix64(h2);
     h1 = h1.wrapping_add(h2);
     h2 = h2.wrapping_add(h1);
+
     let mut hash = [0; 16];
     hash[..8].copy_from_slice(&h1.to_be_bytes());
     hash[8..].copy_from_slice(&h2.to_be_bytes());
@@ -39,13 +51,17 @@ pub(crate) fn hash128(data: &[u8]) -> [u8; 16] {
 }
 
 fn split_block(block: &[u8]) -> (u64, u64) {
-    let word = |bytes: &[u8]| {
-        bytes
-            .iter()
-            .rev()
-            .fold(0, |word, byte| word << 8 | u64::from(*byte))
-    };
-    (word(&block[..8]), word(&block[8..]))
+    (
+        read_little_endian(&block[..8]),
+        read_little_endian(&block[8..]),
+    )
+}
+
+fn read_little_endian(bytes: &[u8]) -> u64 {
+    bytes
+        .iter()
+        .rev()
+        .fold(0, |word, byte| word << 8 | u64::from(*byte))
 }
 
 fn mix_k1(k: u64) -> u64 {

@@ -181,22 +181,22 @@ impl Output {
     ) -> Option<&[u8]> {
         let key = key.map(|write| self.append_bytes(write));
         let value = value.map(|write| self.append_bytes(write));
-        let headers = (!envelope.headers.0.is_empty()).then(|| Arc::new(envelope.headers.clone()));
-        let RecordEnvelope {
-            topic,
-            partition,
-            timestamp,
-            ..
-        } = envelope;
+        let headers = if envelope.headers.0.is_empty() {
+            None
+        } else {
+            Some(Arc::new(envelope.headers.clone()))
+        };
+
         self.entries.push(OutputEntry {
-            topic,
+            topic: envelope.topic,
             dynamic_topic: None,
             key,
             value: value.clone(),
-            timestamp,
+            timestamp: envelope.timestamp,
             headers,
-            partition,
+            partition: envelope.partition,
         });
+
         value.map(|range| &self.bytes[range])
     }
 

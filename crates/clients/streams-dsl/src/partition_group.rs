@@ -40,19 +40,25 @@ impl<P: Ord + Copy, R> PartitionGroup<P, R> {
         let (_, partition) = self.heap_pop()?;
         let queue = self.queues.get_mut(&partition)?;
         let (timestamp, record) = queue.pop_front()?;
-        if let Some((head, _)) = queue.front() {
-            let head = *head;
-            self.heap_push((head, partition));
+
+        if let Some(&(next_timestamp, _)) = queue.front() {
+            self.heap_push((next_timestamp, partition));
         }
         Some((partition, timestamp, record))
     }
 
     fn heap_push(&mut self, head: (Timestamp, P)) {
-        let mut at = self.heap.len();
+        let mut index = self.heap.len();
         self.heap.push(head);
-        while at > 0 && head.0 < self.heap[(at - 1) / 2].0 {
-            self.heap.swap(at, (at - 1) / 2);
-            at = (at - 1) / 2;
+
+        while index > 0 {
+            let parent = (index - 1) / 2;
+            if self.timestamp_at(parent) <= self.timestamp_at(index) {
+                break;
+            }
+
+            self.heap.swap(index, parent);
+            index = parent;
         }
     }
 
@@ -61,17 +67,37 @@ impl<P: Ord + Copy, R> PartitionGroup<P, R> {
         let Some(first) = self.heap.first().copied() else {
             return Some(last);
         };
+
         self.heap[0] = last;
-        let mut at = 0;
-        while let Some(left) = self.heap.get(2 * at + 1) {
-            let right = self.heap.get(2 * at + 2).filter(|right| right.0 < left.0);
-            let (child, least) = right.map_or((2 * at + 1, left.0), |right| (2 * at + 2, right.0));
-            if last.0 <= least {
+        let mut index = 0;
+        while let Some(child) = self.earliest_child(index) {
+            if self.timestamp_at(index) <= self.timestamp_at(child) {
                 break;
             }
-            self.heap.swap(at, child);
-            at = child;
+
+            self.heap.swap(index, child);
+            index = child;
         }
+
         Some(first)
+    }
+
+    /// Returns the heap index of the child with the lower timestamp. The left child wins a tie.
+    fn earliest_child(&self, parent: usize) -> Option<usize> {
+        let left = 2 * parent + 1;
+        let right = left + 1;
+
+        if right < self.heap.len() && self.timestamp_at(right) < self.timestamp_at(left) {
+            Some(right)
+        } else if left < self.heap.len() {
+            Some(left)
+        } else {
+            None
+        }
+    }
+
+    fn timestamp_at(&self, index: usize) -> Timestamp {
+        let (timestamp, _) = self.heap[index];
+        timestamp
     }
 }

@@ -11,12 +11,15 @@
 use crate::runtime::context::STREAM_TIME;
 use crate::runtime::event_time::EventTimeClocks;
 use crate::topology::{Subtopology, Topology};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::Timestamp;
 
 /// How long the watermark waits for a partition that has no new events, in milliseconds.
 pub const IDLE_TIMEOUT_MS: i64 = 5_000;
+
+/// The value of a clock that has not seen any event.
+const NO_TIME: i64 = -1;
 
 /// A topic's index in [`Topology::topics`], and a partition number.
 pub type InputPartitionId = (usize, i32);
@@ -50,34 +53,44 @@ impl IdlePartitions {
         partitions: &BTreeMap<InputPartitionId, PartitionTime>,
         now_ms: i64,
     ) -> BTreeMap<usize, i64> {
-        if let Some((_, before)) = self
+        let elapsed_wait = self
             .wait
-            .take_if(|(since, _)| now_ms - *since >= IDLE_TIMEOUT_MS)
-        {
-            let highest = before.values().copied().max().unwrap_or(-1);
-            let idle = partitions.iter().filter(|(id, time)| {
-                time.is_caught_up && before.get(*id) == Some(&time.event_time)
-            });
-            self.assumed.extend(idle.map(|(id, _)| (*id, highest)));
+            .take_if(|(started_ms, _)| now_ms - *started_ms >= IDLE_TIMEOUT_MS);
+        if let Some((_, times_before_wait)) = elapsed_wait {
+            self.advance_idle(partitions, &times_before_wait);
         }
-        self.wait.get_or_insert_with(|| {
-            (
-                now_ms,
-                partitions
-                    .iter()
-                    .map(|(id, time)| (*id, time.event_time))
-                    .collect(),
-            )
-        });
+
+        if self.wait.is_none() {
+            let event_times = partitions.iter().map(|(id, time)| (*id, time.event_time));
+            self.wait = Some((now_ms, event_times.collect()));
+        }
+
         let mut watermarks = BTreeMap::new();
-        for (id, time) in partitions {
-            let time = time
-                .event_time
-                .max(self.assumed.get(id).copied().unwrap_or(-1));
-            let lowest = watermarks.entry(id.0).or_insert(time);
-            *lowest = time.min(*lowest);
+        for (id @ (topic, _), time) in partitions {
+            let assumed_time = self.assumed.get(id).copied().unwrap_or(NO_TIME);
+            let partition_time = time.event_time.max(assumed_time);
+
+            let watermark = watermarks.entry(*topic).or_insert(partition_time);
+            *watermark = partition_time.min(*watermark);
         }
+
         watermarks
+    }
+
+    /// Assumes that each partition that was idle during a wait has reached the highest event time from before it.
+    fn advance_idle(
+        &mut self,
+        partitions: &BTreeMap<InputPartitionId, PartitionTime>,
+        times_before_wait: &BTreeMap<InputPartitionId, i64>,
+    ) {
+        let highest = times_before_wait.values().copied().max().unwrap_or(NO_TIME);
+
+        for (id, time) in partitions {
+            let is_unchanged = times_before_wait.get(id) == Some(&time.event_time);
+            if time.is_caught_up && is_unchanged {
+                self.assumed.insert(*id, highest);
+            }
+        }
     }
 }
 
@@ -103,8 +116,16 @@ pub struct TimeBounds {
 }
 
 impl TimeBounds {
-    fn restrict(&mut self, watermark: i64, complete_until: i64) {
+    fn restrict(&mut self, other: TimeBounds) {
+        self.watermark = self.watermark.min(other.watermark);
+        self.complete_until = self.complete_until.min(other.complete_until);
+    }
+
+    fn restrict_watermark(&mut self, watermark: i64) {
         self.watermark = self.watermark.min(Timestamp(watermark));
+    }
+
+    fn restrict_complete_until(&mut self, complete_until: i64) {
         self.complete_until = self.complete_until.min(Timestamp(complete_until));
     }
 }
@@ -131,23 +152,24 @@ impl ProgressTracker {
         partition_count: impl Fn(usize) -> usize,
     ) -> Option<ProgressTracker> {
         let clocks = topology.event_time_clocks?;
-        let (subtopologies, upstream) =
-            (topology.subtopologies(), topology.upstream_subtopologies());
+        let subtopologies = topology.subtopologies();
+        let upstream = topology.upstream_subtopologies();
+
         let mut writers = topology.direct_writers();
         for (id, writers) in writers.iter_mut().enumerate() {
             writers.retain(|&writer| !upstream[writer].contains(&id));
         }
+
         let mut order: Vec<usize> = (0..subtopologies.len()).collect();
-        order.sort_by_key(|id| upstream[*id].len() + usize::from(!upstream[*id].contains(id)));
+        order.sort_by_key(|&id| count_including_self(&upstream[id], id));
+
         let has_one_input = |id: &usize| {
-            let sources = subtopologies[*id].sources.iter().copied();
-            let timed = sources
-                .filter(|&topic| topology.is_internal(topic) || topology.drives_event_time(topic));
-            timed.map(&partition_count).sum::<usize>() <= 1
+            timed_partition_count(topology, &subtopologies[*id], &partition_count) <= 1
         };
         let is_single_partition = (0..subtopologies.len())
             .map(|id| has_one_input(&id) && upstream[id].iter().all(has_one_input))
             .collect();
+
         Some(ProgressTracker {
             topology: topology.clone(),
             clocks,
@@ -199,83 +221,154 @@ impl ProgressTracker {
         snapshot: BTreeMap<InputPartitionId, PartitionProgress>,
         now_ms: i64,
     ) -> Vec<TimeBounds> {
-        let timed = snapshot
-            .iter()
-            .filter(|(id, _)| self.topology.drives_event_time(id.0));
-        let time = |(id, progress): (&InputPartitionId, &PartitionProgress)| {
-            let event_time = progress.clocks[self.clocks.source(self.topology.source_index(id.0))];
-            (
-                *id,
-                PartitionTime {
-                    event_time,
-                    is_caught_up: self.is_caught_up(*id, progress),
-                },
-            )
-        };
-        let times: BTreeMap<InputPartitionId, PartitionTime> = timed.map(time).collect();
-        let watermarks = self.idle.watermarks(&times, now_ms);
-        let highest = times
-            .values()
-            .map(|time| time.event_time)
-            .max()
-            .unwrap_or(-1);
-        let open = TimeBounds {
-            watermark: Timestamp(highest),
+        let times = self.partition_times(&snapshot);
+        let topic_watermarks = self.idle.watermarks(&times, now_ms);
+
+        let highest = times.values().map(|time| time.event_time).max();
+        let unrestricted = TimeBounds {
+            watermark: Timestamp(highest.unwrap_or(NO_TIME)),
             complete_until: Timestamp(i64::MAX),
         };
-        let (mut inputs, mut outputs) =
-            (vec![open; self.order.len()], vec![open; self.order.len()]);
+        let mut inputs = vec![unrestricted; self.order.len()];
+        let mut outputs = vec![unrestricted; self.order.len()];
+
+        // `order` lists each subtopology after its writers, so their outputs are final when it reads them.
         for &id in &self.order {
-            let (mut input, mut output) = (open, open);
             for &writer in &self.writers[id] {
-                input.restrict(
-                    outputs[writer].watermark.0,
-                    outputs[writer].complete_until.0,
-                );
+                inputs[id].restrict(outputs[writer]);
             }
-            let has_watermark = self.has_watermark(id);
-            for (partition, progress) in snapshot
-                .iter()
-                .filter(|(at, _)| self.subtopologies[id].sources.contains(&at.0))
-            {
-                // A task that has more to read can write further records at its current stream time.
-                let written_until = progress.clocks[STREAM_TIME] - 1;
-                let is_done = progress.committed >= progress.end
-                    && progress.clocks[self.clocks.newest_buffered()] < 0;
-                if self.topology.is_internal(partition.0) {
-                    output.restrict(i64::MAX, if is_done { i64::MAX } else { written_until });
-                } else {
-                    let complete_until = if self.is_caught_up(*partition, progress) {
-                        i64::MAX
-                    } else {
-                        written_until
-                    };
-                    input.restrict(
-                        watermarks.get(&partition.0).copied().unwrap_or(i64::MAX),
-                        complete_until,
-                    );
-                }
-                if has_watermark {
-                    output.restrict(progress.clocks[self.clocks.watermark()], i64::MAX);
-                }
-            }
-            output.restrict(input.watermark.0, input.complete_until.0);
-            let delay_ms = self.topology.watermark_delay_ms(id).unwrap_or(0);
-            output.watermark = Timestamp(output.watermark.0.saturating_sub(delay_ms));
-            (inputs[id], outputs[id]) = (input, output);
+            self.restrict_by_sources(&mut inputs[id], id, &snapshot, &topic_watermarks);
+
+            outputs[id] = self.output_bounds(id, inputs[id], &snapshot);
         }
+
         self.previous = snapshot;
         inputs
+    }
+
+    /// Returns the event time of each partition that counts for the watermark.
+    fn partition_times(
+        &self,
+        snapshot: &BTreeMap<InputPartitionId, PartitionProgress>,
+    ) -> BTreeMap<InputPartitionId, PartitionTime> {
+        let mut times = BTreeMap::new();
+        for (&id @ (topic, _), progress) in snapshot {
+            if !self.topology.drives_event_time(topic) {
+                continue;
+            }
+
+            let clock = self.clocks.source(self.topology.source_index(topic));
+            let time = PartitionTime {
+                event_time: progress.clocks[clock],
+                is_caught_up: self.is_caught_up(id, progress),
+            };
+            times.insert(id, time);
+        }
+
+        times
+    }
+
+    /// Restricts a subtopology's input bounds by its progress in the topics that are not internal.
+    fn restrict_by_sources(
+        &self,
+        input: &mut TimeBounds,
+        subtopology: usize,
+        snapshot: &BTreeMap<InputPartitionId, PartitionProgress>,
+        topic_watermarks: &BTreeMap<usize, i64>,
+    ) {
+        let sources = &self.subtopologies[subtopology].sources;
+
+        for (&id @ (topic, _), progress) in snapshot {
+            if !sources.contains(&topic) || self.topology.is_internal(topic) {
+                continue;
+            }
+
+            if let Some(&watermark) = topic_watermarks.get(&topic) {
+                input.restrict_watermark(watermark);
+            }
+            if !self.is_caught_up(id, progress) {
+                input.restrict_complete_until(written_until(progress));
+            }
+        }
+    }
+
+    /// Returns the bounds that a subtopology passes downstream: those of its input, restricted by how far its tasks
+    /// have actually advanced.
+    fn output_bounds(
+        &self,
+        subtopology: usize,
+        input: TimeBounds,
+        snapshot: &BTreeMap<InputPartitionId, PartitionProgress>,
+    ) -> TimeBounds {
+        let sources = &self.subtopologies[subtopology].sources;
+        let has_watermark = self.has_watermark(subtopology);
+
+        let mut output = input;
+        for (&(topic, _), progress) in snapshot {
+            if !sources.contains(&topic) {
+                continue;
+            }
+
+            if self.topology.is_internal(topic) && !self.is_drained(progress) {
+                output.restrict_complete_until(written_until(progress));
+            }
+            if has_watermark {
+                output.restrict_watermark(progress.clocks[self.clocks.watermark()]);
+            }
+        }
+
+        let delay_ms = self.topology.watermark_delay_ms(subtopology).unwrap_or(0);
+        output.watermark = Timestamp(output.watermark.0.saturating_sub(delay_ms));
+        output
+    }
+
+    /// Returns whether a task has read a partition to its end, and its reorder buffers are empty.
+    fn is_drained(&self, progress: &PartitionProgress) -> bool {
+        progress.committed >= progress.end && progress.clocks[self.clocks.newest_buffered()] < 0
     }
 
     /// Returns whether a source partition has been read to its end. Under steady traffic the end always moves on before
     /// the next commit, so it is enough that a running task has reached the end of the previous snapshot.
     fn is_caught_up(&self, id: InputPartitionId, progress: &PartitionProgress) -> bool {
-        let keeps_up = |before: &PartitionProgress| {
-            progress.committed >= before.end && progress.committed > before.committed
-        };
-        progress.committed >= progress.end || self.previous.get(&id).is_some_and(keeps_up)
+        if progress.committed >= progress.end {
+            return true;
+        }
+
+        match self.previous.get(&id) {
+            Some(previous) => {
+                progress.committed >= previous.end && progress.committed > previous.committed
+            }
+            None => false,
+        }
     }
+}
+
+/// Returns the highest order time for which a task has written all records. A task that has more to read can write
+/// further records at its current stream time.
+fn written_until(progress: &PartitionProgress) -> i64 {
+    progress.clocks[STREAM_TIME] - 1
+}
+
+/// Counts the subtopology `id` and those upstream of it. `upstream` already contains `id` if it is in a cycle.
+fn count_including_self(upstream: &BTreeSet<usize>, id: usize) -> usize {
+    if upstream.contains(&id) {
+        upstream.len()
+    } else {
+        upstream.len() + 1
+    }
+}
+
+/// Counts a subtopology's input partitions, except those of lookup topics.
+fn timed_partition_count(
+    topology: &Topology,
+    subtopology: &Subtopology,
+    partition_count: &impl Fn(usize) -> usize,
+) -> usize {
+    let is_timed =
+        |topic: &usize| topology.is_internal(*topic) || topology.drives_event_time(*topic);
+
+    let timed_topics = subtopology.sources.iter().copied().filter(is_timed);
+    timed_topics.map(partition_count).sum()
 }
 
 #[cfg(test)]

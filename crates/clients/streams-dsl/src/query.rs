@@ -2,9 +2,9 @@
 //!
 //! A query holds at most twice its limit of rows in memory, however large the store is.
 
-use crate::datum::{Datum, DeserializationError};
+use crate::datum::{Datum, DeserializationError, encode_datum};
 use crate::runtime::changelog_format::{ChangelogFormat, WindowChangelogFormat};
-use crate::runtime::state::{SegmentedStore, split_row_key};
+use crate::runtime::state::{SegmentedStore, row_time, split_row_key, without_timestamp};
 use crate::store::{Row, StateStore};
 use crate::topology::Topology;
 use crate::window::Windowed;
@@ -105,9 +105,9 @@ impl<'t> QueryableStore<'t> {
             return Err(QueryError::NotKeyValue(self.name.to_owned()));
         }
 
-        let start = keys.start_bound().map(encode);
+        let start = keys.start_bound().map(encode_datum);
         let start = start.as_ref().map(Vec::as_slice);
-        let end = keys.end_bound().map(encode);
+        let end = keys.end_bound().map(encode_datum);
         let end = end.as_ref().map(Vec::as_slice);
         let is_before_end = |key: &[u8]| match end {
             Bound::Included(end) => key <= end,
@@ -128,7 +128,7 @@ impl<'t> QueryableStore<'t> {
                     .map(|(key, value)| (key.into_owned(), value.into_owned())),
             );
 
-            rows.sort_by(|(one, _), (other, _)| one.cmp(other));
+            rows.sort_by(|(left_key, _), (right_key, _)| left_key.cmp(right_key));
             rows.truncate(rows_max);
         }
 
@@ -152,7 +152,7 @@ impl<'t> QueryableStore<'t> {
         times_ms: RangeInclusive<i64>,
         limit: usize,
     ) -> Result<QueryPage<Windowed<K>, V>, QueryError> {
-        let key_bytes = encode(key);
+        let key_bytes = encode_datum(key);
         let rows_max = if times_ms.is_empty() {
             0
         } else {
@@ -167,33 +167,25 @@ impl<'t> QueryableStore<'t> {
         match self.format {
             ChangelogFormat::Segments(segments, WindowChangelogFormat::Windows { size_ms }) => {
                 let rows = rows_of_key(partition, segments, &key_bytes, times_ms);
+                let rows: Vec<Row> = rows.take(rows_max).collect();
 
-                self.decode_page(
-                    &Vec::from_iter(rows.take(rows_max)),
-                    limit,
-                    |(row, value)| {
-                        let (_, start_ms, _) = split_row_key(row);
-                        Ok((
-                            windowed(start_ms, start_ms + size_ms),
-                            V::decode(without_timestamp(value))?,
-                        ))
-                    },
-                )
+                self.decode_page(&rows, limit, |(row, value)| {
+                    let start_ms = row_time(row);
+                    let window = windowed(start_ms, start_ms + size_ms);
+                    Ok((window, V::decode(without_timestamp(value))?))
+                })
             }
             ChangelogFormat::Segments(segments, WindowChangelogFormat::Sessions) => {
                 // Sessions are indexed by their end, which can be any time after the range.
                 let ends_ms = *times_ms.start()..=i64::MAX;
                 let rows = rows_of_key(partition, segments, &key_bytes, ends_ms)
                     .filter(|(row, _)| session_start_ms(row) <= *times_ms.end());
+                let rows: Vec<Row> = rows.take(rows_max).collect();
 
-                self.decode_page(
-                    &Vec::from_iter(rows.take(rows_max)),
-                    limit,
-                    |(row, value)| {
-                        let (_, end_ms, _) = split_row_key(row);
-                        Ok((windowed(session_start_ms(row), end_ms), V::decode(value)?))
-                    },
-                )
+                self.decode_page(&rows, limit, |(row, value)| {
+                    let session = windowed(session_start_ms(row), row_time(row));
+                    Ok((session, V::decode(value)?))
+                })
             }
             ChangelogFormat::Segments(_, WindowChangelogFormat::Events { .. })
             | ChangelogFormat::Timestamped
@@ -248,7 +240,10 @@ fn rows_of_key(
 
             let row_segment = segments.segment_of(time_ms);
             if row_segment == segment && row_key == key {
-                return (time_ms <= last_ms).then(|| (row.into_owned(), value.into_owned()));
+                if time_ms > last_ms {
+                    return None;
+                }
+                return Some((row.into_owned(), value.into_owned()));
             }
 
             segment = row_segment.max(segment + 1);
@@ -265,15 +260,4 @@ fn session_start_ms(row: &[u8]) -> i64 {
         .expect("a session row ends with its start time");
 
     i64::from_be_bytes(*start)
-}
-
-fn without_timestamp(value: &[u8]) -> &[u8] {
-    &value[size_of::<i64>()..]
-}
-
-fn encode<K: Datum>(key: &K) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    key.encode(&mut bytes);
-
-    bytes
 }

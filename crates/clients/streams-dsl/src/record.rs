@@ -101,6 +101,18 @@ impl<'a, K, V> Change<'a, K, V> {
         }
     }
 
+    /// Returns this change with a different key.
+    pub(crate) fn with_key<R>(self, key: &'a R) -> Change<'a, R, V> {
+        Change {
+            key,
+            new: self.new,
+            old: self.old,
+            is_latest: self.is_latest,
+            timestamp: self.timestamp,
+            headers: self.headers,
+        }
+    }
+
     pub(crate) fn with_timestamp(self, timestamp: Timestamp) -> Change<'a, K, V> {
         Change { timestamp, ..self }
     }

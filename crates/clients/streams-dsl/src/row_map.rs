@@ -62,10 +62,13 @@ impl RowMap {
         if self.is_empty() {
             return None;
         }
-        let start = self.row_offsets.find(self.hasher.hash_one(key), |&start| {
-            key_at(&self.buffer, start) == key
-        })?;
-        Some(row_at(&self.buffer, *start).1)
+
+        let hash = self.hasher.hash_one(key);
+        let start = self
+            .row_offsets
+            .find(hash, |&start| key_at(&self.buffer, start) == key)?;
+        let (_, value) = row_at(&self.buffer, *start);
+        Some(value)
     }
 
     /// Sets the value of a row; `None` deletes it.
@@ -83,28 +86,35 @@ impl RowMap {
             hasher,
         } = self;
         let hash = hasher.hash_one(key);
-        let found = row_offsets.find_mut(hash, |&start| key_at(buffer, start) == key);
+        let existing = row_offsets.find_mut(hash, |&start| key_at(buffer, start) == key);
+
+        // The sorted index holds only the keys that are not deleted.
         if let Some(sorted_keys) = sorted_keys.get_mut() {
-            match (
-                found.as_ref().and_then(|start| row_at(buffer, **start).1),
-                parts,
-            ) {
-                (None, Some(_)) => drop(sorted_keys.insert(Bytes::from_slice(key))),
-                (Some(_), None) => drop(sorted_keys.remove(key)),
-                (None, None) | (Some(_), Some(_)) => {}
+            let was_live = existing
+                .as_deref()
+                .is_some_and(|&start| !read_header(buffer, start).is_deleted());
+            if parts.is_some() && !was_live {
+                sorted_keys.insert(Bytes::from_slice(key));
+            } else if parts.is_none() && was_live {
+                sorted_keys.remove(key);
             }
         }
-        let Some(start) = found else {
+
+        let Some(start) = existing else {
             let start = append_row(buffer, key, parts);
             row_offsets.insert_unique(hash, start, |&start| hasher.hash_one(key_at(buffer, start)));
             return;
         };
-        if try_overwrite_value(buffer, *start, parts) {
+
+        let is_overwritten = try_overwrite_value(buffer, *start, parts);
+        if is_overwritten {
             return;
         }
+
         set_value_length(buffer, *start, MOVED_ROW_MARKER);
         *unused_bytes += row_end(buffer, *start) - *start;
         *start = append_row(buffer, key, parts);
+
         if *unused_bytes > buffer.len() / 2 {
             self.compact();
         }
@@ -113,16 +123,19 @@ impl RowMap {
     /// Iterates over the rows in the order in which they are stored in the buffer. This is insertion order, except for
     /// rows that were moved because their value grew.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        let mut next = 0;
-        let starts = std::iter::from_fn(move || {
-            (next < self.buffer.len()).then(|| {
-                let end = row_end(&self.buffer, next);
-                std::mem::replace(&mut next, end)
-            })
-        });
-        starts
-            .filter(|&start| read_header(&self.buffer, start)[2] != MOVED_ROW_MARKER)
-            .map(|start| row_at(&self.buffer, start))
+        let mut next_start = 0;
+
+        std::iter::from_fn(move || {
+            while next_start < self.buffer.len() {
+                let start = next_start;
+                next_start = row_end(&self.buffer, start);
+
+                if read_header(&self.buffer, start).value_length != MOVED_ROW_MARKER {
+                    return Some(row_at(&self.buffer, start));
+                }
+            }
+            None
+        })
     }
 
     /// Iterates over the rows that are not deleted, in key order and starting at `from`.
@@ -130,57 +143,80 @@ impl RowMap {
         &'m self,
         from: Bound<&[u8]>,
     ) -> impl Iterator<Item = (&'m [u8], &'m [u8])> + use<'m> {
-        let live_keys = || {
-            self.iter()
-                .filter_map(|(key, value)| value.map(|_| Bytes::from_slice(key)))
-                .collect()
-        };
-        let keys = self
-            .sorted_keys
-            .get_or_init(live_keys)
-            .range::<[u8], _>((from, Bound::Unbounded));
+        let sorted_keys = self.sorted_keys.get_or_init(|| self.live_keys());
+        let keys = sorted_keys.range::<[u8], _>((from, Bound::Unbounded));
+
         keys.map(|key| {
-            (
-                &key[..],
-                self.get(key)
-                    .flatten()
-                    .expect("each sorted key has a value"),
-            )
+            let value = self
+                .get(key)
+                .flatten()
+                .expect("each sorted key has a value");
+            (&key[..], value)
         })
     }
 
-    fn compact(&mut self) {
-        let mut compact = RowMap::default();
+    /// Returns the keys of the rows that are not deleted.
+    fn live_keys(&self) -> BTreeSet<Bytes> {
         self.iter()
-            .for_each(|(key, value)| compact.insert(key, value));
-        *self = RowMap {
-            sorted_keys: std::mem::take(&mut self.sorted_keys),
-            ..compact
-        };
+            .filter(|(_, value)| value.is_some())
+            .map(|(key, _)| Bytes::from_slice(key))
+            .collect()
+    }
+
+    fn compact(&mut self) {
+        let mut compacted = RowMap::default();
+        for (key, value) in self.iter() {
+            compacted.insert(key, value);
+        }
+
+        compacted.sorted_keys = std::mem::take(&mut self.sorted_keys);
+        *self = compacted;
     }
 }
 
-fn read_header(buffer: &[u8], start: usize) -> [u32; 3] {
+/// The lengths that precede a row's key and value in the buffer, in bytes.
+struct RowHeader {
+    key_length: u32,
+    value_capacity: u32,
+    /// The length of the value, [`DELETED_LENGTH_MARKER`] or [`MOVED_ROW_MARKER`].
+    value_length: u32,
+}
+
+impl RowHeader {
+    fn is_deleted(&self) -> bool {
+        self.value_length == DELETED_LENGTH_MARKER
+    }
+}
+
+fn read_header(buffer: &[u8], start: usize) -> RowHeader {
     let (lengths, _) = buffer[start..start + HEADER_BYTES].as_chunks();
-    [lengths[0], lengths[1], lengths[2]].map(u32::from_ne_bytes)
+
+    RowHeader {
+        key_length: u32::from_ne_bytes(lengths[0]),
+        value_capacity: u32::from_ne_bytes(lengths[1]),
+        value_length: u32::from_ne_bytes(lengths[2]),
+    }
 }
 
 fn key_at(buffer: &[u8], start: usize) -> &[u8] {
-    &buffer[start + HEADER_BYTES..][..read_header(buffer, start)[0] as usize]
+    let key_length = read_header(buffer, start).key_length as usize;
+    &buffer[start + HEADER_BYTES..][..key_length]
 }
 
 fn row_at(buffer: &[u8], start: usize) -> (&[u8], Option<&[u8]>) {
-    let [key, _, value] = read_header(buffer, start);
-    let (key, rest) = buffer[start + HEADER_BYTES..].split_at(key as usize);
-    (
-        key,
-        (value != DELETED_LENGTH_MARKER).then(|| &rest[..value as usize]),
-    )
+    let header = read_header(buffer, start);
+    let (key, rest) = buffer[start + HEADER_BYTES..].split_at(header.key_length as usize);
+
+    if header.is_deleted() {
+        (key, None)
+    } else {
+        (key, Some(&rest[..header.value_length as usize]))
+    }
 }
 
 fn row_end(buffer: &[u8], start: usize) -> usize {
-    let [key, capacity, _] = read_header(buffer, start);
-    start + HEADER_BYTES + key as usize + capacity as usize
+    let header = read_header(buffer, start);
+    start + HEADER_BYTES + header.key_length as usize + header.value_capacity as usize
 }
 
 fn set_value_length(buffer: &mut [u8], start: usize, length: u32) {
@@ -197,33 +233,42 @@ fn total_length(parts: &[&[u8]]) -> u32 {
 
 /// Appends a row to the buffer and returns its offset.
 fn append_row(buffer: &mut Vec<u8>, key: &[u8], parts: Option<&[&[u8]]>) -> usize {
-    let (start, length) = (buffer.len(), parts.map(total_length));
-    let head = [
-        total_length(&[key]),
-        length.unwrap_or(0),
-        length.unwrap_or(DELETED_LENGTH_MARKER),
-    ];
-    buffer.extend_from_slice(head.map(u32::to_ne_bytes).as_flattened());
+    let key_length = total_length(&[key]);
+    let length = parts.map(total_length);
+    let value_capacity = length.unwrap_or(0);
+    let value_length = length.unwrap_or(DELETED_LENGTH_MARKER);
+    let header = [key_length, value_capacity, value_length].map(u32::to_ne_bytes);
+
+    let start = buffer.len();
+    buffer.extend_from_slice(header.as_flattened());
     buffer.extend_from_slice(key);
-    parts
-        .unwrap_or_default()
-        .iter()
-        .for_each(|part| buffer.extend_from_slice(part));
+    for part in parts.unwrap_or_default() {
+        buffer.extend_from_slice(part);
+    }
+
     start
 }
 
 /// Overwrites a row's value in place. Returns `false` if the new value does not fit.
 fn try_overwrite_value(buffer: &mut [u8], start: usize, parts: Option<&[&[u8]]>) -> bool {
-    let ([key, capacity, _], length) = (read_header(buffer, start), parts.map(total_length));
-    if length.is_some_and(|length| length > capacity) {
+    let Some(parts) = parts else {
+        set_value_length(buffer, start, DELETED_LENGTH_MARKER);
+        return true;
+    };
+
+    let header = read_header(buffer, start);
+    let length = total_length(parts);
+    if length > header.value_capacity {
         return false;
     }
-    set_value_length(buffer, start, length.unwrap_or(DELETED_LENGTH_MARKER));
-    let mut at = start + HEADER_BYTES + key as usize;
-    for part in parts.unwrap_or_default() {
-        buffer[at..at + part.len()].copy_from_slice(part);
-        at += part.len();
+
+    set_value_length(buffer, start, length);
+    let mut position = start + HEADER_BYTES + header.key_length as usize;
+    for part in parts {
+        buffer[position..position + part.len()].copy_from_slice(part);
+        position += part.len();
     }
+
     true
 }
 

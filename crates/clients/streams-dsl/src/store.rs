@@ -60,6 +60,40 @@ fn row_memory_bytes(key: &[u8], value: &[u8]) -> usize {
     2 * size_of::<(Bytes, Bytes)>() + key.len() + value.len()
 }
 
+impl MemoryStore {
+    /// Sets the value of `key`; `None` deletes it.
+    fn put(&mut self, key: &[u8], value: Option<&[u8]>) {
+        let old_value = match value {
+            Some(value) => {
+                self.memory_bytes += row_memory_bytes(key, value);
+                self.rows
+                    .insert(Bytes::from_slice(key), Bytes::from_slice(value))
+            }
+            None => self.rows.remove(key),
+        };
+
+        if let Some(old_value) = old_value {
+            self.memory_bytes -= row_memory_bytes(key, &old_value);
+        }
+    }
+
+    /// Deletes all rows whose keys sort before `floor`.
+    fn delete_below(&mut self, floor: &[u8]) {
+        let Some((first_key, _)) = self.rows.first_key_value() else {
+            return;
+        };
+        if first_key[..] >= *floor {
+            return;
+        }
+
+        let kept = self.rows.split_off(floor);
+        let deleted = std::mem::replace(&mut self.rows, kept);
+        for (key, value) in &deleted {
+            self.memory_bytes -= row_memory_bytes(key, value);
+        }
+    }
+}
+
 impl StateStore for MemoryStore {
     fn get(&self, key: &[u8]) -> Option<Cow<'_, [u8]>> {
         self.rows.get(key).map(|value| Cow::Borrowed(&value[..]))
@@ -72,27 +106,10 @@ impl StateStore for MemoryStore {
 
     fn apply(&mut self, changes: StoreChanges, changelog: Offset) {
         for (key, value) in changes.rows.iter() {
-            let old = match value {
-                Some(value) => self
-                    .rows
-                    .insert(Bytes::from_slice(key), Bytes::from_slice(value)),
-                None => self.rows.remove(key),
-            };
-            self.memory_bytes += value.map_or(0, |value| row_memory_bytes(key, value));
-            self.memory_bytes -= old.map_or(0, |old| row_memory_bytes(key, &old));
+            self.put(key, value);
         }
-        if self
-            .rows
-            .first_key_value()
-            .is_some_and(|(first, _)| first[..] < changes.deleted_below[..])
-        {
-            let kept = self.rows.split_off(&changes.deleted_below[..]);
-            let deleted = std::mem::replace(&mut self.rows, kept);
-            self.memory_bytes -= deleted
-                .iter()
-                .map(|(key, value)| row_memory_bytes(key, value))
-                .sum::<usize>();
-        }
+        self.delete_below(&changes.deleted_below);
+
         self.changelog = changelog;
     }
 
@@ -111,18 +128,26 @@ pub fn overlay<'a, R: Iterator<Item = (Cow<'a, [u8]>, Cow<'a, [u8]>)>>(
     changes: &'a RowMap,
     from: Bound<&[u8]>,
 ) -> impl Iterator<Item = (Cow<'a, [u8]>, Cow<'a, [u8]>)> + use<'a, R> {
-    let (mut old, mut new) = (rows.peekable(), changes.range(from).peekable());
+    let mut old_rows = rows.peekable();
+    let mut changed_rows = changes.range(from).peekable();
+
     std::iter::from_fn(move || {
-        while let Some(row) = old.next_if(|(key, _)| {
-            new.peek()
-                .is_none_or(|(changed, _)| key.as_ref() <= *changed)
-        }) {
-            if changes.get(&row.0).is_none() {
-                return Some(row);
+        while let Some((old_key, _)) = old_rows.peek() {
+            if let Some((changed_key, _)) = changed_rows.peek()
+                && *changed_key < old_key.as_ref()
+            {
+                break;
+            }
+
+            // Skip an old row that has been replaced or deleted.
+            let (key, value) = old_rows.next()?;
+            if changes.get(&key).is_none() {
+                return Some((key, value));
             }
         }
-        new.next()
-            .map(|(key, value)| (Cow::Borrowed(key), Cow::Borrowed(value)))
+
+        let (key, value) = changed_rows.next()?;
+        Some((Cow::Borrowed(key), Cow::Borrowed(value)))
     })
 }
 
@@ -199,15 +224,13 @@ impl TransactionalStore {
         &self,
         from: Bound<&[u8]>,
     ) -> impl Iterator<Item = (Cow<'_, [u8]>, Cow<'_, [u8]>)> {
+        let floor = &self.changes.deleted_below[..];
         let from = match from {
-            Bound::Included(key) | Bound::Excluded(key)
-                if key < &self.changes.deleted_below[..] =>
-            {
-                Bound::Included(&self.changes.deleted_below[..])
-            }
-            Bound::Unbounded => Bound::Included(&self.changes.deleted_below[..]),
+            Bound::Included(key) | Bound::Excluded(key) if key < floor => Bound::Included(floor),
+            Bound::Unbounded => Bound::Included(floor),
             from => from,
         };
+
         overlay(self.committed.scan(from), &self.changes.rows, from)
     }
 
@@ -234,14 +257,10 @@ impl TransactionalStore {
     }
 
     pub(crate) fn commit(&mut self, changelog: Offset) {
-        let deleted_below = self.changes.deleted_below.clone();
-        let changes = std::mem::replace(
-            &mut self.changes,
-            StoreChanges {
-                deleted_below,
-                rows: RowMap::default(),
-            },
-        );
+        let changes = StoreChanges {
+            deleted_below: self.changes.deleted_below.clone(),
+            rows: std::mem::take(&mut self.changes.rows),
+        };
         self.committed.apply(changes, changelog);
     }
 

@@ -42,19 +42,19 @@ impl GlobalStores {
         let mut stores: Vec<Option<TransactionalStore>> =
             topology.stores.iter().map(|_| None).collect();
         let mut topics = BTreeMap::new();
+
         for source in topology.nodes.iter() {
             let NodeRole::GlobalSource { topic } = source.role else {
                 continue;
             };
-            for &store in source
-                .children
-                .iter()
-                .flat_map(|&table| &topology.nodes[table].stores)
-            {
+
+            let tables = source.children.iter().map(|&table| &topology.nodes[table]);
+            for &store in tables.flat_map(|table| &table.stores) {
                 stores[store] = Some(TransactionalStore::new(open(&topology.stores[store].name)));
                 topics.insert(topic, store);
             }
         }
+
         GlobalStores {
             topics,
             stores,
@@ -68,6 +68,7 @@ impl GlobalStores {
         let Some(&store) = self.topics.get(&topic) else {
             return false;
         };
+
         let rows = self.stores[store]
             .as_mut()
             .expect("every global topic has a store");
@@ -77,6 +78,7 @@ impl GlobalStores {
             (Some(key), None) => rows.put(key, None),
             (None, _) => self.dropped_records += 1,
         }
+
         rows.commit(Offset(incoming.offset.0 + 1));
         true
     }
@@ -130,6 +132,7 @@ impl Task {
         } else {
             vec![-1; topology.clock_count]
         };
+
         let mut task = Task {
             topology: topology.clone(),
             subtopology,
@@ -150,6 +153,7 @@ impl Task {
             dropped_records: 0,
             committed_dropped_records: 0,
         };
+
         for id in topology.nodes_of(subtopology) {
             for &store in &topology.nodes[id].stores {
                 task.stores[store].get_or_insert_with(|| {
@@ -157,6 +161,7 @@ impl Task {
                 });
             }
         }
+
         task.create_operators();
         task
     }
@@ -200,9 +205,11 @@ impl Task {
             );
             return Err(TaskError::Record(DeserializationError(reason)));
         }
+
         if self.buffer_if_ordered(topic, incoming) {
             return Ok(());
         }
+
         self.run_operators(globals, topic, incoming, now)
     }
 
@@ -217,10 +224,14 @@ impl Task {
         let mut source = self.sources[source_index]
             .take()
             .expect("a task only receives records from its source topics");
-        let before = self.operator_clocks[STREAM_TIME];
-        if self.operator_time == OperatorTime::Highest || !is_future(incoming.timestamp, now) {
-            self.operator_clocks[STREAM_TIME] = before.max(incoming.timestamp.0);
+
+        let previous_stream_time = self.operator_clocks[STREAM_TIME];
+        let advances_time =
+            self.operator_time == OperatorTime::Highest || !is_future(incoming.timestamp, now);
+        if advances_time {
+            self.operator_clocks[STREAM_TIME] = previous_stream_time.max(incoming.timestamp.0);
         }
+
         let origin = RecordOrigin {
             topic: Some(topic),
             offset: incoming.offset,
@@ -229,19 +240,19 @@ impl Task {
         let outcome = source.process(&mut context, incoming);
         let event_time = context.decoded_time.unwrap_or(incoming.timestamp);
         self.sources[source_index] = Some(source);
+
+        // A record that cannot be decoded may be skipped, so it must leave no changes behind.
         if let Err(TaskError::Record(_)) = outcome {
-            self.operator_clocks[STREAM_TIME] = before;
+            self.operator_clocks[STREAM_TIME] = previous_stream_time;
         }
         outcome?;
+
         if let Some(clocks) = self.operator_time.clocks() {
             self.observe_event_time(clocks, source_index, event_time, now);
         }
-        self.punctuate(
-            globals,
-            PunctuationType::StreamTime,
-            Timestamp(self.operator_clocks[STREAM_TIME]),
-            now,
-        )
+
+        let stream_time = Timestamp(self.operator_clocks[STREAM_TIME]);
+        self.punctuate(globals, PunctuationType::StreamTime, stream_time, now)
     }
 
     /// Returns whether the task has a processor that [works in batches](crate::Processor::end_batch).
@@ -257,14 +268,9 @@ impl Task {
     ///
     /// Fails if a processor fails, in which case the caller must abort the task.
     pub fn end_batch(&mut self, globals: &GlobalStores, now: Timestamp) -> Result<(), TaskError> {
-        let origin = RecordOrigin {
-            topic: None,
-            offset: Offset::NONE,
-        };
-
         for index in 0..self.batch_nodes.len() {
             let node = self.batch_nodes[index];
-            self.processing_context(globals, origin, now)
+            self.processing_context(globals, RecordOrigin::NONE, now)
                 .end_batch(node)?;
         }
         Ok(())
@@ -291,11 +297,7 @@ impl Task {
         now: Timestamp,
     ) -> Result<(), TaskError> {
         while let Some(slot) = self.take_due_punctuation(time_type, time) {
-            let origin = RecordOrigin {
-                topic: None,
-                offset: Offset::NONE,
-            };
-            self.processing_context(globals, origin, now)
+            self.processing_context(globals, RecordOrigin::NONE, now)
                 .punctuate(slot, Punctuation { time_type, time })?;
         }
         Ok(())
@@ -303,38 +305,40 @@ impl Task {
 
     /// Returns the node whose punctuation is due first, or `None` if none is due, and schedules that node's next
     /// punctuation. A node that has missed several intervals is punctuated only once.
-    fn take_due_punctuation(&mut self, by: PunctuationType, now: Timestamp) -> Option<usize> {
-        let topology = &self.topology;
-        let mine = topology.schedules.iter().filter(|scheduled| {
-            scheduled.schedule.time_type == by
-                && topology.subtopology_of(scheduled.node) == self.subtopology
-        });
-        let mut first: Option<(i64, &PunctuatedNode)> = None;
-        for scheduled in mine {
-            let next = &mut self.operator_clocks[scheduled.next];
-            if *next < 0 {
+    fn take_due_punctuation(
+        &mut self,
+        time_type: PunctuationType,
+        now: Timestamp,
+    ) -> Option<usize> {
+        let mut earliest: Option<(i64, &PunctuatedNode)> = None;
+        for scheduled in self.topology.schedules.iter() {
+            if scheduled.schedule.time_type != time_type
+                || self.topology.subtopology_of(scheduled.node) != self.subtopology
+            {
+                continue;
+            }
+
+            let due_ms = &mut self.operator_clocks[scheduled.next];
+            if *due_ms < 0 {
                 // As in Kafka Streams, stream-time schedules start at 0 and wall-clock schedules start now.
-                *next = if by == PunctuationType::StreamTime {
-                    0
-                } else {
-                    now.0 + scheduled.schedule.interval_ms
+                *due_ms = match time_type {
+                    PunctuationType::StreamTime => 0,
+                    PunctuationType::WallClockTime => now.0 + scheduled.schedule.interval_ms,
                 };
             }
-            if *next <= now.0 && first.is_none_or(|(at, _)| *next < at) {
-                first = Some((*next, scheduled));
+
+            let is_earliest = earliest.is_none_or(|(earliest_ms, _)| *due_ms < earliest_ms);
+            if *due_ms <= now.0 && is_earliest {
+                earliest = Some((*due_ms, scheduled));
             }
         }
-        let (
-            at,
-            PunctuatedNode {
-                node,
-                schedule,
-                next,
-            },
-        ) = first?;
-        self.operator_clocks[*next] =
-            at + ((now.0 - at) / schedule.interval_ms + 1) * schedule.interval_ms;
-        Some(*node)
+
+        let (due_ms, scheduled) = earliest?;
+        let interval_ms = scheduled.schedule.interval_ms;
+        let missed_intervals = (now.0 - due_ms) / interval_ms;
+        self.operator_clocks[scheduled.next] = due_ms + (missed_intervals + 1) * interval_ms;
+
+        Some(scheduled.node)
     }
 
     fn processing_context<'t>(
@@ -452,12 +456,8 @@ impl Task {
     /// Fails if a required row cannot be decoded.
     pub fn flush(&mut self, globals: &GlobalStores, now: Timestamp) -> Result<(), TaskError> {
         self.end_batch(globals, now)?;
+        flush_cached_changes(&mut self.processing_context(globals, RecordOrigin::NONE, now))?;
 
-        let origin = RecordOrigin {
-            topic: None,
-            offset: Offset::NONE,
-        };
-        flush_cached_changes(&mut self.processing_context(globals, origin, now))?;
         let Task {
             topology,
             stores,
@@ -487,15 +487,18 @@ impl Task {
 
     /// Discards all changes since the last commit.
     pub fn abort(&mut self) {
-        self.stores
-            .iter_mut()
-            .flatten()
-            .for_each(TransactionalStore::abort);
+        for store in self.stores.iter_mut().flatten() {
+            store.abort();
+        }
         self.operator_clocks.clone_from(&self.committed_clocks);
         self.dropped_records = self.committed_dropped_records;
+
         self.output.clear();
         self.event_time.abort();
-        self.cache.iter_mut().for_each(RecordCache::clear);
+        if let Some(cache) = &mut self.cache {
+            cache.clear();
+        }
+
         self.create_operators();
     }
 
@@ -525,6 +528,7 @@ impl Task {
             .find(|(spec, _)| spec.changelog == changelog)
             .expect("the changelog belongs to this task");
         let rows = rows.as_mut().expect("the changelog belongs to this task");
+
         let Some(key) = incoming.key else {
             return Ok(());
         };

@@ -3,7 +3,7 @@
 //! The driver runs the same tasks as a real application. It passes records to the tasks one at a time, and commits
 //! after each record.
 
-use crate::datum::{Datum, DeserializationError, Value};
+use crate::datum::{Datum, DeserializationError, Value, encode_datum};
 use crate::error::TaskError;
 use crate::murmur3::hash128;
 use crate::partition_group::PartitionGroup;
@@ -31,6 +31,18 @@ pub struct TestRecord {
     pub timestamp: Timestamp,
     /// The headers.
     pub headers: Headers,
+}
+
+impl TestRecord {
+    fn as_input(&self, offset: Offset) -> InputRecord<'_> {
+        InputRecord {
+            offset,
+            timestamp: self.timestamp,
+            key: self.key.as_deref(),
+            value: self.value.as_deref(),
+            headers: &self.headers,
+        }
+    }
 }
 
 /// A topic index and a partition.
@@ -92,27 +104,28 @@ impl TestDriver {
             partitions > 0,
             "a topic needs at least one partition, got {partitions}"
         );
-        let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
-        let global_stores = GlobalStores::new(topology, open);
-        let (mut tasks, mut subtopology_by_topic) = (BTreeMap::new(), BTreeMap::new());
+        let global_stores = GlobalStores::new(topology, open_memory_store);
+
+        let mut tasks = BTreeMap::new();
+        let mut subtopology_by_topic = BTreeMap::new();
         for (id, subtopology) in topology.subtopologies().iter().enumerate() {
             subtopology_by_topic.extend(subtopology.sources.iter().map(|&topic| (topic, id)));
+            if subtopology.is_global {
+                continue;
+            }
+
             let is_gathered = |topic: &usize| topology.has_single_partition(*topic);
             let task_count = if subtopology.sources.iter().all(is_gathered) {
                 1
             } else {
                 partitions
             };
-            for partition in (0..task_count)
-                .map(PartitionId)
-                .filter(|_| !subtopology.is_global)
-            {
-                tasks.insert(
-                    (id, partition),
-                    Task::new(topology, id, partition, &[], open),
-                );
+            for partition in (0..task_count).map(PartitionId) {
+                let task = Task::new(topology, id, partition, &[], open_memory_store);
+                tasks.insert((id, partition), task);
             }
         }
+
         let mut driver = TestDriver {
             topology: topology.clone(),
             partitions,
@@ -156,55 +169,34 @@ impl TestDriver {
     /// Fails if a changelog cannot be decoded.
     pub fn restart(&mut self) -> Result<(), TaskError> {
         for (&(subtopology, partition), task) in &mut self.tasks {
-            let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
             let mut restored = Task::new(
                 &self.topology,
                 subtopology,
                 partition,
                 task.committed_clocks(),
-                open,
+                open_memory_store,
             );
+
             for (changelog, _) in task.changelog_offsets() {
-                let records = self
-                    .changelogs
-                    .get(&(changelog, partition))
-                    .into_iter()
-                    .flatten();
-                for (
-                    offset,
-                    TestRecord {
-                        key,
-                        value,
-                        timestamp,
-                        headers,
-                    },
-                ) in (0..).map(Offset).zip(records)
-                {
-                    let (key, value, timestamp) = (key.as_deref(), value.as_deref(), *timestamp);
-                    restored.restore(
-                        changelog,
-                        InputRecord {
-                            offset,
-                            timestamp,
-                            key,
-                            value,
-                            headers,
-                        },
-                    )?;
+                let Some(records) = self.changelogs.get(&(changelog, partition)) else {
+                    continue;
+                };
+                for (offset, record) in (0..).map(Offset).zip(records) {
+                    restored.restore(changelog, record.as_input(offset))?;
                 }
             }
+
             restored.advance_wall_clock(&self.global_stores, self.now)?;
             if self.cache_enabled {
                 restored.enable_record_cache();
             }
             *task = restored;
         }
-        self.tasks
-            .keys()
-            .copied()
-            .collect::<Vec<_>>()
-            .into_iter()
-            .for_each(|task| self.commit_task(task));
+
+        let task_ids: Vec<_> = self.tasks.keys().copied().collect();
+        for id in task_ids {
+            self.commit_task(id);
+        }
         Ok(())
     }
 
@@ -220,13 +212,13 @@ impl TestDriver {
         value: impl Into<V>,
         millis: i64,
     ) {
-        let (key, value) = (encode_nullable(&key.into()), encode_nullable(&value.into()));
         let record = TestRecord {
-            key,
-            value,
+            key: encode_nullable(&key.into()),
+            value: encode_nullable(&value.into()),
             timestamp: Timestamp(millis),
             headers: Headers::default(),
         };
+
         if let Err(error) = self.pipe_record(topic, record) {
             panic!("{topic}: {error}");
         }
@@ -258,11 +250,13 @@ impl TestDriver {
     /// Fails if a processor fails.
     pub fn advance_wall_clock(&mut self, by: Duration) -> Result<(), TaskError> {
         self.now = self.now.plus_millis(crate::window::to_clamped_millis(by));
+
         for task in self.tasks.keys().copied().collect::<Vec<_>>() {
             let running = self.tasks.get_mut(&task).expect("tasks are never removed");
             running.advance_wall_clock(&self.global_stores, self.now)?;
             self.commit(task)?;
         }
+
         self.process_pending()
     }
 
@@ -299,17 +293,24 @@ impl TestDriver {
         topic: &str,
         size: Duration,
     ) -> Vec<(Windowed<K>, V)> {
-        let windowed = |record: TestRecord| {
-            let (key, [start]) = split_windowed_key(record.key.as_deref().unwrap_or_default())
+        let size_ms = crate::window::to_clamped_millis(size);
+
+        let mut results = Vec::new();
+        for record in self.read_records(topic) {
+            let windowed_key = record.key.as_deref().unwrap_or_default();
+            let (key, [start]) = split_windowed_key(windowed_key)
                 .unwrap_or_else(|reason| panic!("{topic}: {reason}"));
-            let (key, start) = (decode_or_panic(topic, Some(key)), Timestamp(start));
-            let end = start.plus_millis(crate::window::to_clamped_millis(size));
-            (
-                Windowed { key, start, end },
-                decode_or_panic(topic, record.value.as_deref()),
-            )
-        };
-        self.read_records(topic).into_iter().map(windowed).collect()
+
+            let window = Windowed {
+                key: decode_or_panic(topic, Some(key)),
+                start: Timestamp(start),
+                end: Timestamp(start).plus_millis(size_ms),
+            };
+            let value = decode_or_panic(topic, record.value.as_deref());
+            results.push((window, value));
+        }
+
+        results
     }
 
     /// Returns the records written to a topic since it was last read. Also works for changelogs and other internal
@@ -397,6 +398,7 @@ impl TestDriver {
             + self.global_stores.dropped_records()
     }
 
+    /// Appends a record to a partition, and passes it to the changelog, global table or task that the topic belongs to.
     fn append_to_topic(
         &mut self,
         topic: usize,
@@ -412,41 +414,37 @@ impl TestDriver {
         let end = self.end_offsets.entry((topic, partition)).or_default();
         let offset = *end;
         *end = offset.plus(1);
-        if self
+
+        let is_changelog = self
             .topology
             .stores
             .iter()
-            .any(|store| store.changelog == topic)
-        {
+            .any(|store| store.changelog == topic);
+        if is_changelog {
             self.changelogs
                 .entry((topic, partition))
                 .or_default()
                 .push(record);
-        } else if self.subtopology_by_topic.contains_key(&topic) {
-            let TestRecord {
-                key,
-                value,
-                timestamp,
-                headers,
-            } = &record;
-            let (key, value, timestamp) = (key.as_deref(), value.as_deref(), *timestamp);
-            if !self.global_stores.process(
-                topic,
-                InputRecord {
-                    offset,
-                    timestamp,
-                    key,
-                    value,
-                    headers,
-                },
-            ) {
-                let time = self
-                    .topology
-                    .extract_timestamp(topic, value, headers, timestamp)?;
-                self.pending_records
-                    .add((topic, partition), time, (offset, record));
-            }
+            return Ok(());
         }
+        if !self.subtopology_by_topic.contains_key(&topic) {
+            return Ok(());
+        }
+
+        let incoming = record.as_input(offset);
+        let is_global = self.global_stores.process(topic, incoming);
+        if is_global {
+            return Ok(());
+        }
+
+        let event_time = self.topology.extract_timestamp(
+            topic,
+            incoming.value,
+            incoming.headers,
+            incoming.timestamp,
+        )?;
+        self.pending_records
+            .add((topic, partition), event_time, (offset, record));
         Ok(())
     }
 
@@ -466,36 +464,20 @@ impl TestDriver {
                 .tasks
                 .get_mut(&id)
                 .expect("each partition should have a task");
-            let (key, value, headers) = (
-                record.key.as_deref(),
-                record.value.as_deref(),
-                &record.headers,
-            );
             let incoming = InputRecord {
-                offset,
                 timestamp,
-                key,
-                value,
-                headers,
-            };
-
-            let process = |task: &mut Task| {
-                let outcome = task.process(&self.global_stores, topic, incoming, self.now);
-
-                // Only a record that could not be decoded is known to have left no changes behind.
-                if !matches!(outcome, Ok(()) | Err(TaskError::Record(_))) {
-                    task.abort();
-                }
-                outcome
+                ..record.as_input(offset)
             };
 
             if self.should_abort_first_attempt {
-                process(task)?;
+                process_or_abort(task, &self.global_stores, topic, incoming, self.now)?;
                 task.abort();
             }
-            process(task)?;
+
+            process_or_abort(task, &self.global_stores, topic, incoming, self.now)?;
             self.commit(id)?;
         }
+
         Ok(())
     }
 
@@ -544,22 +526,39 @@ impl TestDriver {
     }
 
     fn commit_task(&mut self, id: (usize, PartitionId)) {
-        let (ends, partition) = (&self.end_offsets, id.1);
+        let (_, partition) = id;
         let task = self.tasks.get_mut(&id).expect("tasks are never removed");
+
         task.commit(|changelog| {
-            ends.get(&(changelog, partition))
-                .copied()
-                .unwrap_or_default()
+            let end_offset = self.end_offsets.get(&(changelog, partition));
+            end_offset.copied().unwrap_or_default()
         });
     }
 }
 
+fn open_memory_store(_name: &str) -> Box<dyn StateStore> {
+    Box::new(MemoryStore::default())
+}
+
+/// Processes a record, and aborts the task if a failure may have changed its state.
+fn process_or_abort(
+    task: &mut Task,
+    globals: &GlobalStores,
+    topic: usize,
+    incoming: InputRecord<'_>,
+    now: Timestamp,
+) -> Result<(), TaskError> {
+    let outcome = task.process(globals, topic, incoming, now);
+
+    // Only a record that could not be decoded is known to have left no changes behind.
+    if !matches!(outcome, Ok(()) | Err(TaskError::Record(_))) {
+        task.abort();
+    }
+    outcome
+}
+
 fn encode_nullable(value: &impl Value) -> Option<Vec<u8>> {
-    value.as_non_null().map(|value| {
-        let mut bytes = Vec::new();
-        value.encode(&mut bytes);
-        bytes
-    })
+    value.as_non_null().map(encode_datum)
 }
 
 fn decode_or_panic<V: Value>(topic: &str, bytes: Option<&[u8]>) -> V {

@@ -92,21 +92,27 @@ impl Topology {
     ) -> Result<Arc<Topology>, Invalid> {
         let builder = StreamsBuilder::new();
         define(&builder);
+
         let mut graph = builder.graph.borrow_mut();
         let (nodes, schedules) = graph.write_nodes()?;
         check_stores(&graph)?;
         let event_time_clocks = event_time::allocate_clocks(&mut graph)?;
-        let decorate = |topic: &TopologyTopic| match topic.internal {
-            true => format!("{application_id}-{}", topic.name).into(),
-            false => topic.name.as_str().into(),
+
+        let full_name = |topic: &TopologyTopic| -> Arc<str> {
+            if topic.internal {
+                format!("{application_id}-{}", topic.name).into()
+            } else {
+                topic.name.as_str().into()
+            }
         };
+
         Ok(Arc::new(Topology {
             groups: group_into_subtopologies(&nodes),
             timestamp_extractors: resolve_extractors(&graph, &nodes)?,
             nodes: nodes.into(),
             schedules: schedules.into(),
             stores: graph.stores.clone(),
-            topics: graph.topics.iter().map(decorate).collect(),
+            topics: graph.topics.iter().map(full_name).collect(),
             unprefixed_topics: graph.topics.clone(),
             source_patterns: graph.source_patterns.clone(),
             pattern_by_topic: BTreeMap::new(),
@@ -125,21 +131,26 @@ impl Topology {
         &self,
         names: impl IntoIterator<Item = &'n str>,
     ) -> Arc<Topology> {
-        let mut with = self.clone();
+        let mut extended = self.clone();
+
         for name in names {
             let Some(pattern) = self.matching_pattern(name) else {
                 continue;
             };
-            if with.topics.iter().all(|known| **known != *name) {
-                with.pattern_by_topic.insert(with.topics.len(), pattern);
-                with.topics.push(name.into());
-                with.unprefixed_topics.push(TopologyTopic {
-                    name: name.to_owned(),
-                    internal: false,
-                });
+            if extended.topic_index(name).is_some() {
+                continue;
             }
+
+            let index = extended.topics.len();
+            extended.pattern_by_topic.insert(index, pattern);
+            extended.topics.push(name.into());
+            extended.unprefixed_topics.push(TopologyTopic {
+                name: name.to_owned(),
+                internal: false,
+            });
         }
-        Arc::new(with)
+
+        Arc::new(extended)
     }
 
     /// Returns the indexes of the source patterns in [`Topology::topics`].
@@ -165,11 +176,11 @@ impl Topology {
     #[must_use]
     pub fn subtopology_matching(&self, topic: &str) -> Option<usize> {
         let pattern = self.matching_pattern(topic)?;
-        let reads = |node: &ProcessorNode| matches!(node.role, NodeRole::Source { topic, .. } if topic == pattern);
-        self.nodes
+        let source = self
+            .nodes
             .iter()
-            .position(reads)
-            .map(|node| self.groups[node])
+            .position(|node| source_topic(node) == Some(pattern))?;
+        Some(self.subtopology_of(source))
     }
 
     /// Returns a record's event time. This is the result of the topic's timestamp extractor if it has one, and
@@ -186,10 +197,8 @@ impl Topology {
         headers: &Headers,
         timestamp: Timestamp,
     ) -> Result<Timestamp, TaskError> {
-        match (
-            self.timestamp_extractors.get(&self.source_index(topic)),
-            value,
-        ) {
+        let extractor = self.timestamp_extractors.get(&self.source_index(topic));
+        match (extractor, value) {
             (Some(extract), Some(value)) => extract(value, headers, timestamp),
             _ => Ok(timestamp),
         }
@@ -267,60 +276,69 @@ impl Topology {
     }
 
     fn build_subtopology(&self, id: usize) -> Subtopology {
-        let mut found = Subtopology {
-            sources: Vec::new(),
-            sinks: Vec::new(),
-            stores: Vec::new(),
-            copartitioned: Vec::new(),
-            is_global: false,
-        };
-        let (mut stores, mut topics) = (BTreeSet::new(), BTreeMap::new());
+        let mut sources = Vec::new();
+        let mut sinks = Vec::new();
+        let mut is_global = false;
+        let mut store_indexes = BTreeSet::new();
+        let mut topics_by_source = BTreeMap::new();
+
         for node in self.nodes_of(id).map(|node| &self.nodes[node]) {
-            stores.extend(&node.stores);
+            store_indexes.extend(node.stores.iter().copied());
             match &node.role {
                 NodeRole::Source { topic, .. } => {
-                    topics.insert(&node.name, self.expand_pattern(*topic));
-                    found.sources.extend(self.expand_pattern(*topic));
+                    let topics = self.expand_pattern(*topic);
+                    sources.extend_from_slice(&topics);
+                    topics_by_source.insert(&node.name, topics);
                 }
                 NodeRole::GlobalSource { topic } => {
-                    found.sources.push(*topic);
-                    found.is_global = true;
+                    sources.push(*topic);
+                    is_global = true;
                 }
-                NodeRole::Sink { topic, .. } if !found.sinks.contains(topic) => {
-                    found.sinks.push(*topic)
-                }
+                NodeRole::Sink { topic, .. } if !sinks.contains(topic) => sinks.push(*topic),
                 NodeRole::Processor(_) | NodeRole::GlobalTable | NodeRole::Sink { .. } => {}
             }
         }
-        let store = |&store: &usize| {
-            let StoreSpec {
-                name,
-                kind,
-                changelog,
-                ..
-            } = self.stores[store].clone();
-            Store {
-                name,
-                kind,
-                changelog,
-            }
-        };
-        found.stores = stores.iter().map(store).collect();
-        let together = |names: &BTreeSet<String>| {
-            names
+
+        let stores = store_indexes
+            .into_iter()
+            .map(|index| self.describe_store(index));
+        Subtopology {
+            sources,
+            sinks,
+            stores: stores.collect(),
+            copartitioned: self.copartitioned_topics(&topics_by_source),
+            is_global,
+        }
+    }
+
+    fn describe_store(&self, index: usize) -> Store {
+        let spec = &self.stores[index];
+        Store {
+            name: spec.name.clone(),
+            kind: spec.kind,
+            changelog: spec.changelog,
+        }
+    }
+
+    /// Returns the groups of topics that must be co-partitioned, given the topics of a subtopology's source nodes.
+    fn copartitioned_topics(
+        &self,
+        topics_by_source: &BTreeMap<&String, Vec<usize>>,
+    ) -> Vec<Vec<usize>> {
+        let mut groups = Vec::new();
+        for source_names in &self.copartition_groups {
+            let topics: Vec<usize> = source_names
                 .iter()
-                .filter_map(|name| topics.get(name))
+                .filter_map(|name| topics_by_source.get(name))
                 .flatten()
                 .copied()
-                .collect()
-        };
-        found.copartitioned = self
-            .copartition_groups
-            .iter()
-            .map(together)
-            .filter(|group: &Vec<usize>| group.len() > 1)
-            .collect();
-        found
+                .collect();
+            if topics.len() > 1 {
+                groups.push(topics);
+            }
+        }
+
+        groups
     }
 
     pub(crate) fn subtopology_of(&self, node: usize) -> usize {
@@ -336,30 +354,22 @@ impl Topology {
     }
 }
 
+/// Returns the topic or pattern that `node` reads, if it is the source node of a task.
+fn source_topic(node: &ProcessorNode) -> Option<usize> {
+    match node.role {
+        NodeRole::Source { topic, .. } => Some(topic),
+        NodeRole::GlobalSource { .. }
+        | NodeRole::GlobalTable
+        | NodeRole::Processor(_)
+        | NodeRole::Sink { .. } => None,
+    }
+}
+
+/// Returns the timestamp extractors of the builder and of the sources with serdes, by topic or pattern index.
 fn resolve_extractors(
     graph: &OperatorGraph,
     nodes: &[ProcessorNode],
 ) -> Result<BTreeMap<usize, TimestampExtractor>, Invalid> {
-    let sources = nodes.iter().filter_map(|node| {
-        if let NodeRole::Source { topic, .. } = node.role {
-            Some(topic)
-        } else {
-            None
-        }
-    });
-    let to_indexed = |(name, extractor): (&String, &TimestampExtractor)| {
-        let names = [name.clone(), pattern_topic_name(name)];
-        let found = sources.clone().find(|&topic| {
-            !graph.topics[topic].internal && names.contains(&graph.topics[topic].name)
-        });
-        let unread = || {
-            Invalid(format!(
-                "topic {name} has a timestamp extractor, but the topology does not read that topic; check the topic name"
-            ))
-        };
-        Ok((found.ok_or_else(unread)?, extractor.clone()))
-    };
-
     let mut extractors = Vec::from_iter(&graph.timestamp_extractors);
     for (topic, extractor) in &graph.serde_sources {
         // Such an extractor would bypass the serde, and find every value invalid.
@@ -371,7 +381,31 @@ fn resolve_extractors(
         extractors.extend(extractor.as_ref().map(|extractor| (topic, extractor)));
     }
 
-    extractors.into_iter().map(to_indexed).collect()
+    let mut extractors_by_index = BTreeMap::new();
+    for (name, extractor) in extractors {
+        extractors_by_index.insert(extractor_topic(graph, nodes, name)?, extractor.clone());
+    }
+
+    Ok(extractors_by_index)
+}
+
+/// Returns the index of the source topic or pattern that a timestamp extractor was set for.
+fn extractor_topic(
+    graph: &OperatorGraph,
+    nodes: &[ProcessorNode],
+    name: &str,
+) -> Result<usize, Invalid> {
+    let pattern_name = pattern_topic_name(name);
+    for index in nodes.iter().filter_map(source_topic) {
+        let topic = &graph.topics[index];
+        if !topic.internal && (topic.name == name || topic.name == pattern_name) {
+            return Ok(index);
+        }
+    }
+
+    Err(Invalid(format!(
+        "topic {name} has a timestamp extractor, but the topology does not read that topic; check the topic name"
+    )))
 }
 
 fn check_stores(graph: &OperatorGraph) -> Result<(), Invalid> {
@@ -382,50 +416,61 @@ fn check_stores(graph: &OperatorGraph) -> Result<(), Invalid> {
     }
 
     let mut names = BTreeSet::new();
-    match graph.stores.iter().find(|store| !names.insert(&store.name)) {
-        Some(twice) => Err(Invalid(format!(
-            "two stores are named {}; rename one of them",
-            twice.name
-        ))),
-        None => Ok(()),
+    for store in &graph.stores {
+        let is_unique = names.insert(&store.name);
+        if !is_unique {
+            return Err(Invalid(format!(
+                "two stores are named {}; rename one of them",
+                store.name
+            )));
+        }
     }
+
+    Ok(())
 }
 
 /// Returns the subtopology ID of each node. Nodes are in the same subtopology if they are connected or share a store.
 /// IDs are assigned in the order in which each subtopology's first node appears in `nodes`.
 fn group_into_subtopologies(nodes: &[ProcessorNode]) -> Vec<usize> {
     let mut groups: Vec<usize> = (0..nodes.len()).collect();
-    let mut first_with_store = BTreeMap::new();
+    let mut first_node_by_store = BTreeMap::new();
     for (id, node) in nodes.iter().enumerate() {
-        let shared = node.stores.iter().filter_map(|&store| {
-            let first = *first_with_store.entry(store).or_insert(id);
-            (first != id).then_some(first)
-        });
-        for other in node
-            .parents
-            .iter()
-            .copied()
-            .chain(shared.collect::<Vec<_>>())
-        {
-            let (from, to) = (groups[id].max(groups[other]), groups[id].min(groups[other]));
-            groups
-                .iter_mut()
-                .filter(|group| **group == from)
-                .for_each(|group| *group = to);
+        for &parent in &node.parents {
+            merge_groups(&mut groups, id, parent);
+        }
+        for &store in &node.stores {
+            let first_node = *first_node_by_store.entry(store).or_insert(id);
+            merge_groups(&mut groups, id, first_node);
         }
     }
-    let mut numbers = BTreeMap::new();
+
+    // Merging leaves gaps in the group numbers.
+    let mut id_by_group = BTreeMap::new();
     for group in &mut groups {
-        let next = numbers.len();
-        *group = *numbers.entry(*group).or_insert(next);
+        let next_id = id_by_group.len();
+        *group = *id_by_group.entry(*group).or_insert(next_id);
     }
+
     groups
+}
+
+/// Merges the groups of two nodes into the one with the lower number.
+fn merge_groups(groups: &mut [usize], node: usize, other_node: usize) {
+    let kept = groups[node].min(groups[other_node]);
+    let replaced = groups[node].max(groups[other_node]);
+
+    for group in groups {
+        if *group == replaced {
+            *group = kept;
+        }
+    }
 }
 
 /// Formats the topology like Kafka Streams' `TopologyDescription`.
 impl fmt::Display for Topology {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Topologies:")?;
+
         for (id, subtopology) in self.subtopologies().iter().enumerate() {
             let suffix = if subtopology.is_global {
                 " for global store (will not generate tasks)"
@@ -434,19 +479,15 @@ impl fmt::Display for Topology {
             };
             let indent = if id == 0 { "   " } else { "  " };
             writeln!(f, "{indent}Sub-topology: {id}{suffix}")?;
-            // Sort by the number of downstream nodes, largest first, and then by name.
+
             let mut nodes: Vec<usize> = self.nodes_of(id).collect();
-            nodes.sort_by_key(|&node| {
-                (
-                    std::cmp::Reverse(self.reachable_node_count(node)),
-                    &self.nodes[node].name,
-                )
-            });
+            self.sort_for_description(&mut nodes);
             for node in nodes {
                 self.describe_node(f, &self.nodes[node])?;
             }
             writeln!(f)?;
         }
+
         Ok(())
     }
 }
@@ -462,41 +503,42 @@ impl Topology {
             .sum::<usize>()
     }
 
+    /// Sorts nodes by the number of downstream nodes, largest first, and then by name.
+    fn sort_for_description(&self, nodes: &mut [usize]) {
+        nodes.sort_by_key(|&node| {
+            (
+                std::cmp::Reverse(self.reachable_node_count(node)),
+                &self.nodes[node].name,
+            )
+        });
+    }
+
+    /// Returns the sorted names of `nodes` as a comma-separated list.
+    fn list_node_names(&self, nodes: &[usize]) -> String {
+        if nodes.is_empty() {
+            return "none".to_owned();
+        }
+
+        let mut nodes = nodes.to_vec();
+        self.sort_for_description(&mut nodes);
+        let names: Vec<&str> = nodes
+            .iter()
+            .map(|&node| &self.nodes[node].name[..])
+            .collect();
+        names.join(", ")
+    }
+
     fn describe_node(&self, f: &mut fmt::Formatter<'_>, node: &ProcessorNode) -> fmt::Result {
-        let names = |nodes: &[usize]| {
-            let mut nodes = nodes.to_vec();
-            nodes.sort_by_key(|&node| {
-                (
-                    std::cmp::Reverse(self.reachable_node_count(node)),
-                    &self.nodes[node].name,
-                )
-            });
-            let names: Vec<&str> = nodes
-                .iter()
-                .map(|&node| &self.nodes[node].name[..])
-                .collect();
-            if names.is_empty() {
-                "none".to_owned()
-            } else {
-                names.join(", ")
-            }
-        };
         let name = &node.name;
         match &node.role {
             NodeRole::Source { topic, .. } if self.source_patterns.contains_key(topic) => {
-                let between_slashes = &self.topics[*topic];
-                writeln!(
-                    f,
-                    "    Source: {name} (topics: {})",
-                    &between_slashes[1..between_slashes.len() - 1]
-                )?;
+                let placeholder = &self.topics[*topic];
+                let pattern_without_slashes = &placeholder[1..placeholder.len() - 1];
+                writeln!(f, "    Source: {name} (topics: {pattern_without_slashes})")?;
             }
             NodeRole::Source { topic, .. } | NodeRole::GlobalSource { topic } => {
-                writeln!(
-                    f,
-                    "    Source: {name} (topics: [{}])",
-                    self.unprefixed_topics[*topic].name
-                )?;
+                let topic_name = &self.unprefixed_topics[*topic].name;
+                writeln!(f, "    Source: {name} (topics: [{topic_name}])")?;
             }
             NodeRole::Processor(_) | NodeRole::GlobalTable => {
                 let stores: Vec<&str> = node
@@ -506,17 +548,17 @@ impl Topology {
                     .collect();
                 writeln!(f, "    Processor: {name} (stores: [{}])", stores.join(", "))?;
             }
-            NodeRole::Sink { topic, .. } => writeln!(
-                f,
-                "    Sink: {name} (topic: {})",
-                self.unprefixed_topics[*topic].name
-            )?,
+            NodeRole::Sink { topic, .. } => {
+                let topic_name = &self.unprefixed_topics[*topic].name;
+                writeln!(f, "    Sink: {name} (topic: {topic_name})")?;
+            }
         }
+
         if !matches!(node.role, NodeRole::Sink { .. }) {
-            writeln!(f, "      --> {}", names(&node.children))?;
+            writeln!(f, "      --> {}", self.list_node_names(&node.children))?;
         }
         if !node.parents.is_empty() {
-            writeln!(f, "      <-- {}", names(&node.parents))?;
+            writeln!(f, "      <-- {}", self.list_node_names(&node.parents))?;
         }
         Ok(())
     }

@@ -295,16 +295,16 @@ impl<K> KeyCodec<Windowed<K>> for SessionKeys<K> {
 pub(crate) fn split_windowed_key<const N: usize>(
     bytes: &[u8],
 ) -> Result<(&[u8], [i64; N]), DeserializationError> {
-    let short = || {
+    let too_short = || {
         DeserializationError(format!(
             "windowed key is too short: expected at least {} bytes, got {}",
             N * 8,
             bytes.len()
         ))
     };
-    let (key, times) = bytes
-        .split_at_checked(bytes.len().checked_sub(N * 8).ok_or_else(short)?)
-        .ok_or_else(short)?;
+    let key_length = bytes.len().checked_sub(N * 8).ok_or_else(too_short)?;
+    let (key, times) = bytes.split_at(key_length);
+
     let mut numbers = [0; N];
     for (number, time) in numbers.iter_mut().zip(times.chunks_exact(8)) {
         *number = i64::from_be_bytes(time.try_into().expect("each chunk should be 8 bytes"));

@@ -5,7 +5,6 @@ use crate::operators::kstream::KStream;
 use crate::operators::ktable::{GlobalKTable, KTable};
 use crate::operators::table_source::{SourceTable, SourceTableStore};
 use crate::runtime::graph::{OperatorGraph, OperatorProperties, ROOT_OPERATOR_INDEX};
-use crate::runtime::source::TypedSource;
 use crate::runtime::state::{GlobalState, KeyValueState, VersionedState};
 use crate::window::to_clamped_millis;
 use regex::Regex;
@@ -145,24 +144,22 @@ impl StreamsBuilder {
     #[must_use]
     pub fn stream<K: Datum, V: Value>(&self, topic: &str) -> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
-        let (name, source) = (
-            graph.generate_name("KSTREAM-SOURCE-"),
-            graph.register_topic(topic, false),
-        );
-        let traits = OperatorProperties {
+        let name = graph.generate_name("KSTREAM-SOURCE-");
+        let topic_index = graph.register_topic(topic, false);
+
+        let properties = OperatorProperties {
             source_topic: Some(topic.to_owned()),
             ..OperatorProperties::default()
         };
         let keys = default_key_codec::<K>();
-        let operator = graph.add_operator(&[ROOT_OPERATOR_INDEX], &name, traits, {
-            let (name, keys) = (name.clone(), keys.clone());
-            move |writer| {
-                let factory = move |next: &[usize]| {
-                    Box::new(TypedSource::<K, V>::new(keys.clone(), next)) as Box<_>
-                };
-                writer.add_source(&name, source, Box::new(factory));
-            }
-        });
+        let operator = graph.add_typed_source::<K, V>(
+            ROOT_OPERATOR_INDEX,
+            &name,
+            properties,
+            topic_index,
+            keys.clone(),
+        );
+
         KStream::new(
             &self.graph,
             operator,
@@ -177,15 +174,21 @@ impl StreamsBuilder {
     /// that the topology names explicitly or that an earlier pattern matches.
     #[must_use]
     pub fn stream_matching<K: Datum, V: Value>(&self, pattern: &str) -> KStream<K, V> {
-        let (name, mut graph) = (pattern_topic_name(pattern), self.graph.borrow_mut());
+        let name = pattern_topic_name(pattern);
+        let mut graph = self.graph.borrow_mut();
         let topic_index = graph.register_topic(&name, false);
-        match Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$"))) {
-            Ok(regex) => drop(graph.source_patterns.insert(topic_index, regex)),
+
+        let full_match = Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
+        match full_match {
+            Ok(regex) => {
+                graph.source_patterns.insert(topic_index, regex);
+            }
             Err(error) => graph.set_invalid(format!(
                 "the topic pattern is not a valid regular expression: {error}"
             )),
         }
         drop(graph);
+
         self.stream(&name)
     }
 
@@ -237,28 +240,28 @@ impl StreamsBuilder {
     ) -> KTable<K, V> {
         let mut graph = self.graph.borrow_mut();
         let source = graph.generate_name("KSTREAM-SOURCE-");
-        let (name, topic) = (
-            graph.generate_name("KTABLE-SOURCE-"),
-            graph.register_topic(topic, false),
-        );
+        let name = graph.generate_name("KTABLE-SOURCE-");
+        let topic = graph.register_topic(topic, false);
+
         let keys = default_key_codec::<K>();
         let table = Rc::new(SourceTable::new(table_store, is_queried));
-        let traits = OperatorProperties {
+        let properties = OperatorProperties {
             is_versioned: Some(table.is_versioned()),
             ..OperatorProperties::default()
         };
-        let operator = graph.add_operator(&[ROOT_OPERATOR_INDEX], &name, traits, {
-            let (name, source, keys, table) =
-                (name.clone(), source.clone(), keys.clone(), table.clone());
+
+        let operator = graph.add_operator(&[ROOT_OPERATOR_INDEX], &name, properties, {
+            let name = name.clone();
+            let source = source.clone();
+            let keys = keys.clone();
+            let table = table.clone();
             move |writer| {
                 // The topic may contain tombstones, so values are decoded as nullable.
-                let factory = move |next: &[usize]| {
-                    Box::new(TypedSource::<K, Option<V>>::new(keys.clone(), next)) as Box<_>
-                };
-                writer.add_source(&source, topic, Box::new(factory));
+                writer.add_typed_source::<K, Option<V>>(&source, topic, keys);
                 table.write_node::<Option<V>>(writer, &name, &[source]);
             }
         });
+
         KTable::new(
             &self.graph,
             operator,
@@ -284,16 +287,15 @@ impl StreamsBuilder {
         store: impl Into<Materialized>,
     ) -> GlobalKTable<K, V> {
         let mut graph = self.graph.borrow_mut();
-        let name = store
+        let store_name = store
             .into()
             .name_or_generate(&mut graph, &format!("{topic}-"));
-        let rows = KeyValueState::<K, V>::new(&mut graph, &name, default_key_codec::<K>());
+        let rows = KeyValueState::<K, V>::new(&mut graph, &store_name, default_key_codec::<K>());
+
         let source = graph.generate_name("KSTREAM-SOURCE-");
-        let (name, topic, store) = (
-            graph.generate_name("KTABLE-SOURCE-"),
-            graph.register_topic(topic, false),
-            rows.store,
-        );
+        let name = graph.generate_name("KTABLE-SOURCE-");
+        let topic = graph.register_topic(topic, false);
+        let store = rows.store;
         graph.add_operator(
             &[ROOT_OPERATOR_INDEX],
             &name.clone(),
@@ -302,6 +304,7 @@ impl StreamsBuilder {
                 writer.global_table(&source, &name, topic, store);
             },
         );
+
         GlobalKTable {
             view: Arc::new(GlobalState(rows)),
         }

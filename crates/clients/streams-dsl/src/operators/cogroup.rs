@@ -9,9 +9,7 @@ use crate::operators::ktable::KTable;
 use crate::operators::windowed::session::session_merger;
 use crate::operators::windowed::{WindowDefinition, WindowTable, Windows};
 use crate::record::Change;
-use crate::runtime::context::{
-    ChangeForwarder, ProcessResult, TaskContext, TypeErasedOperator, change_operator,
-};
+use crate::runtime::context::{ChangeForwarder, change_operator};
 use crate::runtime::graph::{OperatorGraph, OperatorProperties};
 use crate::runtime::state::KeyValueState;
 use crate::window::{EmitStrategy, SessionWindows, Windowed};
@@ -57,11 +55,11 @@ trait TypeErasedCogroupInput<K, A> {
         store: &str,
     ) -> (usize, BTreeSet<String>);
 
-    /// Adds the operator that aggregates this stream. `above` is the index of its parent operator.
+    /// Adds the operator that aggregates this stream. `parent` is the index of its parent operator.
     fn add_aggregation(
         &self,
         graph: &mut OperatorGraph,
-        above: usize,
+        parent: usize,
         start: &Initializer<A>,
         cogroup_store: &CogroupStore<'_, K, A>,
     ) -> usize;
@@ -85,13 +83,12 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         &self,
         add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
     ) -> CogroupedKStream<K, A> {
-        let (graph, keys) = (self.stream.graph.clone(), self.stream.keys.clone());
-        CogroupedKStream {
-            graph,
-            keys,
+        let cogroup = CogroupedKStream {
+            graph: self.stream.graph.clone(),
+            keys: self.stream.keys.clone(),
             groups: Vec::new(),
-        }
-        .cogroup(self, add)
+        };
+        cogroup.cogroup(self, add)
     }
 }
 
@@ -126,6 +123,7 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
             .name_or_generate(&mut graph, AGGREGATE_NAME_PREFIX);
         let rows = KeyValueState::<K, A>::new(&mut graph, &store, self.keys.clone());
         let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
+
         let start: Initializer<A> = Arc::new(move || Some(start()));
         let (operator, name) = self.merge_aggregations::<K>(
             &mut graph,
@@ -133,6 +131,7 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
             &start,
             &CogroupStore::Rows(&rows, &table),
         );
+
         KTable::new(
             &self.graph,
             operator,
@@ -172,14 +171,21 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
     ) -> KTable<Windowed<K>, A> {
         let mut graph = self.graph.borrow_mut();
         let store = store.name_or_generate(&mut graph, AGGREGATE_NAME_PREFIX);
-        let windowing = (windowing, EmitStrategy::OnWindowUpdate);
-        let windows = WindowTable::new(&mut graph, &store, self.keys.clone(), windowing);
+        let windows = WindowTable::new(
+            &mut graph,
+            &store,
+            self.keys.clone(),
+            windowing,
+            EmitStrategy::OnWindowUpdate,
+        );
+
         let (operator, name) = self.merge_aggregations::<Windowed<K>>(
             &mut graph,
             &store,
             start,
             &CogroupStore::Windows(&windows),
         );
+
         windows.downstream_table(&self.graph, operator, name.clone(), BTreeSet::from([name]))
     }
 
@@ -192,41 +198,28 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         start: &Initializer<A>,
         cogroup_store: &CogroupStore<'_, K, A>,
     ) -> (usize, String) {
-        let settled: Vec<_> = self
-            .groups
-            .iter()
-            .map(|group| group.repartition_if_needed(graph, store))
-            .collect();
-        graph.copartition_groups.push(
-            settled
-                .iter()
-                .flat_map(|(_, sources)| sources.clone())
-                .collect(),
-        );
-        let groups = self.groups.iter().zip(&settled);
-        let added: Vec<usize> = groups
-            .map(|(group, (above, _))| group.add_aggregation(graph, *above, start, cogroup_store))
-            .collect();
+        // Generated names are numbered, so all streams are repartitioned before any aggregation is added.
+        let mut parents = Vec::new();
+        let mut all_sources = BTreeSet::new();
+        for group in &self.groups {
+            let (parent, sources) = group.repartition_if_needed(graph, store);
+            parents.push(parent);
+            all_sources.extend(sources);
+        }
+        graph.copartition_groups.push(all_sources);
+
+        let mut aggregations = Vec::new();
+        for (group, parent) in self.groups.iter().zip(parents) {
+            aggregations.push(group.add_aggregation(graph, parent, start, cogroup_store));
+        }
+
         let name = graph.generate_name("COGROUPKSTREAM-MERGE-");
-        let traits = OperatorProperties {
-            is_versioned: Some(false),
-            ..OperatorProperties::default()
-        };
-        let operator = graph.add_operator(&added, &name, traits, {
-            let name = name.clone();
-            move |writer| {
-                writer.add_processor(&name, &writer.parent_names(), &[], |next| {
-                    let next = ChangeForwarder::<R, A>::new(next);
-                    change_operator(
-                        move |context: &mut TaskContext<'_>,
-                              change: Change<'_, R, A>|
-                              -> ProcessResult {
-                            next.forward(context, change)
-                        },
-                    )
-                });
-            }
+        let properties = OperatorProperties::unversioned();
+        let operator = graph.add_processor(&aggregations, &name, properties, &[], |next| {
+            let next = ChangeForwarder::<R, A>::new(next);
+            change_operator(move |context, change: Change<'_, R, A>| next.forward(context, change))
         });
+
         (operator, name)
     }
 }
@@ -275,7 +268,7 @@ impl<K: Key, V: Value, A: Datum> TypeErasedCogroupInput<K, A> for CogroupInput<K
     fn add_aggregation(
         &self,
         graph: &mut OperatorGraph,
-        above: usize,
+        parent: usize,
         start: &Initializer<A>,
         cogroup_store: &CogroupStore<'_, K, A>,
     ) -> usize {
@@ -285,31 +278,19 @@ impl<K: Key, V: Value, A: Datum> TypeErasedCogroupInput<K, A> for CogroupInput<K
             add: self.add.clone(),
             index: None,
         };
-        let (rows, table) = match *cogroup_store {
-            CogroupStore::Rows(rows, table) => (rows.clone(), table.clone()),
+
+        match *cogroup_store {
+            CogroupStore::Rows(rows, table) => StreamAggregate::add_to_graph(
+                graph,
+                parent,
+                &name,
+                rows.clone(),
+                table.clone(),
+                functions,
+            ),
             CogroupStore::Windows(windows) => {
-                return windows.add_aggregation(graph, above, &name, functions);
+                windows.add_aggregation(graph, parent, &name, functions)
             }
-        };
-        let traits = OperatorProperties {
-            is_versioned: Some(false),
-            ..OperatorProperties::default()
-        };
-        graph.add_operator(&[above], &name.clone(), traits, move |writer| {
-            let sends_old_values = table.sends_old_values.get();
-            writer.add_processor(&name, &writer.parent_names(), &[rows.store], move |next| {
-                let (rows, functions, next) = (
-                    rows.clone(),
-                    functions.clone(),
-                    Arc::new(ChangeForwarder::new(next)),
-                );
-                TypeErasedOperator::from_record_operator::<K, V>(StreamAggregate {
-                    rows,
-                    functions,
-                    sends_old_values,
-                    next,
-                })
-            });
-        })
+        }
     }
 }

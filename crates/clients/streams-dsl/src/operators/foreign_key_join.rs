@@ -5,7 +5,7 @@
 //! then whenever it changes. Each response carries a hash of the left row, and is ignored if that row has changed since
 //! it subscribed.
 
-use crate::datum::{Datum, DeserializationError, Key, SharedKeyCodec, Value};
+use crate::datum::{Datum, DeserializationError, Key, SharedKeyCodec, Value, encode_datum};
 use crate::error::TaskError;
 use crate::murmur3::hash128;
 use crate::operators::kstream::sink_operator;
@@ -15,18 +15,23 @@ use crate::output::RecordEnvelope;
 use crate::record::{Change, Record};
 use crate::runtime::context::{
     ChangeOperator, ProcessResult, RecordForwarder, RecordOperator, TaskContext,
-    TypeErasedOperator, record_operator,
+    TypeErasedOperator, change_operator, record_operator,
 };
 use crate::runtime::graph::{OperatorGraph, OperatorProperties};
-use crate::runtime::source::TypedSource;
-use crate::runtime::state::{KeyValueState, TableView};
+use crate::runtime::state::{KeyValueState, TableView, decode_error, without_timestamp};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
-use types::{PartitionId, Timestamp};
+use types::PartitionId;
 
 type Joiner<A, B, R> = Arc<dyn Fn(&A, Option<&B>) -> Option<R> + Send + Sync>;
 type ForeignKeyExtractor<K, A, F> = Arc<dyn Fn(&K, &A) -> Option<F> + Send + Sync>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum JoinKind {
+    Inner,
+    Left,
+}
 
 impl<K: Key, A: Datum> KTable<K, A> {
     /// Joins each row with a row of `other`. `foreign_key` returns the key to look up in `other`. Rows without a match
@@ -42,7 +47,7 @@ impl<K: Key, A: Datum> KTable<K, A> {
         self.build_foreign_key_join(
             other,
             Arc::new(move |key, row| foreign_key(key, row).into_non_null()),
-            false,
+            JoinKind::Inner,
             Arc::new(join),
         )
     }
@@ -60,90 +65,93 @@ impl<K: Key, A: Datum> KTable<K, A> {
         self.build_foreign_key_join(
             other,
             Arc::new(move |key, row| foreign_key(key, row).into_non_null()),
-            true,
+            JoinKind::Left,
             Arc::new(join),
         )
     }
 
+    /// Adds the operators of a foreign-key join in the order in which records pass through them.
     fn build_foreign_key_join<F: Datum, B: Datum, R: Datum>(
         &self,
         other: &KTable<F, B>,
         foreign_key: ForeignKeyExtractor<K, A, F>,
-        is_left: bool,
+        kind: JoinKind,
         join: Joiner<A, B, R>,
     ) -> KTable<K, R> {
         other.table.enable_old_values(true);
         self.table.enable_old_values(true);
+
         let mut graph = self.graph.borrow_mut();
         let names = ForeignKeyJoinNames::new(&mut graph, self.explicit_name.as_deref());
         let subscription_topic = graph.register_topic(&names.registration, true);
-        let back = graph.register_topic(&names.response, true);
-        let subscription = self.add_subscription_sender(
+        let response_topic = graph.register_topic(&names.response, true);
+
+        // Left rows subscribe to their foreign keys, so that topic must be partitioned like the right table.
+        let subscription_source = self.add_subscription_sender(
             &mut graph,
             subscription_topic,
             &names,
             other.keys.clone(),
             foreign_key,
-            is_left,
+            kind,
         );
-        graph
-            .copartition_groups
-            .push(&other.source_node_names | &BTreeSet::from([names.subscription_nodes.1.clone()]));
+        let mut right_sources = other.source_node_names.clone();
+        right_sources.insert(names.subscription_source.clone());
+        graph.copartition_groups.push(right_sources);
+
         let subscriptions = SubscriptionStore::new(
             &mut graph,
             &names.store,
             self.keys.clone(),
             other.keys.clone(),
         );
-        let responses = [
-            add_subscription_responder(&mut graph, subscription, &names, &subscriptions, other),
+        let responders = [
+            add_subscription_responder(
+                &mut graph,
+                subscription_source,
+                &names,
+                &subscriptions,
+                other,
+            ),
             add_change_notifier(&mut graph, &names, &subscriptions, other),
         ];
-        let keys = self.keys.clone();
-        let sink_name = names.response_nodes.0.clone();
-        let sent = graph.add_operator(
-            &responses,
-            &sink_name.clone(),
-            OperatorProperties::default(),
-            move |writer| {
-                writer.add_sink(&sink_name, &writer.parent_names(), back, move |_| {
-                    response_sink(back, keys.clone())
-                });
-            },
-        );
-        let (keys, source) = (self.keys.clone(), names.response_nodes.1.clone());
-        let received = graph.add_operator(
-            &[sent],
-            &source.clone(),
-            OperatorProperties::default(),
-            move |writer| {
-                let factory = move |next: &[usize]| {
-                    Box::new(TypedSource::<K, Vec<u8>>::new(keys.clone(), next)) as Box<_>
-                };
-                writer.add_source(&source, back, Box::new(factory));
-            },
-        );
-        let sources = &self.source_node_names | &BTreeSet::from([names.response_nodes.1]);
-        graph.copartition_groups.push(sources.clone());
-        let resolved = add_response_resolver(
+
+        // Responses are joined with the left rows, so their topic must be partitioned like the left table.
+        let response_source =
+            add_response_topic(&mut graph, &responders, response_topic, &names, &self.keys);
+        let mut left_sources = self.source_node_names.clone();
+        left_sources.insert(names.response_source.clone());
+        graph.copartition_groups.push(left_sources.clone());
+
+        let resolver = add_response_resolver(
             &mut graph,
-            received,
-            names.response_resolver,
+            response_source,
+            &names.response_resolver,
             &*self.table,
-            is_left,
+            kind,
             join,
         );
-        let rows = KeyValueState::new(&mut graph, &names.result_store, self.keys.clone());
+        self.add_result_table(&mut graph, resolver, names, left_sources)
+    }
+
+    /// Adds the table that holds the results of a foreign-key join.
+    fn add_result_table<R: Datum>(
+        &self,
+        graph: &mut OperatorGraph,
+        resolver: usize,
+        names: ForeignKeyJoinNames,
+        sources: BTreeSet<String>,
+    ) -> KTable<K, R> {
+        let rows = KeyValueState::new(graph, &names.result_store, self.keys.clone());
         let table = Rc::new(SourceTable::new(SourceTableStore::Rows(rows), false));
-        let traits = OperatorProperties {
-            is_versioned: Some(false),
-            ..OperatorProperties::default()
-        };
-        let operator = graph.add_operator(&[resolved], &names.result, traits, {
-            let (name, table) = (names.result.clone(), table.clone());
+
+        let properties = OperatorProperties::unversioned();
+        let operator = graph.add_operator(&[resolver], &names.result, properties, {
+            let name = names.result.clone();
+            let table = table.clone();
             move |writer| table.write_node::<Option<R>>(writer, &name, &writer.parent_names())
         });
-        drop(graph);
+
         KTable::new(
             &self.graph,
             operator,
@@ -164,11 +172,12 @@ impl<K: Key, A: Datum> KTable<K, A> {
         names: &ForeignKeyJoinNames,
         keys: SharedKeyCodec<F>,
         extract_foreign_key: ForeignKeyExtractor<K, A, F>,
-        is_left_join: bool,
+        kind: JoinKind,
     ) -> usize {
-        let (name, left_key_codec, send_keys) =
-            (names.send.clone(), self.keys.clone(), keys.clone());
-        let sent = graph.add_operator(
+        let name = names.send.clone();
+        let left_key_codec = self.keys.clone();
+        let sender_keys = keys.clone();
+        let sender = graph.add_operator(
             &[self.operator_index],
             &name.clone(),
             OperatorProperties::default(),
@@ -176,44 +185,30 @@ impl<K: Key, A: Datum> KTable<K, A> {
                 let parents = writer.parent_names();
                 let skip_out_of_order = writer.is_versioned(&parents[0]);
                 writer.add_processor(&name, &parents, &[], move |next| {
-                    let (left_key_codec, keys, extract_foreign_key) = (
-                        left_key_codec.clone(),
-                        send_keys.clone(),
-                        extract_foreign_key.clone(),
-                    );
                     TypeErasedOperator::from_change_operator(SubscriptionSender {
-                        left_key_codec,
-                        keys,
-                        extract_foreign_key,
-                        is_left_join,
+                        left_key_codec: left_key_codec.clone(),
+                        keys: sender_keys.clone(),
+                        extract_foreign_key: extract_foreign_key.clone(),
+                        kind,
                         skip_out_of_order,
                         next: RecordForwarder::new(next),
                     })
                 });
             },
         );
-        let (sink_name, source) = names.subscription_nodes.clone();
+
         let sink_keys = keys.clone();
-        let written = graph.add_operator(
-            &[sent],
-            &sink_name.clone(),
-            OperatorProperties::default(),
-            move |writer| {
-                writer.add_sink(&sink_name, &writer.parent_names(), topic, move |_| {
-                    sink_operator::<F, Vec<u8>>(topic, sink_keys.clone())
-                });
-            },
-        );
-        graph.add_operator(
-            &[written],
-            &source.clone(),
-            OperatorProperties::default(),
-            move |writer| {
-                let factory = move |next: &[usize]| {
-                    Box::new(TypedSource::<F, Vec<u8>>::new(keys.clone(), next)) as Box<_>
-                };
-                writer.add_source(&source, topic, Box::new(factory));
-            },
+        let sink = graph.add_sink(&[sender], &names.subscription_sink, topic, move |_| {
+            sink_operator::<F, Vec<u8>>(topic, sink_keys.clone())
+        });
+
+        let properties = OperatorProperties::default();
+        graph.add_typed_source::<F, Vec<u8>>(
+            sink,
+            &names.subscription_source,
+            properties,
+            topic,
+            keys,
         )
     }
 }
@@ -223,15 +218,15 @@ impl<K: Key, A: Datum> KTable<K, A> {
 struct ForeignKeyJoinNames {
     registration: String,
     send: String,
-    /// Sink and source nodes of the subscription topic.
-    subscription_nodes: (String, String),
+    subscription_sink: String,
+    subscription_source: String,
     store: String,
     subscription_receiver: String,
     join: String,
     change_notifier: String,
     response: String,
-    /// Sink and source nodes of the response topic.
-    response_nodes: (String, String),
+    response_sink: String,
+    response_source: String,
     response_resolver: String,
     result: String,
     result_store: String,
@@ -242,6 +237,7 @@ impl ForeignKeyJoinNames {
         let mut name = |suffix: &str, prefix: &str| {
             graph.name_with_suffix(explicit_name, suffix, &format!("KTABLE-{prefix}-"))
         };
+
         ForeignKeyJoinNames {
             registration: name(
                 "-subscription-registration",
@@ -251,10 +247,8 @@ impl ForeignKeyJoinNames {
                 "-subscription-registration-processor",
                 "FK-JOIN-SUBSCRIPTION-REGISTRATION",
             ),
-            subscription_nodes: (
-                name("-subscription-registration-sink", "SINK"),
-                name("-subscription-registration-source", "SOURCE"),
-            ),
+            subscription_sink: name("-subscription-registration-sink", "SINK"),
+            subscription_source: name("-subscription-registration-source", "SOURCE"),
             store: name("-subscription-store", "FK-JOIN-SUBSCRIPTION-STATE-STORE"),
             subscription_receiver: name("-subscription-receive", "FK-JOIN-SUBSCRIPTION-PROCESSOR"),
             join: name(
@@ -266,10 +260,8 @@ impl ForeignKeyJoinNames {
                 "FK-JOIN-SUBSCRIPTION-PROCESSOR",
             ),
             response: name("-subscription-response", "FK-JOIN-SUBSCRIPTION-RESPONSE") + "-topic",
-            response_nodes: (
-                name("-subscription-response-sink", "SINK"),
-                name("-subscription-response-source", "SOURCE"),
-            ),
+            response_sink: name("-subscription-response-sink", "SINK"),
+            response_source: name("-subscription-response-source", "SOURCE"),
             response_resolver: name(
                 "-subscription-response-resolver",
                 "FK-JOIN-SUBSCRIPTION-RESPONSE-RESOLVER-PROCESSOR",
@@ -300,6 +292,7 @@ struct ForeignKeySubscription<'a> {
 }
 
 const SUBSCRIPTION_FORMAT_VERSION: u8 = 1;
+const RESPONSE_FORMAT_VERSION: u8 = 0;
 /// Flag in the version byte, set when there is no hash.
 const NO_HASH_FLAG: u8 = 0x80;
 
@@ -311,6 +304,7 @@ impl ForeignKeySubscription<'_> {
             SUBSCRIPTION_FORMAT_VERSION | NO_HASH_FLAG
         };
         let hash = self.hash.as_ref().map_or(&[][..], |hash| hash);
+
         [
             &[version, self.instruction as u8],
             hash,
@@ -321,29 +315,35 @@ impl ForeignKeySubscription<'_> {
     }
 
     fn decode(bytes: &[u8]) -> Result<ForeignKeySubscription<'_>, DeserializationError> {
-        let damaged = || {
+        let corrupt = || {
             DeserializationError(
                 "a foreign-key subscription is corrupt or has an unsupported version".to_owned(),
             )
         };
-        let ([version, instruction], rest) = bytes.split_first_chunk().ok_or_else(damaged)?;
-        let instruction = match (version & !NO_HASH_FLAG, instruction) {
-            (SUBSCRIPTION_FORMAT_VERSION, 0) => SubscriptionInstruction::Leave,
-            (SUBSCRIPTION_FORMAT_VERSION, 1) => SubscriptionInstruction::UnsubscribeAndRespond,
-            (SUBSCRIPTION_FORMAT_VERSION, 2) => SubscriptionInstruction::Join,
-            (SUBSCRIPTION_FORMAT_VERSION, 3) => {
-                SubscriptionInstruction::SubscribeAndRespondIfPresent
-            }
-            _ => return Err(damaged()),
+
+        let ([version_and_flag, instruction], rest) =
+            bytes.split_first_chunk().ok_or_else(corrupt)?;
+        if version_and_flag & !NO_HASH_FLAG != SUBSCRIPTION_FORMAT_VERSION {
+            return Err(corrupt());
+        }
+
+        let instruction = match instruction {
+            0 => SubscriptionInstruction::Leave,
+            1 => SubscriptionInstruction::UnsubscribeAndRespond,
+            2 => SubscriptionInstruction::Join,
+            3 => SubscriptionInstruction::SubscribeAndRespondIfPresent,
+            _ => return Err(corrupt()),
         };
-        let (hash, rest) = match version & NO_HASH_FLAG {
-            0 => rest
-                .split_first_chunk()
-                .map(|(hash, rest)| (Some(*hash), rest))
-                .ok_or_else(damaged)?,
-            _ => (None, rest),
+
+        let has_hash = version_and_flag & NO_HASH_FLAG == 0;
+        let (hash, rest) = if has_hash {
+            let (hash, rest) = rest.split_first_chunk().ok_or_else(corrupt)?;
+            (Some(*hash), rest)
+        } else {
+            (None, rest)
         };
-        let (left_key, partition) = rest.split_last_chunk().ok_or_else(damaged)?;
+
+        let (left_key, partition) = rest.split_last_chunk().ok_or_else(corrupt)?;
         let partition = PartitionId(i32::from_be_bytes(*partition));
         Ok(ForeignKeySubscription {
             instruction,
@@ -367,7 +367,7 @@ impl SubscriptionResponse {
         partition: PartitionId,
     ) -> SubscriptionResponse {
         let mut bytes = match hash {
-            Some(hash) => [&[0][..], &hash].concat(),
+            Some(hash) => [&[RESPONSE_FORMAT_VERSION][..], &hash].concat(),
             None => vec![NO_HASH_FLAG],
         };
         if let Some(row) = row {
@@ -377,16 +377,43 @@ impl SubscriptionResponse {
     }
 }
 
-fn encode_key<T>(keys: &SharedKeyCodec<T>, key: &T) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    keys.encode(key, &mut bytes);
-    bytes
+/// The two parts of a [`SubscriptionResponse`] that has been read from the response topic.
+struct ReceivedResponse<'a> {
+    /// Hash of the left row when it subscribed, or `None` if it was deleted.
+    left_hash: Option<[u8; 16]>,
+    /// The serialized right row. Empty if there is none.
+    right_row: &'a [u8],
+}
+
+impl ReceivedResponse<'_> {
+    fn decode(bytes: &[u8]) -> Result<ReceivedResponse<'_>, DeserializationError> {
+        let corrupt = || {
+            DeserializationError(
+                "a foreign-key subscription response is corrupt or has an unsupported version"
+                    .to_owned(),
+            )
+        };
+
+        let (version, rest) = bytes.split_first().ok_or_else(corrupt)?;
+        match *version {
+            RESPONSE_FORMAT_VERSION => {
+                let (hash, right_row) = rest.split_first_chunk().ok_or_else(corrupt)?;
+                Ok(ReceivedResponse {
+                    left_hash: Some(*hash),
+                    right_row,
+                })
+            }
+            NO_HASH_FLAG => Ok(ReceivedResponse {
+                left_hash: None,
+                right_row: rest,
+            }),
+            _ => Err(corrupt()),
+        }
+    }
 }
 
 fn hash_row(row: &impl Datum) -> [u8; 16] {
-    let mut bytes = Vec::new();
-    row.encode(&mut bytes);
-    hash128(&bytes)
+    hash128(&encode_datum(row))
 }
 
 /// The operator that sends subscription messages when a row of the left table changes. It subscribes the row to its new
@@ -395,7 +422,7 @@ struct SubscriptionSender<K, A, F> {
     left_key_codec: SharedKeyCodec<K>,
     keys: SharedKeyCodec<F>,
     extract_foreign_key: ForeignKeyExtractor<K, A, F>,
-    is_left_join: bool,
+    kind: JoinKind,
     skip_out_of_order: bool,
     next: RecordForwarder<F, Vec<u8>>,
 }
@@ -410,59 +437,91 @@ impl<K: 'static, A: Datum, F: Datum> ChangeOperator<K, A> for SubscriptionSender
             context.drop_record();
             return Ok(());
         }
-        let key_of =
-            |row: Option<&A>| row.and_then(|row| (self.extract_foreign_key)(change.key, row));
-        let (old, new) = (key_of(change.old), key_of(change.new));
-        let has_moved = || {
-            old.as_ref().map(|old| encode_key(&self.keys, old))
-                != new.as_ref().map(|new| encode_key(&self.keys, new))
+
+        let extract_foreign_key = |row: &A| (self.extract_foreign_key)(change.key, row);
+        let old_key = change.old.and_then(extract_foreign_key);
+        let new_key = change.new.and_then(extract_foreign_key);
+
+        let (for_old_key, for_new_key) = match self.kind {
+            JoinKind::Inner => self.inner_join_instructions(old_key.as_ref(), new_key.as_ref()),
+            JoinKind::Left => {
+                self.left_join_instructions(change, old_key.as_ref(), new_key.as_ref())
+            }
         };
-        let (leave, join) = match (&old, &new) {
-            _ if self.is_left_join && change.new.is_none() && change.old.is_none() => (None, None),
-            (Some(_), _) if self.is_left_join && has_moved() => (
-                Some(SubscriptionInstruction::Leave),
-                Some(SubscriptionInstruction::Join),
-            ),
-            _ if self.is_left_join => (None, Some(SubscriptionInstruction::Join)),
-            (Some(_), None) => (Some(SubscriptionInstruction::UnsubscribeAndRespond), None),
-            (None, None) => (None, None),
-            (Some(_), Some(_)) if has_moved() => (
-                Some(SubscriptionInstruction::Leave),
-                Some(SubscriptionInstruction::Join),
-            ),
-            (_, Some(_)) => (
-                None,
-                Some(SubscriptionInstruction::SubscribeAndRespondIfPresent),
-            ),
-        };
-        if !self.is_left_join && change.new.is_some() && new.is_none() {
+
+        let has_null_foreign_key = change.new.is_some() && new_key.is_none();
+        if self.kind == JoinKind::Inner && has_null_foreign_key {
             context.drop_record();
             context.report_skip(crate::SkipReason::NullKey);
         }
-        let (hash, left_key) = (
-            change.new.map(hash_row),
-            encode_key(&self.left_key_codec, change.key),
-        );
-        for (key, instruction) in [(old, leave), (new, join)] {
+
+        let hash = change.new.map(hash_row);
+        let left_key = self.left_key_codec.encode_to_vec(change.key);
+        for (foreign_key, instruction) in [(old_key, for_old_key), (new_key, for_new_key)] {
             let Some(instruction) = instruction else {
                 continue;
             };
+
             let subscription = ForeignKeySubscription {
                 instruction,
                 hash,
                 left_key: &left_key,
                 partition: context.partition,
             };
-            let (timestamp, headers) = (change.timestamp, change.headers);
             let record = Record {
-                key: key.as_ref(),
+                key: foreign_key.as_ref(),
                 value: &subscription.encode(),
-                timestamp,
-                headers,
+                timestamp: change.timestamp,
+                headers: change.headers,
             };
             self.next.forward(context, record)?;
         }
+
         Ok(())
+    }
+}
+
+/// The instructions for a left row's old and new foreign key, in that order.
+type Instructions = (
+    Option<SubscriptionInstruction>,
+    Option<SubscriptionInstruction>,
+);
+
+impl<K, A, F> SubscriptionSender<K, A, F> {
+    fn inner_join_instructions(&self, old_key: Option<&F>, new_key: Option<&F>) -> Instructions {
+        use SubscriptionInstruction::{
+            Join, Leave, SubscribeAndRespondIfPresent, UnsubscribeAndRespond,
+        };
+
+        match (old_key, new_key) {
+            (None, None) => (None, None),
+            (Some(_), None) => (Some(UnsubscribeAndRespond), None),
+            (Some(_), Some(_)) if self.keys_differ(old_key, new_key) => (Some(Leave), Some(Join)),
+            (_, Some(_)) => (None, Some(SubscribeAndRespondIfPresent)),
+        }
+    }
+
+    fn left_join_instructions(
+        &self,
+        change: Change<'_, K, A>,
+        old_key: Option<&F>,
+        new_key: Option<&F>,
+    ) -> Instructions {
+        use SubscriptionInstruction::{Join, Leave};
+
+        if change.new.is_none() && change.old.is_none() {
+            (None, None)
+        } else if old_key.is_some() && self.keys_differ(old_key, new_key) {
+            (Some(Leave), Some(Join))
+        } else {
+            (None, Some(Join))
+        }
+    }
+
+    /// Compares two foreign keys by their serialized bytes.
+    fn keys_differ(&self, old_key: Option<&F>, new_key: Option<&F>) -> bool {
+        let encode = |key: &F| self.keys.encode_to_vec(key);
+        old_key.map(encode) != new_key.map(encode)
     }
 }
 
@@ -499,14 +558,78 @@ impl<K, F> SubscriptionStore<K, F> {
     }
 
     fn foreign_key_prefix(&self, key: &F) -> Vec<u8> {
-        let key = encode_key(&self.keys, key);
-        [
-            &u32::try_from(key.len())
-                .expect("a key should be smaller than 4 GiB")
-                .to_be_bytes()[..],
-            &key,
+        let key = self.keys.encode_to_vec(key);
+        let length = u32::try_from(key.len()).expect("a key should be smaller than 4 GiB");
+
+        [&length.to_be_bytes()[..], &key].concat()
+    }
+}
+
+impl<K: Key, F: Datum> SubscriptionStore<K, F> {
+    /// Stores or deletes an incoming subscription, and forwards it to the operator that responds.
+    fn receive(
+        &self,
+        context: &mut TaskContext<'_>,
+        record: Record<'_, F, Vec<u8>>,
+        next: &RecordForwarder<F, Vec<u8>>,
+    ) -> ProcessResult {
+        let subscription =
+            ForeignKeySubscription::decode(record.value).map_err(TaskError::Record)?;
+
+        let Some(foreign_key) = record.key else {
+            // A left join needs a response even if the foreign key is null.
+            if subscription.instruction == SubscriptionInstruction::Join {
+                return next.forward(context, record);
+            }
+            context.drop_record();
+            return Ok(());
+        };
+
+        let row = [
+            &self.foreign_key_prefix(foreign_key)[..],
+            subscription.left_key,
         ]
-        .concat()
+        .concat();
+        let value = match subscription.instruction {
+            SubscriptionInstruction::Leave | SubscriptionInstruction::UnsubscribeAndRespond => None,
+            SubscriptionInstruction::Join
+            | SubscriptionInstruction::SubscribeAndRespondIfPresent => Some(record.value),
+        };
+        self.rows
+            .put_with_headers(context, &row, value, record.timestamp, record.headers);
+
+        next.forward(context, record)
+    }
+
+    /// Sends the new value of a right row to every left row that subscribes to it.
+    fn notify_subscribers<B: Datum>(
+        &self,
+        context: &mut TaskContext<'_>,
+        change: Change<'_, F, B>,
+        next: &RecordForwarder<K, SubscriptionResponse>,
+    ) -> ProcessResult {
+        let prefix = self.foreign_key_prefix(change.key);
+
+        for (_, row) in context.store_at(self.rows.store).prefix_scan(&prefix) {
+            let subscription =
+                ForeignKeySubscription::decode(without_timestamp(&row)).map_err(decode_error)?;
+            let left_key = self
+                .left_key_codec
+                .decode(subscription.left_key)
+                .map_err(decode_error)?;
+
+            let response =
+                SubscriptionResponse::new(subscription.hash, change.new, subscription.partition);
+            let record = Record {
+                key: Some(&left_key),
+                value: &response,
+                timestamp: change.timestamp,
+                headers: change.headers,
+            };
+            next.forward(context, record)?;
+        }
+
+        Ok(())
     }
 }
 
@@ -514,123 +637,92 @@ impl<K, F> SubscriptionStore<K, F> {
 /// and the second responds with the right table's current row.
 fn add_subscription_responder<K: Key, F: Datum, B: Datum>(
     graph: &mut OperatorGraph,
-    above: usize,
+    parent: usize,
     names: &ForeignKeyJoinNames,
     subscriptions: &SubscriptionStore<K, F>,
     other: &KTable<F, B>,
 ) -> usize {
-    let (name, store) = (names.subscription_receiver.clone(), subscriptions.clone());
-    let received = graph.add_operator(
-        &[above],
-        &name.clone(),
+    let store = subscriptions.clone();
+    let receiver = graph.add_processor(
+        &[parent],
+        &names.subscription_receiver,
         OperatorProperties::default(),
-        move |writer| {
-            writer.add_processor(
-                &name,
-                &writer.parent_names(),
-                &[store.rows.store],
-                move |next| {
-                    let (store, next) = (store.clone(), RecordForwarder::<F, Vec<u8>>::new(next));
-                    record_operator(
-                        move |context: &mut TaskContext<'_>,
-                              record: Record<'_, F, Vec<u8>>|
-                              -> ProcessResult {
-                            let subscription = ForeignKeySubscription::decode(record.value)
-                                .map_err(TaskError::Record)?;
-                            match record.key {
-                                Some(key) => {
-                                    let row =
-                                        [&store.foreign_key_prefix(key)[..], subscription.left_key]
-                                            .concat();
-                                    let leaves = matches!(
-                                        subscription.instruction,
-                                        SubscriptionInstruction::Leave
-                                            | SubscriptionInstruction::UnsubscribeAndRespond
-                                    );
-                                    let value = Some(record.value).filter(|_| !leaves);
-                                    store.rows.put_with_headers(
-                                        context,
-                                        &row,
-                                        value,
-                                        record.timestamp,
-                                        record.headers,
-                                    );
-                                }
-                                None if subscription.instruction
-                                    != SubscriptionInstruction::Join =>
-                                {
-                                    context.drop_record();
-                                    return Ok(());
-                                }
-                                None => {}
-                            }
-                            next.forward(context, record)
-                        },
-                    )
-                },
-            );
+        &[subscriptions.rows.store],
+        move |next| {
+            let store = store.clone();
+            let next = RecordForwarder::new(next);
+            record_operator(move |context, record: Record<'_, F, Vec<u8>>| {
+                store.receive(context, record, &next)
+            })
         },
     );
-    let (name, left_keys) = (names.join.clone(), subscriptions.left_key_codec.clone());
-    let (view, stores) = (other.table.view(), other.table.store_indexes());
-    graph.add_operator(
-        &[received],
-        &name.clone(),
+
+    let left_key_codec = subscriptions.left_key_codec.clone();
+    let right_view = other.table.view();
+    graph.add_processor(
+        &[receiver],
+        &names.join,
         OperatorProperties::default(),
-        move |writer| {
-            writer.add_processor(&name, &writer.parent_names(), &stores, move |next| {
-                let (view, left_keys, next) = (
-                    view.clone(),
-                    left_keys.clone(),
-                    RecordForwarder::<K, SubscriptionResponse>::new(next),
-                );
-                record_operator(
-                    move |context: &mut TaskContext<'_>,
-                          record: Record<'_, F, Vec<u8>>|
-                          -> ProcessResult {
-                        let subscription = ForeignKeySubscription::decode(record.value)
-                            .map_err(TaskError::Record)?;
-                        let row = record
-                            .key
-                            .map(|key| view.get(context, key))
-                            .transpose()?
-                            .flatten();
-                        let at = row
-                            .as_ref()
-                            .map_or(record.timestamp, |(_, at)| record.timestamp.max(*at));
-                        let row = match subscription.instruction {
-                            SubscriptionInstruction::Leave => return Ok(()),
-                            SubscriptionInstruction::SubscribeAndRespondIfPresent
-                                if row.is_none() =>
-                            {
-                                return Ok(());
-                            }
-                            SubscriptionInstruction::UnsubscribeAndRespond => None,
-                            SubscriptionInstruction::Join
-                            | SubscriptionInstruction::SubscribeAndRespondIfPresent => {
-                                row.as_ref().map(|(row, _)| row)
-                            }
-                        };
-                        let left_key = left_keys
-                            .decode(subscription.left_key)
-                            .map_err(TaskError::Record)?;
-                        let response = SubscriptionResponse::new(
-                            subscription.hash,
-                            row,
-                            subscription.partition,
-                        );
-                        next.forward(
-                            context,
-                            record
-                                .with_key(Some(&left_key))
-                                .with_value(&response)
-                                .with_timestamp(at),
-                        )
-                    },
-                )
-            });
+        &other.table.store_indexes(),
+        move |next| {
+            TypeErasedOperator::from_record_operator(SubscriptionResponder {
+                right_view: right_view.clone(),
+                left_key_codec: left_key_codec.clone(),
+                next: RecordForwarder::new(next),
+            })
         },
     )
+}
+
+/// The operator that responds to a subscription with the right table's current row.
+struct SubscriptionResponder<K, F, B> {
+    right_view: Arc<dyn TableView<F, B>>,
+    left_key_codec: SharedKeyCodec<K>,
+    next: RecordForwarder<K, SubscriptionResponse>,
+}
+
+impl<K: Key, F: Datum, B: Datum> RecordOperator<F, Vec<u8>> for SubscriptionResponder<K, F, B> {
+    fn process(
+        &mut self,
+        context: &mut TaskContext<'_>,
+        record: Record<'_, F, Vec<u8>>,
+    ) -> ProcessResult {
+        let subscription =
+            ForeignKeySubscription::decode(record.value).map_err(TaskError::Record)?;
+
+        let stored = match record.key {
+            Some(foreign_key) => self.right_view.get(context, foreign_key)?,
+            None => None,
+        };
+        let (right_row, timestamp) = match &stored {
+            Some((row, row_timestamp)) => (Some(row), record.timestamp.max(*row_timestamp)),
+            None => (None, record.timestamp),
+        };
+
+        let response_row = match subscription.instruction {
+            SubscriptionInstruction::Leave => return Ok(()),
+            SubscriptionInstruction::SubscribeAndRespondIfPresent if right_row.is_none() => {
+                return Ok(());
+            }
+            SubscriptionInstruction::UnsubscribeAndRespond => None,
+            SubscriptionInstruction::Join
+            | SubscriptionInstruction::SubscribeAndRespondIfPresent => right_row,
+        };
+
+        let left_key = self
+            .left_key_codec
+            .decode(subscription.left_key)
+            .map_err(TaskError::Record)?;
+        let response =
+            SubscriptionResponse::new(subscription.hash, response_row, subscription.partition);
+        let response_record = Record {
+            key: Some(&left_key),
+            value: &response,
+            timestamp,
+            headers: record.headers,
+        };
+        self.next.forward(context, response_record)
+    }
 }
 
 /// Adds the operator that, when a row of the right table changes, sends the new value to every row of the left table
@@ -641,64 +733,52 @@ fn add_change_notifier<K: Key, F: Datum, B: Datum>(
     subscriptions: &SubscriptionStore<K, F>,
     other: &KTable<F, B>,
 ) -> usize {
-    let (name, store) = (names.change_notifier.clone(), subscriptions.clone());
+    let name = names.change_notifier.clone();
+    let store = subscriptions.clone();
+
     graph.add_operator(
         &[other.operator_index],
         &name.clone(),
         OperatorProperties::default(),
         move |writer| {
             let parents = writer.parent_names();
-            let only_latest = writer.is_versioned(&parents[0]);
+            let skip_out_of_order = writer.is_versioned(&parents[0]);
+
             writer.add_processor(&name, &parents, &[store.rows.store], move |next| {
-                let (store, next) = (
-                    store.clone(),
-                    RecordForwarder::<K, SubscriptionResponse>::new(next),
-                );
-                crate::runtime::context::change_operator(
-                    move |context: &mut TaskContext<'_>,
-                          change: Change<'_, F, B>|
-                          -> ProcessResult {
-                        if only_latest && !change.is_latest {
-                            context.drop_record();
-                            return Ok(());
-                        }
-                        let Change {
-                            timestamp,
-                            headers,
-                            new,
-                            ..
-                        } = change;
-                        for (_, row) in context
-                            .store_at(store.rows.store)
-                            .prefix_scan(&store.foreign_key_prefix(change.key))
-                        {
-                            // A stored row starts with its 8-byte timestamp.
-                            let subscription = ForeignKeySubscription::decode(&row[8..])
-                                .map_err(crate::runtime::state::decode_error)?;
-                            let left_key = store
-                                .left_key_codec
-                                .decode(subscription.left_key)
-                                .map_err(crate::runtime::state::decode_error)?;
-                            let response = SubscriptionResponse::new(
-                                subscription.hash,
-                                new,
-                                subscription.partition,
-                            );
-                            next.forward(
-                                context,
-                                Record {
-                                    key: Some(&left_key),
-                                    value: &response,
-                                    timestamp,
-                                    headers,
-                                },
-                            )?;
-                        }
-                        Ok(())
-                    },
-                )
+                let store = store.clone();
+                let next = RecordForwarder::new(next);
+                change_operator(move |context, change: Change<'_, F, B>| {
+                    if skip_out_of_order && !change.is_latest {
+                        context.drop_record();
+                        return Ok(());
+                    }
+                    store.notify_subscribers(context, change, &next)
+                })
             });
         },
+    )
+}
+
+/// Adds the sink and source nodes of the response topic. Returns the index of the source operator.
+fn add_response_topic<K: Key>(
+    graph: &mut OperatorGraph,
+    parents: &[usize],
+    topic: usize,
+    names: &ForeignKeyJoinNames,
+    keys: &SharedKeyCodec<K>,
+) -> usize {
+    let sink_keys = keys.clone();
+    let sink = graph.add_sink(parents, &names.response_sink, topic, move |_| {
+        response_sink(topic, sink_keys.clone())
+    });
+
+    let properties = OperatorProperties::default();
+    graph.add_typed_source::<K, Vec<u8>>(
+        sink,
+        &names.response_source,
+        properties,
+        topic,
+        keys.clone(),
     )
 }
 
@@ -706,29 +786,21 @@ fn add_change_notifier<K: Key, F: Datum, B: Datum>(
 /// the response reaches the left row however the left topic is partitioned.
 fn response_sink<K: 'static>(topic: usize, keys: SharedKeyCodec<K>) -> TypeErasedOperator {
     record_operator(
-        move |context: &mut TaskContext<'_>,
-              record: Record<'_, K, SubscriptionResponse>|
-              -> ProcessResult {
-            let Record {
-                value,
-                timestamp,
-                headers,
-                ..
-            } = record;
+        move |context, record: Record<'_, K, SubscriptionResponse>| {
+            let response = record.value;
             let envelope = RecordEnvelope {
                 topic,
-                partition: Some(value.partition),
-                timestamp,
-                headers,
+                partition: Some(response.partition),
+                timestamp: record.timestamp,
+                headers: record.headers,
             };
-            let key = record
+
+            let write_key = record
                 .key
                 .map(|key| |bytes: &mut Vec<u8>| keys.encode(key, bytes));
-            context.output.push(
-                envelope,
-                key,
-                Some(|bytes: &mut Vec<u8>| bytes.extend_from_slice(&value.bytes)),
-            );
+            let write_value = |bytes: &mut Vec<u8>| bytes.extend_from_slice(&response.bytes);
+            context.output.push(envelope, write_key, Some(write_value));
+
             Ok(())
         },
     )
@@ -738,33 +810,29 @@ fn response_sink<K: 'static>(topic: usize, keys: SharedKeyCodec<K>) -> TypeErase
 /// that arrived on the response topic.
 fn add_response_resolver<K: Key, A: Datum, B: Datum, R: Datum>(
     graph: &mut OperatorGraph,
-    above: usize,
-    name: String,
+    parent: usize,
+    name: &str,
     left: &dyn UpstreamTable<K, A>,
-    is_left_join: bool,
+    kind: JoinKind,
     join: Joiner<A, B, R>,
 ) -> usize {
-    let (view, stores) = (left.view(), left.store_indexes());
-    graph.add_operator(
-        &[above],
-        &name.clone(),
-        OperatorProperties::default(),
-        move |writer| {
-            writer.add_processor(&name, &writer.parent_names(), &stores, move |next| {
-                TypeErasedOperator::from_record_operator(ResponseResolver {
-                    view: view.clone(),
-                    is_left_join,
-                    join: join.clone(),
-                    next: RecordForwarder::new(next),
-                })
-            });
-        },
-    )
+    let view = left.view();
+    let stores = left.store_indexes();
+    let properties = OperatorProperties::default();
+
+    graph.add_processor(&[parent], name, properties, &stores, move |next| {
+        TypeErasedOperator::from_record_operator(ResponseResolver {
+            view: view.clone(),
+            kind,
+            join: join.clone(),
+            next: RecordForwarder::new(next),
+        })
+    })
 }
 
 struct ResponseResolver<K, A, B, R> {
     view: Arc<dyn TableView<K, A>>,
-    is_left_join: bool,
+    kind: JoinKind,
     join: Joiner<A, B, R>,
     next: RecordForwarder<K, Option<R>>,
 }
@@ -777,37 +845,29 @@ impl<K: 'static, A: Datum, B: Datum, R: Datum> RecordOperator<K, Vec<u8>>
         context: &mut TaskContext<'_>,
         record: Record<'_, K, Vec<u8>>,
     ) -> ProcessResult {
-        let damaged = || {
-            TaskError::Record(DeserializationError(
-                "a foreign-key subscription response is corrupt or has an unsupported version"
-                    .to_owned(),
-            ))
+        let response = ReceivedResponse::decode(record.value).map_err(TaskError::Record)?;
+        let left_row = match record.key {
+            Some(key) => self.view.get(context, key)?.map(|(row, _)| row),
+            None => None,
         };
-        let (version, rest) = record.value.split_first().ok_or_else(damaged)?;
-        let (subscription, right) = match *version {
-            0 => rest
-                .split_first_chunk()
-                .map(|(hash, right)| (Some(*hash), right))
-                .ok_or_else(damaged)?,
-            NO_HASH_FLAG => (None, rest),
-            _ => return Err(damaged()),
-        };
-        let left: Option<(A, Timestamp)> = record
-            .key
-            .map(|key| self.view.get(context, key))
-            .transpose()?
-            .flatten();
-        if left.as_ref().map(|(left, _)| hash_row(left)) != subscription {
+
+        if left_row.as_ref().map(hash_row) != response.left_hash {
             // The response is stale: the left row has changed and subscribed again.
             context.drop_record();
             return Ok(());
         }
-        let right = (!right.is_empty())
-            .then(|| B::decode(right))
-            .transpose()
-            .map_err(TaskError::Record)?;
-        let joined = left.filter(|_| right.is_some() || self.is_left_join);
-        let joined = joined.and_then(|(left, _)| (self.join)(&left, right.as_ref()));
+
+        let right_row = if response.right_row.is_empty() {
+            None
+        } else {
+            Some(B::decode(response.right_row).map_err(TaskError::Record)?)
+        };
+
+        let has_result = right_row.is_some() || self.kind == JoinKind::Left;
+        let joined = match left_row {
+            Some(left_row) if has_result => (self.join)(&left_row, right_row.as_ref()),
+            _ => None,
+        };
         self.next.forward(context, record.with_value(&joined))
     }
 }

@@ -1,6 +1,6 @@
 //! Grouped streams and tables, and their non-windowed aggregations.
 
-use crate::datum::{Datum, DeserializationError, Key, Value, default_key_codec};
+use crate::datum::{Datum, DeserializationError, Key, Value, default_key_codec, encode_datum};
 use crate::error::TaskError;
 use crate::operators::builder::Materialized;
 use crate::operators::kstream::{KStream, RepartitionNodes};
@@ -181,31 +181,18 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         let mut graph = self.stream.graph.borrow_mut();
         let name = graph.name_or_generate(self.explicit_name.as_deref(), prefix);
         let rows = KeyValueState::<K, A>::new(&mut graph, store, self.stream.keys.clone());
-        let (above, sources) = self.repartition_if_needed(&mut graph, store);
+        let (parent, sources) = self.repartition_if_needed(&mut graph, store);
+
         let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
-        let traits = OperatorProperties {
-            is_versioned: Some(false),
-            ..OperatorProperties::default()
-        };
-        let operator = graph.add_operator(&[above], &name, traits, {
-            let (name, table) = (name.clone(), table.clone());
-            move |writer| {
-                let sends_old_values = table.sends_old_values.get();
-                writer.add_processor(&name, &writer.parent_names(), &[rows.store], move |next| {
-                    let (rows, functions, next) = (
-                        rows.clone(),
-                        functions.clone(),
-                        Arc::new(ChangeForwarder::new(next)),
-                    );
-                    TypeErasedOperator::from_record_operator(StreamAggregate {
-                        rows,
-                        functions,
-                        sends_old_values,
-                        next,
-                    })
-                });
-            }
-        });
+        let operator = StreamAggregate::add_to_graph(
+            &mut graph,
+            parent,
+            &name,
+            rows,
+            table.clone(),
+            functions,
+        );
+
         KTable::new(
             &self.stream.graph,
             operator,
@@ -227,20 +214,20 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         if !stream.repartition_required {
             return (stream.operator_index, stream.source_node_names.clone());
         }
+
         let prefix = self.topic.as_deref().unwrap_or(store);
         let names = RepartitionNodes::with_generated_names(graph, prefix);
-        let operator = match self.repartition_node.get().filter(|_| self.topic.is_some()) {
-            Some(operator) => {
+        let operator = match self.repartition_node.get() {
+            Some(operator) if self.topic.is_some() => {
                 graph.add_parent(stream.operator_index, operator);
                 operator
             }
-            None => names.add_to_graph::<K, V>(graph, stream.operator_index, &stream.keys),
+            _ => names.add_to_graph::<K, V>(graph, stream.operator_index, &stream.keys),
         };
         self.repartition_node.set(Some(operator));
-        (
-            operator,
-            BTreeSet::from([graph.operators[operator].name.clone()]),
-        )
+
+        let sources = BTreeSet::from([graph.operators[operator].name.clone()]);
+        (operator, sources)
     }
 
     pub(crate) fn explicit_name(&self) -> Option<&str> {
@@ -281,10 +268,39 @@ impl<K, A> UpstreamTable<K, A> for AggregatedTable<K, A> {
 }
 
 pub(crate) struct StreamAggregate<K, V, A> {
-    pub(crate) rows: KeyValueState<K, A>,
-    pub(crate) functions: AggregateFunctions<K, V, A>,
-    pub(crate) sends_old_values: bool,
-    pub(crate) next: Arc<ChangeForwarder<K, A>>,
+    rows: KeyValueState<K, A>,
+    functions: AggregateFunctions<K, V, A>,
+    sends_old_values: bool,
+    next: Arc<ChangeForwarder<K, A>>,
+}
+
+impl<K: Key, V: Value, A: Datum> StreamAggregate<K, V, A> {
+    /// Adds an operator that aggregates the events of `parent` into `rows`, and returns its index.
+    pub(crate) fn add_to_graph(
+        graph: &mut OperatorGraph,
+        parent: usize,
+        name: &str,
+        rows: KeyValueState<K, A>,
+        table: Rc<AggregatedTable<K, A>>,
+        functions: AggregateFunctions<K, V, A>,
+    ) -> usize {
+        let node_name = name.to_owned();
+        let properties = OperatorProperties::unversioned();
+
+        graph.add_operator(&[parent], name, properties, move |writer| {
+            let parents = writer.parent_names();
+            let sends_old_values = table.sends_old_values.get();
+
+            writer.add_processor(&node_name, &parents, &[rows.store], move |next| {
+                TypeErasedOperator::from_record_operator(StreamAggregate {
+                    rows: rows.clone(),
+                    functions: functions.clone(),
+                    sends_old_values,
+                    next: Arc::new(ChangeForwarder::new(next)),
+                })
+            });
+        })
+    }
 }
 
 impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for StreamAggregate<K, V, A> {
@@ -293,37 +309,36 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for StreamAggregate<K, V, 
         context: &mut TaskContext<'_>,
         record: Record<'_, K, V>,
     ) -> ProcessResult {
-        let Record {
-            value,
-            timestamp,
-            headers,
-            ..
-        } = record;
-        let (Some(key), Some(_)) = (record.key, value.as_non_null()) else {
+        let (Some(key), Some(_)) = (record.key, record.value.as_non_null()) else {
             context.drop_record();
             context.report_null_key(record);
             return Ok(());
         };
+
         let row = self.rows.encode_key(key);
-        let (was, at) = self.rows.read_row(context, &row)?.unzip();
-        // The aggregate's timestamp is the highest timestamp of its input records, regardless of their arrival order.
-        let timestamp = at.map_or(timestamp, |at| at.max(timestamp));
-        // If the key has no aggregate yet, report the initializer's value as the old value, as Kafka Streams does.
-        let was = was.or_else(|| (self.functions.start)());
+        let (previous, timestamp) = match self.rows.read_row(context, &row)? {
+            // The aggregate's timestamp is the highest timestamp of its input records, regardless of their arrival
+            // order.
+            Some((aggregate, stored_at)) => (Some(aggregate), stored_at.max(record.timestamp)),
+            // If the key has no aggregate yet, report the initializer's value as the old value, as Kafka Streams does.
+            None => ((self.functions.start)(), record.timestamp),
+        };
         let old = if self.sends_old_values {
-            was.clone()
+            previous.clone()
         } else {
             None
         };
-        let new = (self.functions.add)(key, value, was);
+
+        let new = (self.functions.add)(key, record.value, previous);
         self.rows.put_cached(context, &row, new.as_ref(), timestamp);
+
         let change = Change {
             key,
             new: new.as_ref(),
             old: old.as_ref(),
             is_latest: true,
             timestamp,
-            headers,
+            headers: record.headers,
         };
         self.next
             .emit(context, self.rows.store, || row, timestamp, change)
@@ -348,31 +363,35 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         let select = Arc::new(select);
         let mut graph = table.graph.borrow_mut();
         let name = graph.name_or_generate(table.explicit_name.as_deref(), "KTABLE-SELECT-");
+
         let operator_index = graph.add_operator(
             &[table.operator_index],
             &name.clone(),
             OperatorProperties::default(),
             move |writer| {
                 let parents = writer.parent_names();
-                let only_latest = writer.is_versioned(&parents[0]);
+                let skip_out_of_order = writer.is_versioned(&parents[0]);
+
                 writer.add_processor(&name, &parents, &[], move |next| {
-                    let (select, next) = (select.clone(), ChangeForwarder::<K, V>::new(next));
+                    let select = select.clone();
+                    let next = ChangeForwarder::<K, V>::new(next);
                     change_operator(move |context, change: Change<'_, K0, V0>| {
-                        match only_latest && !change.is_latest {
-                            true => Ok(()),
-                            false => forward_regrouped_change(context, change, &*select, &next),
+                        if skip_out_of_order && !change.is_latest {
+                            return Ok(());
                         }
+                        forward_regrouped_change(context, change, &*select, &next)
                     })
                 });
             },
         );
         drop(graph);
+
         table.table.enable_old_values(true);
-        let (graph, topic) = (table.graph.clone(), table.explicit_name.clone());
+
         KGroupedTable {
-            graph,
+            graph: table.graph.clone(),
             operator_index,
-            topic,
+            topic: table.explicit_name.clone(),
             explicit_name: None,
             repartition_node: Rc::default(),
             values: PhantomData,
@@ -382,18 +401,12 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
     /// Sets the name of the next operator added to this grouped table.
     #[must_use]
     pub fn named(&self, name: &str) -> KGroupedTable<K, V> {
-        let (graph, topic, repartition_node) = (
-            self.graph.clone(),
-            self.topic.clone(),
-            self.repartition_node.clone(),
-        );
-        let explicit_name = Some(name.to_owned());
         KGroupedTable {
-            graph,
+            graph: self.graph.clone(),
             operator_index: self.operator_index,
-            topic,
-            explicit_name,
-            repartition_node,
+            topic: self.topic.clone(),
+            explicit_name: Some(name.to_owned()),
+            repartition_node: self.repartition_node.clone(),
             values: PhantomData,
         }
     }
@@ -464,46 +477,30 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         let sink = graph.name_with_suffix(explicit_name, "-sink", "KSTREAM-SINK-");
         let source = graph.name_with_suffix(explicit_name, "-source", "KSTREAM-SOURCE-");
         let name = graph.name_or_generate(explicit_name, prefix);
-        let topic = format!("{}-repartition", self.topic.as_deref().unwrap_or(&store));
-        let topic = graph.register_topic(&topic, true);
-        let above = match self.repartition_node.get().filter(|_| self.topic.is_some()) {
-            Some(operator) => {
-                graph.add_parent(self.operator_index, operator);
-                operator
-            }
-            None => {
-                add_repartition_topic::<K, V>(&mut graph, self.operator_index, topic, sink, source)
-            }
-        };
-        self.repartition_node.set(Some(above));
+
+        let parent = self.repartition(&mut graph, &store, sink, source);
+        let sources = BTreeSet::from([graph.operators[parent].name.clone()]);
+
         let rows = KeyValueState::<K, A>::new(&mut graph, &store, default_key_codec::<K>());
         let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
-        let traits = OperatorProperties {
-            is_versioned: Some(false),
-            ..OperatorProperties::default()
-        };
-        let operator = graph.add_operator(&[above], &name, traits, {
-            let (name, table) = (name.clone(), table.clone());
+
+        let operator = graph.add_operator(&[parent], &name, OperatorProperties::unversioned(), {
+            let name = name.clone();
+            let table = table.clone();
             move |writer| {
-                let send_old_values = table.sends_old_values.get();
+                let sends_old_values = table.sends_old_values.get();
                 writer.add_processor(&name, &writer.parent_names(), &[rows.store], move |next| {
-                    let (rows, add, remove, next) = (
-                        rows.clone(),
-                        add.clone(),
-                        remove.clone(),
-                        Arc::new(ChangeForwarder::new(next)),
-                    );
                     TypeErasedOperator::from_change_operator(TableAggregate {
-                        rows,
-                        add,
-                        remove,
-                        sends_old_values: send_old_values,
-                        next,
+                        rows: rows.clone(),
+                        add: add.clone(),
+                        remove: remove.clone(),
+                        sends_old_values,
+                        next: Arc::new(ChangeForwarder::new(next)),
                     })
                 });
             }
         });
-        let sources = BTreeSet::from([graph.operators[above].name.clone()]);
+
         KTable::new(
             &self.graph,
             operator,
@@ -512,6 +509,30 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
             default_key_codec::<K>(),
             table,
         )
+    }
+
+    /// Returns the operator that reads this table's repartition topic. Aggregations share that operator only if the
+    /// topic has an explicit name.
+    fn repartition(
+        &self,
+        graph: &mut OperatorGraph,
+        store: &str,
+        sink: String,
+        source: String,
+    ) -> usize {
+        let topic = format!("{}-repartition", self.topic.as_deref().unwrap_or(store));
+        let topic = graph.register_topic(&topic, true);
+
+        let operator = match self.repartition_node.get() {
+            Some(operator) if self.topic.is_some() => {
+                graph.add_parent(self.operator_index, operator);
+                operator
+            }
+            _ => add_repartition_topic::<K, V>(graph, self.operator_index, topic, sink, source),
+        };
+
+        self.repartition_node.set(Some(operator));
+        operator
     }
 }
 
@@ -524,96 +545,55 @@ fn forward_regrouped_change<K0: 'static, V0, K: Datum, V: Datum, R: Value<NonNul
     select: &dyn Fn(&K0, &V0) -> (R, V),
     next: &ChangeForwarder<K, V>,
 ) -> ProcessResult {
-    let selected = |row: Option<&V0>| {
-        let (key, value) = select(change.key, row?);
+    let regroup = |row: &V0| {
+        let (key, value) = select(change.key, row);
         Some((key.into_non_null()?, value))
     };
-    let (new, old) = (selected(change.new), selected(change.old));
+    let new = change.new.and_then(regroup);
+    let old = change.old.and_then(regroup);
     if change.new.is_some() && new.is_none() {
         context.report_skip(crate::SkipReason::NullKey);
     }
-    let Change {
-        is_latest,
-        timestamp,
-        headers,
-        ..
-    } = change;
-    let mut forward = |key: &K, new, old| {
-        next.forward(
-            context,
-            Change {
-                key,
-                new,
-                old,
-                is_latest,
-                timestamp,
-                headers,
-            },
-        )
-    };
-    match (&new, &old) {
-        (Some((key, new)), Some((old_key, old))) if encode_datum(key) == encode_datum(old_key) => {
-            forward(key, Some(new), Some(old))
-        }
-        (new, old) => {
-            if let Some((key, old)) = old {
-                forward(key, None, Some(old))?;
-            }
-            new.as_ref()
-                .map_or(Ok(()), |(key, new)| forward(key, Some(new), None))
-        }
-    }
-}
 
-fn encode_datum(datum: &impl Datum) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    datum.encode(&mut bytes);
-    bytes
+    if let (Some((new_key, new_value)), Some((old_key, old_value))) = (&new, &old)
+        && encode_datum(new_key) == encode_datum(old_key)
+    {
+        let update = change
+            .with_key(new_key)
+            .with_values(Some(new_value), Some(old_value));
+        return next.forward(context, update);
+    }
+
+    if let Some((old_key, old_value)) = &old {
+        let removal = change.with_key(old_key).with_values(None, Some(old_value));
+        next.forward(context, removal)?;
+    }
+    if let Some((new_key, new_value)) = &new {
+        let addition = change.with_key(new_key).with_values(Some(new_value), None);
+        next.forward(context, addition)?;
+    }
+
+    Ok(())
 }
 
 /// Adds the sink and source nodes that repartition a table's changes by their grouping key. Returns the index of the
 /// new operator.
 fn add_repartition_topic<K: Datum, V: Datum>(
     graph: &mut OperatorGraph,
-    above: usize,
+    parent: usize,
     topic: usize,
     sink: String,
     source: String,
 ) -> usize {
     graph.add_operator(
-        &[above],
+        &[parent],
         &source.clone(),
         OperatorProperties::default(),
         move |writer: &mut NodeWriter<'_>| {
             writer.add_sink(&sink, &writer.parent_names(), topic, move |_| {
-                change_operator(
-                    move |context: &mut TaskContext<'_>,
-                          change: Change<'_, K, V>|
-                          -> ProcessResult {
-                        let Change {
-                            key,
-                            new,
-                            old,
-                            timestamp,
-                            headers,
-                            ..
-                        } = change;
-                        let envelope = RecordEnvelope {
-                            topic,
-                            partition: None,
-                            timestamp,
-                            headers,
-                        };
-                        let key = |bytes: &mut Vec<u8>| key.encode(bytes);
-                        context.output.push(
-                            envelope,
-                            Some(key),
-                            Some(|bytes: &mut Vec<u8>| encode_change(new, old, bytes)),
-                        );
-                        Ok(())
-                    },
-                )
+                change_sink::<K, V>(topic)
             });
+
             let factory = |next: &[usize]| {
                 Box::new(ChangeSource::<K, V>(ChangeForwarder::new(next))) as Box<_>
             };
@@ -622,63 +602,104 @@ fn add_repartition_topic<K: Datum, V: Datum>(
     )
 }
 
+/// Creates a sink operator that writes a table's changes to a repartition topic.
+fn change_sink<K: Datum, V: Datum>(topic: usize) -> TypeErasedOperator {
+    change_operator(move |context, change: Change<'_, K, V>| {
+        let envelope = RecordEnvelope {
+            topic,
+            partition: None,
+            timestamp: change.timestamp,
+            headers: change.headers,
+        };
+
+        let write_key = |bytes: &mut Vec<u8>| change.key.encode(bytes);
+        let write_value = |bytes: &mut Vec<u8>| encode_change(change.new, change.old, bytes);
+        context
+            .output
+            .push(envelope, Some(write_key), Some(write_value));
+
+        Ok(())
+    })
+}
+
+// The last byte of an encoded change says which values it holds.
+const OLD_VALUE_ONLY: u8 = 0;
+const NEW_VALUE_ONLY: u8 = 1;
+const BOTH_VALUES: u8 = 2;
+
+/// The maximum size of a 32-bit varint.
+const VARINT_BYTES_MAX: usize = 5;
+
 /// Encodes a table change in the Kafka Streams format. A change with only one value is encoded as that value and a byte
 /// that marks it as old or new. A change with both values is prefixed with the length of the new value.
 fn encode_change<V: Datum>(new: Option<&V>, old: Option<&V>, bytes: &mut Vec<u8>) {
     match (new, old) {
         (Some(new), Some(old)) => {
             let new = encode_datum(new);
-            // Kafka's varint: zigzag encoding, then 7 bits per byte.
-            let mut length = new.len() << 1;
-            while length >= 0x80 {
-                bytes.push(length as u8 | 0x80);
-                length >>= 7;
-            }
-            bytes.push(length as u8);
+            write_varint_length(new.len(), bytes);
+
             bytes.extend_from_slice(&new);
             old.encode(bytes);
-            bytes.push(2);
+            bytes.push(BOTH_VALUES);
         }
         (Some(row), None) => {
             row.encode(bytes);
-            bytes.push(1);
+            bytes.push(NEW_VALUE_ONLY);
         }
         (None, old) => {
             if let Some(row) = old {
                 row.encode(bytes);
             }
-            bytes.push(0);
+            bytes.push(OLD_VALUE_ONLY);
         }
     }
 }
 
+/// Appends `length` as Kafka's varint: zigzag encoding, then 7 bits per byte.
+fn write_varint_length(length: usize, bytes: &mut Vec<u8>) {
+    let mut zigzag = length << 1;
+    while zigzag >= 0x80 {
+        bytes.push(zigzag as u8 | 0x80);
+        zigzag >>= 7;
+    }
+    bytes.push(zigzag as u8);
+}
+
+/// Splits off a length written by [`write_varint_length`]. Returns `None` if the varint does not end.
+fn split_varint_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
+    let last_index = bytes
+        .iter()
+        .take(VARINT_BYTES_MAX)
+        .position(|byte| byte & 0x80 == 0)?;
+    let (varint, rest) = bytes.split_at(last_index + 1);
+
+    let mut zigzag = 0;
+    for byte in varint.iter().rev() {
+        zigzag = zigzag << 7 | usize::from(byte & 0x7f);
+    }
+
+    Some((zigzag >> 1, rest))
+}
+
+/// Decodes the new and the old value, in that order, from bytes written by [`encode_change`].
 fn decode_change<V: Datum>(bytes: &[u8]) -> Result<(Option<V>, Option<V>), DeserializationError> {
-    let unknown = || {
+    let corrupt = || {
         DeserializationError(
             "corrupt table change in a repartition topic: expected a valid length and a final byte of 0, 1 or 2"
                 .to_owned(),
         )
     };
-    let (kind, rows) = bytes.split_last().ok_or_else(unknown)?;
-    match kind {
-        0 => Ok((None, Some(V::decode(rows)?))),
-        1 => Ok((Some(V::decode(rows)?), None)),
-        2 => {
-            let end = rows
-                .iter()
-                .take(5)
-                .position(|byte| byte & 0x80 == 0)
-                .ok_or_else(unknown)?;
-            let (length, rows) = rows.split_at(end + 1);
-            let length = length
-                .iter()
-                .rev()
-                .fold(0, |length, byte| length << 7 | usize::from(byte & 0x7f))
-                >> 1;
-            let (new, old) = rows.split_at_checked(length).ok_or_else(unknown)?;
+
+    let (kind, rows) = bytes.split_last().ok_or_else(corrupt)?;
+    match *kind {
+        OLD_VALUE_ONLY => Ok((None, Some(V::decode(rows)?))),
+        NEW_VALUE_ONLY => Ok((Some(V::decode(rows)?), None)),
+        BOTH_VALUES => {
+            let (new_length, rows) = split_varint_length(rows).ok_or_else(corrupt)?;
+            let (new, old) = rows.split_at_checked(new_length).ok_or_else(corrupt)?;
             Ok((Some(V::decode(new)?), Some(V::decode(old)?)))
         }
-        _ => Err(unknown()),
+        _ => Err(corrupt()),
     }
 }
 
@@ -690,24 +711,24 @@ impl<K: Datum, V: Datum> SourceOperator for ChangeSource<K, V> {
         context: &mut TaskContext<'_>,
         incoming: InputRecord<'_>,
     ) -> ProcessResult {
-        let InputRecord {
-            timestamp, headers, ..
-        } = incoming;
         let missing = || {
             TaskError::Record(DeserializationError(
                 "corrupt table change in a repartition topic: the key or value is null".to_owned(),
             ))
         };
-        let key = K::decode(incoming.key.ok_or_else(missing)?).map_err(TaskError::Record)?;
-        let (new, old) =
-            decode_change::<V>(incoming.value.ok_or_else(missing)?).map_err(TaskError::Record)?;
+
+        let key_bytes = incoming.key.ok_or_else(missing)?;
+        let key = K::decode(key_bytes).map_err(TaskError::Record)?;
+        let value_bytes = incoming.value.ok_or_else(missing)?;
+        let (new, old) = decode_change::<V>(value_bytes).map_err(TaskError::Record)?;
+
         let change = Change {
             key: &key,
             new: new.as_ref(),
             old: old.as_ref(),
             is_latest: true,
-            timestamp,
-            headers,
+            timestamp: incoming.timestamp,
+            headers: incoming.headers,
         };
         self.0.forward(context, change)
     }
@@ -727,23 +748,26 @@ impl<K: Datum, V: Datum, A: Datum> ChangeOperator<K, V> for TableAggregate<K, V,
         context: &mut TaskContext<'_>,
         change: Change<'_, K, V>,
     ) -> ProcessResult {
-        let Change { key, .. } = change;
-        let row = self.rows.encode_key(key);
-        let (was, at) = self.rows.read_row(context, &row)?.unzip();
+        let row = self.rows.encode_key(change.key);
+        let (previous, timestamp) = match self.rows.read_row(context, &row)? {
+            Some((aggregate, stored_at)) => (Some(aggregate), stored_at.max(change.timestamp)),
+            None => (None, change.timestamp),
+        };
         let old = if self.sends_old_values {
-            was.clone()
+            previous.clone()
         } else {
             None
         };
-        let mut new = match change.old {
-            Some(removed) => (self.remove)(key, removed, was),
-            None => was,
-        };
-        if let Some(come) = change.new {
-            new = (self.add)(key, come, new);
+
+        let mut new = previous;
+        if let Some(removed) = change.old {
+            new = (self.remove)(change.key, removed, new);
         }
-        let timestamp = at.map_or(change.timestamp, |at| at.max(change.timestamp));
+        if let Some(added) = change.new {
+            new = (self.add)(change.key, added, new);
+        }
         self.rows.put_cached(context, &row, new.as_ref(), timestamp);
+
         let change = change
             .with_values(new.as_ref(), old.as_ref())
             .with_timestamp(timestamp);

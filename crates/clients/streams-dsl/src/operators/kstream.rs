@@ -7,9 +7,10 @@ use crate::operators::ktable::KTable;
 use crate::operators::table_source::{SourceTable, SourceTableStore};
 use crate::output::RecordEnvelope;
 use crate::record::Record;
-use crate::runtime::context::{ProcessResult, RecordForwarder, TaskContext, record_operator};
+use crate::runtime::context::{
+    RecordForwarder, TypeErasedOperator, pass_through_operator, record_operator,
+};
 use crate::runtime::graph::{NodeWriter, OperatorGraph, OperatorProperties};
-use crate::runtime::source::TypedSource;
 use crate::runtime::state::KeyValueState;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -78,15 +79,14 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         keys: SharedKeyCodec<K>,
         repartition_required: bool,
     ) -> KStream<K, V> {
-        let (graph, repartition_node) = (graph.clone(), Rc::default());
         KStream {
-            graph,
+            graph: graph.clone(),
             operator_index,
             name,
             source_node_names,
             keys,
             repartition_required,
-            repartition_node,
+            repartition_node: Rc::default(),
             explicit_name: None,
             values: PhantomData,
         }
@@ -109,22 +109,12 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         prefix: &str,
         keys: SharedKeyCodec<K2>,
         is_rekeyed: bool,
-        factory: impl Fn(&[usize]) -> crate::runtime::context::TypeErasedOperator
-        + Send
-        + Sync
-        + 'static,
+        factory: impl Fn(&[usize]) -> TypeErasedOperator + Send + Sync + 'static,
     ) -> KStream<K2, V2> {
         let mut graph = self.graph.borrow_mut();
         let name = graph.name_or_generate(self.explicit_name.as_deref(), prefix);
-        let operator = graph.add_operator(
-            &[self.operator_index],
-            &name,
-            OperatorProperties::default(),
-            {
-                let name = name.clone();
-                move |writer| writer.add_processor(&name, &writer.parent_names(), &[], factory)
-            },
-        );
+        let operator = graph.add_stateless_processor(&[self.operator_index], &name, factory);
+
         KStream::new(
             &self.graph,
             operator,
@@ -147,12 +137,14 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
             self.keys.clone(),
             self.repartition_required,
             move |next| {
-                let (test, next) = (test.clone(), RecordForwarder::<K, V>::new(next));
+                let test = test.clone();
+                let next = RecordForwarder::<K, V>::new(next);
+
                 record_operator(move |context, record: Record<'_, K, V>| {
-                    match test(record.key, record.value) {
-                        true => next.forward(context, record),
-                        false => Ok(()),
+                    if !test(record.key, record.value) {
+                        return Ok(());
                     }
+                    next.forward(context, record)
                 })
             },
         )
@@ -176,7 +168,9 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
             self.keys.clone(),
             self.repartition_required,
             move |next| {
-                let (action, next) = (action.clone(), RecordForwarder::<K, V>::new(next));
+                let action = action.clone();
+                let next = RecordForwarder::<K, V>::new(next);
+
                 record_operator(move |context, record: Record<'_, K, V>| {
                     action(record.key, record.value);
                     next.forward(context, record)
@@ -214,9 +208,12 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
             self.keys.clone(),
             self.repartition_required,
             move |next| {
-                let (map, next) = (map.clone(), RecordForwarder::<K, R>::new(next));
+                let map = map.clone();
+                let next = RecordForwarder::<K, R>::new(next);
+
                 record_operator(move |context, record: Record<'_, K, V>| {
-                    next.forward(context, record.with_value(&map(record.key, record.value)))
+                    let value = map(record.key, record.value);
+                    next.forward(context, record.with_value(&value))
                 })
             },
         )
@@ -234,10 +231,14 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
             self.keys.clone(),
             self.repartition_required,
             move |next| {
-                let (map, next) = (map.clone(), RecordForwarder::<K, I::Item>::new(next));
+                let map = map.clone();
+                let next = RecordForwarder::<K, I::Item>::new(next);
+
                 record_operator(move |context, record: Record<'_, K, V>| {
-                    let mut values = map(record.key, record.value).into_iter();
-                    values.try_for_each(|value| next.forward(context, record.with_value(&value)))
+                    for value in map(record.key, record.value) {
+                        next.forward(context, record.with_value(&value))?;
+                    }
+                    Ok(())
                 })
             },
         )
@@ -261,6 +262,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         self.add_key_changing_operator("KSTREAM-FLATMAP-", map)
     }
 
+    /// Adds an operator that forwards each key and value that `map` returns. The result must be repartitioned.
     fn add_key_changing_operator<
         R: Value,
         V2: Send + Sync + 'static,
@@ -276,16 +278,15 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
             default_key_codec::<R::NonNull>(),
             true,
             move |next| {
-                let (map, next) = (map.clone(), RecordForwarder::<R::NonNull, V2>::new(next));
+                let map = map.clone();
+                let next = RecordForwarder::<R::NonNull, V2>::new(next);
+
                 record_operator(move |context, record: Record<'_, K, V>| {
-                    map(record.key, record.value)
-                        .into_iter()
-                        .try_for_each(|(key, value)| {
-                            next.forward(
-                                context,
-                                record.with_key(key.as_non_null()).with_value(&value),
-                            )
-                        })
+                    for (key, value) in map(record.key, record.value) {
+                        let mapped = record.with_key(key.as_non_null()).with_value(&value);
+                        next.forward(context, mapped)?;
+                    }
+                    Ok(())
                 })
             },
         )
@@ -303,12 +304,12 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
             default_key_codec::<R::NonNull>(),
             true,
             move |next| {
-                let (select, next) = (select.clone(), RecordForwarder::<R::NonNull, V>::new(next));
+                let select = select.clone();
+                let next = RecordForwarder::<R::NonNull, V>::new(next);
+
                 record_operator(move |context, record: Record<'_, K, V>| {
-                    next.forward(
-                        context,
-                        record.with_key(select(record.key, record.value).as_non_null()),
-                    )
+                    let key = select(record.key, record.value);
+                    next.forward(context, record.with_key(key.as_non_null()))
                 })
             },
         )
@@ -319,22 +320,10 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     pub fn merge(&self, other: &KStream<K, V>) -> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
         let name = graph.name_or_generate(self.explicit_name.as_deref(), "KSTREAM-MERGE-");
-        let operator = graph.add_operator(
-            &[self.operator_index, other.operator_index],
-            &name,
-            OperatorProperties::default(),
-            {
-                let name = name.clone();
-                move |writer| {
-                    writer.add_processor(
-                        &name,
-                        &writer.parent_names(),
-                        &[],
-                        pass_through_operator::<K, V>,
-                    )
-                }
-            },
-        );
+        let parents = [self.operator_index, other.operator_index];
+        let operator =
+            graph.add_stateless_processor(&parents, &name, pass_through_operator::<K, V>);
+
         let sources = &self.source_node_names | &other.source_node_names;
         KStream::new(
             &self.graph,
@@ -352,27 +341,25 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         let tests = Rc::new(RefCell::new(Vec::new()));
         let mut graph = self.graph.borrow_mut();
         let name = graph.name_or_generate(self.explicit_name.as_deref(), "KSTREAM-BRANCH-");
+
         let split_operator_index = graph.add_operator(
             &[self.operator_index],
             &name,
             OperatorProperties::default(),
             {
-                let (name, tests) = (name.clone(), tests.clone());
+                let name = name.clone();
+                let tests = tests.clone();
                 move |writer| {
+                    // All branches have been added by the time that the nodes are written.
                     let tests: BranchPredicates<K, V> = tests.take().into();
                     writer.add_processor(&name, &writer.parent_names(), &[], move |next| {
-                        let (tests, next) = (tests.clone(), RecordForwarder::<K, V>::new(next));
-                        record_operator(move |context, record: Record<'_, K, V>| {
-                            match tests.iter().position(|test| test(record.key, record.value)) {
-                                Some(branch) => next.forward_to_child(branch, context, record),
-                                None => Ok(()),
-                            }
-                        })
+                        branch_operator(tests.clone(), next)
                     });
                 }
             },
         );
         drop(graph);
+
         BranchedKStream {
             upstream: self.clone(),
             split_operator_index,
@@ -382,12 +369,19 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     }
 }
 
-/// Creates an operator that forwards records unchanged.
-fn pass_through_operator<K: 'static, V: 'static>(
+/// Creates an operator that forwards each record to the child of the first predicate that matches.
+fn branch_operator<K: 'static, V: 'static>(
+    tests: BranchPredicates<K, V>,
     next: &[usize],
-) -> crate::runtime::context::TypeErasedOperator {
+) -> TypeErasedOperator {
     let next = RecordForwarder::<K, V>::new(next);
-    record_operator(move |context, record: Record<'_, K, V>| next.forward(context, record))
+
+    record_operator(move |context, record: Record<'_, K, V>| {
+        match tests.iter().position(|test| test(record.key, record.value)) {
+            Some(branch) => next.forward_to_child(branch, context, record),
+            None => Ok(()),
+        }
+    })
 }
 
 type BranchPredicate<K, V> = Box<dyn Fn(Option<&K>, &V) -> bool + Send + Sync>;
@@ -420,34 +414,23 @@ impl<K: 'static, V: Send + Sync + 'static> BranchedKStream<K, V> {
 
     fn add_branch(&self, suffix: &str, test: BranchPredicate<K, V>) -> KStream<K, V> {
         self.tests.borrow_mut().push(test);
+
         let name = format!("{}{suffix}", self.name);
         let mut graph = self.upstream.graph.borrow_mut();
         // Kafka Streams generates a name here without using it, which shifts the numbers of later names.
         graph.generate_name("");
-        let operator = graph.add_operator(
-            &[self.split_operator_index],
-            &name,
-            OperatorProperties::default(),
-            {
-                let name = name.clone();
-                move |writer| {
-                    writer.add_processor(
-                        &name,
-                        &writer.parent_names(),
-                        &[],
-                        pass_through_operator::<K, V>,
-                    )
-                }
-            },
-        );
-        let above = &self.upstream;
+        let parents = [self.split_operator_index];
+        let operator =
+            graph.add_stateless_processor(&parents, &name, pass_through_operator::<K, V>);
+
+        let upstream = &self.upstream;
         KStream::new(
-            &above.graph,
+            &upstream.graph,
             operator,
             name,
-            above.source_node_names.clone(),
-            above.keys.clone(),
-            above.repartition_required,
+            upstream.source_node_names.clone(),
+            upstream.keys.clone(),
+            upstream.repartition_required,
         )
     }
 }
@@ -456,21 +439,13 @@ impl<K: Key, V: Value> KStream<K, V> {
     /// Writes the events to a topic, partitioned by key. For more options, see [`KStream::sink`].
     pub fn to(&self, topic: &str) {
         let mut graph = self.graph.borrow_mut();
-        let (name, topic) = (
-            graph.name_or_generate(self.explicit_name.as_deref(), "KSTREAM-SINK-"),
-            graph.register_topic(topic, false),
-        );
+        let name = graph.name_or_generate(self.explicit_name.as_deref(), "KSTREAM-SINK-");
+        let topic = graph.register_topic(topic, false);
+
         let keys = self.keys.clone();
-        graph.add_operator(
-            &[self.operator_index],
-            &name.clone(),
-            OperatorProperties::default(),
-            move |writer| {
-                writer.add_sink(&name, &writer.parent_names(), topic, move |_| {
-                    sink_operator::<K, V>(topic, keys.clone())
-                });
-            },
-        );
+        graph.add_sink(&[self.operator_index], &name, topic, move |_| {
+            sink_operator::<K, V>(topic, keys.clone())
+        });
     }
 
     /// Repartitions the events by key through an internal topic.
@@ -486,6 +461,7 @@ impl<K: Key, V: Value> KStream<K, V> {
         let (operator, source) =
             add_repartition_topic::<K, V>(&mut graph, self.operator_index, &name, &self.keys);
         drop(graph);
+
         KStream::new(
             &self.graph,
             operator,
@@ -516,10 +492,12 @@ impl<K: Key, V: Value> KStream<K, V> {
         if !self.repartition_required {
             return self.clone();
         }
+
         let mut graph = self.graph.borrow_mut();
         let prefix = topic.unwrap_or(&self.name);
         let names = RepartitionNodes::with_generated_names(&mut graph, prefix);
         let source = names.source.clone();
+
         // If a stream is joined twice, both joins share one repartition topic. Kafka Streams still generates node names
         // for the second join, so this code does too.
         let operator = match self.repartition_node.get() {
@@ -527,6 +505,7 @@ impl<K: Key, V: Value> KStream<K, V> {
             _ => names.add_to_graph::<K, V>(&mut graph, self.operator_index, &self.keys),
         };
         self.repartition_node.set(Some(operator));
+
         let sources = BTreeSet::from([graph.operators[operator].name.clone()]);
         drop(graph);
         KStream::new(
@@ -547,30 +526,25 @@ impl<K: Key, V: Value> KStream<K, V> {
         let name = graph.name_or_generate(self.explicit_name.as_deref(), "KSTREAM-TOTABLE-");
         let store_name = store.name_or_generate(&mut graph, "KSTREAM-TOTABLE-");
         let rows = KeyValueState::new(&mut graph, &store_name, self.keys.clone());
-        let (above, sources) = match self.repartition_required {
-            true => {
-                let (operator, source) = add_repartition_topic::<K, V>(
-                    &mut graph,
-                    self.operator_index,
-                    &name,
-                    &self.keys,
-                );
-                (operator, BTreeSet::from([source]))
-            }
-            false => (self.operator_index, self.source_node_names.clone()),
+
+        let (parent, sources) = if self.repartition_required {
+            let (operator, source) =
+                add_repartition_topic::<K, V>(&mut graph, self.operator_index, &name, &self.keys);
+            (operator, BTreeSet::from([source]))
+        } else {
+            (self.operator_index, self.source_node_names.clone())
         };
+
         let table = Rc::new(SourceTable::new(
             SourceTableStore::Rows(rows),
             store.is_named(),
         ));
-        let traits = OperatorProperties {
-            is_versioned: Some(false),
-            ..OperatorProperties::default()
-        };
-        let operator = graph.add_operator(&[above], &name, traits, {
-            let (name, table) = (name.clone(), table.clone());
+        let operator = graph.add_operator(&[parent], &name, OperatorProperties::unversioned(), {
+            let name = name.clone();
+            let table = table.clone();
             move |writer| table.write_node::<V>(writer, &name, &writer.parent_names())
         });
+
         KTable::new(
             &self.graph,
             operator,
@@ -607,32 +581,26 @@ impl<K: Key, V: Value> KStream<K, V> {
 pub(crate) fn sink_operator<K: 'static, V: Value>(
     topic: usize,
     keys: SharedKeyCodec<K>,
-) -> crate::runtime::context::TypeErasedOperator {
-    record_operator(
-        move |context: &mut TaskContext<'_>, record: Record<'_, K, V>| -> ProcessResult {
-            let Record {
-                timestamp, headers, ..
-            } = record;
-            let key = record
-                .key
-                .map(|key| |bytes: &mut Vec<u8>| keys.encode(key, bytes));
-            let value = record
-                .value
-                .as_non_null()
-                .map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
-            context.output.push(
-                RecordEnvelope {
-                    topic,
-                    partition: None,
-                    timestamp,
-                    headers,
-                },
-                key,
-                value,
-            );
-            context.output.check_size()
-        },
-    )
+) -> TypeErasedOperator {
+    record_operator(move |context, record: Record<'_, K, V>| {
+        let envelope = RecordEnvelope {
+            topic,
+            partition: None,
+            timestamp: record.timestamp,
+            headers: record.headers,
+        };
+
+        let write_key = record
+            .key
+            .map(|key| |bytes: &mut Vec<u8>| keys.encode(key, bytes));
+        let write_value = record
+            .value
+            .as_non_null()
+            .map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
+        context.output.push(envelope, write_key, write_value);
+
+        context.output.check_size()
+    })
 }
 
 /// The names of a repartition topic and of its filter, sink and source nodes.
@@ -653,12 +621,16 @@ impl RepartitionNodes {
         } else {
             format!("{prefix}-repartition")
         };
-        let numbered = ["KSTREAM-SINK-", "KSTREAM-FILTER-", "KSTREAM-SOURCE-"]
-            .map(|prefix| graph.generate_name(prefix));
-        let [sink, filter, source] = match is_generated_name(prefix) {
-            true => numbered,
-            false => ["sink", "filter", "source"].map(|suffix| format!("{topic}-{suffix}")),
+
+        // The name counter advances even if the generated names are not used.
+        let generated_names = ["KSTREAM-SINK-", "KSTREAM-FILTER-", "KSTREAM-SOURCE-"]
+            .map(|node_prefix| graph.generate_name(node_prefix));
+        let [sink, filter, source] = if is_generated_name(prefix) {
+            generated_names
+        } else {
+            ["sink", "filter", "source"].map(|suffix| format!("{topic}-{suffix}"))
         };
+
         RepartitionNodes {
             topic: graph.register_topic(&topic, true),
             sink,
@@ -671,59 +643,64 @@ impl RepartitionNodes {
     pub(crate) fn add_to_graph<K: 'static, V: Value>(
         self,
         graph: &mut OperatorGraph,
-        above: usize,
+        parent: usize,
         keys: &SharedKeyCodec<K>,
     ) -> usize {
-        let (
-            RepartitionNodes {
-                topic,
-                sink: sink_name,
-                filter,
-                source,
-            },
-            keys,
-        ) = (self, keys.clone());
+        let RepartitionNodes {
+            topic,
+            sink,
+            filter,
+            source,
+        } = self;
+        let keys = keys.clone();
+
         graph.add_operator(
-            &[above],
+            &[parent],
             &source.clone(),
             OperatorProperties::default(),
             move |writer: &mut NodeWriter<'_>| {
                 let keeps_null_keys = writer.keeps_null_keys();
                 writer.add_processor(&filter, &writer.parent_names(), &[], move |next| {
-                    let next = RecordForwarder::<K, V>::new(next);
-                    record_operator(move |context, record: Record<'_, K, V>| {
-                        match keeps_null_keys || record.key.is_some() {
-                            true => next.forward(context, record),
-                            false => {
-                                context.report_null_key(record);
-                                Ok(())
-                            }
-                        }
-                    })
+                    null_key_filter::<K, V>(keeps_null_keys, next)
                 });
+
                 let sink_keys = keys.clone();
-                writer.add_sink(&sink_name, &[filter], topic, move |_| {
+                writer.add_sink(&sink, &[filter], topic, move |_| {
                     sink_operator::<K, V>(topic, sink_keys.clone())
                 });
-                let factory = move |next: &[usize]| {
-                    Box::new(TypedSource::<K, V>::new(keys.clone(), next)) as Box<_>
-                };
-                writer.add_source(&source, topic, Box::new(factory));
+
+                writer.add_typed_source::<K, V>(&source, topic, keys);
             },
         )
     }
 }
 
+/// Creates an operator that drops the records with a null key, unless `keeps_null_keys` is set.
+fn null_key_filter<K: 'static, V: Value>(
+    keeps_null_keys: bool,
+    next: &[usize],
+) -> TypeErasedOperator {
+    let next = RecordForwarder::<K, V>::new(next);
+
+    record_operator(move |context, record: Record<'_, K, V>| {
+        if record.key.is_none() && !keeps_null_keys {
+            context.report_null_key(record);
+            return Ok(());
+        }
+        next.forward(context, record)
+    })
+}
+
 /// Adds a repartition topic. Returns the operator that reads it and the name of its source node.
 pub(crate) fn add_repartition_topic<K: 'static, V: Value>(
     graph: &mut OperatorGraph,
-    above: usize,
+    parent: usize,
     prefix: &str,
     keys: &SharedKeyCodec<K>,
 ) -> (usize, String) {
     let names = RepartitionNodes::with_generated_names(graph, prefix);
     let source = names.source.clone();
-    (names.add_to_graph::<K, V>(graph, above, keys), source)
+    (names.add_to_graph::<K, V>(graph, parent, keys), source)
 }
 
 /// Returns whether `name` has the form of a name generated by Kafka Streams.

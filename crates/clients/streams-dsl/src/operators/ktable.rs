@@ -153,28 +153,35 @@ impl<K: Key, V: Datum> KTable<K, V> {
     /// Keeps the rows for which `test` returns `true`.
     #[must_use]
     pub fn filter(&self, test: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> KTable<K, V> {
-        let (for_view, test) = Arc::new(test).into_pair();
-        let map = Arc::new(move |key: &K, value: V| for_view(key, &value).then_some(value));
-        let derived = DerivedTable::new(&self.table, map, self.table.enable_old_values(false));
+        let test = Arc::new(test);
+        let view_test = test.clone();
+        let map_row = Arc::new(move |key: &K, value: V| view_test(key, &value).then_some(value));
+        let sends_old_values = self.table.enable_old_values(false);
+        let derived = DerivedTable::new(&self.table, map_row, sends_old_values);
+
         self.add_derived_table(
             "KTABLE-FILTER-",
             derived,
-            move |keeper, next, is_versioned| {
+            move |store, next, is_versioned| {
                 let test = test.clone();
                 change_operator(move |context, change: Change<'_, K, V>| {
-                    let passes = |row: Option<&V>| row.is_some_and(|row| test(change.key, row));
-                    let new = change.new.filter(|_| passes(change.new));
-                    let stored = keeper.old_value(context, change.key)?;
+                    let passes = |row: &&V| test(change.key, row);
+                    let new = change.new.filter(passes);
+
+                    let stored = store.old_value(context, change.key)?;
                     let old = match &stored {
                         Some(stored) => stored.as_ref(),
-                        None => change
-                            .old
-                            .filter(|_| keeper.sends_old_values && passes(change.old)),
+                        None if store.sends_old_values => change.old.filter(passes),
+                        None => None,
                     };
-                    if !is_versioned && keeper.sends_old_values && new.is_none() && old.is_none() {
+
+                    let is_redundant_tombstone =
+                        store.sends_old_values && new.is_none() && old.is_none();
+                    if is_redundant_tombstone && !is_versioned {
                         return Ok(());
                     }
-                    keeper.store_and_forward(context, change.with_values(new, old), &next)
+
+                    store.store_and_forward(context, change.with_values(new, old), &next)
                 })
             },
         )
@@ -195,33 +202,30 @@ impl<K: Key, V: Datum> KTable<K, V> {
         &self,
         map: impl Fn(&K, &V) -> R + Send + Sync + 'static,
     ) -> KTable<K, R::NonNull> {
-        let (for_view, map) = Arc::new(map).into_pair();
-        let for_view = Arc::new(move |key: &K, value: V| for_view(key, &value).into_non_null());
-        self.add_derived_table(
-            "KTABLE-MAPVALUES-",
-            DerivedTable::new(&self.table, for_view, false),
-            move |keeper, next, _| {
-                let map = map.clone();
-                change_operator(move |context, change: Change<'_, K, V>| {
-                    let mapped =
-                        |row: Option<&V>| row.and_then(|row| map(change.key, row).into_non_null());
-                    let new = mapped(change.new);
-                    let old = match keeper.old_value(context, change.key)? {
-                        Some(stored) => stored,
-                        None if keeper.sends_old_values => mapped(change.old),
-                        None => None,
-                    };
-                    keeper.store_and_forward(
-                        context,
-                        change.with_values(new.as_ref(), old.as_ref()),
-                        &next,
-                    )
-                })
-            },
-        )
+        let map = Arc::new(map);
+        let view_map = map.clone();
+        let map_row = Arc::new(move |key: &K, value: V| view_map(key, &value).into_non_null());
+        let derived = DerivedTable::new(&self.table, map_row, false);
+
+        self.add_derived_table("KTABLE-MAPVALUES-", derived, move |store, next, _| {
+            let map = map.clone();
+            change_operator(move |context, change: Change<'_, K, V>| {
+                let map_value = |row: &V| map(change.key, row).into_non_null();
+                let new = change.new.and_then(map_value);
+                let old = match store.old_value(context, change.key)? {
+                    Some(stored) => stored,
+                    None if store.sends_old_values => change.old.and_then(map_value),
+                    None => None,
+                };
+
+                let mapped = change.with_values(new.as_ref(), old.as_ref());
+                store.store_and_forward(context, mapped, &next)
+            })
+        })
     }
 
-    /// Adds an operator that derives each row from this table's row with the same key.
+    /// Adds an operator that derives each row from this table's row with the same key. `factory` receives the derived
+    /// table's store, its downstream operators, and whether this table is versioned.
     fn add_derived_table<R: Datum>(
         &self,
         prefix: &str,
@@ -236,34 +240,32 @@ impl<K: Key, V: Datum> KTable<K, V> {
         + 'static,
     ) -> KTable<K, R> {
         let mut graph = self.graph.borrow_mut();
-        let (name, derived) = (
-            graph.name_or_generate(self.explicit_name.as_deref(), prefix),
-            Rc::new(derived),
-        );
+        let name = graph.name_or_generate(self.explicit_name.as_deref(), prefix);
+        let derived = Rc::new(derived);
+
         let operator = graph.add_operator(
             &[self.operator_index],
             &name,
             OperatorProperties::default(),
             {
-                let (name, derived) = (name.clone(), derived.clone());
+                let name = name.clone();
+                let derived = derived.clone();
                 move |writer| {
                     let parents = writer.parent_names();
                     let is_versioned = writer.is_versioned(&parents[0]);
-                    let keeper = OptionalTableStore {
+                    let store = OptionalTableStore {
                         rows: derived.rows.take(),
                         sends_old_values: derived.sends_old_values.get(),
                     };
-                    let stores: Vec<usize> = keeper.rows.iter().map(|rows| rows.store).collect();
-                    writer.add_processor(&name, &parents, &stores, move |next| {
-                        factory(
-                            keeper.clone(),
-                            Arc::new(ChangeForwarder::new(next)),
-                            is_versioned,
-                        )
+
+                    writer.add_processor(&name, &parents, &store.store_indexes(), move |next| {
+                        let next = Arc::new(ChangeForwarder::new(next));
+                        factory(store.clone(), next, is_versioned)
                     });
                 }
             },
         );
+
         KTable::new(
             &self.graph,
             operator,
@@ -279,22 +281,9 @@ impl<K: Key, V: Datum> KTable<K, V> {
     pub fn to_stream(&self) -> KStream<K, Option<V>> {
         let mut graph = self.graph.borrow_mut();
         let name = graph.name_or_generate(self.explicit_name.as_deref(), "KTABLE-TOSTREAM-");
-        let operator = graph.add_operator(
-            &[self.operator_index],
-            &name,
-            OperatorProperties::default(),
-            {
-                let name = name.clone();
-                move |writer| {
-                    writer.add_processor(
-                        &name,
-                        &writer.parent_names(),
-                        &[],
-                        to_stream_operator::<K, V>,
-                    )
-                }
-            },
-        );
+        let parents = [self.operator_index];
+        let operator = graph.add_stateless_processor(&parents, &name, to_stream_operator::<K, V>);
+
         KStream::new(
             &self.graph,
             operator,
@@ -317,37 +306,16 @@ impl<K: Key, V: Datum> KTable<K, V> {
 
 fn to_stream_operator<K: 'static, V: Datum>(next: &[usize]) -> TypeErasedOperator {
     let next = RecordForwarder::<K, Option<V>>::new(next);
-    change_operator(
-        move |context: &mut TaskContext<'_>, change: Change<'_, K, V>| -> ProcessResult {
-            let Change {
-                key,
-                timestamp,
-                headers,
-                ..
-            } = change;
-            next.forward(
-                context,
-                Record {
-                    key: Some(key),
-                    value: &change.new.cloned(),
-                    timestamp,
-                    headers,
-                },
-            )
-        },
-    )
-}
 
-/// Splits an `Arc` into two handles, so that a table's operator and its [`TableView`] can both call the same user
-/// function.
-trait IntoSharedPair: Sized {
-    fn into_pair(self) -> (Self, Self);
-}
-
-impl<T: ?Sized> IntoSharedPair for Arc<T> {
-    fn into_pair(self) -> (Self, Self) {
-        (self.clone(), self)
-    }
+    change_operator(move |context, change: Change<'_, K, V>| {
+        let record = Record {
+            key: Some(change.key),
+            value: &change.new.cloned(),
+            timestamp: change.timestamp,
+            headers: change.headers,
+        };
+        next.forward(context, record)
+    })
 }
 
 /// A function that derives a row from a row of another table.
@@ -365,30 +333,30 @@ struct DerivedTable<K, V, R> {
 
 impl<K, V, R> DerivedTable<K, V, R> {
     fn new(
-        above: &Rc<dyn UpstreamTable<K, V>>,
+        upstream: &Rc<dyn UpstreamTable<K, V>>,
         map: RowMapper<K, V, R>,
         sends_old_values: bool,
     ) -> DerivedTable<K, V, R> {
-        let (rows, store, sends_old_values) = (
-            RefCell::default(),
-            Cell::default(),
-            Cell::new(sends_old_values),
-        );
         DerivedTable {
-            upstream: above.clone(),
+            upstream: upstream.clone(),
             map,
-            rows,
-            store,
-            sends_old_values,
+            rows: RefCell::default(),
+            store: Cell::default(),
+            sends_old_values: Cell::new(sends_old_values),
         }
     }
 }
 
 impl<K: Send + Sync + 'static, V: Datum, R: Datum> UpstreamTable<K, R> for DerivedTable<K, V, R> {
     fn enable_old_values(&self, force: bool) -> bool {
-        if self.store.get().is_some() || self.upstream.enable_old_values(force) {
+        let has_old_values = match self.store.get() {
+            Some(_) => true,
+            None => self.upstream.enable_old_values(force),
+        };
+        if has_old_values {
             self.sends_old_values.set(true);
         }
+
         self.sends_old_values.get()
     }
 
@@ -403,9 +371,10 @@ impl<K: Send + Sync + 'static, V: Datum, R: Datum> UpstreamTable<K, R> for Deriv
     }
 
     fn store_indexes(&self) -> Vec<usize> {
-        self.store
-            .get()
-            .map_or_else(|| self.upstream.store_indexes(), |store| vec![store])
+        match self.store.get() {
+            Some(store) => vec![store],
+            None => self.upstream.store_indexes(),
+        }
     }
 
     fn materialize_as(
@@ -426,10 +395,19 @@ struct DerivedView<K, V, R> {
     map: RowMapper<K, V, R>,
 }
 
+impl<K, V, R> DerivedView<K, V, R> {
+    /// Maps the value of an upstream row, keeping its timestamp.
+    fn derive_row(&self, key: &K, row: Option<(V, Timestamp)>) -> Option<(R, Timestamp)> {
+        let (value, timestamp) = row?;
+        let derived = (self.map)(key, value)?;
+        Some((derived, timestamp))
+    }
+}
+
 impl<K: Send + Sync, V, R> TableView<K, R> for DerivedView<K, V, R> {
     fn get(&self, context: &TaskContext<'_>, key: &K) -> Result<Option<(R, Timestamp)>, TaskError> {
         let row = self.upstream.get(context, key)?;
-        Ok(row.and_then(|(value, at)| Some(((self.map)(key, value)?, at))))
+        Ok(self.derive_row(key, row))
     }
 
     fn get_as_of(
@@ -439,7 +417,7 @@ impl<K: Send + Sync, V, R> TableView<K, R> for DerivedView<K, V, R> {
         at: Timestamp,
     ) -> Result<Option<(R, Timestamp)>, TaskError> {
         let row = self.upstream.get_as_of(context, key, at)?;
-        Ok(row.and_then(|(value, at)| Some(((self.map)(key, value)?, at))))
+        Ok(self.derive_row(key, row))
     }
 }
 
@@ -459,6 +437,11 @@ impl<K, V> Clone for OptionalTableStore<K, V> {
 }
 
 impl<K: Key, V: Datum> OptionalTableStore<K, V> {
+    /// Returns the index of the store, or no index if the table is not materialized.
+    pub(crate) fn store_indexes(&self) -> Vec<usize> {
+        self.rows.iter().map(|rows| rows.store).collect()
+    }
+
     /// Returns the value currently stored for `key`, or `Some(None)` if the key has none. Returns `None` if the table
     /// has no store or does not emit old values.
     fn old_value(
@@ -466,10 +449,13 @@ impl<K: Key, V: Datum> OptionalTableStore<K, V> {
         context: &TaskContext<'_>,
         key: &K,
     ) -> Result<Option<Option<V>>, TaskError> {
-        let Some(rows) = self.rows.as_ref().filter(|_| self.sends_old_values) else {
-            return Ok(None);
-        };
-        Ok(Some(rows.get(context, key)?.map(|(value, _)| value)))
+        match &self.rows {
+            Some(rows) if self.sends_old_values => {
+                let value = rows.get(context, key)?.map(|(value, _)| value);
+                Ok(Some(value))
+            }
+            _ => Ok(None),
+        }
     }
 
     /// Writes a row change to the table's store if the table is materialized, and then forwards the change downstream.

@@ -8,9 +8,7 @@ use crate::datum::{Datum, DeserializationError, Key};
 use crate::operators::kstream::KStream;
 use crate::record::Record;
 use crate::runtime::changelog_format::ChangelogFormat;
-use crate::runtime::context::{
-    ProcessResult, RecordForwarder, STREAM_TIME, TaskContext, record_operator,
-};
+use crate::runtime::context::{RecordForwarder, STREAM_TIME, TypeErasedOperator, record_operator};
 use crate::runtime::event_time::{Precedence, ReorderBuffer, split_timed_value};
 use crate::runtime::graph::{OperatorProperties, StoreKind};
 use types::Timestamp;
@@ -56,28 +54,17 @@ impl<K: Key, T: Datum> KStream<K, Option<T>> {
         name: &str,
         precedence: Precedence,
     ) -> KStream<K, Option<T>> {
-        let timed: KStream<K, TimedValue<T>> =
-            self.add_operator("KSTREAM-ORDER-", self.keys.clone(), true, |next| {
-                let next = RecordForwarder::<K, TimedValue<T>>::new(next);
-                record_operator(
-                    move |context: &mut TaskContext<'_>,
-                          record: Record<'_, K, Option<T>>|
-                          -> ProcessResult {
-                        let value = TimedValue {
-                            event_time: record.timestamp,
-                            value: record.value.clone(),
-                        };
-                        let order_time = Timestamp(context.operator_clocks[STREAM_TIME].max(0));
-                        next.forward(
-                            context,
-                            record.with_value(&value).with_timestamp(order_time),
-                        )
-                    },
-                )
-            });
-        let moved = timed.named(&format!("{name}-repartition")).repartition();
+        let timed: KStream<K, TimedValue<T>> = self.add_operator(
+            "KSTREAM-ORDER-",
+            self.keys.clone(),
+            true,
+            assign_order_time::<K, T>,
+        );
+        let topic_name = format!("{name}-repartition");
+        let repartitioned = timed.named(&topic_name).repartition();
+
         let mut graph = self.graph.borrow_mut();
-        let topic = graph.register_topic(&format!("{name}-repartition"), true);
+        let topic = graph.register_topic(&topic_name, true);
         let node = format!("{name}-buffer");
         let store = graph.register_store(&node, StoreKind::KeyValue);
         graph.stores[store].changelog_format = ChangelogFormat::Plain;
@@ -86,26 +73,53 @@ impl<K: Key, T: Datum> KStream<K, Option<T>> {
             store,
             precedence,
         });
-        let operator = graph.add_operator(&[moved.operator_index], &node, OperatorProperties::default(), {
-            let node = node.clone();
-            move |writer| {
-                writer.add_processor(&node, &writer.parent_names(), &[store], |next| {
-                    let next = RecordForwarder::<K, Option<T>>::new(next);
-                    record_operator(move |context: &mut TaskContext<'_>, record: Record<'_, K, TimedValue<T>>| {
-                        let TimedValue { event_time, value } = record.value;
-                        next.forward(context, record.with_value(value).with_timestamp(*event_time))
-                    })
-                });
-            }
-        });
+
+        let operator = graph.add_processor(
+            &[repartitioned.operator_index],
+            &node,
+            OperatorProperties::default(),
+            &[store],
+            restore_event_time::<K, T>,
+        );
         drop(graph);
+
         KStream::new(
             &self.graph,
             operator,
             node,
-            moved.source_node_names.clone(),
+            repartitioned.source_node_names.clone(),
             self.keys.clone(),
             false,
         )
     }
+}
+
+/// Creates an operator that moves each record's event time into its value, and uses the order time as its timestamp.
+fn assign_order_time<K: Key, T: Datum>(next: &[usize]) -> TypeErasedOperator {
+    let next = RecordForwarder::<K, TimedValue<T>>::new(next);
+
+    record_operator(move |context, record: Record<'_, K, Option<T>>| {
+        let value = TimedValue {
+            event_time: record.timestamp,
+            value: record.value.clone(),
+        };
+        let order_time = Timestamp(context.operator_clocks[STREAM_TIME].max(0));
+        next.forward(
+            context,
+            record.with_value(&value).with_timestamp(order_time),
+        )
+    })
+}
+
+/// Creates an operator that reverses [`assign_order_time`].
+fn restore_event_time<K: Key, T: Datum>(next: &[usize]) -> TypeErasedOperator {
+    let next = RecordForwarder::<K, Option<T>>::new(next);
+
+    record_operator(move |context, record: Record<'_, K, TimedValue<T>>| {
+        let TimedValue { event_time, value } = record.value;
+        next.forward(
+            context,
+            record.with_value(value).with_timestamp(*event_time),
+        )
+    })
 }

@@ -9,7 +9,7 @@ use crate::runtime::context::{
     ProcessResult, Punctuation, RecordForwarder, RecordOperator, STREAM_TIME, Schedule,
     TaskContext, TypeErasedOperator,
 };
-use crate::runtime::graph::OperatorProperties;
+use crate::runtime::graph::{OperatorGraph, OperatorProperties};
 use crate::runtime::state::{KeyValueState, decode_error, decode_timestamped};
 use std::borrow::Cow;
 use std::ops::Bound;
@@ -94,16 +94,7 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     ///
     /// Fails if a downstream operator fails.
     pub fn forward(&mut self, key: &K, value: &V) -> Result<(), TaskError> {
-        let (timestamp, headers) = (self.now, self.headers);
-        self.next.forward(
-            self.context,
-            Record {
-                key: key.as_non_null(),
-                value,
-                timestamp,
-                headers,
-            },
-        )
+        self.forward_borrowed(key.as_non_null(), value, self.now, self.headers)
     }
 
     /// Forwards an event with the given timestamp and headers.
@@ -246,10 +237,9 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
         store: &KeyValueStore<SK, SV>,
         key: &SK,
     ) -> Result<Option<SV>, TaskError> {
-        Ok(store
-            .0
-            .read_row(self.context, &store.0.encode_key(key))?
-            .map(|(value, _)| value))
+        let KeyValueStore(rows) = store;
+        let row = rows.read_row(self.context, &rows.encode_key(key))?;
+        Ok(row.map(|(value, _)| value))
     }
 
     /// Sets the value of a key, or deletes it if `value` is `None`.
@@ -282,24 +272,25 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
         store: &KeyValueStore<SK, SV>,
     ) -> Result<Vec<(SK, SV)>, TaskError> {
         let rows = self.context.store_at(store.0.store).scan(Bound::Unbounded);
-        rows.map(|(key, row)| {
-            Ok((
-                store.0.keys.decode(&key).map_err(decode_error)?,
-                decode_timestamped(&row)?.0,
-            ))
-        })
-        .collect()
+
+        let mut entries = Vec::new();
+        for (key, row) in rows {
+            let key = store.0.keys.decode(&key).map_err(decode_error)?;
+            let (value, _) = decode_timestamped(&row)?;
+            entries.push((key, value));
+        }
+
+        Ok(entries)
     }
 
     /// Returns the time by which the task closes windows: its watermark if it tracks event time, and otherwise the
     /// stream time. Use it to expire state that belongs to a window.
     #[must_use]
     pub fn window_time(&self) -> Timestamp {
-        let clock = self
-            .context
-            .operator_time
-            .clocks()
-            .map_or(STREAM_TIME, |clocks| clocks.watermark());
+        let clock = match self.context.operator_time.clocks() {
+            Some(clocks) => clocks.watermark(),
+            None => STREAM_TIME,
+        };
         Timestamp(self.context.operator_clocks[clock])
     }
 
@@ -317,13 +308,15 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Vec<crate::store::Row> {
-        let rows = self
-            .context
-            .store_at(store.0.store)
-            .scan(after.map_or(Bound::Included(prefix), Bound::Excluded));
+        let from = match after {
+            Some(last_key) => Bound::Excluded(last_key),
+            None => Bound::Included(prefix),
+        };
+        let rows = self.context.store_at(store.0.store).scan(from);
         let rows = rows
             .take(limit)
             .take_while(|(key, _)| key.starts_with(prefix));
+
         // A stored value starts with its timestamp.
         rows.map(|(key, row)| (key.into_owned(), row[size_of::<i64>()..].to_vec()))
             .collect()
@@ -381,42 +374,34 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
             .explicit_name
             .clone()
             .unwrap_or_else(|| graph.generate_name("KSTREAM-PROCESSOR-"));
-        let mut ids = Vec::new();
-        for store in stores {
-            match graph.stores.iter().position(|known| known.name == *store) {
-                Some(id) => ids.push(id),
-                None => graph.set_invalid(format!(
-                    "{name} uses state store {store}, which does not exist; create it first"
-                )),
-            }
+        let store_indexes = find_stores(&mut graph, &name, stores);
+
+        let mut schedules = Vec::new();
+        for schedule in supplier().schedules() {
+            schedules.push((schedule, graph.allocate_clock()));
         }
-        let schedules = supplier().schedules().into_iter();
-        let schedules: Vec<(Schedule, usize)> = schedules
-            .map(|schedule| (schedule, graph.allocate_clock()))
-            .collect();
-        let operator = graph.add_operator(
-            &[self.operator_index],
-            &name,
-            OperatorProperties::default(),
-            {
-                let name = name.clone();
-                move |writer| {
-                    writer.add_processor(&name, &writer.parent_names(), &ids, move |next| {
-                        TypeErasedOperator::from_record_operator::<K, V>(ProcessorAdapter {
-                            processor: supplier(),
-                            next: RecordForwarder::new(next),
-                        })
-                    });
-                    if P::WORKS_IN_BATCHES {
-                        writer.work_in_batches();
-                    }
-                    schedules
-                        .into_iter()
-                        .for_each(|(schedule, next)| writer.schedule_punctuation(schedule, next));
+
+        let factory = move |next: &[usize]| {
+            TypeErasedOperator::from_record_operator::<K, V>(ProcessorAdapter {
+                processor: supplier(),
+                next: RecordForwarder::new(next),
+            })
+        };
+
+        let node_name = name.clone();
+        let properties = OperatorProperties::default();
+        let operator =
+            graph.add_operator(&[self.operator_index], &name, properties, move |writer| {
+                writer.add_processor(&node_name, &writer.parent_names(), &store_indexes, factory);
+                if P::WORKS_IN_BATCHES {
+                    writer.work_in_batches();
                 }
-            },
-        );
+                for (schedule, clock) in schedules {
+                    writer.schedule_punctuation(schedule, clock);
+                }
+            });
         drop(graph);
+
         KStream::new(
             &self.graph,
             operator,
@@ -426,6 +411,21 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
             true,
         )
     }
+}
+
+/// Returns the indexes of the stores that `processor` names. Marks the topology as invalid if one does not exist.
+fn find_stores(graph: &mut OperatorGraph, processor: &str, names: &[&str]) -> Vec<usize> {
+    let mut indexes = Vec::new();
+    for name in names {
+        match graph.stores.iter().position(|store| store.name == *name) {
+            Some(index) => indexes.push(index),
+            None => graph.set_invalid(format!(
+                "{processor} uses state store {name}, which does not exist; create it first"
+            )),
+        }
+    }
+
+    indexes
 }
 
 struct ProcessorAdapter<K: Value, V, P> {
@@ -441,16 +441,13 @@ impl<K: 'static, V: 'static, P: Processor<K, V>> RecordOperator<K, V>
         context: &mut TaskContext<'_>,
         record: Record<'_, K, V>,
     ) -> ProcessResult {
-        let (now, headers) = (record.timestamp, record.headers);
-        self.processor.process(
-            &mut ProcessorContext {
-                context,
-                next: &self.next,
-                now,
-                headers,
-            },
-            record,
-        )
+        let mut context = ProcessorContext {
+            context,
+            next: &self.next,
+            now: record.timestamp,
+            headers: record.headers,
+        };
+        self.processor.process(&mut context, record)
     }
 
     fn punctuate(
@@ -458,16 +455,13 @@ impl<K: 'static, V: 'static, P: Processor<K, V>> RecordOperator<K, V>
         context: &mut TaskContext<'_>,
         punctuation: Punctuation,
     ) -> ProcessResult {
-        let (now, headers) = (punctuation.time, Headers::NONE);
-        self.processor.punctuate(
-            &mut ProcessorContext {
-                context,
-                next: &self.next,
-                now,
-                headers,
-            },
-            punctuation,
-        )
+        let mut context = ProcessorContext {
+            context,
+            next: &self.next,
+            now: punctuation.time,
+            headers: Headers::NONE,
+        };
+        self.processor.punctuate(&mut context, punctuation)
     }
 
     fn end_batch(&mut self, context: &mut TaskContext<'_>) -> ProcessResult {

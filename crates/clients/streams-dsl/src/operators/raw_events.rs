@@ -70,48 +70,12 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
             default_key_codec::<K>(),
             self.repartition_required,
             move |next| {
-                let (decode, next) = (decode.clone(), RecordForwarder::<K, V>::new(next));
-                record_operator(
-                    move |context: &mut TaskContext<'_>,
-                          record: Record<'_, Vec<u8>, Option<Vec<u8>>>|
-                          -> ProcessResult {
-                        let Record {
-                            key,
-                            value,
-                            timestamp,
-                            headers,
-                        } = record;
-                        let (key, value) = (key.map(Vec::as_slice), value.as_deref());
-                        let (partition, offset) = (context.partition, context.origin.offset);
-                        let mut decode =
-                            |raw: &RawEvent<'_>| report_event_time(context, raw, decode(raw));
-                        let raw = RawEvent {
-                            key,
-                            value,
-                            timestamp,
-                            headers,
-                            partition,
-                            offset,
-                        };
-                        match decode(&raw) {
-                            Ok(Some((key, value, timestamp))) => next.forward(
-                                context,
-                                Record {
-                                    key: key.as_ref(),
-                                    value: &value,
-                                    timestamp,
-                                    headers,
-                                },
-                            ),
-                            Ok(None) => Ok(()),
-                            Err(TaskError::Record(error)) => {
-                                context.output.report_unreadable(error.0);
-                                Ok(())
-                            }
-                            Err(error) => Err(error),
-                        }
-                    },
-                )
+                let decode = decode.clone();
+                let next = RecordForwarder::<K, V>::new(next);
+
+                record_operator(move |context, record| {
+                    decode_and_forward(context, record, &*decode, &next)
+                })
             },
         )
     }
@@ -119,6 +83,41 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
 
 /// The key, value and event time of a decoded record, or `None` if it is skipped.
 type Decoded<K, V> = Result<Option<(Option<K>, V, Timestamp)>, TaskError>;
+
+/// Decodes one event and forwards the result. Reports the event as unreadable if `decode` rejects it.
+fn decode_and_forward<K: 'static, V: 'static>(
+    context: &mut TaskContext<'_>,
+    record: Record<'_, Vec<u8>, Option<Vec<u8>>>,
+    decode: &impl Fn(&RawEvent<'_>) -> Decoded<K, V>,
+    next: &RecordForwarder<K, V>,
+) -> ProcessResult {
+    let raw = RawEvent {
+        key: record.key.map(Vec::as_slice),
+        value: record.value.as_deref(),
+        timestamp: record.timestamp,
+        headers: record.headers,
+        partition: context.partition,
+        offset: context.origin.offset,
+    };
+
+    match report_event_time(context, &raw, decode(&raw)) {
+        Ok(Some((key, value, timestamp))) => {
+            let decoded = Record {
+                key: key.as_ref(),
+                value: &value,
+                timestamp,
+                headers: record.headers,
+            };
+            next.forward(context, decoded)
+        }
+        Ok(None) => Ok(()),
+        Err(TaskError::Record(DeserializationError(reason))) => {
+            context.output.report_unreadable(reason);
+            Ok(())
+        }
+        Err(error) => Err(error),
+    }
+}
 
 /// Reports the event time of a decoded record to a task that tracks event time, and rejects a time that is too large to
 /// compute windows. If several operators decode the record, the earliest time applies.
@@ -130,6 +129,7 @@ fn report_event_time<K, V>(
     if context.operator_time.clocks().is_none() {
         return decoded;
     }
+
     let decoded = match decoded {
         Ok(Some((_, _, time))) if time > TIMESTAMP_MAX => {
             let reason = format!(
@@ -140,15 +140,16 @@ fn report_event_time<K, V>(
         }
         decoded => decoded,
     };
+
     let time = match &decoded {
         // A record without a value has no event time, and its timestamp may come from a different clock.
         Ok(Some((_, _, time))) if raw.value.is_some() => *time,
         _ => Timestamp::NONE,
     };
-    context.decoded_time = Some(
-        context
-            .decoded_time
-            .map_or(time, |earlier| earlier.min(time)),
-    );
+    context.decoded_time = match context.decoded_time {
+        Some(reported) => Some(reported.min(time)),
+        None => Some(time),
+    };
+
     decoded
 }

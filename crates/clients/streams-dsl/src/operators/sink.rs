@@ -9,7 +9,6 @@ use crate::operators::kstream::KStream;
 use crate::output::{DYNAMIC_TOPIC, DeferredPartitioner, RecordEnvelope};
 use crate::record::Record;
 use crate::runtime::context::{ProcessResult, TaskContext, record_operator};
-use crate::runtime::graph::OperatorProperties;
 use crate::serde::{RecordPart, Serde, SerdeContext, SerdeError};
 use std::sync::Arc;
 
@@ -120,15 +119,7 @@ impl<K: Key, V: Value> Sink<K, V> {
             record_operator(move |context, record: Record<'_, K, V>| sink.write(context, record))
         };
 
-        let node_name = name.clone();
-        graph.add_operator(
-            &[stream.operator_index],
-            &name,
-            OperatorProperties::default(),
-            move |writer| {
-                writer.add_sink(&node_name, &writer.parent_names(), topic, factory);
-            },
-        );
+        graph.add_sink(&[stream.operator_index], &name, topic, factory);
     }
 }
 

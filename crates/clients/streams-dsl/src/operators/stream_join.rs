@@ -3,17 +3,17 @@
 //! Each side stores its events for the length of the window and looks up the other side's store. In left and outer
 //! joins, an unmatched event waits in a third store until no match can arrive anymore.
 
-use crate::datum::{Datum, Key, SharedKeyCodec, Value};
+use crate::datum::{Datum, Key, SharedKeyCodec, Value, encode_datum};
 use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
 use crate::runtime::changelog_format::{ChangelogFormat, WindowChangelogFormat};
 use crate::runtime::context::{
     ProcessResult, Punctuation, RecordForwarder, RecordOperator, TaskContext, TypeErasedOperator,
-    record_operator,
+    pass_through_operator, record_operator,
 };
 use crate::runtime::event_time::OperatorTime;
-use crate::runtime::graph::{OperatorGraph, OperatorProperties, StoreKind};
-use crate::runtime::state::{SegmentedStore, decode_error, split_row_key};
+use crate::runtime::graph::{NodeWriter, OperatorGraph, OperatorProperties, StoreKind};
+use crate::runtime::state::{SegmentedKey, SegmentedStore, SegmentedValue, decode_error, row_time};
 use crate::window::JoinWindows;
 use std::marker::PhantomData;
 use std::ops::Bound;
@@ -31,6 +31,30 @@ struct JoinKind {
     emits_unmatched_left: bool,
     /// Whether unmatched events of the right stream produce a result.
     emits_unmatched_right: bool,
+}
+
+/// One of the two streams of a join. The value is the byte that identifies the side in an [`OuterJoinStore`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Right = 0,
+    Left = 1,
+}
+
+impl Side {
+    fn other(self) -> Side {
+        match self {
+            Side::Left => Side::Right,
+            Side::Right => Side::Left,
+        }
+    }
+
+    /// Returns how much later than an event of this side a matching event may be, in milliseconds.
+    fn wait_ms(self, windows: JoinWindows) -> i64 {
+        match self {
+            Side::Left => windows.after_ms,
+            Side::Right => windows.before_ms,
+        }
+    }
 }
 
 impl<K: Key, A: Value> KStream<K, A> {
@@ -114,100 +138,40 @@ impl<K: Key, A: Value> KStream<K, A> {
         let topic = |suffix: &str| explicit_name.map(|name| format!("{name}{suffix}"));
         let left = self.repartitioned_if_needed(topic("-left").as_deref());
         let right = other.repartitioned_if_needed(topic("-right").as_deref());
+
         let mut graph = self.graph.borrow_mut();
         let sources = &left.source_node_names | &right.source_node_names;
         graph.copartition_groups.push(sources.clone());
+
         let names = StreamJoinNames::new(&mut graph, explicit_name, kind);
-        let join_stores = JoinStores {
-            left: names.add_window_store(&mut graph, 0, windows),
-            right: names.add_window_store(&mut graph, 1, windows),
-            unmatched_store: (kind.emits_unmatched_left && !windows.emit_unmatched_eagerly)
-                .then(|| OuterJoinStore::new(&mut graph, &names.generated_join_node_names[0])),
-            stream_time_clock: graph.allocate_clock(),
-        };
-        let keys = self.keys.clone();
+        let stores = JoinStores::new(&mut graph, &names, kind, windows);
+
         let [left_node, right_node] = &names.windowed_nodes;
-        add_window_store_node::<K, A>(
-            &mut graph,
-            left.operator_index,
-            left_node,
-            join_stores.left,
-            keys.clone(),
-        );
-        add_window_store_node::<K, B>(
-            &mut graph,
-            right.operator_index,
-            right_node,
-            join_stores.right,
-            keys.clone(),
-        );
-        let traits = OperatorProperties {
+        stores
+            .left
+            .add_node::<K, A>(&mut graph, left.operator_index, left_node, &self.keys);
+        stores
+            .right
+            .add_node::<K, B>(&mut graph, right.operator_index, right_node, &self.keys);
+
+        let keys = &self.keys;
+        let left_side =
+            JoinSide::<K, A, B, R>::new(stores, windows, Side::Left, kind, join.clone(), keys);
+        let reversed: Joiner<B::NonNull, A::NonNull, R> = Arc::new(move |b, a| join(a, b));
+        let right_side =
+            JoinSide::<K, B, A, R>::new(stores, windows, Side::Right, kind, reversed, keys);
+
+        let parents = [left.operator_index, right.operator_index];
+        let properties = OperatorProperties {
             keeps_null_keys: kind.emits_unmatched_left,
             ..OperatorProperties::default()
         };
         let merge_node = names.merge_node.clone();
-        let operator = graph.add_operator(
-            &[left.operator_index, right.operator_index],
-            &merge_node,
-            traits,
-            move |writer| {
-                let StreamJoinNames {
-                    windowed_nodes: [this_above, other_above],
-                    join_nodes,
-                    merge_node,
-                    ..
-                } = names;
-                let [this, other] = &join_nodes;
-                let unmatched = join_stores
-                    .unmatched_store
-                    .iter()
-                    .map(|unmatched| unmatched.store);
-                let reversed: Joiner<B::NonNull, A::NonNull, R> = {
-                    let join = join.clone();
-                    Arc::new(move |b, a| join(a, b))
-                };
-                let left_side = JoinSide::<K, A, B, R>::new(
-                    join_stores,
-                    windows,
-                    true,
-                    kind.emits_unmatched_left,
-                    join,
-                    keys.clone(),
-                );
-                let right_side = JoinSide::<K, B, A, R>::new(
-                    join_stores,
-                    windows,
-                    false,
-                    kind.emits_unmatched_right,
-                    reversed,
-                    keys,
-                );
-                let stores: Vec<usize> = [join_stores.right.store]
-                    .into_iter()
-                    .chain(unmatched.clone())
-                    .collect();
-                writer.add_processor(this, &[this_above], &stores, left_side.into_factory());
-                // Both sides share the store of unmatched events, so the delay is counted once.
-                writer.follow_watermark(
-                    join_stores
-                        .unmatched_store
-                        .map_or(0, |_| windows.retention_ms()),
-                );
-                let stores: Vec<usize> = [join_stores.left.store]
-                    .into_iter()
-                    .chain(unmatched)
-                    .collect();
-                writer.add_processor(other, &[other_above], &stores, right_side.into_factory());
-                writer.follow_watermark(0);
-                writer.add_processor(&merge_node, &join_nodes, &[], |next| {
-                    let next = RecordForwarder::<K, R>::new(next);
-                    record_operator(move |context, record: Record<'_, K, R>| {
-                        next.forward(context, record)
-                    })
-                });
-            },
-        );
+        let operator = graph.add_operator(&parents, &merge_node, properties, move |writer| {
+            write_join_nodes(writer, names, left_side, right_side);
+        });
         drop(graph);
+
         KStream::new(
             &self.graph,
             operator,
@@ -217,6 +181,42 @@ impl<K: Key, A: Value> KStream<K, A> {
             false,
         )
     }
+}
+
+/// Adds the node of each side of a join, and the node that merges their results.
+fn write_join_nodes<K: Key, A: Value, B: Value, R: Send + Sync + 'static>(
+    writer: &mut NodeWriter<'_>,
+    names: StreamJoinNames,
+    left: JoinSide<K, A, B, R>,
+    right: JoinSide<K, B, A, R>,
+) {
+    let [left_parent, right_parent] = names.windowed_nodes;
+    let [left_node, right_node] = &names.join_nodes;
+
+    // Both sides share the store of unmatched events, so the delay is counted once, on the left side.
+    let delay_ms = match left.outer_join_store {
+        Some(_) => left.windows.retention_ms(),
+        None => 0,
+    };
+    let left_stores = left.store_indexes();
+    writer.add_processor(left_node, &[left_parent], &left_stores, left.into_factory());
+    writer.follow_watermark(delay_ms);
+
+    let right_stores = right.store_indexes();
+    writer.add_processor(
+        right_node,
+        &[right_parent],
+        &right_stores,
+        right.into_factory(),
+    );
+    writer.follow_watermark(0);
+
+    writer.add_processor(
+        &names.merge_node,
+        &names.join_nodes,
+        &[],
+        pass_through_operator::<K, R>,
+    );
 }
 
 /// The names of a stream-stream join's nodes and stores. They are listed in the order in which Kafka Streams generates
@@ -238,51 +238,35 @@ impl StreamJoinNames {
     ) -> StreamJoinNames {
         let windowed_nodes = ["-this-windowed", "-other-windowed"]
             .map(|suffix| graph.name_with_suffix(explicit_name, suffix, "KSTREAM-WINDOWED-"));
-        let this = if kind.emits_unmatched_right {
+
+        let (this_kind, this_suffix) = if kind.emits_unmatched_right {
             ("OUTERTHIS", "-outer-this-join")
         } else {
             ("JOINTHIS", "-this-join")
         };
-        let other = if kind.emits_unmatched_left {
+        let (other_kind, other_suffix) = if kind.emits_unmatched_left {
             ("OUTEROTHER", "-outer-other-join")
         } else {
             ("JOINOTHER", "-other-join")
         };
-        let generated_join_node_names =
-            [this, other].map(|(name, _)| graph.generate_name(&format!("KSTREAM-{name}-")));
-        let named = |at: usize, suffix| {
-            explicit_name.map_or_else(
-                || generated_join_node_names[at].clone(),
-                |name| format!("{name}{suffix}"),
-            )
+
+        let generated_join_node_names = [
+            graph.generate_name(&format!("KSTREAM-{this_kind}-")),
+            graph.generate_name(&format!("KSTREAM-{other_kind}-")),
+        ];
+        let join_nodes = match explicit_name {
+            Some(name) => [
+                format!("{name}{this_suffix}"),
+                format!("{name}{other_suffix}"),
+            ],
+            None => generated_join_node_names.clone(),
         };
-        let join_nodes = [named(0, this.1), named(1, other.1)];
+
         StreamJoinNames {
             windowed_nodes,
             merge_node: graph.name_with_suffix(explicit_name, "-merge", "KSTREAM-MERGE-"),
             generated_join_node_names,
             join_nodes,
-        }
-    }
-
-    fn add_window_store(
-        &self,
-        graph: &mut OperatorGraph,
-        side: usize,
-        windows: JoinWindows,
-    ) -> JoinWindowStore {
-        let name = format!("{}-store", self.generated_join_node_names[side]);
-        let sequence_counter = graph.allocate_clock();
-        JoinWindowStore {
-            rows: SegmentedStore::new(
-                graph,
-                &name,
-                windows.retention_ms(),
-                WindowChangelogFormat::Events {
-                    sequence_clock: sequence_counter,
-                },
-            ),
-            sequence_counter,
         }
     }
 }
@@ -296,6 +280,33 @@ struct JoinStores {
     stream_time_clock: usize,
 }
 
+impl JoinStores {
+    fn new(
+        graph: &mut OperatorGraph,
+        names: &StreamJoinNames,
+        kind: JoinKind,
+        windows: JoinWindows,
+    ) -> JoinStores {
+        let [left_node, right_node] = &names.generated_join_node_names;
+        let left = JoinWindowStore::new(graph, left_node, windows);
+        let right = JoinWindowStore::new(graph, right_node, windows);
+
+        let buffers_unmatched = kind.emits_unmatched_left && !windows.emit_unmatched_eagerly;
+        let unmatched_store = if buffers_unmatched {
+            Some(OuterJoinStore::new(graph, left_node))
+        } else {
+            None
+        };
+
+        JoinStores {
+            left,
+            right,
+            unmatched_store,
+            stream_time_clock: graph.allocate_clock(),
+        }
+    }
+}
+
 /// A store of events, keyed by record key and timestamp. A sequence number distinguishes events that have the same key
 /// and the same timestamp.
 #[derive(Clone, Copy)]
@@ -304,62 +315,74 @@ struct JoinWindowStore {
     sequence_counter: usize,
 }
 
-impl std::ops::Deref for JoinWindowStore {
-    type Target = SegmentedStore;
+impl JoinWindowStore {
+    fn new(graph: &mut OperatorGraph, join_node: &str, windows: JoinWindows) -> JoinWindowStore {
+        let name = format!("{join_node}-store");
+        let sequence_counter = graph.allocate_clock();
+        let format = WindowChangelogFormat::Events {
+            sequence_clock: sequence_counter,
+        };
 
-    fn deref(&self) -> &SegmentedStore {
-        &self.rows
+        JoinWindowStore {
+            rows: SegmentedStore::new(graph, &name, windows.retention_ms(), format),
+            sequence_counter,
+        }
     }
-}
 
-/// Adds the node that stores the events of one side of a join. The node forwards each event before storing it, so that
-/// in a self-join the forwarded event does not find itself in the store.
-fn add_window_store_node<K: Key, V: Value>(
-    graph: &mut OperatorGraph,
-    above: usize,
-    name: &str,
-    store: JoinWindowStore,
-    keys: SharedKeyCodec<K>,
-) {
-    let name = name.to_owned();
-    graph.add_operator(
-        &[above],
-        &name.clone(),
-        OperatorProperties::default(),
-        move |writer| {
-            writer.add_processor(&name, &writer.parent_names(), &[store.store], move |next| {
-                let (keys, next) = (keys.clone(), RecordForwarder::<K, V>::new(next));
-                record_operator(
-                    move |context: &mut TaskContext<'_>,
-                          record: Record<'_, K, V>|
-                          -> ProcessResult {
-                        next.forward(context, record)?;
-                        let Some(key) = record.key else { return Ok(()) };
-                        let (mut row, mut bytes) = (Vec::new(), Vec::new());
-                        keys.encode(key, &mut row);
-                        let value = record.value.as_non_null().map(|value| {
-                            value.encode(&mut bytes);
-                            (&[][..], &bytes[..])
-                        });
-                        // Match the sequence numbers of Kafka Streams: they start at 1, and an event with a null value
-                        // uses up a number even though it is not stored.
-                        let number = (context.operator_clocks[store.sequence_counter].max(0) + 1)
-                            & i64::from(i32::MAX);
-                        context.operator_clocks[store.sequence_counter] = number;
-                        let number = (number as u32).to_be_bytes();
-                        if value.is_some() && record.timestamp.0 < store.min_retained_time(context)
-                        {
-                            context.report_skip(crate::SkipReason::Late);
-                        }
-                        let at = (record.timestamp, record.headers);
-                        store.put(context, (&row, record.timestamp.0, &number), value, at);
-                        store.drop_expired_segments(context, i64::MAX);
-                        Ok(())
-                    },
-                )
-            });
-        },
-    );
+    /// Adds the node that stores the events of one side of a join. The node forwards each event before storing it, so
+    /// that in a self-join the forwarded event does not find itself in the store.
+    fn add_node<K: Key, V: Value>(
+        self,
+        graph: &mut OperatorGraph,
+        parent: usize,
+        name: &str,
+        keys: &SharedKeyCodec<K>,
+    ) {
+        let properties = OperatorProperties::default();
+        let stores = [self.rows.store];
+        let keys = keys.clone();
+
+        graph.add_processor(&[parent], name, properties, &stores, move |next| {
+            let keys = keys.clone();
+            let next = RecordForwarder::<K, V>::new(next);
+
+            record_operator(move |context, record: Record<'_, K, V>| {
+                next.forward(context, record)?;
+                if let Some(key) = record.key {
+                    self.store_event(context, &keys.encode_to_vec(key), record);
+                }
+                Ok(())
+            })
+        });
+    }
+
+    /// Stores an event under its serialized key, and deletes the segments that have expired.
+    fn store_event<K, V: Value>(
+        self,
+        context: &mut TaskContext<'_>,
+        key: &[u8],
+        record: Record<'_, K, V>,
+    ) {
+        let value = record.value.as_non_null().map(encode_datum);
+
+        // As in Kafka Streams, an event with a null value uses up a number even though it is not stored.
+        let sequence_number = context.next_sequence_number(self.sequence_counter);
+
+        let is_expired = record.timestamp.0 < self.rows.min_retained_time(context);
+        if value.is_some() && is_expired {
+            context.report_skip(crate::SkipReason::Late);
+        }
+
+        let row_key = SegmentedKey {
+            key,
+            time: record.timestamp.0,
+            suffix: &sequence_number,
+        };
+        let value = value.as_deref().map(SegmentedValue::without_prefix);
+        self.rows
+            .put(context, row_key, value, record.timestamp, record.headers);
+        self.rows.drop_expired_segments(context, i64::MAX);
+    }
 }
 
 /// The store for events of a left or outer join that have no match yet. A store key consists of a timestamp, a join
@@ -380,6 +403,9 @@ struct OuterJoinStore {
 
 const UNKNOWN_TIMESTAMP: i64 = -1;
 
+/// A list without events, as Kafka's `ListSerializer` writes it: a flag byte and a 4-byte count.
+const EMPTY_SERIALIZED_LIST: [u8; 5] = [1, 0, 0, 0, 0];
+
 impl OuterJoinStore {
     fn new(graph: &mut OperatorGraph, join: &str) -> OuterJoinStore {
         let number = join.rsplit_once('-').map_or("", |(_, number)| number);
@@ -395,48 +421,51 @@ impl OuterJoinStore {
         }
     }
 
-    fn row_key(at: i64, is_left: bool, key: &[u8]) -> Vec<u8> {
-        [&at.to_be_bytes()[..], &[u8::from(is_left)], key].concat()
+    fn row_key(time: i64, side: Side, key: &[u8]) -> Vec<u8> {
+        [&time.to_be_bytes()[..], &[side as u8], key].concat()
     }
 
+    /// Splits a key built by [`OuterJoinStore::row_key`] into the timestamp, the side and the record key.
+    fn split_row_key(row: &[u8]) -> (i64, Side, &[u8]) {
+        let (time, rest) = row
+            .split_first_chunk()
+            .expect("a buffered event's key starts with its timestamp");
+        let side = if rest[0] == Side::Left as u8 {
+            Side::Left
+        } else {
+            Side::Right
+        };
+
+        (i64::from_be_bytes(*time), side, &rest[1..])
+    }
+
+    /// Adds an event to the list of those with the same timestamp, side and serialized key.
     fn add_unmatched(
         self,
         context: &mut TaskContext<'_>,
-        row: &[u8],
-        is_left: bool,
+        key: &[u8],
+        side: Side,
         value: &impl Datum,
-        at: Timestamp,
+        timestamp: Timestamp,
     ) {
-        const EMPTY_SERIALIZED_LIST: [u8; 5] = [1, 0, 0, 0, 0];
-        let mut list = context
-            .store_at(self.store)
-            .get(row)
-            .map_or(EMPTY_SERIALIZED_LIST.to_vec(), |list| list.into_owned());
-        let count: &mut [u8; 4] = (&mut list[1..5])
-            .try_into()
-            .expect("a list should start with its length");
-        *count = (u32::from_be_bytes(*count) + 1).to_be_bytes();
-        let start = list.len();
-        list.extend_from_slice(&[0, 0, 0, 0, u8::from(is_left)]);
-        value.encode(&mut list);
-        let length =
-            u32::try_from(list.len() - start - 4).expect("a value should be smaller than 4 GiB");
-        list[start..start + 4].copy_from_slice(&length.to_be_bytes());
-        self.put(context, row, Some(&list), at);
-        let oldest = &mut context.operator_clocks[self.oldest_timestamp_clock_index];
-        *oldest = if *oldest == UNKNOWN_TIMESTAMP {
-            at.0
-        } else {
-            at.0.min(*oldest)
+        let row = OuterJoinStore::row_key(timestamp.0, side, key);
+        let mut list = match context.store_at(self.store).get(&row) {
+            Some(list) => list.into_owned(),
+            None => EMPTY_SERIALIZED_LIST.to_vec(),
         };
+        append_unmatched_value(&mut list, side, value);
+        self.put(context, &row, Some(&list), timestamp);
+
+        let oldest = &mut context.operator_clocks[self.oldest_timestamp_clock_index];
+        if *oldest == UNKNOWN_TIMESTAMP || timestamp.0 < *oldest {
+            *oldest = timestamp.0;
+        }
     }
 
     fn put(self, context: &mut TaskContext<'_>, row: &[u8], list: Option<&[u8]>, at: Timestamp) {
         context.write_changelog(self.changelog, row, list, at, Headers::NONE);
-        context.store_at_mut(self.store).put(
-            row,
-            list.map(|list| [list]).as_ref().map(|parts| &parts[..]),
-        );
+        let parts = list.as_ref().map(std::slice::from_ref);
+        context.store_at_mut(self.store).put(row, parts);
     }
 
     /// Removes an event that has found a match.
@@ -447,10 +476,29 @@ impl OuterJoinStore {
     }
 }
 
+/// Increments the count of a serialized list, and appends an entry: a 4-byte length, the side and the value.
+fn append_unmatched_value(list: &mut Vec<u8>, side: Side, value: &impl Datum) {
+    let count: &mut [u8; 4] = (&mut list[1..5])
+        .try_into()
+        .expect("a list should start with its length");
+    *count = (u32::from_be_bytes(*count) + 1).to_be_bytes();
+
+    // The length is known only after the value has been encoded.
+    let length_start = list.len();
+    list.extend_from_slice(&[0; 4]);
+    let entry_start = list.len();
+    list.push(side as u8);
+    value.encode(list);
+
+    let length =
+        u32::try_from(list.len() - entry_start).expect("a value should be smaller than 4 GiB");
+    list[length_start..entry_start].copy_from_slice(&length.to_be_bytes());
+}
+
 /// Iterates over the event values in a serialized list of unmatched events, stripping the leading byte that identifies
 /// each value's join side.
 fn unmatched_values(list: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let mut rest = &list[5..];
+    let mut rest = &list[EMPTY_SERIALIZED_LIST.len()..];
     std::iter::from_fn(move || {
         let (length, after) = rest.split_first_chunk()?;
         let (value, after) = after.split_at(u32::from_be_bytes(*length) as usize);
@@ -465,11 +513,8 @@ struct JoinSide<K, M: Value, O: Value, R> {
     other_store: SegmentedStore,
     outer_join_store: Option<OuterJoinStore>,
     stream_time_clock: usize,
-    is_left: bool,
+    side: Side,
     emits_unmatched: bool,
-    /// The join window as `(before, after)` in milliseconds: how much earlier or later a matching event of the other
-    /// stream may be.
-    span: (i64, i64),
     windows: JoinWindows,
     keys: SharedKeyCodec<K>,
     join: Joiner<M::NonNull, O::NonNull, R>,
@@ -481,66 +526,45 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
     fn new(
         stores: JoinStores,
         windows: JoinWindows,
-        is_left: bool,
-        emits_unmatched: bool,
+        side: Side,
+        kind: JoinKind,
         join: Joiner<M::NonNull, O::NonNull, R>,
-        keys: SharedKeyCodec<K>,
+        keys: &SharedKeyCodec<K>,
     ) -> JoinSide<K, M, O, R> {
-        let (other_store, span) = match is_left {
-            true => (stores.right.rows, (windows.before_ms, windows.after_ms)),
-            false => (stores.left.rows, (windows.after_ms, windows.before_ms)),
+        let (other_store, emits_unmatched) = match side {
+            Side::Left => (stores.right.rows, kind.emits_unmatched_left),
+            Side::Right => (stores.left.rows, kind.emits_unmatched_right),
         };
-        let JoinStores {
-            unmatched_store: outer_join_store,
-            stream_time_clock,
-            ..
-        } = stores;
+
         JoinSide {
             other_store,
-            outer_join_store,
-            stream_time_clock,
-            is_left,
+            outer_join_store: stores.unmatched_store,
+            stream_time_clock: stores.stream_time_clock,
+            side,
             emits_unmatched,
-            span,
             windows,
-            keys,
+            keys: keys.clone(),
             join,
             next: RecordForwarder::new(&[]),
             types: PhantomData,
         }
     }
 
+    fn store_indexes(&self) -> Vec<usize> {
+        let mut stores = vec![self.other_store.store];
+        stores.extend(self.outer_join_store.map(|unmatched| unmatched.store));
+        stores
+    }
+
     fn into_factory(self) -> impl Fn(&[usize]) -> TypeErasedOperator + Send + Sync + 'static {
         move |next| {
-            let JoinSide {
-                other_store,
-                outer_join_store,
-                stream_time_clock,
-                is_left,
-                emits_unmatched,
-                span,
-                windows,
-                types,
-                ..
-            } = self;
-            let (keys, join, next) = (
-                self.keys.clone(),
-                self.join.clone(),
-                RecordForwarder::new(next),
-            );
-            TypeErasedOperator::from_record_operator(JoinSide {
-                other_store,
-                outer_join_store,
-                stream_time_clock,
-                is_left,
-                emits_unmatched,
-                span,
-                windows,
-                keys,
-                join,
-                next,
-                types,
-            })
+            let side = JoinSide::<K, M, O, R> {
+                keys: self.keys.clone(),
+                join: self.join.clone(),
+                next: RecordForwarder::new(next),
+                ..self
+            };
+            TypeErasedOperator::from_record_operator(side)
         }
     }
 
@@ -551,84 +575,131 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
         unmatched: OuterJoinStore,
         now: i64,
     ) -> ProcessResult {
-        let grace_ms = self.windows.grace_ms;
-        let oldest = context.operator_clocks[unmatched.oldest_timestamp_clock_index];
+        let is_open = |time: i64, side: Side| {
+            time + side.wait_ms(self.windows) + self.windows.grace_ms >= now
+        };
+        let oldest_clock = unmatched.oldest_timestamp_clock_index;
+
         // A watermark may not advance again, so it must not leave an expired event for a later scan.
         let is_exact = matches!(context.operator_time, OperatorTime::Watermark(_));
-        if !is_exact && oldest != UNKNOWN_TIMESTAMP && oldest + self.span.1 + grace_ms >= now {
+        let oldest = context.operator_clocks[oldest_clock];
+        if !is_exact && oldest != UNKNOWN_TIMESTAMP && is_open(oldest, self.side) {
             return Ok(());
         }
-        context.operator_clocks[unmatched.oldest_timestamp_clock_index] = UNKNOWN_TIMESTAMP;
+        context.operator_clocks[oldest_clock] = UNKNOWN_TIMESTAMP;
+
         let mut from = Bound::Unbounded;
-        let mut is_open = [false; 2];
+        let mut saw_open_left = false;
+        let mut saw_open_right = false;
         while let Some((row, list)) = context
             .store_at(unmatched.store)
             .first_row_from(from.as_ref().map(Vec::as_slice))
         {
-            let (at, rest) = row
-                .split_first_chunk()
-                .expect("a buffered event's key starts with its timestamp");
-            let at = i64::from_be_bytes(*at);
-            let is_left = rest[0] == 1;
-            context.operator_clocks[unmatched.oldest_timestamp_clock_index] = at;
-            if is_open == [true; 2]
-                || is_exact && at + self.span.0.min(self.span.1) + grace_ms >= now
-            {
+            let (time, side, key) = OuterJoinStore::split_row_key(&row);
+            context.operator_clocks[oldest_clock] = time;
+
+            if saw_open_left && saw_open_right {
                 break;
             }
-            let wait_ms = if is_left {
-                self.windows.after_ms
-            } else {
-                self.windows.before_ms
-            };
-            if at + wait_ms + grace_ms >= now {
-                is_open[usize::from(is_left)] = true;
-                if is_open == [true; 2] && unmatched_values(&list).nth(1).is_some() {
-                    // The scan ends once it has seen an unexpired event from each stream, which is now the case. Kafka
-                    // Streams checks this before every value in a store entry, so if this entry has a second value, it
-                    // stops here and not at the next entry. Do the same so that the results match.
+            // Rows are in time order, so no later event of either side can have expired.
+            if is_exact && is_open(time, Side::Left) && is_open(time, Side::Right) {
+                break;
+            }
+
+            if is_open(time, side) {
+                match side {
+                    Side::Left => saw_open_left = true,
+                    Side::Right => saw_open_right = true,
+                }
+                // The scan ends once it has seen an unexpired event from each stream. Kafka Streams checks this before
+                // every value in a store entry, so if this entry has a second value, it stops here and not at the next
+                // entry. Do the same so that the results match.
+                if saw_open_left && saw_open_right && unmatched_values(&list).nth(1).is_some() {
                     break;
                 }
             } else {
-                let key = self.keys.decode(&rest[1..]).map_err(decode_error)?;
-                for value in unmatched_values(&list) {
-                    self.emit_unmatched(context, &key, is_left, value, Timestamp(at))?;
-                }
+                self.emit_unmatched(context, key, side, &list, Timestamp(time))?;
                 unmatched.put(context, &row, None, Timestamp(now));
             }
+
             from = Bound::Excluded(row);
         }
+
         Ok(())
     }
 
-    /// Emits an unmatched event. The result does not inherit the headers of the event that closed the window.
+    /// Emits a list of unmatched events. The results do not inherit the headers of the event that closed the window.
     fn emit_unmatched(
         &self,
         context: &mut TaskContext<'_>,
-        key: &K,
-        is_left: bool,
-        value: &[u8],
+        key: &[u8],
+        side: Side,
+        list: &[u8],
         timestamp: Timestamp,
     ) -> ProcessResult {
-        let joined = match is_left == self.is_left {
-            true => (self.join)(
-                Some(&M::NonNull::decode(value).map_err(decode_error)?),
-                None,
-            ),
-            false => (self.join)(
-                None,
-                Some(&O::NonNull::decode(value).map_err(decode_error)?),
-            ),
-        };
-        self.next.forward(
-            context,
-            Record {
-                key: Some(key),
+        let key = self.keys.decode(key).map_err(decode_error)?;
+
+        for bytes in unmatched_values(list) {
+            let joined = if side == self.side {
+                let value = M::NonNull::decode(bytes).map_err(decode_error)?;
+                (self.join)(Some(&value), None)
+            } else {
+                let other = O::NonNull::decode(bytes).map_err(decode_error)?;
+                (self.join)(None, Some(&other))
+            };
+
+            let record = Record {
+                key: Some(&key),
                 value: &joined,
                 timestamp,
                 headers: Headers::NONE,
-            },
-        )
+            };
+            self.next.forward(context, record)?;
+        }
+
+        Ok(())
+    }
+
+    /// Joins an event with each event of the other stream in its window. Returns whether there was any.
+    fn join_matches(
+        &self,
+        context: &mut TaskContext<'_>,
+        key: &[u8],
+        record: Record<'_, K, M::NonNull>,
+    ) -> Result<bool, crate::TaskError> {
+        let timestamp = record.timestamp;
+        let other_side = self.side.other();
+
+        let from = (timestamp.0 - other_side.wait_ms(self.windows)).max(0);
+        let to = timestamp.0 + self.side.wait_ms(self.windows);
+        let matches = self.other_store.fetch(context, key, from, to);
+
+        for (other_row, other_bytes) in &matches {
+            let other_time = row_time(other_row);
+            if let Some(unmatched) = self.outer_join_store {
+                let unmatched_row = OuterJoinStore::row_key(other_time, other_side, key);
+                unmatched.remove(context, &unmatched_row, timestamp);
+            }
+
+            let other = O::NonNull::decode(other_bytes).map_err(decode_error)?;
+            let joined = (self.join)(Some(record.value), Some(&other));
+            let result = record
+                .with_value(&joined)
+                .with_timestamp(timestamp.max(Timestamp(other_time)));
+            self.next.forward(context, result)?;
+        }
+
+        Ok(!matches.is_empty())
+    }
+
+    /// Forwards the result for an event of this side that has no match.
+    fn forward_without_match(
+        &self,
+        context: &mut TaskContext<'_>,
+        record: Record<'_, K, M::NonNull>,
+    ) -> ProcessResult {
+        let joined = (self.join)(Some(record.value), None);
+        self.next.forward(context, record.with_value(&joined))
     }
 }
 
@@ -640,14 +711,13 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M>
         context: &mut TaskContext<'_>,
         record: Record<'_, K, M>,
     ) -> ProcessResult {
-        let at = record.timestamp;
-        let now = context.advance_window_time(self.stream_time_clock, at);
+        let timestamp = record.timestamp;
+        let now = context.advance_window_time(self.stream_time_clock, timestamp);
+
         let (key, value) = match (record.key, record.value.as_non_null()) {
             (Some(key), Some(value)) => (key, value),
             (None, Some(value)) if self.emits_unmatched => {
-                return self
-                    .next
-                    .forward(context, record.with_value(&(self.join)(Some(value), None)));
+                return self.forward_without_match(context, record.with_value(value));
             }
             _ => {
                 context.drop_record();
@@ -655,53 +725,28 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M>
                 return Ok(());
             }
         };
-        if let Some(unmatched) = self.outer_join_store.filter(|_| at.0 == now) {
+
+        if let Some(unmatched) = self.outer_join_store
+            && timestamp.0 == now
+        {
             self.emit_expired_unmatched(context, unmatched, now)?;
         }
-        let mut row = Vec::new();
-        self.keys.encode(key, &mut row);
-        let partners = self.other_store.fetch(
-            context,
-            &row,
-            (at.0 - self.span.0).max(0),
-            at.0 + self.span.1,
-        );
-        for (partner, other) in &partners {
-            let (_, time, _) = split_row_key(partner);
-            if let Some(unmatched) = self.outer_join_store {
-                unmatched.remove(
-                    context,
-                    &OuterJoinStore::row_key(time, !self.is_left, &row),
-                    at,
-                );
-            }
-            let other = O::NonNull::decode(other).map_err(decode_error)?;
-            let joined = (self.join)(Some(value), Some(&other));
-            self.next.forward(
-                context,
-                record
-                    .with_value(&joined)
-                    .with_timestamp(at.max(Timestamp(time))),
-            )?;
-        }
-        if !self.emits_unmatched || !partners.is_empty() {
+
+        let key = self.keys.encode_to_vec(key);
+        let has_match = self.join_matches(context, &key, record.with_value(value))?;
+        if has_match || !self.emits_unmatched {
             return Ok(());
         }
-        match self.outer_join_store.filter(|_| at.0 + self.span.1 >= now) {
-            Some(unmatched) => {
-                unmatched.add_unmatched(
-                    context,
-                    &OuterJoinStore::row_key(at.0, self.is_left, &row),
-                    self.is_left,
-                    value,
-                    at,
-                );
-                Ok(())
-            }
-            None => self
-                .next
-                .forward(context, record.with_value(&(self.join)(Some(value), None))),
+
+        let can_match_later = timestamp.0 + self.side.wait_ms(self.windows) >= now;
+        if let Some(unmatched) = self.outer_join_store
+            && can_match_later
+        {
+            unmatched.add_unmatched(context, &key, self.side, value, timestamp);
+            return Ok(());
         }
+
+        self.forward_without_match(context, record.with_value(value))
     }
 
     fn punctuate(

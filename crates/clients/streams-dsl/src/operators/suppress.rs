@@ -12,7 +12,7 @@
 //! therefore never written to it.
 
 use crate::buffered_change::BufferedChange;
-use crate::datum::{Datum, DeserializationError, Key, SharedKeyCodec};
+use crate::datum::{Datum, DeserializationError, Key, SharedKeyCodec, encode_datum};
 use crate::error::TaskError;
 use crate::operators::ktable::{KTable, UpstreamTable};
 use crate::output::{Output, RecordEnvelope};
@@ -21,10 +21,11 @@ use crate::runtime::changelog_format::ChangelogFormat;
 use crate::runtime::context::{
     ChangeForwarder, ChangeOperator, ProcessResult, TaskContext, TypeErasedOperator,
 };
-use crate::runtime::graph::{OperatorProperties, StoreKind, StoreSpec};
+use crate::runtime::graph::{OperatorGraph, OperatorProperties, StoreKind, StoreSpec};
 use crate::runtime::state::{TableView, decode_error};
 use crate::store::TransactionalStore;
 use crate::window::{Windowed, to_clamped_millis};
+use std::borrow::Cow;
 use std::ops::Bound;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -87,6 +88,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
         buffer_time: Option<BufferTimeFn<K>>,
     ) -> KTable<K, V> {
         self.table.enable_old_values(true);
+
         let mut graph = self.graph.borrow_mut();
         let name = self
             .explicit_name
@@ -96,18 +98,12 @@ impl<K: Key, V: Datum> KTable<K, V> {
             Some(name) => format!("{name}-store"),
             None => graph.generate_name("KTABLE-SUPPRESS-STATE-STORE-"),
         };
-        let store = graph.register_store(&store, StoreKind::Suppressed);
-        graph.stores[store].changelog_format = ChangelogFormat::SuppressionBuffer;
-        let buffer = SuppressionBuffer {
-            store,
-            stream_time_clock: graph.allocate_clock(),
-        };
-        let traits = OperatorProperties {
-            is_versioned: Some(false),
-            ..OperatorProperties::default()
-        };
-        let operator = graph.add_operator(&[self.operator_index], &name, traits, {
-            let (name, keys) = (name.clone(), self.keys.clone());
+        let buffer = SuppressionBuffer::new(&mut graph, &store);
+
+        let properties = OperatorProperties::unversioned();
+        let operator = graph.add_operator(&[self.operator_index], &name, properties, {
+            let name = name.clone();
+            let keys = self.keys.clone();
             move |writer| {
                 let parents = writer.parent_names();
                 if writer.is_versioned(&parents[0]) {
@@ -115,19 +111,20 @@ impl<K: Key, V: Datum> KTable<K, V> {
                         "{name}: updates of a versioned table cannot be suppressed"
                     ));
                 }
-                writer.add_processor(&name, &parents, &[store], move |next| {
-                    let (keys, next) = (keys.clone(), ChangeForwarder::<K, V>::new(next));
+
+                writer.add_processor(&name, &parents, &[buffer.store], move |next| {
                     TypeErasedOperator::from_change_operator(Suppressor {
                         buffer,
                         limits,
                         buffer_time,
-                        keys,
-                        next,
+                        keys: keys.clone(),
+                        next: ChangeForwarder::<K, V>::new(next),
                     })
                 });
             }
         });
         drop(graph);
+
         let table = Rc::new(SuppressedTable {
             upstream: self.table.clone(),
             buffer,
@@ -159,6 +156,7 @@ impl<K: Key, V: Datum> KTable<Windowed<K>, V> {
             ));
         }
         drop(graph);
+
         let limits = Suppressed {
             wait_ms: grace_ms.unwrap_or(0),
             records_max: i64::MAX,
@@ -176,15 +174,32 @@ struct SuppressionBuffer {
     stream_time_clock: usize,
 }
 
+const KEY_INDEX_PREFIX: u8 = 0;
+const TIME_INDEX_PREFIX: u8 = 1;
+
+/// The bytes that each buffered change counts in addition to its key, values, topic and headers.
+const CHANGE_OVERHEAD_BYTES: usize = 28;
+
 fn key_index_key(key: &[u8]) -> Vec<u8> {
-    [&[0], key].concat()
+    [&[KEY_INDEX_PREFIX], key].concat()
 }
 
 fn time_index_key(time: &[u8], key: &[u8]) -> Vec<u8> {
-    [&[1], time, key].concat()
+    [&[TIME_INDEX_PREFIX], time, key].concat()
 }
 
 impl SuppressionBuffer {
+    fn new(graph: &mut OperatorGraph, name: &str) -> SuppressionBuffer {
+        let store = graph.register_store(name, StoreKind::Suppressed);
+        graph.stores[store].changelog_format = ChangelogFormat::SuppressionBuffer;
+
+        SuppressionBuffer {
+            store,
+            stream_time_clock: graph.allocate_clock(),
+        }
+    }
+
+    /// Returns the buffered change of `key`, preceded by the serialized timestamp that orders it.
     fn get(
         self,
         context: &TaskContext<'_>,
@@ -227,14 +242,15 @@ const BUFFER_COUNTS_KEY: &[u8] = &[2];
 
 /// Returns the number of buffered changes and bytes.
 fn count_and_bytes(rows: &TransactionalStore) -> (i64, i64) {
-    let counts = rows.get(BUFFER_COUNTS_KEY).map(|counts| {
-        u128::from_be_bytes(
-            counts[..]
-                .try_into()
-                .expect("the counts row should hold two 8-byte numbers"),
-        )
-    });
-    counts.map_or((0, 0), |counts| ((counts >> 64) as i64, counts as i64))
+    let Some(row) = rows.get(BUFFER_COUNTS_KEY) else {
+        return (0, 0);
+    };
+
+    let row = row[..]
+        .try_into()
+        .expect("the counts row should hold two 8-byte numbers");
+    let counts = u128::from_be_bytes(row);
+    ((counts >> 64) as i64, counts as i64)
 }
 
 fn adjust_buffer_counts(rows: &mut TransactionalStore, changes: i64, bytes: i64) {
@@ -254,26 +270,32 @@ pub(crate) fn restore_buffered_change(
     key: &[u8],
     change: Option<&[u8]>,
 ) -> Result<(), DeserializationError> {
-    if let Some(time) = rows
-        .get(&key_index_key(key))
-        .map(std::borrow::Cow::into_owned)
-    {
-        let row = time_index_key(&time, key);
-        let buffered =
-            BufferedChange::decode(&rows.get(&row).expect("every indexed change exists"))?;
-        adjust_buffer_counts(rows, -1, -buffered_change_bytes(key, &buffered));
-        rows.put(&row, None);
-        rows.put(&key_index_key(key), None);
+    if let Some(time) = rows.get(&key_index_key(key)).map(Cow::into_owned) {
+        let time_key = time_index_key(&time, key);
+        let bytes = rows.get(&time_key).expect("every indexed change exists");
+        let replaced = BufferedChange::decode(&bytes)?;
+        remove_buffered_change(rows, &time_key, key, &replaced);
     }
+
     if let Some(change) = change {
-        adjust_buffer_counts(
-            rows,
-            1,
-            buffered_change_bytes(key, &BufferedChange::decode(change)?),
-        );
+        let restored = BufferedChange::decode(change)?;
+        adjust_buffer_counts(rows, 1, buffered_change_bytes(key, &restored));
         put_buffered_change(rows, key, change);
     }
+
     Ok(())
+}
+
+/// Removes a change from both indexes and from the counts. `time_key` is its key in the time index.
+fn remove_buffered_change(
+    rows: &mut TransactionalStore,
+    time_key: &[u8],
+    key: &[u8],
+    buffered: &BufferedChange,
+) {
+    adjust_buffer_counts(rows, -1, -buffered_change_bytes(key, buffered));
+    rows.put(time_key, None);
+    rows.put(&key_index_key(key), None);
 }
 
 struct Suppressor<K, V> {
@@ -291,50 +313,40 @@ impl<K: 'static, V: Datum> ChangeOperator<K, V> for Suppressor<K, V> {
         change: Change<'_, K, V>,
     ) -> ProcessResult {
         let now = context.advance_clock(self.buffer.stream_time_clock, change.timestamp);
-        let mut key = Vec::new();
-        self.keys.encode(change.key, &mut key);
-        let encoded = |row: Option<&V>| {
-            row.map(|row| {
-                let mut bytes = Vec::new();
-                row.encode(&mut bytes);
-                bytes
-            })
-        };
-        let (new, old_value) = (encoded(change.new), encoded(change.old));
+        let key = self.keys.encode_to_vec(change.key);
+        let new = change.new.map(encode_datum);
+        let old_value = change.old.map(encode_datum);
+
         // If a change for this key is already buffered, replace its value but keep the time at which it is due to be
         // emitted.
-        let waiting = self.buffer.get(context, &key)?;
-        let (order, last_emitted_value) = match &waiting {
-            Some((time, buffered)) => (
-                i64::decode(time).map_err(decode_error)?,
-                buffered.last_emitted_value.clone(),
-            ),
-            None => (
-                self.buffer_time
-                    .map_or(change.timestamp, |order| order(change.key))
-                    .0,
-                old_value.clone(),
-            ),
+        let replaced = self.buffer.get(context, &key)?;
+        let (order, last_emitted_value) = match &replaced {
+            Some((time, replaced)) => {
+                let order = Timestamp(i64::decode(time).map_err(decode_error)?);
+                (order, replaced.last_emitted_value.clone())
+            }
+            None => (self.buffer_timestamp(change), old_value.clone()),
         };
-        let (timestamp, headers) = (change.timestamp, change.headers.clone());
-        let (topic, offset) = (context.topic().to_owned(), context.origin.offset);
         let buffered = BufferedChange {
-            timestamp,
-            topic,
-            offset,
-            headers,
+            timestamp: change.timestamp,
+            topic: context.topic().to_owned(),
+            offset: context.origin.offset,
+            headers: change.headers.clone(),
             last_emitted_value,
             old_value,
             new,
         };
-        let before = waiting.map_or(0, |(_, buffered)| buffered_change_bytes(&key, &buffered));
-        let is_new = i64::from(before == 0);
-        adjust_buffer_counts(
-            context.store_at_mut(self.buffer.store),
-            is_new,
-            buffered_change_bytes(&key, &buffered) - before,
-        );
-        self.buffer.put(context, &key, Timestamp(order), &buffered);
+
+        let rows = context.store_at_mut(self.buffer.store);
+        let size_bytes = buffered_change_bytes(&key, &buffered);
+        match &replaced {
+            Some((_, replaced)) => {
+                adjust_buffer_counts(rows, 0, size_bytes - buffered_change_bytes(&key, replaced))
+            }
+            None => adjust_buffer_counts(rows, 1, size_bytes),
+        }
+        self.buffer.put(context, &key, order, &buffered);
+
         self.emit_due(context, now - self.limits.wait_ms)
     }
 }
@@ -342,52 +354,64 @@ impl<K: 'static, V: Datum> ChangeOperator<K, V> for Suppressor<K, V> {
 /// Returns the size of a buffered change in bytes, as Kafka Streams counts it.
 fn buffered_change_bytes(key: &[u8], buffered: &BufferedChange) -> i64 {
     let length = |value: &Option<Vec<u8>>| value.as_ref().map_or(0, Vec::len);
-    let headers: usize = buffered
-        .headers
-        .0
+    let Headers(headers) = &buffered.headers;
+    let header_bytes: usize = headers
         .iter()
         .map(|(name, value)| name.len() + length(value))
         .sum();
-    let old = if buffered.old_value == buffered.last_emitted_value {
+
+    // An old value that equals the last emitted one is stored only once.
+    let old_value_bytes = if buffered.old_value == buffered.last_emitted_value {
         0
     } else {
         length(&buffered.old_value)
     };
-    let all = 28
+
+    let total_bytes = CHANGE_OVERHEAD_BYTES
         + key.len()
         + length(&buffered.last_emitted_value)
-        + old
+        + old_value_bytes
         + length(&buffered.new)
         + buffered.topic.len()
-        + headers;
-    i64::try_from(all).unwrap_or(i64::MAX)
+        + header_bytes;
+    i64::try_from(total_bytes).unwrap_or(i64::MAX)
 }
 
 impl<K: 'static, V: Datum> Suppressor<K, V> {
+    /// Returns the timestamp by which a change is ordered if its key is not buffered yet.
+    fn buffer_timestamp(&self, change: Change<'_, K, V>) -> Timestamp {
+        match self.buffer_time {
+            Some(time_of_key) => time_of_key(change.key),
+            None => change.timestamp,
+        }
+    }
+
     /// Emits the buffered changes whose buffer timestamp is at most `until`. If the buffer then still exceeds its size
     /// limits, also emits the oldest remaining changes until it fits.
     fn emit_due(&self, context: &mut TaskContext<'_>, until: i64) -> ProcessResult {
         let store = self.buffer.store;
-        while let Some((row, value)) = context
-            .store_at(store)
-            .first_row_from(Bound::Included(&[1]))
-            .filter(|(row, _)| row[0] == 1)
-        {
+        let time_index_start = Bound::Included(&[TIME_INDEX_PREFIX][..]);
+
+        while let Some((row, value)) = context.store_at(store).first_row_from(time_index_start) {
+            if row[0] != TIME_INDEX_PREFIX {
+                break;
+            }
+
             let (time, key) = row[1..]
                 .split_first_chunk()
                 .expect("a row's timestamp precedes its key");
+            let is_due = i64::from_be_bytes(*time) <= until;
             let (changes, bytes) = count_and_bytes(context.store_at(store));
-            let is_over = changes > self.limits.records_max || bytes > self.limits.bytes_max;
-            if i64::from_be_bytes(*time) > until && !is_over {
+            let is_over_limit = changes > self.limits.records_max || bytes > self.limits.bytes_max;
+            if !is_due && !is_over_limit {
                 break;
             }
+
             let buffered = BufferedChange::decode(&value).map_err(decode_error)?;
             self.forward(context, key, &buffered)?;
-            let rows = context.store_at_mut(store);
-            adjust_buffer_counts(rows, -1, -buffered_change_bytes(key, &buffered));
-            rows.put(&row, None);
-            rows.put(&key_index_key(key), None);
+            remove_buffered_change(context.store_at_mut(store), &row, key, &buffered);
         }
+
         Ok(())
     }
 
@@ -402,28 +426,25 @@ impl<K: 'static, V: Datum> Suppressor<K, V> {
         if buffered.new.is_none() && self.buffer_time.is_some() {
             return Ok(());
         }
-        let decode = |row: &Option<Vec<u8>>| {
-            row.as_deref()
-                .map(V::decode)
-                .transpose()
-                .map_err(decode_error)
-        };
-        let (key, new, old) = (
-            self.keys.decode(key).map_err(decode_error)?,
-            decode(&buffered.new)?,
-            decode(&buffered.old_value)?,
-        );
-        let (timestamp, headers) = (buffered.timestamp, &buffered.headers);
+
+        let key = self.keys.decode(key).map_err(decode_error)?;
+        let new = decode_nullable::<V>(buffered.new.as_deref())?;
+        let old = decode_nullable::<V>(buffered.old_value.as_deref())?;
+
         let change = Change {
             key: &key,
             new: new.as_ref(),
             old: old.as_ref(),
             is_latest: true,
-            timestamp,
-            headers,
+            timestamp: buffered.timestamp,
+            headers: &buffered.headers,
         };
         context.with_origin(buffered, |context| self.next.forward(context, change))
     }
+}
+
+fn decode_nullable<V: Datum>(bytes: Option<&[u8]>) -> Result<Option<V>, TaskError> {
+    bytes.map(V::decode).transpose().map_err(decode_error)
 }
 
 /// Writes the current buffer entry of every key that changed since the last commit to the changelog.
@@ -436,29 +457,30 @@ pub(crate) fn flush_buffer_to_changelog(
     if spec.kind != StoreKind::Suppressed {
         return;
     }
+
     // The `v` header holds the version of the changelog record format.
     let version = Headers(vec![("v".to_owned(), Some(vec![3]))]);
-    for (row, time) in rows.uncommitted_with_prefix(&[0]) {
+
+    for (row, time) in rows.uncommitted_with_prefix(&[KEY_INDEX_PREFIX]) {
         let key = &row[1..];
         let value = time.and_then(|time| rows.get(&time_index_key(time, key)));
+
         let headers = if value.is_some() {
             &version
         } else {
             Headers::NONE
         };
-        let (topic, partition) = (spec.changelog, Some(partition));
         let envelope = RecordEnvelope {
-            topic,
-            partition,
+            topic: spec.changelog,
+            partition: Some(partition),
             timestamp: Timestamp::NONE,
             headers,
         };
-        let key = |bytes: &mut Vec<u8>| bytes.extend_from_slice(key);
-        output.push(
-            envelope,
-            Some(key),
-            value.map(|value| move |bytes: &mut Vec<u8>| bytes.extend_from_slice(&value)),
-        );
+
+        let write_key = |bytes: &mut Vec<u8>| bytes.extend_from_slice(key);
+        let write_value =
+            value.map(|value| move |bytes: &mut Vec<u8>| bytes.extend_from_slice(&value));
+        output.push(envelope, Some(write_key), write_value);
     }
 }
 
@@ -495,19 +517,12 @@ impl<K: 'static, V: Datum> UpstreamTable<K, V> for SuppressedTable<K, V> {
 
 impl<K, V: Datum> TableView<K, V> for SuppressedView<K, V> {
     fn get(&self, context: &TaskContext<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
-        let mut bytes = Vec::new();
-        self.keys.encode(key, &mut bytes);
-        match self.buffer.get(context, &bytes)? {
-            Some((_, buffered)) => {
-                let prior = buffered
-                    .last_emitted_value
-                    .as_deref()
-                    .map(V::decode)
-                    .transpose()
-                    .map_err(decode_error)?;
-                Ok(prior.map(|prior| (prior, Timestamp::NONE)))
-            }
-            None => self.upstream.get(context, key),
-        }
+        let encoded_key = self.keys.encode_to_vec(key);
+        let Some((_, buffered)) = self.buffer.get(context, &encoded_key)? else {
+            return self.upstream.get(context, key);
+        };
+
+        let last_emitted = decode_nullable(buffered.last_emitted_value.as_deref())?;
+        Ok(last_emitted.map(|value| (value, Timestamp::NONE)))
     }
 }

@@ -8,7 +8,7 @@ use crate::runtime::context::{
     ChangeForwarder, ChangeOperator, ProcessResult, TaskContext, TypeErasedOperator,
     change_operator,
 };
-use crate::runtime::graph::{OperatorGraph, OperatorProperties};
+use crate::runtime::graph::{NodeWriter, OperatorGraph, OperatorProperties};
 use crate::runtime::state::{KeyValueState, TableView};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -83,17 +83,18 @@ impl<K: Key, A: Datum> KTable<K, A> {
         let name = graph.name_or_generate(explicit_name, "KTABLE-MERGE-");
         let sources = &self.source_node_names | &other.source_node_names;
         graph.copartition_groups.push(sources.clone());
+
         if kind != JoinKind::Inner {
             self.table.enable_old_values(true);
         }
         if kind == JoinKind::Outer {
             other.table.enable_old_values(true);
         }
-        let names = [
-            ("-join-this", "KTABLE-JOINTHIS-"),
-            ("-join-other", "KTABLE-JOINOTHER-"),
-        ]
-        .map(|(suffix, prefix)| graph.name_with_suffix(explicit_name, suffix, prefix));
+
+        let side_names = [
+            graph.name_with_suffix(explicit_name, "-join-this", "KTABLE-JOINTHIS-"),
+            graph.name_with_suffix(explicit_name, "-join-other", "KTABLE-JOINOTHER-"),
+        ];
         let joined = Rc::new(JoinedTable {
             left: self.table.clone(),
             right: other.table.clone(),
@@ -106,20 +107,15 @@ impl<K: Key, A: Datum> KTable<K, A> {
             rows: RefCell::default(),
             sends_old_values: Cell::default(),
         });
-        let traits = OperatorProperties {
-            is_versioned: Some(false),
-            ..OperatorProperties::default()
-        };
-        let operator = graph.add_operator(
-            &[self.operator_index, other.operator_index],
-            &name,
-            traits,
-            {
-                let (name, joined) = (name.clone(), joined.clone());
-                let parents = [self.name.clone(), other.name.clone()];
-                move |writer| joined.write_nodes(writer, &name, names, parents)
-            },
-        );
+
+        let parents = [self.operator_index, other.operator_index];
+        let operator = graph.add_operator(&parents, &name, OperatorProperties::unversioned(), {
+            let name = name.clone();
+            let joined = joined.clone();
+            let parent_names = [self.name.clone(), other.name.clone()];
+            move |writer| joined.write_nodes(writer, &name, side_names, parent_names)
+        });
+
         KTable::new(
             &self.graph,
             operator,
@@ -140,56 +136,67 @@ struct JoinedTable<K, A, B, R> {
 }
 
 impl<K: Key, A: Datum, B: Datum, R: Datum> JoinedTable<K, A, B, R> {
+    /// Adds the nodes of the left and right side, and the node `name` that merges their results.
     fn write_nodes(
         &self,
-        writer: &mut crate::runtime::graph::NodeWriter<'_>,
+        writer: &mut NodeWriter<'_>,
         name: &str,
-        names: [String; 2],
-        parents: [String; 2],
+        side_names: [String; 2],
+        parent_names: [String; 2],
     ) {
-        let [this, other] = &names;
-        let JoinedView {
-            left: left_view,
-            right: right_view,
-            kind,
-            join: join_rows,
-        } = self.view.clone();
+        let [left_name, right_name] = &side_names;
+        let [left_parent, right_parent] = parent_names;
+        self.write_left_node(writer, left_name, left_parent);
+        self.write_right_node(writer, right_name, right_parent);
+
+        let store = OptionalTableStore {
+            rows: self.rows.borrow().clone(),
+            sends_old_values: self.sends_old_values.get(),
+        };
+        writer.add_processor(name, &side_names, &store.store_indexes(), move |next| {
+            let store = store.clone();
+            let next = Arc::new(ChangeForwarder::new(next));
+            change_operator(move |context, change: Change<'_, K, R>| {
+                store.store_and_forward(context, change, &next)
+            })
+        });
+    }
+
+    fn write_left_node(&self, writer: &mut NodeWriter<'_>, name: &str, parent: String) {
+        let view = self.view.clone();
         let sends_old_values = self.sends_old_values.get();
-        let is_versioned = parents.each_ref().map(|parent| writer.is_versioned(parent));
-        let [left, right] = parents;
-        let join = join_rows.clone();
-        writer.add_processor(this, &[left], &self.right.store_indexes(), move |next| {
+        let skip_out_of_order = writer.is_versioned(&parent);
+
+        writer.add_processor(name, &[parent], &self.right.store_indexes(), move |next| {
             TypeErasedOperator::from_change_operator(JoinSide {
-                other_table_view: right_view.clone(),
-                join: join.clone(),
-                requires_other_row: kind == JoinKind::Inner,
-                emits_unmatched_other: kind == JoinKind::Outer,
-                skip_out_of_order: is_versioned[0],
+                other_table_view: view.right.clone(),
+                join: view.join.clone(),
+                requires_other_row: view.kind == JoinKind::Inner,
+                emits_unmatched_other: view.kind == JoinKind::Outer,
+                skip_out_of_order,
                 sends_old_values,
                 next: ChangeForwarder::new(next),
             })
         });
-        let join: Joiner<B, A, R> = Arc::new(move |b, a| join_rows(a, b));
-        writer.add_processor(other, &[right], &self.left.store_indexes(), move |next| {
+    }
+
+    fn write_right_node(&self, writer: &mut NodeWriter<'_>, name: &str, parent: String) {
+        let JoinedView {
+            left, kind, join, ..
+        } = self.view.clone();
+        let reversed: Joiner<B, A, R> = Arc::new(move |b, a| join(a, b));
+        let sends_old_values = self.sends_old_values.get();
+        let skip_out_of_order = writer.is_versioned(&parent);
+
+        writer.add_processor(name, &[parent], &self.left.store_indexes(), move |next| {
             TypeErasedOperator::from_change_operator(JoinSide {
-                other_table_view: left_view.clone(),
-                join: join.clone(),
+                other_table_view: left.clone(),
+                join: reversed.clone(),
                 requires_other_row: kind != JoinKind::Outer,
                 emits_unmatched_other: kind != JoinKind::Inner,
-                skip_out_of_order: is_versioned[1],
+                skip_out_of_order,
                 sends_old_values,
                 next: ChangeForwarder::new(next),
-            })
-        });
-        let keeper = OptionalTableStore {
-            rows: self.rows.borrow().clone(),
-            sends_old_values,
-        };
-        let stores: Vec<usize> = keeper.rows.iter().map(|rows| rows.store).collect();
-        writer.add_processor(name, &names, &stores, move |next| {
-            let (keeper, next) = (keeper.clone(), Arc::new(ChangeForwarder::new(next)));
-            change_operator(move |context, change: Change<'_, K, R>| {
-                keeper.store_and_forward(context, change, &next)
             })
         });
     }
@@ -253,41 +260,44 @@ impl<K: 'static, M, O, R: 'static> ChangeOperator<K, M> for JoinSide<K, M, O, R>
             context.drop_record();
             return Ok(());
         }
-        let row = self.other_table_view.get(context, change.key)?;
-        let other = row.as_ref().map(|(value, _)| value);
+
+        let other_row = self.other_table_view.get(context, change.key)?;
+        let (other, timestamp) = match &other_row {
+            Some((value, stored_at)) => (Some(value), change.timestamp.max(*stored_at)),
+            None => (None, change.timestamp),
+        };
+
         // If the other table has no row with this key, skip the change in two cases: the join needs such a row, or the
         // change has neither an old nor a new value. Forward all other changes, even redundant tombstones, as Kafka
         // Streams does.
-        if other.is_none()
-            && (self.requires_other_row || change.new.is_none() && change.old.is_none())
-        {
+        let is_empty_change = change.new.is_none() && change.old.is_none();
+        if other.is_none() && (self.requires_other_row || is_empty_change) {
             return Ok(());
         }
-        let stays = self.emits_unmatched_other && other.is_some();
-        let join = |mine: Option<&M>| {
-            if mine.is_some() || stays {
-                (self.join)(mine, other)
-            } else {
-                None
-            }
+
+        let new = self.join_rows(change.new, other);
+        let old = if self.sends_old_values {
+            self.join_rows(change.old, other)
+        } else {
+            None
         };
-        let (new, old) = (
-            join(change.new),
-            if self.sends_old_values {
-                join(change.old)
-            } else {
-                None
-            },
-        );
-        let at = row
-            .as_ref()
-            .map_or(change.timestamp, |(_, at)| change.timestamp.max(*at));
-        self.next.forward(
-            context,
-            change
-                .with_values(new.as_ref(), old.as_ref())
-                .with_timestamp(at),
-        )
+
+        let joined = change
+            .with_values(new.as_ref(), old.as_ref())
+            .with_timestamp(timestamp);
+        self.next.forward(context, joined)
+    }
+}
+
+impl<K, M, O, R> JoinSide<K, M, O, R> {
+    /// Returns the join result for a row of this side and a row of the other table, or `None` if there is none.
+    fn join_rows(&self, row: Option<&M>, other: Option<&O>) -> Option<R> {
+        let has_result_without_row = self.emits_unmatched_other && other.is_some();
+        if row.is_none() && !has_result_without_row {
+            return None;
+        }
+
+        (self.join)(row, other)
     }
 }
 
@@ -301,10 +311,9 @@ struct JoinedView<K, A, B, R> {
 
 impl<K, A, B, R> Clone for JoinedView<K, A, B, R> {
     fn clone(&self) -> Self {
-        let (left, right) = (self.left.clone(), self.right.clone());
         JoinedView {
-            left,
-            right,
+            left: self.left.clone(),
+            right: self.right.clone(),
             kind: self.kind,
             join: self.join.clone(),
         }
@@ -313,7 +322,9 @@ impl<K, A, B, R> Clone for JoinedView<K, A, B, R> {
 
 impl<K, A, B, R> TableView<K, R> for JoinedView<K, A, B, R> {
     fn get(&self, context: &TaskContext<'_>, key: &K) -> Result<Option<(R, Timestamp)>, TaskError> {
-        let (left, right) = (self.left.get(context, key)?, self.right.get(context, key)?);
+        let (left, left_timestamp) = self.left.get(context, key)?.unzip();
+        let (right, right_timestamp) = self.right.get(context, key)?.unzip();
+
         let has_result = match self.kind {
             JoinKind::Inner => left.is_some() && right.is_some(),
             JoinKind::Left => left.is_some(),
@@ -322,14 +333,10 @@ impl<K, A, B, R> TableView<K, R> for JoinedView<K, A, B, R> {
         if !has_result {
             return Ok(None);
         }
-        let at = left
-            .as_ref()
-            .map(|(_, at)| *at)
-            .max(right.as_ref().map(|(_, at)| *at));
-        let joined = (self.join)(
-            left.as_ref().map(|(a, _)| a),
-            right.as_ref().map(|(b, _)| b),
-        );
-        Ok(joined.zip(at))
+
+        // At least one row exists, and `None` is less than any timestamp.
+        let timestamp = left_timestamp.max(right_timestamp);
+        let joined = (self.join)(left.as_ref(), right.as_ref());
+        Ok(joined.zip(timestamp))
     }
 }

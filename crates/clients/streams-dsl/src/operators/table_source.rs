@@ -61,16 +61,13 @@ impl<K: Key, V: Datum> SourceTable<K, V> {
         name: &str,
         parents: &[String],
     ) {
-        let (table_store, sends_old_values) = (
-            self.is_stored.get().then(|| self.table_store.clone()),
-            self.sends_old_values.get(),
-        );
-        let stores: Vec<usize> = self
-            .is_stored
-            .get()
-            .then(|| self.store_index())
-            .into_iter()
-            .collect();
+        let (table_store, stores) = if self.is_stored.get() {
+            (Some(self.table_store.clone()), vec![self.store_index()])
+        } else {
+            (None, Vec::new())
+        };
+        let sends_old_values = self.sends_old_values.get();
+
         writer.add_processor(name, parents, &stores, move |next| {
             TypeErasedOperator::from_record_operator::<K, E>(TableSourceOperator {
                 table_store: table_store.clone(),
@@ -83,12 +80,13 @@ impl<K: Key, V: Datum> SourceTable<K, V> {
 
 impl<K: Key, V: Datum> UpstreamTable<K, V> for SourceTable<K, V> {
     fn enable_old_values(&self, force: bool) -> bool {
-        let can = force || self.is_stored.get();
-        if can {
-            self.is_stored.set(true);
-            self.sends_old_values.set(true);
+        if !force && !self.is_stored.get() {
+            return false;
         }
-        can
+
+        self.is_stored.set(true);
+        self.sends_old_values.set(true);
+        true
     }
 
     fn view(&self) -> Arc<dyn TableView<K, V>> {
@@ -116,67 +114,82 @@ impl<K: Key, V: Datum, E: Value<NonNull = V>> RecordOperator<K, E> for TableSour
         context: &mut TaskContext<'_>,
         record: Record<'_, K, E>,
     ) -> ProcessResult {
-        let Record {
-            value,
-            timestamp,
-            headers,
-            ..
-        } = record;
-        let (Some(key), new) = (record.key, value.as_non_null()) else {
+        let Some(key) = record.key else {
             context.drop_record();
             context.report_null_key(record);
             return Ok(());
         };
-        let (old, is_latest) = match &self.table_store {
-            None => (None, true),
-            Some(SourceTableStore::Rows(rows)) => {
-                let row = rows.encode_key(key);
-                let old = if self.sends_old_values {
-                    rows.read_row(context, &row)?
-                } else {
-                    None
-                };
-                // This store is not versioned, so an out-of-order update overwrites a row that has a newer timestamp,
-                // as in Kafka Streams.
-                rows.put_cached(context, &row, new, timestamp);
-                let old = old.as_ref().map(|(old, _)| old);
-                let change = Change {
-                    key,
-                    new,
-                    old,
-                    is_latest: true,
-                    timestamp,
-                    headers,
-                };
-                return self
-                    .next
-                    .emit(context, rows.store, || row, timestamp, change);
-            }
-            Some(SourceTableStore::Versions(versions)) => {
-                let old = if self.sends_old_values {
-                    versions.get(context, key)?
-                } else {
-                    None
-                };
-                let Some(is_latest) = versions.put(context, key, new, timestamp) else {
-                    context.drop_record();
-                    context.report_skip(crate::SkipReason::Late);
-                    return Ok(());
-                };
-                (old, is_latest)
-            }
+
+        let change = Change {
+            key,
+            new: record.value.as_non_null(),
+            old: None,
+            is_latest: true,
+            timestamp: record.timestamp,
+            headers: record.headers,
         };
-        let old = old.as_ref().map(|(old, _)| old);
-        self.next.forward(
-            context,
-            Change {
-                key,
-                new,
-                old,
-                is_latest,
-                timestamp,
-                headers,
-            },
-        )
+        match &self.table_store {
+            None => self.next.forward(context, change),
+            Some(SourceTableStore::Rows(rows)) => self.update_row(context, rows, change),
+            Some(SourceTableStore::Versions(versions)) => {
+                self.add_version(context, versions, change)
+            }
+        }
+    }
+}
+
+impl<K: Key, V: Datum> TableSourceOperator<K, V> {
+    /// Applies a change to a store without versions, and emits it with the old value if that is needed.
+    fn update_row(
+        &self,
+        context: &mut TaskContext<'_>,
+        rows: &KeyValueState<K, V>,
+        change: Change<'_, K, V>,
+    ) -> ProcessResult {
+        let row = rows.encode_key(change.key);
+        let old = if self.sends_old_values {
+            rows.read_row(context, &row)?
+        } else {
+            None
+        };
+
+        // This store is not versioned, so an out-of-order update overwrites a row that has a newer timestamp, as in
+        // Kafka Streams.
+        rows.put_cached(context, &row, change.new, change.timestamp);
+
+        let change = Change {
+            old: old.as_ref().map(|(value, _)| value),
+            ..change
+        };
+        self.next
+            .emit(context, rows.store, || row, change.timestamp, change)
+    }
+
+    /// Applies a change to a versioned store and forwards it. Drops a change that is older than the store's history.
+    fn add_version(
+        &self,
+        context: &mut TaskContext<'_>,
+        versions: &VersionedState<K, V>,
+        change: Change<'_, K, V>,
+    ) -> ProcessResult {
+        let old = if self.sends_old_values {
+            versions.get(context, change.key)?
+        } else {
+            None
+        };
+
+        let Some(is_latest) = versions.put(context, change.key, change.new, change.timestamp)
+        else {
+            context.drop_record();
+            context.report_skip(crate::SkipReason::Late);
+            return Ok(());
+        };
+
+        let change = Change {
+            old: old.as_ref().map(|(value, _)| value),
+            is_latest,
+            ..change
+        };
+        self.next.forward(context, change)
     }
 }

@@ -5,7 +5,7 @@ pub(crate) mod session;
 pub(crate) mod sliding;
 pub(crate) mod time_window;
 
-use crate::datum::{Datum, Key, SharedKeyCodec, Value};
+use crate::datum::{Datum, Key, SharedKeyCodec, Value, encode_datum};
 use crate::error::TaskError;
 use crate::operators::builder::Materialized;
 use crate::operators::grouped::{AggregateFunctions, AggregatedTable, KGroupedStream};
@@ -18,7 +18,10 @@ use crate::record::{Change, Headers, Record};
 use crate::runtime::changelog_format::WindowChangelogFormat;
 use crate::runtime::context::{ChangeForwarder, ProcessResult, TaskContext, TypeErasedOperator};
 use crate::runtime::graph::{OperatorGraph, OperatorProperties};
-use crate::runtime::state::{SegmentedStore, TableView, decode_timestamped, split_row_key};
+use crate::runtime::state::{
+    SegmentedKey, SegmentedStore, SegmentedValue, TableView, decode_error, decode_timestamped,
+    split_row_key,
+};
 use crate::window::{
     EmitStrategy, SessionWindows, SlidingWindows, TimeWindows, Windowed, session_keys,
     time_window_keys,
@@ -100,12 +103,14 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
     /// Counts the events of each key and window. Null values are counted, except in sliding windows.
     #[must_use]
     pub fn count(&self, store: impl Into<Materialized>) -> KTable<Windowed<K>, i64> {
-        let (store, mut graph) = (store.into(), self.group.stream.graph.borrow_mut());
+        let store = store.into();
+        let mut graph = self.group.stream.graph.borrow_mut();
         let name = match self.windows {
             Windows::Time(_) => store.count_store_name(&mut graph, "KSTREAM-AGGREGATE-"),
             Windows::Sliding(_) => store.name_or_generate(&mut graph, "KSTREAM-AGGREGATE-"),
         };
         drop(graph);
+
         self.add_aggregation("KSTREAM-AGGREGATE-", &name, AggregateFunctions::count())
     }
 
@@ -147,12 +152,14 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
         let name = store
             .into()
             .name_or_generate(&mut graph, "KSTREAM-AGGREGATE-");
+
         if index.is_some() && matches!(self.windows, Windows::Sliding(_)) {
             graph.set_invalid(format!(
                 "{name} has sliding windows, which do not support a window index"
             ));
         }
         drop(graph);
+
         let fold = AggregateFunctions {
             index,
             ..AggregateFunctions::aggregate(start, add)
@@ -169,7 +176,8 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
         self.group.aggregate_windows(
             prefix,
             store,
-            (WindowDefinition::Fixed(self.windows), self.emit_strategy),
+            WindowDefinition::Fixed(self.windows),
+            self.emit_strategy,
             fold,
         )
     }
@@ -211,15 +219,18 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
         let name = store
             .into()
             .name_or_generate(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
+
         let reduce = Arc::new(reduce);
         let fold = AggregateFunctions::reduce({
             let reduce = reduce.clone();
             move |so_far, value| reduce(so_far, value)
         });
+
         let merge = move |_: &K, so_far: Option<V::NonNull>, session: V::NonNull| match so_far {
             Some(so_far) => reduce(&so_far, &V::from_nullable(Some(session))?).into_non_null(),
             None => Some(session),
         };
+
         self.add_aggregation("KSTREAM-REDUCE-", &name, fold, Arc::new(merge))
     }
 
@@ -250,6 +261,7 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
             &mut self.group.stream.graph.borrow_mut(),
             "KSTREAM-AGGREGATE-",
         );
+
         let fold = AggregateFunctions {
             index,
             ..AggregateFunctions::aggregate(start, add)
@@ -268,10 +280,8 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
         self.group.aggregate_windows(
             prefix,
             store,
-            (
-                WindowDefinition::Sessions(self.windows, merge),
-                self.emit_strategy,
-            ),
+            WindowDefinition::Sessions(self.windows, merge),
+            self.emit_strategy,
             fold,
         )
     }
@@ -282,14 +292,22 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         &self,
         prefix: &str,
         store: &str,
-        windowing: (WindowDefinition<K, A>, EmitStrategy),
+        windowing: WindowDefinition<K, A>,
+        emit_strategy: EmitStrategy,
         fold: AggregateFunctions<K, V, A>,
     ) -> KTable<Windowed<K>, A> {
         let mut graph = self.stream.graph.borrow_mut();
         let name = graph.name_or_generate(self.explicit_name(), prefix);
-        let table = WindowTable::new(&mut graph, store, self.stream.keys.clone(), windowing);
-        let (above, sources) = self.repartition_if_needed(&mut graph, store);
-        let operator = table.add_aggregation(&mut graph, above, &name, fold);
+        let table = WindowTable::new(
+            &mut graph,
+            store,
+            self.stream.keys.clone(),
+            windowing,
+            emit_strategy,
+        );
+
+        let (parent, sources) = self.repartition_if_needed(&mut graph, store);
+        let operator = table.add_aggregation(&mut graph, parent, &name, fold);
         table.downstream_table(&self.stream.graph, operator, name, sources)
     }
 }
@@ -311,6 +329,74 @@ impl<K, A> Clone for WindowDefinition<K, A> {
     }
 }
 
+impl<K: Key, A: Datum> WindowDefinition<K, A> {
+    /// Returns how long after its end a window accepts records, in milliseconds.
+    fn grace_ms(&self) -> i64 {
+        match self {
+            WindowDefinition::Fixed(Windows::Time(windows)) => windows.grace_ms,
+            WindowDefinition::Fixed(Windows::Sliding(windows)) => windows.grace_ms,
+            WindowDefinition::Sessions(windows, _) => windows.gap_ms + windows.grace_ms,
+        }
+    }
+
+    /// Returns how long the aggregation needs a window's row, in milliseconds.
+    fn retention_ms(&self) -> i64 {
+        match self {
+            WindowDefinition::Fixed(Windows::Time(windows)) => windows.size_ms + windows.grace_ms,
+            WindowDefinition::Fixed(Windows::Sliding(windows)) => {
+                2 * windows.difference_ms + windows.grace_ms
+            }
+            WindowDefinition::Sessions(windows, _) => windows.gap_ms + windows.grace_ms,
+        }
+    }
+
+    fn changelog_format(&self) -> WindowChangelogFormat {
+        match *self {
+            WindowDefinition::Fixed(Windows::Time(TimeWindows { size_ms, .. })) => {
+                WindowChangelogFormat::Windows { size_ms }
+            }
+            WindowDefinition::Fixed(Windows::Sliding(windows)) => WindowChangelogFormat::Windows {
+                size_ms: windows.difference_ms,
+            },
+            WindowDefinition::Sessions(..) => WindowChangelogFormat::Sessions,
+        }
+    }
+
+    /// Creates the operator that aggregates events into this kind of window.
+    fn create_operator<V: Value>(
+        &self,
+        parts: WindowAggregateCommon<K, V, A>,
+        next: &[usize],
+    ) -> TypeErasedOperator {
+        let next = Arc::new(ChangeForwarder::new(next));
+
+        match self.clone() {
+            WindowDefinition::Fixed(Windows::Time(windows)) => {
+                TypeErasedOperator::from_record_operator(TimeWindowAggregate {
+                    windows,
+                    parts,
+                    next,
+                })
+            }
+            WindowDefinition::Fixed(Windows::Sliding(windows)) => {
+                TypeErasedOperator::from_record_operator(SlidingWindowAggregate {
+                    windows,
+                    parts,
+                    next,
+                })
+            }
+            WindowDefinition::Sessions(windows, merger) => {
+                TypeErasedOperator::from_record_operator(SessionWindowAggregate {
+                    windows,
+                    merger,
+                    parts,
+                    next,
+                })
+            }
+        }
+    }
+}
+
 /// A table of aggregates by key and window, fed by one or more streams.
 pub(crate) struct WindowTable<K, A> {
     windowing: WindowDefinition<K, A>,
@@ -326,38 +412,21 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
         graph: &mut OperatorGraph,
         store: &str,
         keys: SharedKeyCodec<K>,
-        (windowing, emit_strategy): (WindowDefinition<K, A>, EmitStrategy),
+        windowing: WindowDefinition<K, A>,
+        emit_strategy: EmitStrategy,
     ) -> WindowTable<K, A> {
-        let (retention_ms, grace_ms) = match windowing {
-            WindowDefinition::Fixed(Windows::Time(TimeWindows {
-                size_ms, grace_ms, ..
-            })) => (size_ms + grace_ms, grace_ms),
-            WindowDefinition::Fixed(Windows::Sliding(SlidingWindows {
-                difference_ms,
-                grace_ms,
-            })) => (2 * difference_ms + grace_ms, grace_ms),
-            WindowDefinition::Sessions(SessionWindows { gap_ms, grace_ms }, _) => {
-                (gap_ms + grace_ms, gap_ms + grace_ms)
-            }
-        };
-        let form = match windowing {
-            WindowDefinition::Fixed(Windows::Time(TimeWindows { size_ms, .. })) => {
-                WindowChangelogFormat::Windows { size_ms }
-            }
-            WindowDefinition::Fixed(Windows::Sliding(windows)) => WindowChangelogFormat::Windows {
-                size_ms: windows.difference_ms,
-            },
-            WindowDefinition::Sessions(..) => WindowChangelogFormat::Sessions,
-        };
-        let has_sessions = matches!(form, WindowChangelogFormat::Sessions);
-        let rows = SegmentedStore::new(graph, store, retention_ms, form);
+        let grace_ms = windowing.grace_ms();
+        let format = windowing.changelog_format();
+        let rows = SegmentedStore::new(graph, store, windowing.retention_ms(), format);
+
         let view = Arc::new(WindowView {
             rows,
             keys: keys.clone(),
-            has_sessions,
+            has_sessions: matches!(format, WindowChangelogFormat::Sessions),
             values: PhantomData,
         });
         let table = Rc::new(AggregatedTable::new(view, rows.store));
+
         WindowTable {
             windowing,
             emit_strategy,
@@ -368,82 +437,43 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
         }
     }
 
-    /// Adds an operator that aggregates the events of the parent operator `above` into their windows.
+    /// Adds an operator that aggregates the events of the operator `parent` into their windows.
     pub(crate) fn add_aggregation<V: Value>(
         &self,
         graph: &mut OperatorGraph,
-        above: usize,
+        parent: usize,
         name: &str,
         functions: AggregateFunctions<K, V, A>,
     ) -> usize {
-        let traits = OperatorProperties {
-            is_versioned: Some(false),
+        let properties = OperatorProperties {
             grace_ms: Some(self.grace_ms),
-            ..OperatorProperties::default()
+            ..OperatorProperties::unversioned()
         };
-        let (stream_time_clock, emitted_until_clock_index) =
-            (graph.allocate_clock(), graph.allocate_clock());
-        let WindowTable {
-            windowing,
-            emit_strategy,
-            keys,
-            rows,
-            table,
-            ..
-        } = self;
-        let (windowing, emit_strategy, keys, rows, table) = (
-            windowing.clone(),
-            *emit_strategy,
-            keys.clone(),
-            *rows,
-            table.clone(),
-        );
+        let mut stores = vec![self.rows.store];
+        stores.extend(functions.index.as_ref().map(|index| index.store));
+
+        let mut parts = WindowAggregateCommon {
+            rows: self.rows,
+            keys: self.keys.clone(),
+            functions,
+            emit: self.emit_strategy,
+            stream_time_clock: graph.allocate_clock(),
+            emitted_until_clock_index: graph.allocate_clock(),
+            sends_old_values: false,
+        };
+
+        let windowing = self.windowing.clone();
+        let table = self.table.clone();
         let node = name.to_owned();
-        graph.add_operator(&[above], name, traits, move |writer| {
-            let sends_old_values = table.sends_old_values.get();
-            let stores: Vec<usize> = functions
-                .index
-                .iter()
-                .map(|index| index.store)
-                .chain([rows.store])
-                .collect();
-            let parts = WindowAggregateCommon {
-                rows,
-                keys,
-                functions,
-                emit: emit_strategy,
-                stream_time_clock,
-                emitted_until_clock_index,
-                sends_old_values,
-            };
+        graph.add_operator(&[parent], name, properties, move |writer| {
+            // Downstream operators can ask for old values until the nodes are written.
+            parts.sends_old_values = table.sends_old_values.get();
+            let delay_ms = parts.rows.retention_min_ms();
+
             writer.add_processor(&node, &writer.parent_names(), &stores, move |next| {
-                let (parts, next) = (parts.clone(), Arc::new(ChangeForwarder::new(next)));
-                match windowing.clone() {
-                    WindowDefinition::Fixed(Windows::Time(windows)) => {
-                        TypeErasedOperator::from_record_operator(TimeWindowAggregate {
-                            windows,
-                            parts,
-                            next,
-                        })
-                    }
-                    WindowDefinition::Fixed(Windows::Sliding(windows)) => {
-                        TypeErasedOperator::from_record_operator(SlidingWindowAggregate {
-                            windows,
-                            parts,
-                            next,
-                        })
-                    }
-                    WindowDefinition::Sessions(windows, merger) => {
-                        TypeErasedOperator::from_record_operator(SessionWindowAggregate {
-                            windows,
-                            merger,
-                            parts,
-                            next,
-                        })
-                    }
-                }
+                windowing.create_operator(parts.clone(), next)
             });
-            writer.follow_watermark(rows.retention_min_ms());
+            writer.follow_watermark(delay_ms);
         })
     }
 
@@ -485,22 +515,10 @@ pub(crate) struct WindowAggregateCommon<K, V, A> {
 
 impl<K, V, A> Clone for WindowAggregateCommon<K, V, A> {
     fn clone(&self) -> Self {
-        let WindowAggregateCommon {
-            rows,
-            emit,
-            stream_time_clock,
-            emitted_until_clock_index,
-            sends_old_values,
-            ..
-        } = *self;
         WindowAggregateCommon {
-            rows,
             keys: self.keys.clone(),
             functions: self.functions.clone(),
-            emit,
-            stream_time_clock,
-            emitted_until_clock_index,
-            sends_old_values,
+            ..*self
         }
     }
 }
@@ -508,6 +526,15 @@ impl<K, V, A> Clone for WindowAggregateCommon<K, V, A> {
 /// The four zero bytes that end the store key of a window. In the Kafka Streams key format, the window start is
 /// followed by a sequence number, which is always 0 in stores that do not retain duplicates.
 pub(crate) const ZERO_SEQUENCE_SUFFIX: &[u8] = &[0; 4];
+
+/// Returns the store key of the window that starts at `start`, given the serialized record key.
+pub(crate) fn window_key(key: &[u8], start: i64) -> SegmentedKey<'_> {
+    SegmentedKey {
+        key,
+        time: start,
+        suffix: ZERO_SEQUENCE_SUFFIX,
+    }
+}
 
 /// A window being updated.
 pub(crate) struct WindowUpdate<A> {
@@ -519,9 +546,7 @@ pub(crate) struct WindowUpdate<A> {
 
 impl<K: Key, V: Value, A: Datum> WindowAggregateCommon<K, V, A> {
     pub(crate) fn encode_key(&self, key: &K) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        self.keys.encode(key, &mut bytes);
-        bytes
+        self.keys.encode_to_vec(key)
     }
 
     /// Adds an event to a window's aggregate. Emits the new aggregate immediately, unless the emit strategy is
@@ -531,47 +556,40 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateCommon<K, V, A> {
         context: &mut TaskContext<'_>,
         record: Record<'_, K, V>,
         key: &K,
-        row: &[u8],
+        encoded_key: &[u8],
         next: &Arc<ChangeForwarder<Windowed<K>, A>>,
         update: WindowUpdate<A>,
     ) -> ProcessResult {
-        let WindowUpdate {
-            start,
-            end,
-            previous,
-        } = update;
-        let (previous, at) = previous.unzip();
-        let at = at.map_or(record.timestamp, |at| at.max(record.timestamp));
-        let previous = previous.or_else(|| (self.functions.start)());
+        let (previous, timestamp) = match update.previous {
+            Some((aggregate, stored_at)) => (Some(aggregate), stored_at.max(record.timestamp)),
+            None => ((self.functions.start)(), record.timestamp),
+        };
         let old = if self.sends_old_values {
             previous.clone()
         } else {
             None
         };
+
         let mut new = (self.functions.add)(key, record.value, previous);
-        self.update_index(context, record, new.as_mut(), start)?;
-        self.put(context, row, start, new.as_ref(), at);
-        let key = Windowed {
+        self.update_index(context, record, new.as_mut(), update.start)?;
+
+        let row_key = window_key(encoded_key, update.start);
+        self.put(context, row_key, new.as_ref(), timestamp);
+
+        let window = Windowed {
             key: key.clone(),
-            start: Timestamp(start),
-            end: Timestamp(end),
+            start: Timestamp(update.start),
+            end: Timestamp(update.end),
         };
-        let (new, old, headers) = (new.as_ref(), old.as_ref(), record.headers);
         let change = Change {
-            key: &key,
-            new,
-            old,
+            key: &window,
+            new: new.as_ref(),
+            old: old.as_ref(),
             is_latest: true,
-            timestamp: at,
-            headers,
+            timestamp,
+            headers: record.headers,
         };
-        self.emit_update(
-            context,
-            next,
-            (row, start, ZERO_SEQUENCE_SUFFIX),
-            at,
-            change,
-        )
+        self.emit_update(context, next, row_key, timestamp, change)
     }
 
     /// Applies the index, if there is one, to a window's new aggregate. `time` is the timestamp that the window is
@@ -586,47 +604,49 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateCommon<K, V, A> {
         let (Some(index), Some(aggregate)) = (&self.functions.index, aggregate) else {
             return Ok(());
         };
+
         let oldest_retained = self.rows.segment_of(self.rows.min_retained_time(context));
         let segments = WindowSegments {
             current: self.rows.segment_of(time),
             oldest_retained,
         };
-        index.apply(
-            context,
-            (record.value, record.timestamp),
-            aggregate,
-            segments,
-        )
+        index.apply(context, record.value, record.timestamp, aggregate, segments)
     }
 
+    /// Writes a window's aggregate and its timestamp to the store, or deletes it if `aggregate` is `None`.
     pub(crate) fn put(
         &self,
         context: &mut TaskContext<'_>,
-        key: &[u8],
-        start: i64,
-        new: Option<&A>,
-        at: Timestamp,
+        row_key: SegmentedKey<'_>,
+        aggregate: Option<&A>,
+        timestamp: Timestamp,
     ) {
-        let (time, mut bytes) = (at.0.to_be_bytes(), Vec::new());
-        let value = new.map(|new| {
-            new.encode(&mut bytes);
-            (&time[..], &bytes[..])
-        });
-        self.put_cached(context, (key, start, ZERO_SEQUENCE_SUFFIX), value, at);
+        let prefix = &timestamp.0.to_be_bytes();
+        let payload = aggregate.map(encode_datum);
+
+        let value = payload
+            .as_deref()
+            .map(|payload| SegmentedValue { prefix, payload });
+        self.put_cached(context, row_key, value, timestamp);
     }
 
-    /// Writes a window's aggregate to the store, or deletes it if `value` is `None`. `at` is the timestamp of the
-    /// changelog record.
+    /// Writes a window's aggregate to the store, or deletes it if `value` is `None`. `logged_at` is the timestamp of
+    /// the changelog record.
     pub(crate) fn put_cached(
         &self,
         context: &mut TaskContext<'_>,
-        row: (&[u8], i64, &[u8]),
-        value: Option<(&[u8], &[u8])>,
-        at: Timestamp,
+        row_key: SegmentedKey<'_>,
+        value: Option<SegmentedValue<'_>>,
+        logged_at: Timestamp,
     ) {
         match self.emit {
-            EmitStrategy::OnWindowUpdate => self.rows.put_cached(context, row, value, at),
-            EmitStrategy::OnWindowClose => self.rows.put(context, row, value, (at, Headers::NONE)),
+            EmitStrategy::OnWindowUpdate => {
+                self.rows.put_cached(context, row_key, value, logged_at)
+            }
+            EmitStrategy::OnWindowClose => {
+                self.rows
+                    .put(context, row_key, value, logged_at, Headers::NONE)
+            }
         }
     }
 
@@ -635,20 +655,16 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateCommon<K, V, A> {
         &self,
         context: &mut TaskContext<'_>,
         next: &Arc<ChangeForwarder<Windowed<K>, A>>,
-        (key, time, rest): (&[u8], i64, &[u8]),
+        row_key: SegmentedKey<'_>,
         logged_at: Timestamp,
         change: Change<'_, Windowed<K>, A>,
     ) -> ProcessResult {
         if self.emit == EmitStrategy::OnWindowClose {
             return Ok(());
         }
-        next.emit(
-            context,
-            self.rows.store,
-            || self.rows.row_key(key, time, rest),
-            logged_at,
-            change,
-        )
+
+        let row = || self.rows.row_key(row_key.key, row_key.time, row_key.suffix);
+        next.emit(context, self.rows.store, row, logged_at, change)
     }
 
     /// Emits the final results of the closed windows that start between `first` and `last`.
@@ -666,17 +682,14 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateCommon<K, V, A> {
         for (row, value) in self.rows.fetch_all(context, first, last) {
             let (key, start, _) = split_row_key(&row);
             let (new, timestamp) = decode_timestamped::<A>(&value)?;
-            let key = self
-                .keys
-                .decode(key)
-                .map_err(crate::runtime::state::decode_error)?;
-            let key = Windowed {
-                key,
+
+            let window = Windowed {
+                key: self.keys.decode(key).map_err(decode_error)?,
                 start: Timestamp(start),
                 end: Timestamp(start + size_ms),
             };
             let change = Change {
-                key: &key,
+                key: &window,
                 new: Some(&new),
                 old: None,
                 is_latest: true,
@@ -685,6 +698,7 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateCommon<K, V, A> {
             };
             next.forward(context, change)?;
         }
+
         Ok(())
     }
 }
@@ -705,24 +719,19 @@ impl<K, A: Datum> TableView<Windowed<K>, A> for WindowView<K, A> {
         context: &TaskContext<'_>,
         windowed: &Windowed<K>,
     ) -> Result<Option<(A, Timestamp)>, TaskError> {
-        let mut key = Vec::new();
-        self.keys.encode(&windowed.key, &mut key);
+        let key = self.keys.encode_to_vec(&windowed.key);
+        let Timestamp(start) = windowed.start;
+        let Timestamp(end) = windowed.end;
+
         if !self.has_sessions {
-            return self
-                .rows
-                .get(context, &key, windowed.start.0, ZERO_SEQUENCE_SUFFIX)
-                .map(|row| decode_timestamped(&row))
-                .transpose();
+            let row = self.rows.get(context, &key, start, ZERO_SEQUENCE_SUFFIX);
+            return row.map(|row| decode_timestamped(&row)).transpose();
         }
-        let row = self.rows.get(
-            context,
-            &key,
-            windowed.end.0,
-            &windowed.start.0.to_be_bytes(),
-        );
-        let value = row
-            .map(|row| A::decode(&row).map_err(crate::runtime::state::decode_error))
-            .transpose()?;
-        Ok(value.map(|value| (value, windowed.end)))
+
+        let Some(row) = self.rows.get(context, &key, end, &start.to_be_bytes()) else {
+            return Ok(None);
+        };
+        let aggregate = A::decode(&row).map_err(decode_error)?;
+        Ok(Some((aggregate, windowed.end)))
     }
 }

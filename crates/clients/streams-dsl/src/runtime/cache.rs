@@ -8,6 +8,7 @@ use crate::row_map::RowMap;
 use crate::runtime::changelog_format::to_changelog_record;
 use crate::runtime::context::{ChangeForwarder, ProcessResult, RecordOrigin, TaskContext};
 use std::any::Any;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::Timestamp;
@@ -48,6 +49,14 @@ struct PendingChange {
     change: Option<Box<dyn TypeErasedCachedChange>>,
 }
 
+impl PendingChange {
+    /// Returns the change that has been cached for the row since the last flush, if it has these types.
+    fn cached_mut<K: Key, V: Datum>(&mut self) -> Option<&mut CachedChange<K, V>> {
+        let change: &mut dyn Any = self.change.as_deref_mut()?;
+        change.downcast_mut()
+    }
+}
+
 /// A type-erased cached change.
 trait TypeErasedCachedChange: Any + Send {
     fn emit(&self, context: &mut TaskContext<'_>) -> ProcessResult;
@@ -68,27 +77,33 @@ struct CachedChange<K, V> {
     next: Arc<ChangeForwarder<K, V>>,
 }
 
+impl<K: Key, V: Datum> CachedChange<K, V> {
+    /// Takes over a later change to the same row, but keeps the old value.
+    fn replace_with(&mut self, change: Change<'_, K, V>) {
+        // Reuse the allocations, because a frequent key changes many times between flushes.
+        match (&mut self.new, change.new) {
+            (Some(value), Some(new)) => value.clone_from(new),
+            (value, new) => *value = new.cloned(),
+        }
+        self.key.clone_from(change.key);
+        self.headers.clone_from(change.headers);
+        self.timestamp = change.timestamp;
+    }
+}
+
 impl<K: Key, V: Datum> TypeErasedCachedChange for CachedChange<K, V> {
     fn emit(&self, context: &mut TaskContext<'_>) -> ProcessResult {
-        let CachedChange {
-            key,
-            timestamp,
-            headers,
-            ..
-        } = self;
-        let (new, old, timestamp) = (self.new.as_ref(), self.old.as_ref(), *timestamp);
         context.origin = self.origin;
-        self.next.forward(
-            context,
-            Change {
-                key,
-                new,
-                old,
-                is_latest: true,
-                timestamp,
-                headers,
-            },
-        )
+
+        let change = Change {
+            key: &self.key,
+            new: self.new.as_ref(),
+            old: self.old.as_ref(),
+            is_latest: true,
+            timestamp: self.timestamp,
+            headers: &self.headers,
+        };
+        self.next.forward(context, change)
     }
 
     fn is_deletion(&self) -> bool {
@@ -127,49 +142,48 @@ impl RecordCache {
 /// Flushes all cached changes, including further changes that the flush causes downstream. Stores are flushed one at a
 /// time, each in the order in which its changes arrived.
 pub(crate) fn flush_cached_changes(context: &mut TaskContext<'_>) -> ProcessResult {
-    while let Some((store, of_store)) = context
-        .cache
-        .as_mut()
-        .and_then(|cache| cache.stores.pop_first())
+    while let Some(cache) = &mut context.cache
+        && let Some((store, store_cache)) = cache.stores.pop_first()
     {
-        let mut changes: Vec<_> = of_store
-            .indexes
-            .iter()
-            .map(|(row, _)| row)
-            .zip(of_store.pending)
-            .collect();
-        changes.sort_by_key(|(_, waiting)| waiting.sequence);
-        for (
-            row,
-            PendingChange {
-                existed_before,
-                change,
-                ..
-            },
-        ) in changes
-        {
-            // Skip a row that was created and deleted again, since nothing downstream has seen it.
-            let Some(change) = change.filter(|change| existed_before || !change.is_deletion())
-            else {
-                continue;
-            };
-            let stored = context
-                .store_at(store)
-                .get(row)
-                .map(std::borrow::Cow::into_owned);
-            let spec = &context.store_specs[store];
-            let (key, value) = to_changelog_record(spec, row, stored.as_deref());
-            context.write_changelog(
-                spec.changelog,
-                &key,
-                value,
-                change.changelog_timestamp(),
-                Headers::NONE,
-            );
-            change.emit(context)?;
+        let rows = store_cache.indexes.iter().map(|(row, _)| row);
+        let mut changes: Vec<_> = rows.zip(store_cache.pending).collect();
+        changes.sort_by_key(|(_, pending)| pending.sequence);
+
+        for (row, pending) in changes {
+            flush_change(context, store, row, pending)?;
         }
     }
+
     Ok(())
+}
+
+/// Writes a cached row to the changelog, and emits its change.
+fn flush_change(
+    context: &mut TaskContext<'_>,
+    store: usize,
+    row: &[u8],
+    pending: PendingChange,
+) -> ProcessResult {
+    let Some(change) = pending.change else {
+        return Ok(());
+    };
+    // Skip a row that was created and deleted again, since nothing downstream has seen it.
+    if !pending.existed_before && change.is_deletion() {
+        return Ok(());
+    }
+
+    let stored = context.store_at(store).get(row).map(Cow::into_owned);
+    let spec = &context.store_specs[store];
+    let (key, value) = to_changelog_record(spec, row, stored.as_deref());
+    context.write_changelog(
+        spec.changelog,
+        &key,
+        value,
+        change.changelog_timestamp(),
+        Headers::NONE,
+    );
+
+    change.emit(context)
 }
 
 impl<K: Key, V: Datum> ChangeForwarder<K, V> {
@@ -186,56 +200,42 @@ impl<K: Key, V: Datum> ChangeForwarder<K, V> {
         let Some(cache) = &mut context.cache else {
             return self.forward(context, change);
         };
-        cache.sequence += 1;
-        let waiting = cache
+
+        let pending = cache
             .stores
             .get_mut(&store)
-            .and_then(|store| store.find(&row()));
-        let waiting = waiting.expect("a row is cached before it changes");
-        waiting.sequence = cache.sequence;
-        let Change {
-            key,
-            new,
-            old,
-            timestamp,
-            headers,
-            ..
-        } = change;
-        let origin = context.origin;
-        let previous = waiting
-            .change
-            .as_deref_mut()
-            .map(|before| before as &mut dyn Any);
-        if let Some(cached) =
-            previous.and_then(|before| before.downcast_mut::<CachedChange<K, V>>())
-        {
-            // Reuse the allocations, because a frequent key changes many times between flushes.
-            match (&mut cached.new, new) {
-                (Some(value), Some(new)) => value.clone_from(new),
-                (value, new) => *value = new.cloned(),
-            }
-            cached.key.clone_from(key);
-            cached.headers.clone_from(headers);
+            .and_then(|store| store.find(&row()))
+            .expect("a row is cached before it changes");
+        cache.sequence += 1;
+        pending.sequence = cache.sequence;
+
+        if let Some(cached) = pending.cached_mut::<K, V>() {
+            cached.replace_with(change);
             cached.next.clone_from(self);
-            (cached.timestamp, cached.changelog_timestamp, cached.origin) =
-                (timestamp, changelog_timestamp, origin);
+            cached.changelog_timestamp = changelog_timestamp;
+            cached.origin = context.origin;
             return Ok(());
         }
+
         // This is the first change to this key since the last flush. If the key did not exist before, report no old
         // value. Any old value in `change` is then just the aggregation's initial value, which downstream operators
         // have never seen.
-        let old = old.filter(|_| waiting.existed_before).cloned();
-        let (key, new, headers, next) = (key.clone(), new.cloned(), headers.clone(), self.clone());
-        waiting.change = Some(Box::new(CachedChange {
-            key,
-            new,
+        let old = if pending.existed_before {
+            change.old.cloned()
+        } else {
+            None
+        };
+        pending.change = Some(Box::new(CachedChange {
+            key: change.key.clone(),
+            new: change.new.cloned(),
             old,
-            timestamp,
+            timestamp: change.timestamp,
             changelog_timestamp,
-            headers,
-            origin,
-            next,
+            headers: change.headers.clone(),
+            origin: context.origin,
+            next: self.clone(),
         }));
+
         Ok(())
     }
 }

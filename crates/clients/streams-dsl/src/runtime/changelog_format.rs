@@ -1,7 +1,7 @@
 //! How the entries of a store are laid out in its changelog.
 
 use crate::runtime::graph::StoreSpec;
-use crate::runtime::state::{SegmentedStore, split_row_key};
+use crate::runtime::state::{SegmentedStore, split_row_key, without_timestamp};
 
 /// How a store's rows are derived from its changelog records.
 #[derive(Clone, Copy, Debug)]
@@ -39,20 +39,17 @@ pub(crate) fn to_changelog_record<'r>(
     row: &[u8],
     value: Option<&'r [u8]>,
 ) -> (Vec<u8>, Option<&'r [u8]>) {
-    let after_time = |value: &'r [u8]| &value[8..];
     match spec.changelog_format {
-        ChangelogFormat::Timestamped => (row.to_vec(), value.map(after_time)),
-        ChangelogFormat::Segments(_, form) => {
-            let (key, time, rest) = split_row_key(row);
-            let key = [key, &time.to_be_bytes(), rest].concat();
-            (
-                key,
-                if matches!(form, WindowChangelogFormat::Windows { .. }) {
-                    value.map(after_time)
-                } else {
-                    value
-                },
-            )
+        ChangelogFormat::Timestamped => (row.to_vec(), value.map(without_timestamp)),
+        ChangelogFormat::Segments(_, window_format) => {
+            let (key, time, suffix) = split_row_key(row);
+            let changelog_key = [key, &time.to_be_bytes(), suffix].concat();
+
+            let changelog_value = match window_format {
+                WindowChangelogFormat::Windows { .. } => value.map(without_timestamp),
+                WindowChangelogFormat::Sessions | WindowChangelogFormat::Events { .. } => value,
+            };
+            (changelog_key, changelog_value)
         }
         ChangelogFormat::Plain
         | ChangelogFormat::Versions { .. }

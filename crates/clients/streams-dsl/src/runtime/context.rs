@@ -56,6 +56,14 @@ pub(crate) struct RecordOrigin {
     pub(crate) offset: Offset,
 }
 
+impl RecordOrigin {
+    /// The origin while there is no current record.
+    pub(crate) const NONE: RecordOrigin = RecordOrigin {
+        topic: None,
+        offset: Offset::NONE,
+    };
+}
+
 impl TaskContext<'_> {
     pub(crate) fn store_at(&self, store: usize) -> &TransactionalStore {
         self.stores[store]
@@ -97,15 +105,15 @@ impl TaskContext<'_> {
             .topics
             .iter()
             .position(|topic| **topic == *buffered.topic);
-        let origin = std::mem::replace(
-            &mut self.origin,
-            RecordOrigin {
-                topic,
-                offset: buffered.offset,
-            },
-        );
+        let buffered_origin = RecordOrigin {
+            topic,
+            offset: buffered.offset,
+        };
+
+        let current_origin = std::mem::replace(&mut self.origin, buffered_origin);
         let outcome = work(self);
-        self.origin = origin;
+        self.origin = current_origin;
+
         outcome
     }
 
@@ -114,6 +122,15 @@ impl TaskContext<'_> {
     pub(crate) fn advance_clock(&mut self, clock: usize, to: Timestamp) -> i64 {
         self.operator_clocks[clock] = self.operator_clocks[clock].max(to.0);
         self.operator_clocks[clock]
+    }
+
+    /// Increments the counter in `operator_clocks[counter]`, and returns its new value in big-endian order. As in Kafka
+    /// Streams, the numbers start at 1 and have 31 bits.
+    pub(crate) fn next_sequence_number(&mut self, counter: usize) -> [u8; 4] {
+        let number = (self.operator_clocks[counter].max(0) + 1) & i64::from(i32::MAX);
+        self.operator_clocks[counter] = number;
+
+        (number as u32).to_be_bytes()
     }
 
     /// Returns the time by which a windowed operator closes windows, after it has received an event with timestamp
@@ -234,18 +251,21 @@ impl TypeErasedOperator {
         operator: impl RecordOperator<K, V> + 'static,
     ) -> TypeErasedOperator {
         let typed: BoxedRecordOperator<K, V> = Box::new(operator);
+
         let punctuate = |operator: &mut dyn Any, context: &mut TaskContext<'_>, punctuation| {
             operator
                 .downcast_mut::<BoxedRecordOperator<K, V>>()
                 .expect(MATCHING_TYPES_EXPECT_MESSAGE)
                 .punctuate(context, punctuation)
         };
+
         let end_batch = |operator: &mut dyn Any, context: &mut TaskContext<'_>| {
             operator
                 .downcast_mut::<BoxedRecordOperator<K, V>>()
                 .expect(MATCHING_TYPES_EXPECT_MESSAGE)
                 .end_batch(context)
         };
+
         TypeErasedOperator {
             operator: Box::new(typed),
             punctuate,
@@ -387,6 +407,12 @@ impl<K, V, F: FnMut(&mut TaskContext<'_>, Change<'_, K, V>) -> ProcessResult + S
     ) -> ProcessResult {
         (self.0)(context, change)
     }
+}
+
+/// Creates an operator that forwards records unchanged.
+pub(crate) fn pass_through_operator<K: 'static, V: 'static>(next: &[usize]) -> TypeErasedOperator {
+    let next = RecordForwarder::<K, V>::new(next);
+    record_operator(move |context, record: Record<'_, K, V>| next.forward(context, record))
 }
 
 /// Creates an operator that calls `take` for each event.

@@ -76,10 +76,10 @@ pub(crate) fn split_timed_value(
         || DeserializationError("a record of an ordered repartition topic is truncated".to_owned());
     let (time, rest) = bytes.split_first_chunk::<8>().ok_or_else(truncated)?;
     let (has_value, rest) = rest.split_first().ok_or_else(truncated)?;
-    Ok((
-        Timestamp(i64::from_be_bytes(*time)),
-        (*has_value != 0).then_some(rest),
-    ))
+
+    let event_time = Timestamp(i64::from_be_bytes(*time));
+    let value = if *has_value == 0 { None } else { Some(rest) };
+    Ok((event_time, value))
 }
 
 /// Decides between records with equal times in the inputs of a join. See

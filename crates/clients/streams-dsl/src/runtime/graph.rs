@@ -8,10 +8,11 @@
 //! The order in which nodes are created matters. It determines how subtopologies are numbered, and in which order an
 //! operator's children receive a record.
 
+use crate::datum::{SharedKeyCodec, Value};
 use crate::runtime::changelog_format::ChangelogFormat;
 use crate::runtime::context::{Schedule, TypeErasedOperator};
 use crate::runtime::event_time::ReorderBuffer;
-use crate::runtime::source::{SourceOperator, TimestampExtractor};
+use crate::runtime::source::{SourceOperator, TimestampExtractor, TypedSource};
 use regex::Regex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -46,6 +47,16 @@ pub(crate) struct OperatorProperties {
     pub(crate) is_versioned: Option<bool>,
     /// The window's grace period in milliseconds.
     pub(crate) grace_ms: Option<i64>,
+}
+
+impl OperatorProperties {
+    /// Returns the properties of a table that is not versioned, even if its parents are.
+    pub(crate) fn unversioned() -> OperatorProperties {
+        OperatorProperties {
+            is_versioned: Some(false),
+            ..OperatorProperties::default()
+        }
+    }
 }
 
 /// A store that operators may use.
@@ -129,6 +140,7 @@ impl OperatorGraph {
             properties: OperatorProperties::default(),
             write: None,
         };
+
         OperatorGraph {
             next_name_index: 0,
             next_build_priority: 0,
@@ -172,8 +184,11 @@ impl OperatorGraph {
         suffix: &str,
         prefix: &str,
     ) -> String {
-        let numbered = self.generate_name(prefix);
-        explicit_name.map_or(numbered, |name| format!("{name}{suffix}"))
+        let generated_name = self.generate_name(prefix);
+        match explicit_name {
+            Some(name) => format!("{name}{suffix}"),
+            None => generated_name,
+        }
     }
 
     pub(crate) fn register_topic(&mut self, name: &str, internal: bool) -> usize {
@@ -181,13 +196,16 @@ impl OperatorGraph {
             name: name.to_owned(),
             internal,
         };
-        self.topics
+        if let Some(index) = self
+            .topics
             .iter()
-            .position(|known| *known == topic)
-            .unwrap_or_else(|| {
-                self.topics.push(topic);
-                self.topics.len() - 1
-            })
+            .position(|registered| *registered == topic)
+        {
+            return index;
+        }
+
+        self.topics.push(topic);
+        self.topics.len() - 1
     }
 
     pub(crate) fn register_store(&mut self, name: &str, kind: StoreKind) -> usize {
@@ -223,10 +241,71 @@ impl OperatorGraph {
             properties,
             write: Some(Box::new(write)),
         });
+
         for &parent in parents {
             self.add_parent(parent, id);
         }
+
         id
+    }
+
+    /// Adds an operator that consists of one processor node. `factory` creates an instance of that node for each task.
+    pub(crate) fn add_processor(
+        &mut self,
+        parents: &[usize],
+        name: &str,
+        properties: OperatorProperties,
+        stores: &[usize],
+        factory: impl Fn(&[usize]) -> TypeErasedOperator + Send + Sync + 'static,
+    ) -> usize {
+        let node_name = name.to_owned();
+        let stores = stores.to_vec();
+
+        self.add_operator(parents, name, properties, move |writer| {
+            writer.add_processor(&node_name, &writer.parent_names(), &stores, factory);
+        })
+    }
+
+    /// Adds an operator that consists of one processor node, which has no stores and default properties.
+    pub(crate) fn add_stateless_processor(
+        &mut self,
+        parents: &[usize],
+        name: &str,
+        factory: impl Fn(&[usize]) -> TypeErasedOperator + Send + Sync + 'static,
+    ) -> usize {
+        self.add_processor(parents, name, OperatorProperties::default(), &[], factory)
+    }
+
+    /// Adds an operator that consists of one sink node, which writes to `topic`.
+    pub(crate) fn add_sink(
+        &mut self,
+        parents: &[usize],
+        name: &str,
+        topic: usize,
+        factory: impl Fn(&[usize]) -> TypeErasedOperator + Send + Sync + 'static,
+    ) -> usize {
+        let node_name = name.to_owned();
+        let properties = OperatorProperties::default();
+
+        self.add_operator(parents, name, properties, move |writer| {
+            writer.add_sink(&node_name, &writer.parent_names(), topic, factory);
+        })
+    }
+
+    /// Adds an operator that consists of one source node, which decodes the records of `topic` as `K` and `V`.
+    pub(crate) fn add_typed_source<K: 'static, V: Value>(
+        &mut self,
+        parent: usize,
+        name: &str,
+        properties: OperatorProperties,
+        topic: usize,
+        keys: SharedKeyCodec<K>,
+    ) -> usize {
+        let node_name = name.to_owned();
+
+        self.add_operator(&[parent], name, properties, move |writer| {
+            writer.add_typed_source::<K, V>(&node_name, topic, keys);
+        })
     }
 
     /// Adds `parent` as an additional parent of `child`. This also moves `child` to the end of the order in which
@@ -246,54 +325,64 @@ impl OperatorGraph {
 
     /// Merges source operators that read the same topic. The first one is kept and adopts the children of the others.
     fn merge_sources(&mut self) {
-        let mut first = BTreeMap::new();
+        let mut first_source_by_topic = BTreeMap::new();
+
         for source in self.operators[ROOT_OPERATOR_INDEX].children.clone() {
             let Some(topic) = self.operators[source].properties.source_topic.clone() else {
                 continue;
             };
-            let main = *first.entry(topic).or_insert(source);
-            if main == source {
+            let first_source = *first_source_by_topic.entry(topic).or_insert(source);
+            if first_source == source {
                 continue;
             }
+
             self.operators[ROOT_OPERATOR_INDEX]
                 .children
                 .retain(|&child| child != source);
+
             for child in std::mem::take(&mut self.operators[source].children) {
                 self.operators[child]
                     .parents
                     .retain(|&parent| parent != source);
-                self.add_child(main, child);
+                self.add_child(first_source, child);
             }
         }
     }
 
-    /// Returns whether the operator at index `above` must forward records with null keys. It must if there is a left or
-    /// outer stream join anywhere downstream of it.
-    fn keeps_null_keys(&self, above: usize) -> bool {
-        let mut todo = self.operators[above].children.clone();
-        let mut seen = BTreeSet::new();
-        while let Some(id) = todo.pop() {
+    /// Returns whether the operator at index `operator` must forward records with null keys. It must if there is a left
+    /// or outer stream join anywhere downstream of it.
+    fn keeps_null_keys(&self, operator: usize) -> bool {
+        let mut pending = self.operators[operator].children.clone();
+        let mut visited = BTreeSet::new();
+
+        while let Some(id) = pending.pop() {
             if self.operators[id].properties.keeps_null_keys {
                 return true;
             }
-            if seen.insert(id) {
-                todo.extend(&self.operators[id].children);
+
+            let is_first_visit = visited.insert(id);
+            if is_first_visit {
+                pending.extend(&self.operators[id].children);
             }
         }
+
         false
     }
 
     /// Returns whether the rows that `id` emits come from a versioned store.
     fn is_versioned(&self, id: usize) -> bool {
         let operator = &self.operators[id];
-        operator.properties.is_versioned.unwrap_or_else(|| {
-            id != ROOT_OPERATOR_INDEX
-                && !operator.parents.is_empty()
-                && operator
-                    .parents
-                    .iter()
-                    .all(|&parent| self.is_versioned(parent))
-        })
+        if let Some(is_versioned) = operator.properties.is_versioned {
+            return is_versioned;
+        }
+        if id == ROOT_OPERATOR_INDEX || operator.parents.is_empty() {
+            return false;
+        }
+
+        operator
+            .parents
+            .iter()
+            .all(|&parent| self.is_versioned(parent))
     }
 
     /// Returns the grace period of the windowed operators upstream of operator `id`, in milliseconds. Returns `None` if
@@ -303,12 +392,13 @@ impl OperatorGraph {
         if operator.properties.grace_ms.is_some() {
             return operator.properties.grace_ms;
         }
-        let above: Option<Vec<i64>> = operator
+
+        let parent_graces_ms: Option<Vec<i64>> = operator
             .parents
             .iter()
             .map(|&parent| self.grace_ms(parent))
             .collect();
-        above?.into_iter().max()
+        parent_graces_ms?.into_iter().max()
     }
 
     /// Converts the logical operators into runtime nodes, which is the second pass of building a topology. Operators
@@ -317,6 +407,7 @@ impl OperatorGraph {
         &mut self,
     ) -> Result<(Vec<ProcessorNode>, Vec<PunctuatedNode>), Invalid> {
         self.merge_sources();
+
         let mut writes: Vec<Option<WriteNodesFn>> = self
             .operators
             .iter_mut()
@@ -330,26 +421,29 @@ impl OperatorGraph {
             current_operator_index: ROOT_OPERATOR_INDEX,
             invalid,
         };
-        let mut written = vec![false; writes.len()];
-        let mut next = BinaryHeap::from([Reverse((0, ROOT_OPERATOR_INDEX))]);
-        while let Some(Reverse((_, id))) = next.pop() {
-            let operator = &writer.graph.operators[id];
-            if written[id] || !operator.parents.iter().all(|&parent| written[parent]) {
+
+        let mut is_written = vec![false; writes.len()];
+        let mut candidates = BinaryHeap::from([Reverse((0, ROOT_OPERATOR_INDEX))]);
+        while let Some(Reverse((_, id))) = candidates.pop() {
+            // An operator becomes a candidate once per parent, so a skipped one returns after its last parent.
+            let parents = &writer.graph.operators[id].parents;
+            let has_unwritten_parent = parents.iter().any(|&parent| !is_written[parent]);
+            if is_written[id] || has_unwritten_parent {
                 continue;
             }
-            written[id] = true;
+
+            is_written[id] = true;
             writer.current_operator_index = id;
             if let Some(write) = writes[id].take() {
                 write(&mut writer);
             }
+
             let operators = &writer.graph.operators;
-            next.extend(
-                operators[id]
-                    .children
-                    .iter()
-                    .map(|&child| Reverse((operators[child].build_priority + 1, child))),
-            );
+            for &child in &operators[id].children {
+                candidates.push(Reverse((operators[child].build_priority + 1, child)));
+            }
         }
+
         match writer.invalid {
             Some(invalid) => Err(invalid),
             None => Ok((writer.nodes, writer.schedules)),
@@ -444,6 +538,18 @@ impl NodeWriter<'_> {
         self.add_node(name, &[], &[], NodeRole::Source { topic, factory });
     }
 
+    /// Adds a source node that decodes the records of `topic` as `K` and `V`.
+    pub(crate) fn add_typed_source<K: 'static, V: Value>(
+        &mut self,
+        name: &str,
+        topic: usize,
+        keys: SharedKeyCodec<K>,
+    ) {
+        let factory: SourceFactory =
+            Box::new(move |children| Box::new(TypedSource::<K, V>::new(keys.clone(), children)));
+        self.add_source(name, topic, factory);
+    }
+
     /// Adds the two nodes of a global table: the source that reads its topic, and the processor that updates its store.
     pub(crate) fn global_table(&mut self, source: &str, table: &str, topic: usize, store: usize) {
         self.check_source(topic);
@@ -458,6 +564,7 @@ impl NodeWriter<'_> {
             }
             NodeRole::Processor(_) | NodeRole::GlobalTable | NodeRole::Sink { .. } => false,
         };
+
         if self.nodes.iter().any(is_duplicate) {
             let topic = &self.graph.topics[topic].name;
             self.set_invalid(format!(
@@ -533,15 +640,16 @@ impl NodeWriter<'_> {
                 "two operators are named {name}; rename one of them"
             ));
         }
+
         let id = self.nodes.len();
-        let find = |parent: &String| self.nodes.iter().position(|node| node.name == *parent);
         let parents: Vec<usize> = parents
             .iter()
-            .map(|name| find(name).expect("parent nodes should be written before their children"))
+            .map(|parent| self.parent_node_index(parent))
             .collect();
         for &parent in &parents {
             self.nodes[parent].children.push(id);
         }
+
         let stores = stores.iter().copied().collect();
         self.nodes.push(ProcessorNode {
             name: name.to_owned(),
@@ -552,6 +660,13 @@ impl NodeWriter<'_> {
             watermark_delay_ms: None,
             works_in_batches: false,
         });
+    }
+
+    fn parent_node_index(&self, name: &str) -> usize {
+        self.nodes
+            .iter()
+            .position(|node| node.name == name)
+            .expect("parent nodes should be written before their children")
     }
 
     pub(crate) fn set_invalid(&mut self, reason: String) {

@@ -59,31 +59,26 @@ impl<K: 'static, V: Value> SourceOperator for TypedSource<K, V> {
         context: &mut TaskContext<'_>,
         incoming: InputRecord<'_>,
     ) -> ProcessResult {
-        let InputRecord {
-            timestamp, headers, ..
-        } = incoming;
-        let unreadable =
-            |DeserializationError(reason)| TaskError::Record(DeserializationError(reason));
         let key = incoming
             .key
             .map(|key| self.keys.decode(key))
             .transpose()
-            .map_err(unreadable)?;
+            .map_err(TaskError::Record)?;
+
         let value = incoming
             .value
             .map(V::NonNull::decode)
             .transpose()
-            .map_err(unreadable)?;
+            .map_err(TaskError::Record)?;
         let value = check_null::<V>(value)?;
-        self.next.forward(
-            context,
-            Record {
-                key: key.as_ref(),
-                value: &value,
-                timestamp,
-                headers,
-            },
-        )
+
+        let record = Record {
+            key: key.as_ref(),
+            value: &value,
+            timestamp: incoming.timestamp,
+            headers: incoming.headers,
+        };
+        self.next.forward(context, record)
     }
 }
 

@@ -10,7 +10,7 @@
 //! Windows are grouped into segments by time. This allows expired windows to be deleted as one key range, while a key's
 //! windows stay adjacent within each segment.
 
-use crate::datum::{Datum, DeserializationError, SharedKeyCodec};
+use crate::datum::{Datum, DeserializationError, SharedKeyCodec, encode_datum};
 use crate::error::TaskError;
 use crate::record::Headers;
 use crate::runtime::changelog_format::{ChangelogFormat, WindowChangelogFormat};
@@ -18,6 +18,7 @@ use crate::runtime::context::TaskContext;
 use crate::runtime::event_time::OperatorTime;
 use crate::runtime::graph::{OperatorGraph, StoreKind};
 use crate::store::Row;
+use std::borrow::Cow;
 use std::marker::PhantomData;
 use std::ops::Bound;
 use types::Timestamp;
@@ -108,14 +109,14 @@ impl<K, V: Datum> KeyValueState<K, V> {
         if context.cache.is_none() {
             return self.put(context, key, value, at);
         }
-        let (time, mut bytes) = (at.0.to_be_bytes(), Vec::with_capacity(32));
-        match value {
-            Some(value) => {
-                value.encode(&mut bytes);
-                context.set_row(self.store, key, Some(&[&time, &bytes]));
-            }
-            None => context.set_row(self.store, key, None),
-        }
+
+        let Some(value) = value else {
+            return context.set_row(self.store, key, None);
+        };
+
+        let mut bytes = Vec::with_capacity(32);
+        value.encode(&mut bytes);
+        context.set_row(self.store, key, Some(&[&at.0.to_be_bytes(), &bytes]));
     }
 
     /// Sets or deletes a row and writes the change to the changelog.
@@ -139,16 +140,14 @@ impl<K, V: Datum> KeyValueState<K, V> {
         headers: &Headers,
     ) {
         let envelope = context.changelog_envelope(self.changelog, at, headers);
-        let value = value.map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
-        let value = context.output.push(
-            envelope,
-            Some(|bytes: &mut Vec<u8>| bytes.extend_from_slice(key)),
-            value,
-        );
+        let write_key = |bytes: &mut Vec<u8>| bytes.extend_from_slice(key);
+        let write_value = value.map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
+        let encoded_value = context.output.push(envelope, Some(write_key), write_value);
+
         let rows = context.stores[self.store]
             .as_mut()
             .expect("an operator's stores exist");
-        match value {
+        match encoded_value {
             Some(value) => rows.put(key, Some(&[&at.0.to_be_bytes(), value])),
             None => rows.put(key, None),
         }
@@ -164,6 +163,11 @@ pub(crate) fn decode_timestamped<V: Datum>(row: &[u8]) -> Result<(V, Timestamp),
         V::decode(value).map_err(decode_error)?,
         Timestamp(i64::from_be_bytes(*time)),
     ))
+}
+
+/// Returns the value in a row that consists of a timestamp followed by a value.
+pub(crate) fn without_timestamp(row: &[u8]) -> &[u8] {
+    &row[size_of::<i64>()..]
 }
 
 impl<K, V: Datum> TableView<K, V> for KeyValueState<K, V> {
@@ -201,10 +205,40 @@ pub(crate) struct SegmentedStore {
     interval_ms: i64,
 }
 
+/// The parts of a changelog key that identify a row of a [`SegmentedStore`].
+#[derive(Clone, Copy)]
+pub(crate) struct SegmentedKey<'a> {
+    /// The serialized record key.
+    pub(crate) key: &'a [u8],
+    /// The timestamp that the row is stored under.
+    pub(crate) time: i64,
+    /// A sequence number, or the start of a session.
+    pub(crate) suffix: &'a [u8],
+}
+
+/// The value of a row of a [`SegmentedStore`].
+#[derive(Clone, Copy)]
+pub(crate) struct SegmentedValue<'a> {
+    /// Bytes that are stored before the payload, but are not written to the changelog.
+    pub(crate) prefix: &'a [u8],
+    pub(crate) payload: &'a [u8],
+}
+
+impl SegmentedValue<'_> {
+    pub(crate) fn without_prefix(payload: &[u8]) -> SegmentedValue<'_> {
+        SegmentedValue {
+            prefix: &[],
+            payload,
+        }
+    }
+}
+
 /// Length of the prefix before the key: the segment number and the key's length.
 const ROW_KEY_PREFIX_BYTES: usize = 12;
 /// The number of remaining segments up to which a lookup reads each one without checking whether it is empty.
 const MAX_PROBED_SEGMENTS: i64 = 4;
+/// A key suffix that no sequence number or session start exceeds.
+const HIGHEST_SUFFIX: [u8; 8] = [0xff; 8];
 
 impl SegmentedStore {
     /// Creates a segmented store and registers it in `graph` under `name`. `windows` selects its changelog format.
@@ -249,13 +283,11 @@ impl SegmentedStore {
     /// Builds the store key for a row from the three parts of its changelog key: the record key `key`, the timestamp
     /// `time`, and the remaining bytes `rest`.
     pub(crate) fn row_key(self, key: &[u8], time: i64, rest: &[u8]) -> Vec<u8> {
+        let key_length = u32::try_from(key.len()).expect("a key is smaller than 4 GiB");
+
         let mut row = Vec::with_capacity(ROW_KEY_PREFIX_BYTES + key.len() + 8 + rest.len());
         row.extend_from_slice(&self.segment_prefix(time));
-        row.extend_from_slice(
-            &u32::try_from(key.len())
-                .expect("a key is smaller than 4 GiB")
-                .to_be_bytes(),
-        );
+        row.extend_from_slice(&key_length.to_be_bytes());
         row.extend_from_slice(key);
         row.extend_from_slice(&time.to_be_bytes());
         row.extend_from_slice(rest);
@@ -307,43 +339,37 @@ impl SegmentedStore {
         time: i64,
         rest: &[u8],
     ) -> Option<Vec<u8>> {
+        if time < self.min_retained_time(context) {
+            return None;
+        }
+
         let row = self.row_key(key, time, rest);
-        let is_retained = time >= self.min_retained_time(context);
-        is_retained
-            .then(|| {
-                context
-                    .store_at(self.store)
-                    .get(&row)
-                    .map(std::borrow::Cow::into_owned)
-            })
-            .flatten()
+        context.store_at(self.store).get(&row).map(Cow::into_owned)
     }
 
-    /// Sets or deletes a row and writes a changelog record with timestamp `at`. `value` is a pair of a prefix and a
-    /// payload. Both are stored in the row, but only the payload is written to the changelog.
+    /// Sets or deletes a row, and writes a changelog record with the given timestamp and headers.
     pub(crate) fn put(
         self,
         context: &mut TaskContext<'_>,
-        (key, time, rest): (&[u8], i64, &[u8]),
-        value: Option<(&[u8], &[u8])>,
-        (at, headers): (Timestamp, &Headers),
+        row_key: SegmentedKey<'_>,
+        value: Option<SegmentedValue<'_>>,
+        timestamp: Timestamp,
+        headers: &Headers,
     ) {
-        let logged = [key, &time.to_be_bytes(), rest].concat();
-        context.write_changelog(
-            self.changelog,
-            &logged,
-            value.map(|(_, value)| value),
-            at,
-            headers,
-        );
-        let row = self.row_key(key, time, rest);
-        if value.is_some() {
-            context.advance_clock(self.max_timestamp_clock, Timestamp(time));
-        }
+        let SegmentedKey { key, time, suffix } = row_key;
+
+        let changelog_key = [key, &time.to_be_bytes(), suffix].concat();
+        let payload = value.map(|value| value.payload);
+        context.write_changelog(self.changelog, &changelog_key, payload, timestamp, headers);
+
+        let row = self.row_key(key, time, suffix);
         match value {
-            Some((before, value)) => context
-                .store_at_mut(self.store)
-                .put(&row, Some(&[before, value])),
+            Some(SegmentedValue { prefix, payload }) => {
+                context.advance_clock(self.max_timestamp_clock, Timestamp(time));
+                context
+                    .store_at_mut(self.store)
+                    .put(&row, Some(&[prefix, payload]));
+            }
             None => context.store_at_mut(self.store).put(&row, None),
         }
     }
@@ -354,18 +380,20 @@ impl SegmentedStore {
     pub(crate) fn put_cached(
         self,
         context: &mut TaskContext<'_>,
-        (key, time, rest): (&[u8], i64, &[u8]),
-        value: Option<(&[u8], &[u8])>,
-        at: Timestamp,
+        row_key: SegmentedKey<'_>,
+        value: Option<SegmentedValue<'_>>,
+        timestamp: Timestamp,
     ) {
         if context.cache.is_none() {
-            return self.put(context, (key, time, rest), value, (at, Headers::NONE));
+            return self.put(context, row_key, value, timestamp, Headers::NONE);
         }
-        let row = self.row_key(key, time, rest);
+
+        let SegmentedKey { key, time, suffix } = row_key;
+        let row = self.row_key(key, time, suffix);
         match value {
-            Some((before, value)) => {
+            Some(SegmentedValue { prefix, payload }) => {
                 context.advance_clock(self.max_timestamp_clock, Timestamp(time));
-                context.set_row(self.store, &row, Some(&[before, value]));
+                context.set_row(self.store, &row, Some(&[prefix, payload]));
             }
             None => context.set_row(self.store, &row, None),
         }
@@ -380,29 +408,38 @@ impl SegmentedStore {
         to: i64,
     ) -> Vec<Row> {
         let to = to.min(context.operator_clocks[self.max_timestamp_clock]);
-        let mut found = Vec::new();
         let mut start = from.max(self.min_retained_time(context));
+        let mut rows = Vec::new();
+
+        // A key's rows are adjacent only within a segment, so each segment needs its own range scan.
         while start <= to {
-            let next_segment = (start / self.interval_ms)
-                .saturating_add(1)
-                .saturating_mul(self.interval_ms);
-            let (low, high) = (
-                self.row_key(key, start, &[]),
-                self.row_key(key, to.min(next_segment - 1), &[0xff; 8]),
-            );
-            found.extend(context.store_at(self.store).range(&low, &high));
-            start = next_segment;
+            let next_segment_start = self.segment_start(self.segment_of(start).saturating_add(1));
+            let first_key = self.row_key(key, start, &[]);
+            let last_key = self.row_key(key, to.min(next_segment_start - 1), &HIGHEST_SUFFIX);
+            rows.extend(context.store_at(self.store).range(&first_key, &last_key));
+            start = next_segment_start;
+
             // Rows far ahead of the watermark leave many empty segments in between, so jump to the next row.
-            if (to - start) / self.interval_ms > MAX_PROBED_SEGMENTS {
-                let prefix = self.segment_prefix(start);
-                let next = context
-                    .store_at(self.store)
-                    .first_row_from(Bound::Included(&prefix[..]));
-                let Some((row, _)) = next else { break };
-                start = start.max(split_row_key(&row).1 / self.interval_ms * self.interval_ms);
+            let remaining_segments = (to - start) / self.interval_ms;
+            if remaining_segments > MAX_PROBED_SEGMENTS {
+                let Some(next_time) = self.first_row_time_from(context, start) else {
+                    break;
+                };
+                start = start.max(self.segment_start(self.segment_of(next_time)));
             }
         }
-        found
+
+        rows
+    }
+
+    /// Returns the timestamp of the first row of any key, starting at the segment that holds `time`.
+    fn first_row_time_from(self, context: &TaskContext<'_>, time: i64) -> Option<i64> {
+        let prefix = self.segment_prefix(time);
+        let (row, _) = context
+            .store_at(self.store)
+            .first_row_from(Bound::Included(&prefix[..]))?;
+
+        Some(row_time(&row))
     }
 
     /// Returns all rows with timestamps from `from` to `to` inclusive, even those past retention, ordered by time and
@@ -411,15 +448,14 @@ impl SegmentedStore {
         if from > to {
             return Vec::new();
         }
-        let (low, mut high) = (self.segment_prefix(from), self.segment_prefix(to).to_vec());
-        high.extend_from_slice(&[0xff; 4]);
-        let mut rows = context.store_at(self.store).range(&low, &high);
-        rows.retain(|(row, _)| (from..=to).contains(&split_row_key(row).1));
-        rows.sort_by(|(a, _), (b, _)| {
-            let ((key_a, time_a, rest_a), (key_b, time_b, rest_b)) =
-                (split_row_key(a), split_row_key(b));
-            (time_a, rest_a, key_a).cmp(&(time_b, rest_b, key_b))
-        });
+
+        // The segment number is followed by the key's length, so this range covers all keys of the last segment.
+        let first_key = self.segment_prefix(from);
+        let last_key = [&self.segment_prefix(to)[..], &u32::MAX.to_be_bytes()].concat();
+        let mut rows = context.store_at(self.store).range(&first_key, &last_key);
+
+        rows.retain(|(row, _)| (from..=to).contains(&row_time(row)));
+        rows.sort_by(|(left, _), (right, _)| time_order(left).cmp(&time_order(right)));
         rows
     }
 
@@ -443,6 +479,24 @@ pub(crate) fn split_row_key(row: &[u8]) -> (&[u8], i64, &[u8]) {
         .split_first_chunk()
         .expect("a row has a timestamp after its key");
     (key, i64::from_be_bytes(*time), rest)
+}
+
+/// Returns the timestamp in a row's key.
+pub(crate) fn row_time(row: &[u8]) -> i64 {
+    let (_, time, _) = split_row_key(row);
+    time
+}
+
+/// Returns the key that sorts rows by timestamp, then by suffix, and then by record key.
+fn time_order(row: &[u8]) -> (i64, &[u8], &[u8]) {
+    let (key, time, suffix) = split_row_key(row);
+    (time, suffix, key)
+}
+
+/// Returns the timestamp in a key built by [`version_row_key`].
+fn version_time(row: &[u8]) -> Timestamp {
+    let time = row.last_chunk().expect("a version ends with its timestamp");
+    Timestamp(i64::from_be_bytes(*time))
 }
 
 /// Builds the store key for the version of `key` with timestamp `at` in a versioned store.
@@ -515,20 +569,22 @@ impl<K, V: Datum> VersionedState<K, V> {
         key: &K,
         at: Timestamp,
     ) -> Result<Option<(V, Timestamp)>, TaskError> {
-        let versions = context.store_at(self.rows.store).range(
-            &self.version_row_key(key, Timestamp(0)),
-            &self.version_row_key(key, at),
-        );
+        let first_key = self.version_row_key(key, Timestamp(0));
+        let last_key = self.version_row_key(key, at);
+        let versions = context
+            .store_at(self.rows.store)
+            .range(&first_key, &last_key);
+
         let Some((row, version)) = versions.last() else {
             return Ok(None);
         };
-        let time = row.last_chunk().expect("a version ends with its timestamp");
-        let value = version
-            .split_first()
-            .map(|(_, value)| V::decode(value))
-            .transpose()
-            .map_err(decode_error)?;
-        Ok(value.map(|value| (value, Timestamp(i64::from_be_bytes(*time)))))
+        // A tombstone has no marker byte.
+        let Some((_marker, encoded_value)) = version.split_first() else {
+            return Ok(None);
+        };
+
+        let value = V::decode(encoded_value).map_err(decode_error)?;
+        Ok(Some((value, version_time(row))))
     }
 
     /// Stores `value` as the version of `key` with timestamp `at`, and returns whether it is now the key's latest
@@ -540,43 +596,40 @@ impl<K, V: Datum> VersionedState<K, V> {
         value: Option<&V>,
         at: Timestamp,
     ) -> Option<bool> {
-        let horizon = context.advance_clock(self.max_timestamp_clock, at) - self.history_ms;
-        let logged = value.map(|value| {
-            let mut bytes = Vec::new();
-            value.encode(&mut bytes);
-            bytes
-        });
+        let history_start = context.advance_clock(self.max_timestamp_clock, at) - self.history_ms;
+
+        let encoded_value = value.map(encode_datum);
         context.write_changelog(
             self.rows.changelog,
             &self.rows.encode_key(key),
-            logged.as_deref(),
+            encoded_value.as_deref(),
             at,
             Headers::NONE,
         );
-        if at.0 < horizon {
+        if at.0 < history_start {
             return None;
         }
-        let version = encode_version(logged.as_deref());
-        let (first, last) = (
-            self.version_row_key(key, Timestamp(0)),
-            self.version_row_key(key, Timestamp(i64::MAX)),
-        );
+
         let row = self.version_row_key(key, at);
         let rows = context.store_at_mut(self.rows.store);
-        rows.put(&row, Some(&[&version]));
-        let versions = rows.range(&first, &last);
+        rows.put(&row, Some(&[&encode_version(encoded_value.as_deref())]));
+
+        let first_key = self.version_row_key(key, Timestamp(0));
+        let last_key = self.version_row_key(key, Timestamp(i64::MAX));
+        let versions = rows.range(&first_key, &last_key);
+
         // Delete the versions that are older than the history retention, except the newest of them. That one was still
         // the current version when the retention period began.
-        let is_old = |(row, _): &&Row| {
-            row.last_chunk()
-                .is_some_and(|time| i64::from_be_bytes(*time) <= horizon)
-        };
-        let old = versions.iter().take_while(is_old).count();
-        versions
+        let old_count = versions
             .iter()
-            .take(old.saturating_sub(1))
-            .for_each(|(row, _)| rows.put(row, None));
-        Some(versions.last().is_some_and(|(newest, _)| *newest == row))
+            .take_while(|(version, _)| version_time(version).0 <= history_start)
+            .count();
+        for (expired, _) in &versions[..old_count.saturating_sub(1)] {
+            rows.put(expired, None);
+        }
+
+        let is_latest = versions.last().is_some_and(|(newest, _)| *newest == row);
+        Some(is_latest)
     }
 }
 
@@ -594,6 +647,7 @@ impl<K, V: Datum> TableView<K, V> for VersionedState<K, V> {
         if at.0 >= context.operator_clocks[self.max_timestamp_clock] - self.history_ms {
             return self.latest_version(context, key, at);
         }
+
         // `at` is older than the history retention, so past versions cannot be queried. Return the latest row if it was
         // already valid at that time.
         Ok(self.get(context, key)?.filter(|(_, time)| *time <= at))

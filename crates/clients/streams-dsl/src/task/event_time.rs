@@ -14,7 +14,7 @@ use crate::runtime::state::decode_error;
 use crate::skipped::Skipped;
 use crate::store::Row;
 use std::ops::Bound;
-use types::{Offset, Timestamp};
+use types::Timestamp;
 
 /// The key of a buffered record: its order time and its offset, both big-endian.
 type BufferKey = [u8; 16];
@@ -25,16 +25,26 @@ pub(super) struct EventTimeState {
     /// The task's reorder buffers in order of precedence. No buffer has a key below the one that it is paired with, so
     /// that scans need not step over the rows that were deleted earlier.
     buffers: Vec<(ReorderBuffer, BufferKey)>,
-    /// A watermark, and the order time up to which the buffers must be emptied before it applies.
-    held_watermark: Option<(i64, i64)>,
+    held_watermark: Option<HeldWatermark>,
     last_event_time: Option<Timestamp>,
 }
 
+/// A watermark that waits for the reorder buffers.
+#[derive(Clone, Copy)]
+struct HeldWatermark {
+    watermark: i64,
+    /// The order time up to which the buffers must be emptied before the watermark applies.
+    buffered_until: i64,
+}
+
+/// The value of the clock [`EventTimeClocks::newest_buffered`] while the buffers are empty.
+const NOTHING_BUFFERED: i64 = -1;
+
 impl EventTimeState {
     pub(super) fn abort(&mut self) {
-        self.buffers
-            .iter_mut()
-            .for_each(|(_, lowest)| *lowest = BufferKey::default());
+        for (_, lowest_key) in &mut self.buffers {
+            *lowest_key = BufferKey::default();
+        }
         self.held_watermark = None;
     }
 }
@@ -44,6 +54,23 @@ fn order_time(key: &[u8]) -> i64 {
         *key.first_chunk::<8>()
             .expect("a buffered record's key starts with its order time"),
     )
+}
+
+/// Returns the index of the row with the lowest order time, unless that time is after `until`. The first row wins a
+/// tie.
+fn next_to_release(oldest_rows: &[Option<Row>], until: Timestamp) -> Option<usize> {
+    let mut earliest: Option<(i64, usize)> = None;
+    for (index, row) in oldest_rows.iter().enumerate() {
+        let Some((key, _)) = row else { continue };
+
+        let time = order_time(key);
+        let is_earliest = earliest.is_none_or(|(earliest_time, _)| time < earliest_time);
+        if time <= until.0 && is_earliest {
+            earliest = Some((time, index));
+        }
+    }
+
+    earliest.map(|(_, index)| index)
 }
 
 impl Task {
@@ -61,15 +88,15 @@ impl Task {
         } else {
             OperatorTime::Watermark(clocks)
         };
-        let own = self
-            .topology
-            .reorder_buffers
-            .iter()
-            .filter(|buffer| self.stores[buffer.store].is_some());
-        self.event_time.buffers = own.map(|buffer| (*buffer, BufferKey::default())).collect();
-        self.event_time
-            .buffers
-            .sort_by_key(|(buffer, _)| buffer.precedence);
+
+        let mut buffers = Vec::new();
+        for buffer in &self.topology.reorder_buffers {
+            if self.stores[buffer.store].is_some() {
+                buffers.push((*buffer, BufferKey::default()));
+            }
+        }
+        buffers.sort_by_key(|(buffer, _)| buffer.precedence);
+        self.event_time.buffers = buffers;
     }
 
     /// Returns and clears the event time of the last source record that advances time. Records that were skipped or
@@ -102,63 +129,75 @@ impl Task {
         now: Timestamp,
         on_skip: &mut dyn FnMut(usize, InputRecord<'_>, Skipped),
     ) -> Result<usize, TaskError> {
-        let (Some(clocks), Some(_)) = (self.operator_time.clocks(), self.newest_buffered()) else {
+        let Some(clocks) = self.operator_time.clocks() else {
             return Ok(0);
         };
-        let mut heads: Vec<Option<Row>> = (0..self.event_time.buffers.len())
-            .map(|at| self.oldest_row(at))
+        if self.newest_buffered().is_none() {
+            return Ok(0);
+        }
+
+        let mut oldest_rows: Vec<Option<Row>> = (0..self.event_time.buffers.len())
+            .map(|index| self.oldest_row(index))
             .collect();
-        let mut count = 0;
-        while count < limit {
-            let times = heads
-                .iter()
-                .enumerate()
-                .filter_map(|(at, head)| Some((order_time(&head.as_ref()?.0), at)));
-            let Some((_, at)) = times.min().filter(|(time, _)| *time <= until.0) else {
+
+        let mut released_count = 0;
+        while released_count < limit {
+            let Some(index) = next_to_release(&oldest_rows, until) else {
                 break;
             };
-            let (row, bytes) = heads[at].take().expect("the oldest head should exist");
-            let (buffer, lowest) = &mut self.event_time.buffers[at];
-            lowest.copy_from_slice(&row);
-            let buffer = *buffer;
-            self.write_buffer(buffer, &row, None);
-            let BufferedChange {
+
+            let row = oldest_rows[index]
+                .take()
+                .expect("the oldest head should exist");
+            self.release_row(globals, index, row, now, on_skip)?;
+
+            oldest_rows[index] = self.oldest_row(index);
+            released_count += 1;
+        }
+
+        if oldest_rows.iter().all(Option::is_none) {
+            self.operator_clocks[clocks.newest_buffered()] = NOTHING_BUFFERED;
+        }
+        Ok(released_count)
+    }
+
+    /// Removes the oldest row of a reorder buffer, and processes its record.
+    fn release_row(
+        &mut self,
+        globals: &GlobalStores,
+        buffer_index: usize,
+        (row_key, bytes): Row,
+        now: Timestamp,
+        on_skip: &mut dyn FnMut(usize, InputRecord<'_>, Skipped),
+    ) -> Result<(), TaskError> {
+        let (buffer, lowest_key) = &mut self.event_time.buffers[buffer_index];
+        lowest_key.copy_from_slice(&row_key);
+        let buffer = *buffer;
+        self.write_buffer(buffer, &row_key, None);
+
+        // The buffer stores the record's key in place of the old value.
+        let buffered = BufferedChange::decode(&bytes).map_err(decode_error)?;
+        let incoming = InputRecord {
+            offset: buffered.offset,
+            timestamp: buffered.timestamp,
+            key: buffered.old_value.as_deref(),
+            value: buffered.new.as_deref(),
+            headers: &buffered.headers,
+        };
+        self.run_operators(globals, buffer.topic, incoming, now)?;
+
+        if let Some(skipped) = self.output.take_skipped() {
+            let timed_value = incoming.value.unwrap_or_default();
+            let (timestamp, value) = split_timed_value(timed_value).map_err(decode_error)?;
+            let original = InputRecord {
                 timestamp,
-                offset,
-                headers,
-                old_value: key,
-                new: value,
-                ..
-            } = BufferedChange::decode(&bytes).map_err(decode_error)?;
-            let (key, value) = (key.as_deref(), value.as_deref());
-            let incoming = InputRecord {
-                offset,
-                timestamp,
-                key,
                 value,
-                headers: &headers,
+                ..incoming
             };
-            self.run_operators(globals, buffer.topic, incoming, now)?;
-            if let Some(skipped) = self.output.take_skipped() {
-                let (timestamp, value) =
-                    split_timed_value(value.unwrap_or_default()).map_err(decode_error)?;
-                on_skip(
-                    buffer.topic,
-                    InputRecord {
-                        timestamp,
-                        value,
-                        ..incoming
-                    },
-                    skipped,
-                );
-            }
-            heads[at] = self.oldest_row(at);
-            count += 1;
+            on_skip(buffer.topic, original, skipped);
         }
-        if heads.iter().all(Option::is_none) {
-            self.operator_clocks[clocks.newest_buffered()] = -1;
-        }
-        Ok(count)
+
+        Ok(())
     }
 
     /// Advances the watermark, which closes windows and expires state. Returns whether it advanced.
@@ -184,25 +223,34 @@ impl Task {
         if watermark <= self.operator_clocks[clocks.watermark()] {
             return Ok(false);
         }
+
         self.operator_clocks[clocks.watermark()] = watermark;
         if self.operator_time == OperatorTime::Watermark(clocks) {
-            let topology = self.topology.clone();
-            let origin = RecordOrigin {
-                topic: None,
-                offset: Offset::NONE,
-            };
-            let punctuation = Punctuation {
-                time_type: PunctuationType::StreamTime,
-                time: Timestamp(watermark),
-            };
-            for node in topology.nodes_of(self.subtopology) {
-                if topology.nodes[node].watermark_delay_ms.is_some() {
-                    self.processing_context(globals, origin, now)
-                        .punctuate(node, punctuation)?;
-                }
-            }
+            self.punctuate_watermark(globals, Timestamp(watermark), now)?;
         }
         Ok(true)
+    }
+
+    /// Punctuates each node that follows the watermark.
+    fn punctuate_watermark(
+        &mut self,
+        globals: &GlobalStores,
+        watermark: Timestamp,
+        now: Timestamp,
+    ) -> Result<(), TaskError> {
+        let topology = self.topology.clone();
+        let punctuation = Punctuation {
+            time_type: PunctuationType::StreamTime,
+            time: watermark,
+        };
+
+        for node in topology.nodes_of(self.subtopology) {
+            if topology.nodes[node].watermark_delay_ms.is_some() {
+                self.processing_context(globals, RecordOrigin::NONE, now)
+                    .punctuate(node, punctuation)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the newest watermark that no buffered record precedes.
@@ -211,27 +259,35 @@ impl Task {
         let Some(newest) = self.newest_buffered() else {
             return Some(watermark);
         };
-        let (held, until) = held.unwrap_or((watermark, newest.0));
-        let mut oldest = (0..self.event_time.buffers.len()).filter_map(|at| self.oldest_row(at));
-        let is_released = oldest.all(|(row, _)| order_time(&row) > until);
-        self.event_time.held_watermark = Some(if is_released {
-            (watermark, newest.0)
-        } else {
-            (held, until)
-        });
-        is_released.then_some(held)
+
+        let incoming = HeldWatermark {
+            watermark,
+            buffered_until: newest.0,
+        };
+        let held = held.unwrap_or(incoming);
+
+        let mut oldest_rows =
+            (0..self.event_time.buffers.len()).filter_map(|index| self.oldest_row(index));
+        let is_released = oldest_rows.all(|(row, _)| order_time(&row) > held.buffered_until);
+        if !is_released {
+            self.event_time.held_watermark = Some(held);
+            return None;
+        }
+
+        self.event_time.held_watermark = Some(incoming);
+        Some(held.watermark)
     }
 
     /// Stores a record if its topic has a reorder buffer. Returns whether it did.
     pub(super) fn buffer_if_ordered(&mut self, topic: usize, incoming: InputRecord<'_>) -> bool {
-        let found = self
-            .event_time
-            .buffers
-            .iter_mut()
-            .find(|(buffer, _)| buffer.topic == topic);
-        let (Some((buffer, lowest)), Some(clocks)) = (found, self.operator_time.clocks()) else {
+        let Some(clocks) = self.operator_time.clocks() else {
             return false;
         };
+        let mut buffers = self.event_time.buffers.iter_mut();
+        let Some((buffer, lowest_key)) = buffers.find(|(buffer, _)| buffer.topic == topic) else {
+            return false;
+        };
+
         let InputRecord {
             offset,
             timestamp,
@@ -242,8 +298,9 @@ impl Task {
         let mut row = BufferKey::default();
         row[..8].copy_from_slice(&timestamp.0.to_be_bytes());
         row[8..].copy_from_slice(&offset.0.to_be_bytes());
-        *lowest = row.min(*lowest);
+        *lowest_key = row.min(*lowest_key);
         let buffer = *buffer;
+
         // The format has no field for the record's key, so the key takes the place of the old value.
         let buffered = BufferedChange {
             timestamp,
@@ -256,6 +313,7 @@ impl Task {
         };
         let bytes = buffered.encode(self.partition, timestamp);
         self.write_buffer(buffer, &row, Some(&bytes));
+
         let newest = &mut self.operator_clocks[clocks.newest_buffered()];
         *newest = timestamp.0.max(*newest);
         true
@@ -272,18 +330,20 @@ impl Task {
         if time.0 < 0 || is_future(time, now) || self.topology.is_internal(topic) {
             return;
         }
+
         let highest = &mut self.operator_clocks[clocks.source(topic)];
         *highest = time.0.max(*highest);
         self.event_time.last_event_time = Some(time);
     }
 
-    fn oldest_row(&self, at: usize) -> Option<Row> {
-        let (buffer, lowest) = &self.event_time.buffers[at];
+    fn oldest_row(&self, buffer_index: usize) -> Option<Row> {
+        let (buffer, lowest) = &self.event_time.buffers[buffer_index];
         self.stores[buffer.store]
             .as_ref()?
             .first_row_from(Bound::Included(&lowest[..]))
     }
 
+    /// Sets or deletes a row of a reorder buffer, and writes the change to its changelog.
     fn write_buffer(&mut self, buffer: ReorderBuffer, row: &[u8], value: Option<&[u8]>) {
         let topic = self.topology.stores[buffer.store].changelog;
         let envelope = RecordEnvelope {
@@ -292,12 +352,10 @@ impl Task {
             timestamp: Timestamp::NONE,
             headers: Headers::NONE,
         };
-        let key = |bytes: &mut Vec<u8>| bytes.extend_from_slice(row);
-        self.output.push(
-            envelope,
-            Some(key),
-            value.map(|value| |bytes: &mut Vec<u8>| bytes.extend_from_slice(value)),
-        );
+        let write_key = |bytes: &mut Vec<u8>| bytes.extend_from_slice(row);
+        let write_value = value.map(|value| |bytes: &mut Vec<u8>| bytes.extend_from_slice(value));
+        self.output.push(envelope, Some(write_key), write_value);
+
         let rows = self.stores[buffer.store]
             .as_mut()
             .expect("a task has the stores of its reorder buffers");

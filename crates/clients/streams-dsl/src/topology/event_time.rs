@@ -10,13 +10,13 @@ pub(super) fn allocate_clocks(
     graph: &mut OperatorGraph,
 ) -> Result<Option<EventTimeClocks>, Invalid> {
     if graph.lookup_topics.is_none() {
-        return match graph.reorder_buffers.is_empty() {
-            true => Ok(None),
-            false => Err(Invalid(
-                "`repartition_in_order` needs event time; call `track_event_time`".to_owned(),
-            )),
-        };
+        if !graph.reorder_buffers.is_empty() {
+            let reason = "`repartition_in_order` needs event time; call `track_event_time`";
+            return Err(Invalid(reason.to_owned()));
+        }
+        return Ok(None);
     }
+
     let unsupported = graph.stores.iter().find(|store| {
         matches!(
             store.kind,
@@ -30,6 +30,7 @@ pub(super) fn allocate_clocks(
             store.name
         )));
     }
+
     let clocks = EventTimeClocks {
         first: graph.clock_count,
     };
@@ -64,6 +65,7 @@ impl Topology {
             .filter(|&id| self.watermark_delay_ms(id).is_some())
             .collect();
         ids.sort_by_key(|&id| upstream[id].len());
+
         let delay = |id: usize| {
             let others = upstream[id].iter().filter(|&&other| other != id);
             others
@@ -85,33 +87,42 @@ impl Topology {
     /// a cycle, such as one of a foreign-key join, is upstream of itself.
     pub(crate) fn upstream_subtopologies(&self) -> Vec<BTreeSet<usize>> {
         let writers = self.direct_writers();
-        let reachable = |direct: &Vec<usize>| {
-            let (mut found, mut pending) = (BTreeSet::new(), direct.clone());
-            while let Some(id) = pending.pop() {
-                if found.insert(id) {
-                    pending.extend(&writers[id]);
-                }
-            }
-            found
-        };
-        writers.iter().map(reachable).collect()
+        writers
+            .iter()
+            .map(|direct_writers| transitive_writers(&writers, direct_writers))
+            .collect()
     }
 
     /// Returns for each subtopology the subtopologies that write the internal topics that it reads.
     pub(crate) fn direct_writers(&self) -> Vec<Vec<usize>> {
-        let parts = self.subtopologies();
-        let writes_to = |writer: usize, reader: usize| {
-            parts[writer]
-                .sinks
-                .iter()
-                .any(|&topic| self.is_internal(topic) && parts[reader].sources.contains(&topic))
-        };
-        (0..parts.len())
-            .map(|reader| {
-                (0..parts.len())
-                    .filter(|&writer| writes_to(writer, reader))
-                    .collect()
-            })
-            .collect()
+        let subtopologies = self.subtopologies();
+
+        let mut writers_by_reader = vec![Vec::new(); subtopologies.len()];
+        for (reader_id, reader) in subtopologies.iter().enumerate() {
+            let is_internal_source =
+                |topic: &usize| self.is_internal(*topic) && reader.sources.contains(topic);
+            for (writer_id, writer) in subtopologies.iter().enumerate() {
+                if writer.sinks.iter().any(is_internal_source) {
+                    writers_by_reader[reader_id].push(writer_id);
+                }
+            }
+        }
+
+        writers_by_reader
     }
+}
+
+/// Returns `direct_writers`, their writers, and so on. `writers` holds the direct writers of each subtopology.
+fn transitive_writers(writers: &[Vec<usize>], direct_writers: &[usize]) -> BTreeSet<usize> {
+    let mut upstream = BTreeSet::new();
+    let mut pending = direct_writers.to_vec();
+
+    while let Some(id) = pending.pop() {
+        let is_first_visit = upstream.insert(id);
+        if is_first_visit {
+            pending.extend(&writers[id]);
+        }
+    }
+
+    upstream
 }

@@ -70,21 +70,19 @@ impl<V, A> WindowIndex<V, A> {
     pub(crate) fn apply(
         &self,
         context: &mut TaskContext<'_>,
-        (value, now): (&V, Timestamp),
+        value: &V,
+        now: Timestamp,
         aggregate: &mut A,
         segments: WindowSegments,
     ) -> ProcessResult {
         let next = RecordForwarder::new(&[]);
-        (self.update)(
-            &mut ProcessorContext {
-                context,
-                next: &next,
-                now,
-                headers: Headers::NONE,
-            },
-            value,
-            aggregate,
-            segments,
-        )
+        let mut context = ProcessorContext {
+            context,
+            next: &next,
+            now,
+            headers: Headers::NONE,
+        };
+
+        (self.update)(&mut context, value, aggregate, segments)
     }
 }

@@ -1,13 +1,13 @@
 //! Session windows. A new record joins together all sessions of its key that are within the inactivity gap of its
 //! timestamp. Those sessions are deleted and replaced by one merged session.
 
-use crate::datum::{Datum, Key, Value};
+use crate::datum::{Datum, Key, Value, encode_datum};
 use crate::operators::windowed::WindowAggregateCommon;
 use crate::record::{Change, Headers, Record};
 use crate::runtime::context::{
     ChangeForwarder, ProcessResult, Punctuation, RecordOperator, TaskContext,
 };
-use crate::runtime::state::{decode_error, split_row_key};
+use crate::runtime::state::{SegmentedKey, SegmentedValue, decode_error, split_row_key};
 use crate::window::{EmitStrategy, SessionWindows, Windowed};
 use std::sync::Arc;
 use types::Timestamp;
@@ -33,9 +33,59 @@ pub(crate) struct SessionWindowAggregate<K, V, A> {
 
 /// An existing session that a record falls into or extends.
 struct ExistingSession<A> {
+    span: SessionSpan,
+    value: A,
+}
+
+/// The timestamps of a session's first and last record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct SessionSpan {
     start: i64,
     end: i64,
-    value: A,
+}
+
+impl SessionSpan {
+    fn at(Timestamp(time): Timestamp) -> SessionSpan {
+        SessionSpan {
+            start: time,
+            end: time,
+        }
+    }
+
+    /// Returns the shortest span that covers this one and all `sessions`.
+    fn extend_over<A>(mut self, sessions: &[ExistingSession<A>]) -> SessionSpan {
+        for session in sessions {
+            self.start = self.start.min(session.span.start);
+            self.end = self.end.max(session.span.end);
+        }
+        self
+    }
+
+    /// Splits the key of a session's row into the serialized record key and the span.
+    fn from_row_key(row: &[u8]) -> (&[u8], SessionSpan) {
+        let (key, end, suffix) = split_row_key(row);
+        let start_bytes = suffix
+            .try_into()
+            .expect("a session row ends with its start time");
+        let start = i64::from_be_bytes(start_bytes);
+
+        (key, SessionSpan { start, end })
+    }
+
+    fn to_windowed<K>(self, key: K) -> Windowed<K> {
+        Windowed {
+            key,
+            start: Timestamp(self.start),
+            end: Timestamp(self.end),
+        }
+    }
+}
+
+/// An event being added to its session.
+struct Event<'a, K> {
+    key: &'a K,
+    encoded_key: &'a [u8],
+    timestamp: Timestamp,
 }
 
 impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate<K, V, A> {
@@ -49,65 +99,42 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate
             context.report_null_key(record);
             return Ok(());
         };
-        let at = record.timestamp;
-        let closed = context.advance_window_time(self.parts.stream_time_clock, at)
-            - self.windows.grace_ms
-            - self.windows.gap_ms;
-        let row = self.parts.encode_key(key);
-        let found = self.find_sessions(context, &row, at.0)?;
-        let start = found
-            .iter()
-            .map(|session| session.start)
-            .fold(at.0, i64::min);
-        let end = found.iter().map(|session| session.end).fold(at.0, i64::max);
-        if end < closed {
+
+        let timestamp = record.timestamp;
+        let now = context.advance_window_time(self.parts.stream_time_clock, timestamp);
+        let close_time = now - self.windows.grace_ms - self.windows.gap_ms;
+
+        let event = Event {
+            key,
+            encoded_key: &self.parts.encode_key(key),
+            timestamp,
+        };
+        let sessions = self.find_sessions(context, event.encoded_key, timestamp.0)?;
+
+        let event_span = SessionSpan::at(timestamp);
+        let merged_span = event_span.extend_over(&sessions);
+        if merged_span.end < close_time {
             context.drop_record();
             context.report_skip(crate::SkipReason::Late);
-            return self.close_sessions(context, closed);
+            return self.close_sessions(context, close_time);
         }
-        let is_new = (start, end) == (at.0, at.0);
-        let mut value = None;
-        for ExistingSession {
-            start,
-            end,
-            value: session,
-        } in found
-        {
-            if !is_new {
-                self.parts
-                    .put_cached(context, (&row, end, &start.to_be_bytes()), None, at);
-                self.emit_update(
-                    context,
-                    (key, &row),
-                    (start, end),
-                    (None, Some(&session)),
-                    at,
-                )?;
+
+        let mut merged = None;
+        for session in sessions {
+            // If the spans are equal, this session has the same row as the merged one, which overwrites it below.
+            if merged_span != event_span {
+                self.write_session(context, &event, session.span, None, Some(&session.value))?;
             }
-            value = (self.merger)(key, value, session);
+            merged = (self.merger)(key, merged, session.value);
         }
-        let mut value = (self.parts.functions.add)(
-            key,
-            record.value,
-            value.or_else(|| (self.parts.functions.start)()),
-        );
+
+        let previous = merged.or_else(|| (self.parts.functions.start)());
+        let mut aggregate = (self.parts.functions.add)(key, record.value, previous);
         self.parts
-            .update_index(context, record, value.as_mut(), end)?;
-        let mut bytes = Vec::new();
-        let logged = value.as_ref().map(|value| {
-            value.encode(&mut bytes);
-            (&[][..], &bytes[..])
-        });
-        self.parts
-            .put_cached(context, (&row, end, &start.to_be_bytes()), logged, at);
-        self.emit_update(
-            context,
-            (key, &row),
-            (start, end),
-            (value.as_ref(), None),
-            at,
-        )?;
-        self.close_sessions(context, closed)
+            .update_index(context, record, aggregate.as_mut(), merged_span.end)?;
+        self.write_session(context, &event, merged_span, aggregate.as_ref(), None)?;
+
+        self.close_sessions(context, close_time)
     }
 
     fn punctuate(
@@ -121,119 +148,109 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate
 }
 
 impl<K: Key, V: Value, A: Datum> SessionWindowAggregate<K, V, A> {
-    /// Returns the sessions of `key` that are within the inactivity gap of timestamp `at`, ordered by end time.
+    /// Returns the sessions of `key` that are within the inactivity gap of `time`, ordered by end time.
     fn find_sessions(
         &self,
         context: &TaskContext<'_>,
         key: &[u8],
-        at: i64,
+        time: i64,
     ) -> Result<Vec<ExistingSession<A>>, crate::TaskError> {
-        let rows = self
-            .parts
-            .rows
-            .fetch(context, key, at - self.windows.gap_ms, i64::MAX);
-        let sessions = rows.iter().map(|(row, value)| {
-            let (_, end, start) = split_row_key(row);
-            (
-                i64::from_be_bytes(
-                    start
-                        .try_into()
-                        .expect("a session row ends with its start time"),
-                ),
-                end,
-                value,
-            )
-        });
-        let within = sessions.filter(|(start, ..)| *start <= at + self.windows.gap_ms);
-        within
-            .map(|(start, end, value)| {
-                Ok(ExistingSession {
-                    start,
-                    end,
-                    value: A::decode(value).map_err(decode_error)?,
-                })
-            })
-            .collect()
+        let earliest_end = time - self.windows.gap_ms;
+        let latest_start = time + self.windows.gap_ms;
+
+        let mut sessions = Vec::new();
+        for (row, bytes) in self.parts.rows.fetch(context, key, earliest_end, i64::MAX) {
+            let (_, span) = SessionSpan::from_row_key(&row);
+            if span.start <= latest_start {
+                let value = A::decode(&bytes).map_err(decode_error)?;
+                sessions.push(ExistingSession { span, value });
+            }
+        }
+
+        Ok(sessions)
     }
 
-    /// Emits a session change, with the session's end as its timestamp and no headers.
-    fn emit_update(
+    /// Stores a session, or deletes it if `new` is `None`. Emits the change with the session's end as its timestamp and
+    /// no headers.
+    fn write_session(
         &self,
         context: &mut TaskContext<'_>,
-        (key, row): (&K, &[u8]),
-        (start, end): (i64, i64),
-        (new, old): (Option<&A>, Option<&A>),
-        logged_at: Timestamp,
+        event: &Event<'_, K>,
+        span: SessionSpan,
+        new: Option<&A>,
+        old: Option<&A>,
     ) -> ProcessResult {
-        let old = old.filter(|_| self.parts.sends_old_values);
-        let key = Windowed {
-            key: key.clone(),
-            start: Timestamp(start),
-            end: Timestamp(end),
+        let row_key = SegmentedKey {
+            key: event.encoded_key,
+            time: span.end,
+            suffix: &span.start.to_be_bytes(),
         };
-        let (timestamp, headers) = (key.end, Headers::NONE);
+        let payload = new.map(encode_datum);
+        let value = payload.as_deref().map(SegmentedValue::without_prefix);
+        self.parts
+            .put_cached(context, row_key, value, event.timestamp);
+
+        let window = span.to_windowed(event.key.clone());
+        let old = if self.parts.sends_old_values {
+            old
+        } else {
+            None
+        };
         let change = Change {
-            key: &key,
+            key: &window,
             new,
             old,
             is_latest: true,
-            timestamp,
-            headers,
+            timestamp: window.end,
+            headers: Headers::NONE,
         };
-        self.parts.emit_update(
-            context,
-            &self.next,
-            (row, end, &start.to_be_bytes()),
-            logged_at,
-            change,
-        )
+        self.parts
+            .emit_update(context, &self.next, row_key, event.timestamp, change)
     }
 
     /// Removes the sessions that are past retention from the store. If the emit strategy is `OnWindowClose`, first
     /// emits the final results of the sessions that have closed.
-    fn close_sessions(&self, context: &mut TaskContext<'_>, closed: i64) -> ProcessResult {
-        let WindowAggregateCommon {
-            rows,
-            emit,
-            emitted_until_clock_index,
-            ..
-        } = &self.parts;
-        if *emit == EmitStrategy::OnWindowUpdate {
+    fn close_sessions(&self, context: &mut TaskContext<'_>, close_time: i64) -> ProcessResult {
+        let rows = self.parts.rows;
+        if self.parts.emit == EmitStrategy::OnWindowUpdate {
             rows.drop_expired_segments(context, i64::MAX);
             return Ok(());
         }
-        let first = context.operator_clocks[*emitted_until_clock_index].max(0);
-        if context.operator_clocks[*emitted_until_clock_index] < closed && first < closed {
-            for (row, value) in rows.fetch_all(context, first, closed - 1) {
-                let (key, end, start) = split_row_key(&row);
-                let start = Timestamp(i64::from_be_bytes(
-                    start
-                        .try_into()
-                        .expect("a session row ends with its start time"),
-                ));
-                let new = A::decode(&value).map_err(decode_error)?;
-                let key = Windowed {
-                    key: self.parts.keys.decode(key).map_err(decode_error)?,
-                    start,
-                    end: Timestamp(end),
-                };
-                let (timestamp, headers) = (key.end, Headers::NONE);
-                let change = Change {
-                    key: &key,
-                    new: Some(&new),
-                    old: None,
-                    is_latest: true,
-                    timestamp,
-                    headers,
-                };
-                self.next.forward(context, change)?;
+
+        let emitted_clock = self.parts.emitted_until_clock_index;
+        let first_unemitted_end = context.operator_clocks[emitted_clock].max(0);
+        if first_unemitted_end < close_time {
+            for (row, value) in rows.fetch_all(context, first_unemitted_end, close_time - 1) {
+                self.emit_final_result(context, &row, &value)?;
             }
-            context.advance_clock(*emitted_until_clock_index, Timestamp(closed));
+            context.advance_clock(emitted_clock, Timestamp(close_time));
         }
-        rows.drop_expired_segments(
-            context,
-            context.operator_clocks[*emitted_until_clock_index].max(0),
-        );
+
+        let needed_from = context.operator_clocks[emitted_clock].max(0);
+        rows.drop_expired_segments(context, needed_from);
         Ok(())
+    }
+
+    /// Emits the stored row of a session that has closed.
+    fn emit_final_result(
+        &self,
+        context: &mut TaskContext<'_>,
+        row: &[u8],
+        value: &[u8],
+    ) -> ProcessResult {
+        let (encoded_key, span) = SessionSpan::from_row_key(row);
+        let aggregate = A::decode(value).map_err(decode_error)?;
+        let key = self.parts.keys.decode(encoded_key).map_err(decode_error)?;
+
+        let window = span.to_windowed(key);
+        let change = Change {
+            key: &window,
+            new: Some(&aggregate),
+            old: None,
+            is_latest: true,
+            timestamp: window.end,
+            headers: Headers::NONE,
+        };
+        self.next.forward(context, change)
     }
 }

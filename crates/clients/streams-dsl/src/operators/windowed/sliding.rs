@@ -8,12 +8,12 @@
 
 use crate::datum::{Datum, Key, Value};
 use crate::error::TaskError;
-use crate::operators::windowed::{WindowAggregateCommon, WindowUpdate, ZERO_SEQUENCE_SUFFIX};
+use crate::operators::windowed::{WindowAggregateCommon, WindowUpdate, window_key};
 use crate::record::{Change, Record};
 use crate::runtime::context::{
     ChangeForwarder, ProcessResult, Punctuation, RecordOperator, TaskContext,
 };
-use crate::runtime::state::{decode_timestamped, split_row_key};
+use crate::runtime::state::{decode_timestamped, row_time};
 use crate::window::{EmitStrategy, SlidingWindows, Windowed};
 use std::sync::Arc;
 use types::Timestamp;
@@ -27,11 +27,29 @@ pub(crate) struct SlidingWindowAggregate<K, V, A> {
 /// An aggregate and the timestamp of its latest record.
 type Timestamped<A> = (A, Timestamp);
 
+/// A window that is already in the store.
+struct StoredWindow<A> {
+    start: i64,
+    aggregate: A,
+    /// The timestamp of the window's latest record.
+    latest_time: i64,
+}
+
+impl<A: Clone> StoredWindow<A> {
+    fn to_timestamped(&self) -> Timestamped<A> {
+        (self.aggregate.clone(), Timestamp(self.latest_time))
+    }
+}
+
+fn contains_window<A>(windows: &[StoredWindow<A>], start: i64) -> bool {
+    windows.iter().any(|window| window.start == start)
+}
+
 /// An event being added to its windows.
 struct Event<'a, K, V> {
     record: Record<'a, K, V>,
     key: &'a K,
-    row: &'a [u8],
+    encoded_key: &'a [u8],
     /// Windows that end before this time are closed.
     close_time: i64,
 }
@@ -47,30 +65,29 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SlidingWindowAggregate
             context.report_null_key(record);
             return Ok(());
         };
-        let SlidingWindows {
-            difference_ms,
-            grace_ms,
-        } = self.windows;
-        let close_time =
-            context.advance_window_time(self.parts.stream_time_clock, record.timestamp) - grace_ms;
-        let at = record.timestamp.0;
-        if at + difference_ms < close_time {
+
+        let time = record.timestamp.0;
+        let now = context.advance_window_time(self.parts.stream_time_clock, record.timestamp);
+        let close_time = now - self.windows.grace_ms;
+        if time + self.windows.difference_ms < close_time {
             context.drop_record();
             context.report_skip(crate::SkipReason::Late);
             return Ok(());
         }
+
         let event = Event {
             record,
             key,
-            row: &self.parts.encode_key(key),
+            encoded_key: &self.parts.encode_key(key),
             close_time,
         };
-        if at < difference_ms {
+        if time < self.windows.difference_ms {
             // The event's timestamp is less than the window size, so a window that ended at the event would start
             // before time 0. That is not allowed, so such early events are handled separately. They never close a
             // window.
             return self.process_early_record(context, &event);
         }
+
         self.process_in_order(context, &event)?;
         self.close_windows(context, close_time)
     }
@@ -86,93 +103,145 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SlidingWindowAggregate
 }
 
 impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
+    /// Returns the windows that an event can update or copy from, ordered by start. The last possible one is the
+    /// event's right window, which starts 1 ms after it.
     fn fetch_windows(
         &self,
         context: &TaskContext<'_>,
-        key: &[u8],
-        to: i64,
-    ) -> Result<Vec<(i64, Timestamped<A>)>, TaskError> {
-        let from = (to - 1 - 2 * self.windows.difference_ms).max(0);
-        let rows = self.parts.rows.fetch(context, key, from, to);
-        rows.iter()
-            .map(|(row, value)| Ok((split_row_key(row).1, decode_timestamped(value)?)))
-            .collect()
+        event: &Event<'_, K, V>,
+    ) -> Result<Vec<StoredWindow<A>>, TaskError> {
+        let time = event.record.timestamp.0;
+        let from = (time - 2 * self.windows.difference_ms).max(0);
+        let rows = self
+            .parts
+            .rows
+            .fetch(context, event.encoded_key, from, time + 1);
+
+        let mut windows = Vec::new();
+        for (row, value) in rows {
+            let (aggregate, Timestamp(latest_time)) = decode_timestamped(&value)?;
+            windows.push(StoredWindow {
+                start: row_time(&row),
+                aggregate,
+                latest_time,
+            });
+        }
+
+        Ok(windows)
     }
 
+    /// Adds an event to the windows that contain it, and creates the missing ones. A record's left window ends at its
+    /// timestamp, and its right window starts 1 ms after it.
     fn process_in_order(
         &self,
         context: &mut TaskContext<'_>,
         event: &Event<'_, K, V>,
     ) -> ProcessResult {
-        let (at, size) = (event.record.timestamp.0, self.windows.difference_ms);
-        let windows = self.fetch_windows(context, event.row, at + 1)?;
-        let (mut before, mut after, mut previous) = (None, None, None);
-        let (mut has_own, mut has_after) = (false, false);
-        for (start, window) in windows.iter().rev() {
-            if *start == at + 1 {
-                has_after = true;
-                continue;
-            }
-            if start + size < at {
-                (before, previous) = (Some(window), Some(window.1.0));
+        let time = event.record.timestamp.0;
+        let size_ms = self.windows.difference_ms;
+        let windows = self.fetch_windows(context, event)?;
+
+        // The latest window that ends before the event, and the latest one that contains it and ends after it.
+        let mut earlier_window = None;
+        let mut later_window = None;
+        let mut previous_record_time = None;
+        let mut has_left_window = false;
+        for window in windows.iter().rev().filter(|window| window.start <= time) {
+            let end = window.start + size_ms;
+            if end < time {
+                earlier_window = Some(window);
+                previous_record_time = Some(window.latest_time);
                 break;
             }
-            self.update_window(context, event, *start, Some(window.clone()))?;
-            if start + size > at {
-                after = after.or(Some(window));
-                continue;
-            }
-            has_own = true;
-            if window.1.0 >= at {
+
+            self.update_window(context, event, window.start, Some(window.to_timestamped()))?;
+            if end > time {
+                later_window.get_or_insert(window);
+            } else if window.latest_time >= time {
                 // Another event has the same timestamp, so all windows already exist.
                 return Ok(());
+            } else {
+                has_left_window = true;
+                previous_record_time = Some(window.latest_time);
             }
-            previous = Some(window.1.0);
         }
-        let is_missing = |start: &i64| !windows.iter().any(|(known, _)| known == start);
-        if let Some(start) = previous
-            .map(|previous| previous + 1)
-            .filter(is_missing)
-            .filter(|start| start + size >= at)
-        {
-            self.update_window(context, event, start, None)?;
+
+        if let Some(previous_time) = previous_record_time {
+            let right_start = previous_time + 1;
+            let contains_event = right_start + size_ms >= time;
+            if contains_event && !contains_window(&windows, right_start) {
+                self.update_window(context, event, right_start, None)?;
+            }
         }
-        if !has_own {
-            let overlapping =
-                before.filter(|_| previous.is_some_and(|previous| at - size <= previous));
-            let value = overlapping.map(|(value, _)| (value.clone(), event.record.timestamp));
-            self.update_window(context, event, at - size, value)?;
+
+        if !has_left_window {
+            self.create_left_window(context, event, earlier_window)?;
         }
-        self.create_right_window(context, event, after.filter(|_| !has_after))
+        if !contains_window(&windows, time + 1) {
+            self.create_right_window(context, event, later_window)?;
+        }
+        Ok(())
     }
 
+    /// Adds an event whose timestamp is less than the window size. All such events share the window that starts at 0
+    /// as their left window.
     fn process_early_record(
         &self,
         context: &mut TaskContext<'_>,
         event: &Event<'_, K, V>,
     ) -> ProcessResult {
-        let at = event.record.timestamp.0;
-        let windows = self.fetch_windows(context, event.row, at + 1)?;
-        let (mut first, mut after, mut previous) = (None, None, None);
-        let mut has_after = false;
-        for (start, window) in &windows {
-            if *start == 0 {
-                first = Some(window);
-                previous = Some(window.1.0).filter(|last| *last < at);
-            } else if *start <= at {
-                after = Some(window);
-                self.update_window(context, event, *start, Some(window.clone()))?;
+        let time = event.record.timestamp.0;
+        let windows = self.fetch_windows(context, event)?;
+
+        let mut first_window = None;
+        let mut later_window = None;
+        let mut has_right_window = false;
+        for window in &windows {
+            if window.start == 0 {
+                first_window = Some(window);
+            } else if window.start <= time {
+                later_window = Some(window);
+                self.update_window(context, event, window.start, Some(window.to_timestamped()))?;
             } else {
-                has_after = true;
+                has_right_window = true;
             }
         }
-        let after = after.or(first.filter(|(_, last)| last.0 > at));
-        self.create_right_window(context, event, after.filter(|_| !has_after))?;
-        let is_missing = |start: &i64| !windows.iter().any(|(known, _)| known == start);
-        if let Some(start) = previous.map(|previous| previous + 1).filter(is_missing) {
-            self.update_window(context, event, start, None)?;
+
+        if !has_right_window {
+            self.create_right_window(context, event, later_window.or(first_window))?;
         }
-        self.update_window(context, event, 0, first.cloned())
+
+        // The preceding record's right window contains this event, so it is no longer empty.
+        if let Some(first_window) = first_window
+            && first_window.latest_time < time
+        {
+            let right_start = first_window.latest_time + 1;
+            if !contains_window(&windows, right_start) {
+                self.update_window(context, event, right_start, None)?;
+            }
+        }
+
+        let previous = first_window.map(StoredWindow::to_timestamped);
+        self.update_window(context, event, 0, previous)
+    }
+
+    /// Creates the window that ends at the event. `earlier` is the latest window that ends before the event.
+    fn create_left_window(
+        &self,
+        context: &mut TaskContext<'_>,
+        event: &Event<'_, K, V>,
+        earlier: Option<&StoredWindow<A>>,
+    ) -> ProcessResult {
+        let timestamp = event.record.timestamp;
+        let start = timestamp.0 - self.windows.difference_ms;
+
+        let previous = match earlier {
+            Some(earlier) if earlier.latest_time >= start => {
+                Some((earlier.aggregate.clone(), timestamp))
+            }
+            _ => None,
+        };
+        self.update_window(context, event, start, previous)
     }
 
     /// Creates the window that starts 1 ms after the event, if any later events fall into it. `later` is the aggregate
@@ -181,38 +250,37 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
         &self,
         context: &mut TaskContext<'_>,
         event: &Event<'_, K, V>,
-        later: Option<&Timestamped<A>>,
+        later: Option<&StoredWindow<A>>,
     ) -> ProcessResult {
         let start = event.record.timestamp.0 + 1;
-        let Some((value, last)) = later.filter(|(_, last)| last.0 >= start) else {
-            return Ok(());
+        let later = match later {
+            Some(later) if later.latest_time >= start => later,
+            _ => return Ok(()),
         };
+
+        let row_key = window_key(event.encoded_key, start);
+        let timestamp = Timestamp(later.latest_time);
         self.parts
-            .put(context, event.row, start, Some(value), *last);
-        let end = Timestamp(start + self.windows.difference_ms);
-        let key = Windowed {
+            .put(context, row_key, Some(&later.aggregate), timestamp);
+
+        let window = Windowed {
             key: event.key.clone(),
             start: Timestamp(start),
-            end,
+            end: Timestamp(start + self.windows.difference_ms),
         };
-        let (timestamp, headers) = (*last, event.record.headers);
         let change = Change {
-            key: &key,
-            new: Some(value),
+            key: &window,
+            new: Some(&later.aggregate),
             old: None,
             is_latest: true,
             timestamp,
-            headers,
+            headers: event.record.headers,
         };
-        self.parts.emit_update(
-            context,
-            &self.next,
-            (event.row, start, ZERO_SEQUENCE_SUFFIX),
-            timestamp,
-            change,
-        )
+        self.parts
+            .emit_update(context, &self.next, row_key, timestamp, change)
     }
 
+    /// Adds an event to the window that starts at `start`, or reports it as late if that window has closed.
     fn update_window(
         &self,
         context: &mut TaskContext<'_>,
@@ -226,6 +294,7 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
             context.report_skip(crate::SkipReason::Late);
             return Ok(());
         }
+
         let update = WindowUpdate {
             start,
             end,
@@ -235,35 +304,37 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
             context,
             event.record,
             event.key,
-            event.row,
+            event.encoded_key,
             &self.next,
             update,
         )
     }
 
     /// Removes expired rows. If the emit strategy is `OnWindowClose`, first emits the windows that have closed.
-    fn close_windows(&self, context: &mut TaskContext<'_>, closed: i64) -> ProcessResult {
-        let (parts, size) = (&self.parts, self.windows.difference_ms);
+    fn close_windows(&self, context: &mut TaskContext<'_>, close_time: i64) -> ProcessResult {
+        let parts = &self.parts;
         if parts.emit == EmitStrategy::OnWindowUpdate {
             parts.rows.drop_expired_segments(context, i64::MAX);
             return Ok(());
         }
-        let untold = |emitted: i64| (emitted - size).max(0);
-        let emitted = context.operator_clocks[parts.emitted_until_clock_index];
-        if emitted < closed && closed > size {
-            parts.emit_closed_windows(
-                context,
-                &self.next,
-                untold(emitted),
-                closed - size - 1,
-                size,
-            )?;
-            context.advance_clock(parts.emitted_until_clock_index, Timestamp(closed));
+
+        let size_ms = self.windows.difference_ms;
+        let emitted_clock = parts.emitted_until_clock_index;
+        if context.operator_clocks[emitted_clock] < close_time && close_time > size_ms {
+            let first_start = self.first_unemitted_start(context);
+            let last_start = close_time - size_ms - 1;
+            parts.emit_closed_windows(context, &self.next, first_start, last_start, size_ms)?;
+            context.advance_clock(emitted_clock, Timestamp(close_time));
         }
-        parts.rows.drop_expired_segments(
-            context,
-            untold(context.operator_clocks[parts.emitted_until_clock_index]),
-        );
+
+        let needed_from = self.first_unemitted_start(context);
+        parts.rows.drop_expired_segments(context, needed_from);
         Ok(())
+    }
+
+    /// Returns the earliest start of a window whose final result has not been emitted.
+    fn first_unemitted_start(&self, context: &TaskContext<'_>) -> i64 {
+        let emitted_until = context.operator_clocks[self.parts.emitted_until_clock_index];
+        (emitted_until - self.windows.difference_ms).max(0)
     }
 }

@@ -28,29 +28,33 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for TimeWindowAggregate<K,
             context.report_null_key(record);
             return Ok(());
         };
-        let (parts, size_ms) = (&self.parts, self.windows.size_ms);
-        let closed = context.advance_window_time(parts.stream_time_clock, record.timestamp)
-            - self.windows.grace_ms;
-        let row = parts.encode_key(key);
+
+        let parts = &self.parts;
+        let now = context.advance_window_time(parts.stream_time_clock, record.timestamp);
+        let close_time = now - self.windows.grace_ms;
+        let encoded_key = parts.encode_key(key);
+
         for start in self.windows.window_starts(record.timestamp.0) {
-            if start + size_ms <= closed {
+            let end = start + self.windows.size_ms;
+            if end <= close_time {
                 context.drop_record();
                 context.report_skip(crate::SkipReason::Late);
                 continue;
             }
-            let previous = parts
+
+            let row = parts
                 .rows
-                .get(context, &row, start, ZERO_SEQUENCE_SUFFIX)
-                .map(|row| decode_timestamped(&row))
-                .transpose()?;
+                .get(context, &encoded_key, start, ZERO_SEQUENCE_SUFFIX);
+            let previous = row.map(|row| decode_timestamped(&row)).transpose()?;
             let update = WindowUpdate {
                 start,
-                end: start + size_ms,
+                end,
                 previous,
             };
-            parts.update_window(context, record, key, &row, &self.next, update)?;
+            parts.update_window(context, record, key, &encoded_key, &self.next, update)?;
         }
-        self.close_windows(context, closed)
+
+        self.close_windows(context, close_time)
     }
 
     fn punctuate(
@@ -65,34 +69,34 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for TimeWindowAggregate<K,
 
 impl<K: Key, V: Value, A: Datum> TimeWindowAggregate<K, V, A> {
     /// Removes expired rows. If the emit strategy is `OnWindowClose`, first emits the windows that have closed.
-    fn close_windows(&self, context: &mut TaskContext<'_>, closed: i64) -> ProcessResult {
-        let (parts, size_ms) = (&self.parts, self.windows.size_ms);
+    fn close_windows(&self, context: &mut TaskContext<'_>, close_time: i64) -> ProcessResult {
+        let parts = &self.parts;
         if parts.emit == EmitStrategy::OnWindowUpdate {
             parts.rows.drop_expired_segments(context, i64::MAX);
             return Ok(());
         }
-        let emitted = context.operator_clocks[parts.emitted_until_clock_index];
-        let untold = |emitted: i64| {
-            if emitted < 0 {
-                0
-            } else {
-                (emitted - size_ms).max(0) + 1
-            }
-        };
-        if emitted < closed && closed >= size_ms {
-            parts.emit_closed_windows(
-                context,
-                &self.next,
-                untold(emitted),
-                closed - size_ms,
-                size_ms,
-            )?;
-            context.advance_clock(parts.emitted_until_clock_index, Timestamp(closed));
+
+        let size_ms = self.windows.size_ms;
+        let emitted_clock = parts.emitted_until_clock_index;
+        if context.operator_clocks[emitted_clock] < close_time && close_time >= size_ms {
+            let first_start = self.first_unemitted_start(context);
+            let last_start = close_time - size_ms;
+            parts.emit_closed_windows(context, &self.next, first_start, last_start, size_ms)?;
+            context.advance_clock(emitted_clock, Timestamp(close_time));
         }
-        parts.rows.drop_expired_segments(
-            context,
-            untold(context.operator_clocks[parts.emitted_until_clock_index]),
-        );
+
+        let needed_from = self.first_unemitted_start(context);
+        parts.rows.drop_expired_segments(context, needed_from);
         Ok(())
+    }
+
+    /// Returns the earliest start of a window whose final result has not been emitted.
+    fn first_unemitted_start(&self, context: &TaskContext<'_>) -> i64 {
+        let emitted_until = context.operator_clocks[self.parts.emitted_until_clock_index];
+        if emitted_until < 0 {
+            return 0;
+        }
+
+        (emitted_until - self.windows.size_ms).max(0) + 1
     }
 }
