@@ -36,18 +36,20 @@ impl TransactionShardState {
         end: &EndTxnParams,
         effects: &mut Effects<TransactionShardState>,
     ) {
+        let entry = self.entries.get(&end.id);
+        let bumps_epoch = end.client_version >= 2;
+
         // The markers of the previous transaction are still being written, and the producer is already ending a new,
         // empty transaction. Make the request wait until the previous transaction completes.
-        if end.client_version >= 2
-            && self
-                .entries
-                .get(&end.id)
-                .is_some_and(|entry| entry.is_starting_before_markers(end.producer))
+        if bumps_epoch
+            && let Some(entry) = entry
+            && entry.is_starting_before_markers(end.producer)
         {
             return self.park_request(now, ticket, &end.id, Request::End(end.clone()), effects);
         }
-        let checked = match self.entries.get(&end.id) {
-            Some(entry) if end.client_version >= 2 => {
+
+        let checked = match entry {
+            Some(entry) if bumps_epoch => {
                 check_end_with_epoch_bump(entry, end.producer, end.outcome)
             }
             Some(entry) => check_end_without_epoch_bump(entry, end.producer, end.outcome),
@@ -56,6 +58,7 @@ impl TransactionShardState {
                 "unknown transactional ID",
             )),
         };
+
         let reply = checked.map(|validation| match validation {
             EndTxnValidation::EndsTransaction => self.prepare_end(now, end, effects),
             EndTxnValidation::Retry => self.respond_to_retry(end, effects),
@@ -71,6 +74,7 @@ impl TransactionShardState {
     ) -> TxnReply {
         let mut entry = self.entries[&end.id].clone();
         entry.client_version = end.client_version;
+
         if entry.bumps_epoch_on_end() {
             if entry.is_epoch_exhausted() {
                 let Some(spare) = end.new_producer_id else {
@@ -80,6 +84,7 @@ impl TransactionShardState {
             }
             bump_epoch(&mut entry);
         }
+
         let producer = entry.next_producer();
         self.start_end_txn(now, &end.id, entry, end.outcome, effects);
         TxnReply::Producer(producer)
@@ -93,18 +98,24 @@ impl TransactionShardState {
         effects: &mut Effects<TransactionShardState>,
     ) -> TxnReply {
         let entry = &self.entries[&end.id];
-        if entry.producer.1 < ProducerEpoch(i16::MAX) || entry.next_id != ProducerId::NONE {
+        let (producer_id, epoch) = entry.producer;
+        let needs_new_id = epoch == ProducerEpoch(i16::MAX) && entry.next_id == ProducerId::NONE;
+        if !needs_new_id {
             return TxnReply::Producer(entry.next_producer());
         }
+
         let Some(spare) = end.new_producer_id else {
             return TxnReply::NeedsProducerId;
         };
+
         let mut entry = entry.clone();
         if entry.state.is_prepared() {
             entry.next_id = spare;
         } else {
-            (entry.previous_id, entry.producer) = (entry.producer.0, (spare, ProducerEpoch(0)));
+            entry.previous_id = producer_id;
+            entry.producer = (spare, ProducerEpoch(0));
         }
+
         let producer = entry.next_producer();
         self.store_entry(&end.id, entry, effects);
         TxnReply::Producer(producer)
@@ -139,6 +150,7 @@ impl TransactionShardState {
             entry.started_at = now.wall;
             entry.partitions.clear();
         }
+
         entry.updated_at = now.wall;
         entry.state = match outcome {
             TransactionOutcome::Commit => State::PrepareCommit,
@@ -146,11 +158,13 @@ impl TransactionShardState {
         };
         entry.pending_markers = entry.partitions.clone();
         entry.retry_markers_at = None;
+
         let markers = entry
             .pending_markers(id)
             .filter(|markers| !markers.partitions.is_empty());
         self.store_entry(id, entry, effects);
         self.counters.record_outcome(outcome);
+
         match markers {
             Some(markers) => effects.after_commit(markers),
             None => self.complete_transaction(now, id, effects),
@@ -168,26 +182,29 @@ impl TransactionShardState {
         failed: &Partitions,
         effects: &mut Effects<TransactionShardState>,
     ) {
-        let is_same_txn = |entry: &&mut TransactionMetadata| {
-            entry.state.is_prepared() && entry.producer == transaction
-        };
-        let Some(entry) = self.entries.get_mut(id).filter(is_same_txn) else {
+        let Some(entry) = self.entries.get_mut(id) else {
             return;
         };
+        let is_same_txn = entry.state.is_prepared() && entry.producer == transaction;
+        if !is_same_txn {
+            return;
+        }
+
         for (topic, partitions) in written {
-            if let Some(untold) = entry.pending_markers.get_mut(topic) {
-                untold.retain(|partition| !partitions.contains(partition));
+            if let Some(pending) = entry.pending_markers.get_mut(topic) {
+                pending.retain(|partition| !partitions.contains(partition));
             }
         }
         entry
             .pending_markers
             .retain(|_, partitions| !partitions.is_empty());
+
         if entry.pending_markers.is_empty() {
             self.complete_transaction(now, id, effects);
         } else if !failed.is_empty() {
-            let at = now.monotonic.plus_millis(MARKER_RETRY_BACKOFF_MS);
-            entry.retry_markers_at = Some(at);
-            effects.schedule_timer(crate::Timer::Id(TransactionalId::clone(id)), at);
+            let retry_at = now.monotonic.plus_millis(MARKER_RETRY_BACKOFF_MS);
+            entry.retry_markers_at = Some(retry_at);
+            effects.schedule_timer(crate::Timer::Id(TransactionalId::clone(id)), retry_at);
         }
     }
 
@@ -203,11 +220,16 @@ impl TransactionShardState {
             State::PrepareCommit => State::CompleteCommit,
             _ => State::CompleteAbort,
         };
-        (entry.previous_id, entry.producer) = (entry.producer.0, entry.next_producer());
+
+        let (producer_id, _) = entry.producer;
+        entry.previous_id = producer_id;
+        entry.producer = entry.next_producer();
         entry.next_id = ProducerId::NONE;
+
         entry.partitions.clear();
         entry.retry_markers_at = None;
         entry.updated_at = now.wall;
+
         self.store_entry(id, entry, effects);
         self.process_waiting_requests(now, id, effects);
     }
@@ -249,14 +271,18 @@ fn check_end_with_epoch_bump(
     producer: ProducerIdAndEpoch,
     outcome: TransactionOutcome,
 ) -> Result<EndTxnValidation, ApiError> {
-    let ((id, epoch), (known_id, known_epoch)) = (producer, entry.producer);
-    let got_another = known_id != id && entry.previous_id == id && known_epoch == ProducerEpoch(0);
-    if known_id != id && !got_another {
+    let (id, epoch) = producer;
+    let (current_id, current_epoch) = entry.producer;
+
+    let id_was_rotated =
+        current_id != id && entry.previous_id == id && current_epoch == ProducerEpoch(0);
+    if current_id != id && !id_was_rotated {
         let reason = format!("producer {id} is not assigned to this transactional ID");
         return Err(ApiError::new(ErrorCode::InvalidProducerIdMapping, reason));
     }
-    let is_current = known_id == id && known_epoch == epoch;
-    let is_repeated = epoch == entry.last_epoch && (known_id == id || got_another);
+
+    let is_current = producer == entry.producer;
+    let is_retry = epoch == entry.last_epoch;
     match entry.state {
         State::Ongoing if is_current => Ok(EndTxnValidation::EndsTransaction),
         // Aborting a transaction that never started is allowed. Clients do so to bump the epoch, which fences their own
@@ -267,7 +293,7 @@ fn check_end_with_epoch_bump(
                 TransactionOutcome::Commit => Err(invalid_state(entry, outcome)),
             }
         }
-        _ if !is_repeated => Err(producer_fenced_error(entry, producer)),
+        _ if !is_retry => Err(producer_fenced_error(entry, producer)),
         state => match state.outcome() {
             Some(ended) if ended == outcome => Ok(EndTxnValidation::Retry),
             // The transaction timed out and was aborted before the commit arrived. Return PRODUCER_FENCED rather than a
@@ -284,16 +310,17 @@ fn check_end_without_epoch_bump(
     producer: ProducerIdAndEpoch,
     outcome: TransactionOutcome,
 ) -> Result<EndTxnValidation, ApiError> {
-    if entry.producer.0 != producer.0 {
-        let reason = format!(
-            "producer {} is not assigned to this transactional ID",
-            producer.0
-        );
+    let (id, epoch) = producer;
+    let (current_id, current_epoch) = entry.producer;
+
+    if id != current_id {
+        let reason = format!("producer {id} is not assigned to this transactional ID");
         return Err(ApiError::new(ErrorCode::InvalidProducerIdMapping, reason));
     }
-    if entry.producer.1 != producer.1 {
+    if epoch != current_epoch {
         return Err(producer_fenced_error(entry, producer));
     }
+
     match entry.state {
         State::Ongoing => Ok(EndTxnValidation::EndsTransaction),
         state if state.outcome() == Some(outcome) => Ok(EndTxnValidation::Retry),

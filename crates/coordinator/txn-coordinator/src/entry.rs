@@ -137,17 +137,18 @@ impl TransactionMetadata {
     /// Restores an entry from a log record. Returns `None` if the state is unknown.
     pub(crate) fn from_record(value: &TransactionLogValue<'_>) -> Option<TransactionMetadata> {
         let state = State::from_code(value.transaction_status)?;
-        let partitions: Partitions = value
-            .transaction_partitions
-            .iter()
-            .flatten()
-            .map(|topic| {
-                (
-                    (&*topic.topic).into(),
-                    topic.partition_ids.iter().copied().collect(),
-                )
-            })
-            .collect();
+
+        let mut partitions = Partitions::new();
+        for topic in value.transaction_partitions.iter().flatten() {
+            let partition_ids = topic.partition_ids.iter().copied().collect();
+            partitions.insert((&*topic.topic).into(), partition_ids);
+        }
+        let pending_markers = if state.is_prepared() {
+            partitions.clone()
+        } else {
+            Partitions::new()
+        };
+
         let mut entry = TransactionMetadata {
             producer: (
                 ProducerId(value.producer_id),
@@ -158,11 +159,7 @@ impl TransactionMetadata {
             state,
             started_at: Timestamp(value.transaction_start_timestamp_ms),
             client_version: value.client_transaction_version,
-            pending_markers: if state.is_prepared() {
-                partitions.clone()
-            } else {
-                Partitions::new()
-            },
+            pending_markers,
             partitions,
             ..TransactionMetadata::new(
                 ProducerId(value.producer_id),
@@ -177,11 +174,17 @@ impl TransactionMetadata {
     /// Returns the epoch that the producer had during its last transaction, if ending that transaction bumped the
     /// epoch. Returns `NONE` otherwise. The result is derived only from persisted fields.
     fn epoch_before_end(&self) -> ProducerEpoch {
+        if self.state.outcome().is_none() || !self.bumps_epoch_on_end() {
+            return ProducerEpoch::NONE;
+        }
+
         let (id, epoch) = self.producer;
-        match self.state.outcome() {
-            Some(_) if self.bumps_epoch_on_end() && epoch.0 > 0 => ProducerEpoch(epoch.0 - 1),
-            Some(_) if self.bumps_epoch_on_end() && id != self.previous_id => MAX_USABLE_EPOCH,
-            _ => ProducerEpoch::NONE,
+        if epoch.0 > 0 {
+            ProducerEpoch(epoch.0 - 1)
+        } else if id != self.previous_id {
+            MAX_USABLE_EPOCH
+        } else {
+            ProducerEpoch::NONE
         }
     }
 
@@ -196,12 +199,19 @@ impl TransactionMetadata {
                 partition_ids: partitions.iter().copied().collect(),
                 ..PartitionsSchema::default()
             });
+        let transaction_partitions = if self.state == State::Empty {
+            None
+        } else {
+            Some(partitions.collect())
+        };
+
+        let (producer_id, producer_epoch) = self.producer;
         let untagged = TransactionLogValue {
-            producer_id: self.producer.0.0,
-            producer_epoch: self.producer.1.0,
+            producer_id: producer_id.0,
+            producer_epoch: producer_epoch.0,
             transaction_timeout_ms: self.timeout_ms,
             transaction_status: self.state.code(),
-            transaction_partitions: (self.state != State::Empty).then(|| partitions.collect()),
+            transaction_partitions,
             transaction_last_update_timestamp_ms: self.updated_at.0,
             transaction_start_timestamp_ms: self.started_at.0,
             ..TransactionLogValue::default()
@@ -209,6 +219,7 @@ impl TransactionMetadata {
         if version == 0 {
             return untagged;
         }
+
         TransactionLogValue {
             previous_producer_id: self.previous_id.0,
             next_producer_id: self.next_id.0,
@@ -252,7 +263,11 @@ impl TransactionMetadata {
 
     /// Returns the markers that remain to be written.
     pub(crate) fn pending_markers(&self, id: &TransactionalId) -> Option<TxnMarkerWrite> {
-        let outcome = self.state.outcome().filter(|_| self.state.is_prepared())?;
+        if !self.state.is_prepared() {
+            return None;
+        }
+
+        let outcome = self.state.outcome()?;
         Some(TxnMarkerWrite {
             id: TransactionalId::clone(id),
             transaction: self.producer,

@@ -36,34 +36,27 @@ impl TransactionShardState {
                 "transaction.timeout.ms is {}, but this broker allows 1 to {} (transaction.max.timeout.ms)",
                 init.timeout_ms, self.settings.timeout_ms_max
             );
-            effects.reply(
-                ticket,
-                Err(ApiError::new(ErrorCode::InvalidTransactionTimeout, reason)),
-            );
-            return;
+            let error = ApiError::new(ErrorCode::InvalidTransactionTimeout, reason);
+            return effects.reply(ticket, Err(error));
         }
+
         let Some(entry) = self.entries.get(&init.id) else {
-            let reply = match init.new_producer_id {
-                Some(spare) => {
-                    let entry = TransactionMetadata::new(spare, init.timeout_ms, now.wall);
-                    TxnReply::Producer(self.store_entry(&init.id, entry, effects))
-                }
-                None => TxnReply::NeedsProducerId,
-            };
-            effects.reply(ticket, Ok(reply));
-            return;
+            let reply = self.create_producer(now, &init, effects);
+            return effects.reply(ticket, Ok(reply));
         };
-        if init
-            .current_producer
-            .is_some_and(|known| entry.is_starting_before_markers(known))
+
+        if let Some(producer) = init.current_producer
+            && entry.is_starting_before_markers(producer)
         {
             let id = TransactionalId::clone(&init.id);
             return self.park_request(now, ticket, &id, Request::Init(init), effects);
         }
-        let next = match choose_producer_id_action(entry, init.current_producer) {
-            Ok(next) => next,
+
+        let action = match choose_producer_id_action(entry, init.current_producer) {
+            Ok(action) => action,
             Err(error) => return effects.reply(ticket, Err(error)),
         };
+
         match entry.state {
             State::Ongoing => {
                 let id = TransactionalId::clone(&init.id);
@@ -75,21 +68,38 @@ impl TransactionShardState {
                 self.park_request(now, ticket, &id, Request::Init(init), effects);
             }
             State::Empty | State::CompleteCommit | State::CompleteAbort => {
-                let reply = self.renew_producer(now, &init, &next, effects);
+                let reply = self.renew_producer(now, &init, &action, effects);
                 effects.reply(ticket, Ok(reply));
             }
         }
     }
 
+    /// Creates the entry of an unknown transactional ID.
+    fn create_producer(
+        &mut self,
+        now: CurrentTime,
+        init: &InitProducerIdParams,
+        effects: &mut Effects<TransactionShardState>,
+    ) -> TxnReply {
+        let Some(producer_id) = init.new_producer_id else {
+            return TxnReply::NeedsProducerId;
+        };
+
+        let entry = TransactionMetadata::new(producer_id, init.timeout_ms, now.wall);
+        TxnReply::Producer(self.store_entry(&init.id, entry, effects))
+    }
+
+    /// Resets the entry of a transactional ID that has no transaction in progress.
     fn renew_producer(
         &mut self,
         now: CurrentTime,
         init: &InitProducerIdParams,
-        next: &ProducerIdAction,
+        action: &ProducerIdAction,
         effects: &mut Effects<TransactionShardState>,
     ) -> TxnReply {
         let entry = &self.entries[&init.id];
         let (id, epoch) = entry.producer;
+
         // The previous epoch is kept only to recognize a retry of this request. If the client sent no producer ID and
         // epoch, a retry cannot be recognized, so do not keep it.
         let last_epoch = if init.current_producer.is_some() {
@@ -97,12 +107,13 @@ impl TransactionShardState {
         } else {
             ProducerEpoch::NONE
         };
-        let (producer, last_epoch) = match (next, init.new_producer_id) {
+        let (producer, last_epoch) = match (action, init.new_producer_id) {
             (ProducerIdAction::KeepCurrent, _) => (entry.producer, entry.last_epoch),
             (ProducerIdAction::Epoch, _) => ((id, ProducerEpoch(epoch.0 + 1)), last_epoch),
             (ProducerIdAction::Id, Some(spare)) => ((spare, ProducerEpoch(0)), last_epoch),
             (ProducerIdAction::Id, None) => return TxnReply::NeedsProducerId,
         };
+
         let entry = TransactionMetadata {
             producer,
             last_epoch,
@@ -123,7 +134,7 @@ impl TransactionShardState {
 /// Returns PRODUCER_FENCED if another producer has replaced that client.
 fn choose_producer_id_action(
     entry: &TransactionMetadata,
-    known: Option<ProducerIdAndEpoch>,
+    client_producer: Option<ProducerIdAndEpoch>,
 ) -> Result<ProducerIdAction, ApiError> {
     let (id, epoch) = entry.producer;
     let action = if entry.is_epoch_exhausted() {
@@ -131,19 +142,23 @@ fn choose_producer_id_action(
     } else {
         ProducerIdAction::Epoch
     };
-    let Some((known_id, known_epoch)) = known else {
+
+    let Some((client_id, client_epoch)) = client_producer else {
         return Ok(action);
     };
-    let id_was_rotated = known_id == entry.previous_id && is_epoch_exhausted(known_epoch);
-    if known_id == id && known_epoch == epoch {
-        Ok(action)
-    } else if (known_id == id || id_was_rotated) && known_epoch == entry.last_epoch {
-        Ok(ProducerIdAction::KeepCurrent)
-    } else {
-        let reason = format!(
-            "producer {known_id} with epoch {known_epoch} was fenced by producer {id} with epoch {epoch}: another \
-             producer started with the same transactional ID"
-        );
-        Err(ApiError::new(ErrorCode::ProducerFenced, reason))
+    if client_id == id && client_epoch == epoch {
+        return Ok(action);
     }
+
+    let id_was_rotated = client_id == entry.previous_id && is_epoch_exhausted(client_epoch);
+    let is_retry = (client_id == id || id_was_rotated) && client_epoch == entry.last_epoch;
+    if is_retry {
+        return Ok(ProducerIdAction::KeepCurrent);
+    }
+
+    let reason = format!(
+        "producer {client_id} with epoch {client_epoch} was fenced by producer {id} with epoch {epoch}: another \
+         producer started with the same transactional ID"
+    );
+    Err(ApiError::new(ErrorCode::ProducerFenced, reason))
 }

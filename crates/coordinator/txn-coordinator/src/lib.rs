@@ -223,18 +223,19 @@ impl TransactionShardState {
             assert_valid_change(id, previous, &entry);
         }
 
-        let producer = entry.producer;
         // Use record version 1 for a transaction that uses the KIP-890 protocol, even if `transaction.version` has
         // since been downgraded. Record version 0 cannot store the next producer ID, and cannot indicate that the epoch
         // was bumped.
-        let version = i16::from(
-            self.version >= 1 || entry.bumps_epoch_on_end() || entry.next_id != ProducerId::NONE,
-        );
+        let needs_tagged_fields =
+            self.version >= 1 || entry.bumps_epoch_on_end() || entry.next_id != ProducerId::NONE;
+        let version = i16::from(needs_tagged_fields);
         let record = Record {
             id: TransactionalId::clone(id),
             value: Some(entry.to_record(version)),
             version,
         };
+
+        let producer = entry.producer;
         self.entries.insert(TransactionalId::clone(id), entry);
         effects.append_applied(record);
         producer
@@ -250,18 +251,20 @@ impl TransactionShardState {
         let Some(entry) = self.entries.get_mut(id) else {
             return;
         };
+
         // Cap the start time at the current time. It can be in the future if the clock was set back or if the previous
         // coordinator's clock was ahead.
         entry.started_at = entry.started_at.min(now.wall);
-        if let Some(at) = entry.times_out_at() {
-            let left = at.millis_since(now.wall).max(0);
-            effects.schedule_timer(
-                Timer::Id(TransactionalId::clone(id)),
-                now.monotonic.plus_millis(left),
-            );
+
+        if let Some(times_out_at) = entry.times_out_at() {
+            let remaining_ms = times_out_at.millis_since(now.wall).max(0);
+            let deadline = now.monotonic.plus_millis(remaining_ms);
+            effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), deadline);
         }
     }
 
+    /// Handles the timer of a transactional ID: expires waiting requests, aborts a transaction that has timed out, and
+    /// retries failed marker writes.
     fn process_deadlines(
         &mut self,
         now: CurrentTime,
@@ -272,37 +275,40 @@ impl TransactionShardState {
         let Some(entry) = self.entries.get_mut(id) else {
             return;
         };
-        if entry.times_out_at().is_some_and(|at| at <= now.wall) {
+
+        if let Some(times_out_at) = entry.times_out_at()
+            && times_out_at <= now.wall
+        {
             self.counters.timeouts += 1;
             if self.timed_out.len() < MAX_UNREPORTED_TIMEOUTS {
-                let (producer, timeout_ms) = (entry.producer, entry.timeout_ms);
                 self.timed_out.push(TimedOutTransaction {
                     id: Arc::clone(id),
-                    producer,
-                    timeout_ms,
+                    producer: entry.producer,
+                    timeout_ms: entry.timeout_ms,
                 });
             }
             self.fence_producer(now, id, effects);
             return;
         }
-        if entry.retry_markers_at.is_some_and(|at| at <= now.monotonic) {
+
+        if let Some(retry_at) = entry.retry_markers_at
+            && retry_at <= now.monotonic
+        {
             entry.retry_markers_at = None;
-            entry
-                .pending_markers(id)
-                .into_iter()
-                .for_each(|markers| effects.after_commit(markers));
+            if let Some(markers) = entry.pending_markers(id) {
+                effects.after_commit(markers);
+            }
         }
+
         // Each transactional ID has a timer only for its earliest deadline. That timer has just fired, so schedule the
         // next one.
-        let again = entry
+        let request_deadlines = entry
             .waiting_requests
             .iter()
-            .map(|waiting| waiting.deadline)
-            .chain(entry.retry_markers_at)
-            .min();
-        again
-            .into_iter()
-            .for_each(|at| effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), at));
+            .map(|waiting| waiting.deadline);
+        if let Some(deadline) = request_deadlines.chain(entry.retry_markers_at).min() {
+            effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), deadline);
+        }
         self.schedule_timeout(now, id, effects);
     }
 }
@@ -314,18 +320,19 @@ impl StateMachine for TransactionShardState {
     type PostCommitAction = TxnMarkerWrite;
 
     fn apply(&mut self, record: &Record, _: RecordOrigin) {
-        match &record.value {
-            // If the record holds an unrecognized transaction state, it cannot be used, and the transactional ID is
-            // treated as new.
-            Some(value) => match TransactionMetadata::from_record(value) {
-                Some(entry) => drop(
-                    self.entries
-                        .insert(TransactionalId::clone(&record.id), entry),
-                ),
-                None => drop(self.entries.remove(&record.id)),
-            },
-            None => drop(self.entries.remove(&record.id)),
-        }
+        // If the record holds an unrecognized transaction state, it cannot be used, and the transactional ID is
+        // treated as new.
+        let entry = record
+            .value
+            .as_ref()
+            .and_then(TransactionMetadata::from_record);
+
+        match entry {
+            Some(entry) => self
+                .entries
+                .insert(TransactionalId::clone(&record.id), entry),
+            None => self.entries.remove(&record.id),
+        };
     }
 
     /// Does nothing. Records in this log are never transactional.
@@ -343,6 +350,7 @@ impl StateMachine for TransactionShardState {
                 None => {}
             }
         }
+
         self.schedule_id_expiration_check(now, effects);
     }
 

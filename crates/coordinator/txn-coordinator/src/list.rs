@@ -19,12 +19,18 @@ pub struct ListTransactionsFilter {
 
 impl ListTransactionsFilter {
     fn matches(&self, now: CurrentTime, entry: &TransactionMetadata) -> bool {
-        let is_long = |ms| {
-            entry.started_at != Timestamp::NONE && now.wall.millis_since(entry.started_at) > ms
+        let (producer_id, _) = entry.producer;
+        let matches_state = self.states.is_empty() || self.states.contains(&entry.state);
+        let matches_producer = self.producers.is_empty() || self.producers.contains(&producer_id);
+        if !matches_state || !matches_producer {
+            return false;
+        }
+
+        let Some(min_duration_ms) = self.min_duration_ms else {
+            return true;
         };
-        (self.states.is_empty() || self.states.contains(&entry.state))
-            && (self.producers.is_empty() || self.producers.contains(&entry.producer.0))
-            && self.min_duration_ms.is_none_or(is_long)
+        entry.started_at != Timestamp::NONE
+            && now.wall.millis_since(entry.started_at) > min_duration_ms
     }
 }
 
@@ -48,13 +54,15 @@ impl TransactionShardState {
         filter: &ListTransactionsFilter,
         effects: &mut Effects<TransactionShardState>,
     ) {
-        let admitted = self
-            .entries
-            .iter()
-            .filter(|(_, entry)| filter.matches(now, entry));
-        let listed =
-            admitted.map(|(id, entry)| (TransactionalId::clone(id), entry.producer.0, entry.state));
-        effects.reply(ticket, Ok(TxnReply::Listed(listed.collect())));
+        let mut listed = Vec::new();
+        for (id, entry) in &self.entries {
+            if filter.matches(now, entry) {
+                let (producer_id, _) = entry.producer;
+                listed.push((TransactionalId::clone(id), producer_id, entry.state));
+            }
+        }
+
+        effects.reply(ticket, Ok(TxnReply::Listed(listed)));
     }
 
     /// Deletes transactional IDs that have been idle for `transactional.id.expiration.ms`.
@@ -63,13 +71,14 @@ impl TransactionShardState {
         now: CurrentTime,
         effects: &mut Effects<TransactionShardState>,
     ) {
-        let is_idle = |entry: &TransactionMetadata| {
-            !matches!(
-                entry.state,
-                State::Ongoing | State::PrepareCommit | State::PrepareAbort
-            ) && now.wall.millis_since(entry.updated_at) >= self.settings.expiration_ms
-        };
-        for (id, _) in self.entries.iter().filter(|(_, entry)| is_idle(entry)) {
+        for (id, entry) in &self.entries {
+            let has_transaction = entry.state == State::Ongoing || entry.state.is_prepared();
+            if has_transaction
+                || now.wall.millis_since(entry.updated_at) < self.settings.expiration_ms
+            {
+                continue;
+            }
+
             effects.append(Record {
                 id: TransactionalId::clone(id),
                 value: None,
@@ -77,6 +86,7 @@ impl TransactionShardState {
             });
             effects.allow_batch_split();
         }
+
         self.schedule_id_expiration_check(now, effects);
     }
 

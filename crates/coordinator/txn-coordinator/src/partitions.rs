@@ -28,56 +28,40 @@ impl TransactionShardState {
         add: AddPartitionsParams,
         effects: &mut Effects<TransactionShardState>,
     ) {
-        if self
-            .entries
-            .get(&add.id)
-            .is_some_and(|entry| entry.is_starting_before_markers(add.producer))
+        if let Some(entry) = self.entries.get(&add.id)
+            && entry.is_starting_before_markers(add.producer)
         {
             let id = TransactionalId::clone(&add.id);
             return self.park_request(now, ticket, &id, Request::Add(add), effects);
         }
+
         let entry = match self.validated_entry(&add.id, add.producer) {
-            Err(error)
-                if add.is_from_partition_leader()
-                    && self.is_stale_coordinator(&add.id, add.producer) =>
-            {
-                let reason = format!(
-                    "another coordinator has newer state for this transactional ID: {}",
-                    error.message
-                );
-                return effects.reply(
-                    ticket,
-                    Err(ApiError::new(ErrorCode::NotCoordinator, reason)),
-                );
-            }
             Ok(entry) => entry,
-            Err(error) => return effects.reply(ticket, Err(error)),
+            Err(error) => return effects.reply(ticket, Err(self.rejection_for(&add, error))),
         };
-        let is_open = entry.state == State::Ongoing;
-        let has = |(topic, partition): &(Box<str>, i32)| {
-            is_open && entry.contains_partition(topic, *partition)
-        };
-        let known: Vec<bool> = add.partitions.iter().map(has).collect();
-        let codes = if add.verify_only {
-            // For a partition that is not in the transaction, return TRANSACTION_ABORTABLE, which makes the client
-            // abort the transaction and start a new one.
-            let code = |known: &bool| {
-                if *known {
-                    ErrorCode::None
-                } else {
-                    ErrorCode::TransactionAbortable
-                }
-            };
-            known.iter().map(code).collect()
-        } else {
-            if known.contains(&false) {
-                let entry = with_partitions(entry.clone(), now, &add);
-                self.store_entry(&add.id, entry, effects);
-                self.schedule_timeout(now, &add.id, effects);
-            }
-            vec![ErrorCode::None; add.partitions.len()]
-        };
+
+        let mut codes = verify_partitions(entry, &add.partitions);
+        let has_new_partitions = codes.iter().any(|code| *code != ErrorCode::None);
+        if has_new_partitions && !add.verify_only {
+            let entry = with_partitions(entry.clone(), now, &add);
+            self.store_entry(&add.id, entry, effects);
+            self.schedule_timeout(now, &add.id, effects);
+            codes.fill(ErrorCode::None);
+        }
+
         effects.reply(ticket, Ok(TxnReply::Partitions(codes)));
+    }
+
+    /// Returns the error for a request whose producer failed validation with `error`.
+    fn rejection_for(&self, add: &AddPartitionsParams, error: ApiError) -> ApiError {
+        if add.is_from_partition_leader() && self.is_stale_coordinator(&add.id, add.producer) {
+            let reason = format!(
+                "another coordinator has newer state for this transactional ID: {}",
+                error.message
+            );
+            return ApiError::new(ErrorCode::NotCoordinator, reason);
+        }
+        error
     }
 
     /// Returns whether the given producer epoch is higher than any that this coordinator has issued. Only a newer
@@ -86,8 +70,12 @@ impl TransactionShardState {
     /// Kafka lacks this check, and needlessly fences the producer if a partition leader sends the request to the old
     /// coordinator.
     fn is_stale_coordinator(&self, id: &str, (producer_id, epoch): ProducerIdAndEpoch) -> bool {
-        let known = self.entries.get(id).map(TransactionMetadata::next_producer);
-        known.is_some_and(|(known_id, newest)| known_id == producer_id && epoch > newest)
+        let Some(entry) = self.entries.get(id) else {
+            return false;
+        };
+
+        let (issued_id, issued_epoch) = entry.next_producer();
+        issued_id == producer_id && epoch > issued_epoch
     }
 
     /// Returns the entry of a transactional ID after validating the requesting producer.
@@ -101,27 +89,50 @@ impl TransactionShardState {
         id: &str,
         (producer_id, epoch): ProducerIdAndEpoch,
     ) -> Result<&TransactionMetadata, ApiError> {
-        let entry = self
-            .entries
-            .get(id)
-            .filter(|entry| entry.producer.0 == producer_id);
-        let Some(entry) = entry else {
+        let unassigned = || {
             let reason = format!("producer {producer_id} is not assigned to this transactional ID");
-            return Err(ApiError::new(ErrorCode::InvalidProducerIdMapping, reason));
+            ApiError::new(ErrorCode::InvalidProducerIdMapping, reason)
         };
+
+        let entry = self.entries.get(id).ok_or_else(unassigned)?;
+        let (current_id, current_epoch) = entry.producer;
+        if current_id != producer_id {
+            return Err(unassigned());
+        }
+
         // While a transaction is ending, reject the request even if its epoch matches. The current epoch may be the
         // maximum epoch, which is reserved for fencing and must never be used to write.
-        if entry.producer.1 != epoch || entry.state.is_prepared() {
+        if current_epoch != epoch || entry.state.is_prepared() {
             let reason = format!(
-                "the current epoch of producer {producer_id} is {}, not {epoch}",
-                entry.producer.1
+                "the current epoch of producer {producer_id} is {current_epoch}, not {epoch}"
             );
             return Err(ApiError::new(ErrorCode::ProducerFenced, reason));
         }
+
         Ok(entry)
     }
 }
 
+/// Returns an error code for each partition, which is NONE if the partition is part of the open transaction.
+fn verify_partitions(
+    entry: &TransactionMetadata,
+    partitions: &[(Box<str>, i32)],
+) -> Vec<ErrorCode> {
+    let is_open = entry.state == State::Ongoing;
+
+    let mut codes = Vec::with_capacity(partitions.len());
+    for (topic, partition) in partitions {
+        if is_open && entry.contains_partition(topic, *partition) {
+            codes.push(ErrorCode::None);
+        } else {
+            // This error makes the client abort the transaction and start a new one.
+            codes.push(ErrorCode::TransactionAbortable);
+        }
+    }
+    codes
+}
+
+/// Adds the request's partitions to the transaction, and starts it if it is not open yet.
 fn with_partitions(
     mut entry: TransactionMetadata,
     now: CurrentTime,
@@ -131,6 +142,7 @@ fn with_partitions(
         entry.started_at = now.wall;
         entry.partitions.clear();
     }
+
     for (topic, partition) in &add.partitions {
         entry
             .partitions
@@ -138,6 +150,7 @@ fn with_partitions(
             .or_default()
             .insert(*partition);
     }
+
     entry.state = State::Ongoing;
     entry.updated_at = now.wall;
     entry.client_version = add.client_version;

@@ -50,10 +50,9 @@ impl Record {
         if reader.i16()? != KEY_VERSION {
             return Ok(None);
         }
-        let id = TransactionLogKey::decode(&mut reader, KEY_VERSION)?
-            .transactional_id
-            .as_ref()
-            .into();
+        let key = TransactionLogKey::decode(&mut reader, KEY_VERSION)?;
+        let id = key.transactional_id.as_ref().into();
+
         let Some(value) = value else {
             return Ok(Some(Record {
                 id,
@@ -61,6 +60,7 @@ impl Record {
                 version: 0,
             }));
         };
+
         let mut reader = Reader::new(value);
         let version = reader.i16()?;
         let value = TransactionLogValue::decode(&mut reader, version)?.into_owned();

@@ -40,18 +40,20 @@ impl TransactionShardState {
         request: Request,
         effects: &mut Effects<TransactionShardState>,
     ) {
-        match self.entries.get_mut(id) {
-            Some(entry) if entry.waiting_requests.len() < MAX_WAITING_REQUESTS => {
-                let deadline = now.monotonic.plus_millis(WAIT_MS_MAX);
-                entry.waiting_requests.push(WaitingTxnRequest {
-                    request_id,
-                    deadline,
-                    request,
-                });
-                effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), deadline);
-            }
-            _ => effects.reply(request_id, concurrent_txn_error()),
+        let Some(entry) = self.entries.get_mut(id) else {
+            return effects.reply(request_id, concurrent_txn_error());
+        };
+        if entry.waiting_requests.len() >= MAX_WAITING_REQUESTS {
+            return effects.reply(request_id, concurrent_txn_error());
         }
+
+        let deadline = now.monotonic.plus_millis(WAIT_MS_MAX);
+        entry.waiting_requests.push(WaitingTxnRequest {
+            request_id,
+            deadline,
+            request,
+        });
+        effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), deadline);
     }
 
     /// Processes the requests that waited for the transaction to complete, in arrival order.
@@ -61,18 +63,13 @@ impl TransactionShardState {
         id: &TransactionalId,
         effects: &mut Effects<TransactionShardState>,
     ) {
-        let waiting = self
-            .entries
-            .get_mut(id)
-            .map(|entry| std::mem::take(&mut entry.waiting_requests))
-            .unwrap_or_default();
-        for WaitingTxnRequest {
-            request_id,
-            request,
-            ..
-        } in waiting
-        {
-            match request {
+        let Some(entry) = self.entries.get_mut(id) else {
+            return;
+        };
+
+        for waiting in std::mem::take(&mut entry.waiting_requests) {
+            let request_id = waiting.request_id;
+            match waiting.request {
                 Request::Init(init) => self.init_producer_id(now, request_id, init, effects),
                 Request::Add(add) => self.add_partitions(now, request_id, add, effects),
                 Request::End(end) => self.end_txn(now, request_id, &end, effects),
@@ -90,11 +87,12 @@ impl TransactionShardState {
         let Some(entry) = self.entries.get_mut(id) else {
             return;
         };
-        for late in entry
+
+        let expired = entry
             .waiting_requests
-            .extract_if(.., |waiting| waiting.deadline <= now.monotonic)
-        {
-            effects.reply(late.request_id, concurrent_txn_error());
+            .extract_if(.., |waiting| waiting.deadline <= now.monotonic);
+        for waiting in expired {
+            effects.reply(waiting.request_id, concurrent_txn_error());
         }
     }
 }
