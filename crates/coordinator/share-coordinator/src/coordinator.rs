@@ -23,6 +23,7 @@ use protocol::custom_tagged_fields::CONFIRMED_LEADER_EPOCH_TAG;
 use protocol::messages::share_snapshot_value::ShareSnapshotValue;
 use protocol::messages::share_update_value::ShareUpdateValue;
 use record::{batch_from_snapshot, batch_from_update, batch_to_snapshot, batch_to_update};
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ApiError, ErrorCode, Uuid};
 
@@ -200,13 +201,12 @@ impl ShareStates {
         if deleted.is_empty() {
             return;
         }
-        for key in self
-            .states
-            .keys()
-            .filter(|key| deleted.contains(&key.topic))
-        {
-            effects.append(Record::Snapshot(key.clone(), None));
-            effects.allow_batch_split();
+
+        for key in self.states.keys() {
+            if deleted.contains(&key.topic) {
+                effects.append(Record::Snapshot(key.clone(), None));
+                effects.allow_batch_split();
+            }
         }
     }
 
@@ -226,12 +226,12 @@ impl ShareStates {
         &self,
         key: &SharePartitionKey,
         leader_epoch: i32,
-        unknown: &'static str,
+        uninitialized_message: &'static str,
     ) -> Result<&SharePartitionState, ApiError> {
         let state = self
             .states
             .get(key)
-            .ok_or_else(|| invalid_request_error(unknown))?;
+            .ok_or_else(|| invalid_request_error(uninitialized_message))?;
         if leader_epoch < state.highest_leader_epoch {
             let reason = "The leader epoch in the request is older than the epoch on the broker.";
             return Err(ApiError::new(ErrorCode::FencedLeaderEpoch, reason));
@@ -255,37 +255,48 @@ impl ShareStates {
         if !initial.replaces_existing && self.states.contains_key(key) {
             return effects.reply(ticket, Ok(Reply::Done));
         }
-        let checked =
-            validate_request_fields(key, None, Some(initial.state_epoch)).and_then(|()| {
-                check_offsets([initial.start])?;
-                let known = self.states.get(key);
-                check_state_epoch(known, initial.state_epoch)?;
-                self.check_exists(key)?;
-                Ok(known.map_or(0, |known| known.snapshot_epoch + 1))
-            });
-        let reply = checked.map(|snapshot_epoch| {
-            let complete_count = if initial.start == UNINITIALIZED_START_OFFSET {
-                UNINITIALIZED_COMPLETE_COUNT
-            } else {
-                0
-            };
-            let summary = ShareStateSummary {
-                state_epoch: initial.state_epoch,
-                leader_epoch: 0,
-                start: initial.start,
-                complete_count,
-            };
-            effects.append(snapshot_record(
-                now,
-                key,
-                snapshot_epoch,
-                summary,
-                &[],
-                false,
-            ));
-            Reply::Done
-        });
-        effects.reply(ticket, reply);
+        if let Err(error) = self.validate_initialize(key, initial) {
+            return effects.reply(ticket, Err(error));
+        }
+
+        let snapshot_epoch = match self.states.get(key) {
+            Some(state) => state.snapshot_epoch + 1,
+            None => 0,
+        };
+        let complete_count = if initial.start == UNINITIALIZED_START_OFFSET {
+            UNINITIALIZED_COMPLETE_COUNT
+        } else {
+            0
+        };
+        let summary = ShareStateSummary {
+            state_epoch: initial.state_epoch,
+            leader_epoch: 0,
+            start: initial.start,
+            complete_count,
+        };
+
+        let is_leader_epoch_confirmed = false;
+        let record = snapshot_record(
+            now,
+            key,
+            snapshot_epoch,
+            summary,
+            &[],
+            is_leader_epoch_confirmed,
+        );
+        effects.append(record);
+        effects.reply(ticket, Ok(Reply::Done));
+    }
+
+    fn validate_initialize(
+        &self,
+        key: &SharePartitionKey,
+        initial: InitialState,
+    ) -> Result<(), ApiError> {
+        validate_request_fields(key, None, Some(initial.state_epoch))?;
+        check_offsets([initial.start])?;
+        check_state_epoch(self.states.get(key), initial.state_epoch)?;
+        self.check_exists(key)
     }
 
     /// Reads a share-partition's state for a new partition leader. After this read, writes from leaders with an older
@@ -307,16 +318,14 @@ impl ShareStates {
         epochs: &LeaderEpochStarts,
         effects: &mut Effects<Self>,
     ) -> Option<ShareRewind> {
-        let unknown = "Read operation on uninitialized share partition not allowed.";
-        let known = validate_request_fields(key, Some(leader_epoch), None)
-            .and_then(|()| self.state_for_leader(key, leader_epoch, unknown));
-        let state = match known.and_then(|state| self.check_exists(key).map(|()| state)) {
+        let state = match self.validate_read(key, leader_epoch) {
             Ok(state) => state,
             Err(error) => {
                 effects.reply(ticket, Err(error));
                 return None;
             }
         };
+
         let rewind = state.required_rewind(epochs);
         let (summary, batches) = match rewind {
             Some(rewind) => state.truncated_to(rewind.truncation_offset),
@@ -326,27 +335,37 @@ impl ShareStates {
             leader_epoch,
             ..summary
         };
-        if rewind.is_some() || !(state.is_leader_epoch_confirmed || epochs.is_empty()) {
-            effects.append(snapshot_record(
-                now,
-                key,
-                state.snapshot_epoch + 1,
-                summary,
-                &batches,
-                true,
-            ));
+
+        let confirms_leader_epoch = !state.is_leader_epoch_confirmed && !epochs.is_empty();
+        if rewind.is_some() || confirms_leader_epoch {
+            let snapshot_epoch = state.snapshot_epoch + 1;
+            let record = snapshot_record(now, key, snapshot_epoch, summary, &batches, true);
+            effects.append(record);
         } else if state.highest_leader_epoch != leader_epoch {
             effects.append(self.update_or_snapshot_record(now, key, state, summary, &[]));
         }
-        effects.reply(
-            ticket,
-            Ok(Reply::Read {
-                state_epoch: summary.state_epoch,
-                start: summary.start,
-                batches,
-            }),
-        );
+
+        let reply = Reply::Read {
+            state_epoch: summary.state_epoch,
+            start: summary.start,
+            batches,
+        };
+        effects.reply(ticket, Ok(reply));
         rewind
+    }
+
+    /// Validates a read, and returns the state that it refers to.
+    fn validate_read(
+        &self,
+        key: &SharePartitionKey,
+        leader_epoch: i32,
+    ) -> Result<&SharePartitionState, ApiError> {
+        validate_request_fields(key, Some(leader_epoch), None)?;
+
+        let uninitialized = "Read operation on uninitialized share partition not allowed.";
+        let state = self.state_for_leader(key, leader_epoch, uninitialized)?;
+        self.check_exists(key)?;
+        Ok(state)
     }
 
     /// Applies a leader's state update.
@@ -362,42 +381,46 @@ impl ShareStates {
         written: &StateUpdate,
         effects: &mut Effects<Self>,
     ) {
-        let checked =
-            validate_request_fields(key, Some(written.leader_epoch), Some(written.state_epoch))
-                .and_then(|()| {
-                    check_offsets(
-                        written
-                            .batches
-                            .iter()
-                            .flat_map(|batch| [batch.first_offset, batch.last_offset])
-                            .chain([written.start]),
-                    )?;
-                    let unknown = "Write operation on uninitialized share partition not allowed.";
-                    let state = self.state_for_leader(key, written.leader_epoch, unknown)?;
-                    check_state_epoch(Some(state), written.state_epoch)?;
-                    self.check_exists(key).map(|()| state)
-                });
-        let reply = checked.map(|state| {
-            let known = state.summary;
-            let summary = ShareStateSummary {
-                start: known.start.max(written.start),
-                complete_count: match written.start.cmp(&known.start) {
-                    std::cmp::Ordering::Less => known.complete_count,
-                    std::cmp::Ordering::Equal => known.complete_count.max(written.complete_count),
-                    std::cmp::Ordering::Greater => written.complete_count,
-                },
-                ..known
-            };
-            effects.append(self.update_or_snapshot_record(
-                now,
-                key,
-                state,
-                summary,
-                &written.batches,
-            ));
-            Reply::Done
-        });
-        effects.reply(ticket, reply);
+        let state = match self.validate_write(key, written) {
+            Ok(state) => state,
+            Err(error) => return effects.reply(ticket, Err(error)),
+        };
+
+        // A write may arrive late or twice, so it must not undo progress.
+        let stored = state.summary;
+        let complete_count = match written.start.cmp(&stored.start) {
+            Ordering::Less => stored.complete_count,
+            Ordering::Equal => stored.complete_count.max(written.complete_count),
+            Ordering::Greater => written.complete_count,
+        };
+        let summary = ShareStateSummary {
+            start: stored.start.max(written.start),
+            complete_count,
+            ..stored
+        };
+
+        let record = self.update_or_snapshot_record(now, key, state, summary, &written.batches);
+        effects.append(record);
+        effects.reply(ticket, Ok(Reply::Done));
+    }
+
+    /// Validates a write, and returns the state that it changes.
+    fn validate_write(
+        &self,
+        key: &SharePartitionKey,
+        written: &StateUpdate,
+    ) -> Result<&SharePartitionState, ApiError> {
+        validate_request_fields(key, Some(written.leader_epoch), Some(written.state_epoch))?;
+        for batch in &written.batches {
+            check_offsets([batch.first_offset, batch.last_offset])?;
+        }
+        check_offsets([written.start])?;
+
+        let uninitialized = "Write operation on uninitialized share partition not allowed.";
+        let state = self.state_for_leader(key, written.leader_epoch, uninitialized)?;
+        check_state_epoch(Some(state), written.state_epoch)?;
+        self.check_exists(key)?;
+        Ok(state)
     }
 
     /// Responds with a share-partition's summary. A share-partition without state has no start offset.
@@ -466,20 +489,23 @@ impl ShareStates {
     ///
     /// Returns `false` and writes nothing if the log is too short to be worth pruning.
     pub fn snapshot_all(&mut self, now: CurrentTime, effects: &mut Effects<Self>) -> bool {
-        if self.records < MIN_RECORDS_TO_SNAPSHOT_ALL.max(4 * self.states.len() as u64) {
+        let min_records =
+            MIN_RECORDS_TO_SNAPSHOT_ALL.max(MIN_RECORDS_PER_SNAPSHOT * self.states.len() as u64);
+        if self.records < min_records {
             return false;
         }
+
         self.records = 0;
         for (key, state) in &self.states {
-            let (epoch, is_confirmed) = (state.snapshot_epoch + 1, state.is_leader_epoch_confirmed);
-            effects.append(snapshot_record(
+            let record = snapshot_record(
                 now,
                 key,
-                epoch,
+                state.snapshot_epoch + 1,
                 state.summary,
                 &state.batches,
-                is_confirmed,
-            ));
+                state.is_leader_epoch_confirmed,
+            );
+            effects.append(record);
             effects.allow_batch_split();
         }
         true
@@ -506,23 +532,87 @@ impl ShareStates {
                 state.is_leader_epoch_confirmed,
             );
         }
+
+        let batches = merge::merge_batches(&[], changed, summary.start);
         let value = ShareUpdateValue {
             snapshot_epoch: state.snapshot_epoch,
             leader_epoch: summary.leader_epoch,
             start_offset: summary.start,
             delivery_complete_count: summary.complete_count,
-            state_batches: merge::merge_batches(&[], changed, summary.start)
-                .iter()
-                .map(batch_to_update)
-                .collect(),
+            state_batches: batches.iter().map(batch_to_update).collect(),
             ..ShareUpdateValue::default()
         };
         Record::Update(key.clone(), value)
+    }
+
+    /// Replaces a share-partition's state with a snapshot.
+    fn apply_snapshot(&mut self, key: &SharePartitionKey, value: &ShareSnapshotValue) {
+        let previous_highest_epoch = match self.states.get(key) {
+            Some(state) => state.highest_leader_epoch,
+            None => 0,
+        };
+        // Leader epoch 0 is also the placeholder after a reset, so only the tag confirms it.
+        let is_leader_epoch_confirmed =
+            value.leader_epoch > 0 || value.unknown_tags.get(CONFIRMED_LEADER_EPOCH_TAG).is_some();
+
+        let state = SharePartitionState {
+            snapshot_epoch: value.snapshot_epoch,
+            summary: ShareStateSummary {
+                state_epoch: value.state_epoch,
+                leader_epoch: value.leader_epoch,
+                start: value.start_offset,
+                complete_count: value.delivery_complete_count,
+            },
+            highest_leader_epoch: previous_highest_epoch.max(value.leader_epoch),
+            is_leader_epoch_confirmed,
+            batches: value
+                .state_batches
+                .iter()
+                .map(batch_from_snapshot)
+                .collect(),
+            updates: 0,
+        };
+        self.states.insert(key.clone(), state);
+    }
+
+    /// Merges an update into a share-partition's state, which is created if it does not exist.
+    fn apply_update(&mut self, key: &SharePartitionKey, value: &ShareUpdateValue) {
+        let state = self
+            .states
+            .entry(key.clone())
+            .or_insert_with(|| SharePartitionState {
+                snapshot_epoch: value.snapshot_epoch,
+                summary: UNINITIALIZED_SUMMARY,
+                highest_leader_epoch: 0,
+                is_leader_epoch_confirmed: false,
+                batches: Vec::new(),
+                updates: 0,
+            });
+
+        // As in Kafka, -1 in a field of an update record means that the field is unchanged.
+        if value.leader_epoch != -1 {
+            state.summary.leader_epoch = value.leader_epoch;
+        }
+        if value.start_offset != -1 {
+            state.summary.start = value.start_offset;
+        }
+        state.summary.complete_count = value.delivery_complete_count;
+
+        state.highest_leader_epoch = state.highest_leader_epoch.max(value.leader_epoch);
+        state.is_leader_epoch_confirmed |= value.leader_epoch > 0;
+
+        let changed: Vec<StateBatch> = value.state_batches.iter().map(batch_from_update).collect();
+        state.batches = merge::merge_batches(&state.batches, &changed, state.summary.start);
+        state.updates += 1;
     }
 }
 
 /// Minimum number of log records before snapshotting all share-partitions is worthwhile.
 const MIN_RECORDS_TO_SNAPSHOT_ALL: u64 = 1_000;
+/// Minimum ratio of log records to share-partitions before snapshotting all share-partitions is worthwhile.
+const MIN_RECORDS_PER_SNAPSHOT: u64 = 4;
+/// The largest absolute value of an accepted offset.
+const OFFSET_MAX: u64 = 1 << 61;
 
 /// Rejects offsets that are too large for any real log. The bound ensures that sums and differences of accepted offsets
 /// cannot overflow.
@@ -531,16 +621,13 @@ const MIN_RECORDS_TO_SNAPSHOT_ALL: u64 = 1_000;
 ///
 /// Returns INVALID_REQUEST for an offset beyond ±2^61.
 pub fn check_offsets(offsets: impl IntoIterator<Item = i64>) -> Result<(), ApiError> {
-    match offsets
-        .into_iter()
-        .find(|offset| offset.unsigned_abs() > 1 << 61)
-    {
-        Some(offset) => Err(ApiError::new(
-            ErrorCode::InvalidRequest,
-            format!("offset {offset} is out of range"),
-        )),
-        None => Ok(()),
+    for offset in offsets {
+        if offset.unsigned_abs() > OFFSET_MAX {
+            let reason = format!("offset {offset} is out of range");
+            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+        }
     }
+    Ok(())
 }
 
 /// Validates the request fields, independent of the stored state.
@@ -549,27 +636,33 @@ fn validate_request_fields(
     leader_epoch: Option<i32>,
     state_epoch: Option<i32>,
 ) -> Result<(), ApiError> {
-    let is_negative = |epoch: Option<i32>| epoch.is_some_and(|epoch| epoch < 0);
     if key.partition < 0 {
         return Err(invalid_request_error(
             "The partition id cannot be a negative number.",
         ));
     }
-    if is_negative(leader_epoch) {
+
+    if let Some(epoch) = leader_epoch
+        && epoch < 0
+    {
         return Err(invalid_request_error(
             "The leader epoch cannot be a negative number.",
         ));
     }
-    if is_negative(state_epoch) {
+
+    if let Some(epoch) = state_epoch
+        && epoch < 0
+    {
         return Err(invalid_request_error(
             "The state epoch cannot be a negative number.",
         ));
     }
+
     Ok(())
 }
 
-fn check_state_epoch(known: Option<&SharePartitionState>, epoch: i32) -> Result<(), ApiError> {
-    if known.is_none_or(|known| known.summary.state_epoch <= epoch) {
+fn check_state_epoch(state: Option<&SharePartitionState>, epoch: i32) -> Result<(), ApiError> {
+    if state.is_none_or(|state| state.summary.state_epoch <= epoch) {
         return Ok(());
     }
     let reason = "The share coordinator rejected the request because the share-group state epoch did not match.";
@@ -595,12 +688,14 @@ fn snapshot_record(
         state_batches: batches.iter().map(batch_to_snapshot).collect(),
         ..ShareSnapshotValue::default()
     };
+
     // Any other epoch cannot be the placeholder, so it needs no tag.
     if is_leader_epoch_confirmed && summary.leader_epoch == 0 {
         value
             .unknown_tags
             .push(CONFIRMED_LEADER_EPOCH_TAG, Vec::new());
     }
+
     Record::Snapshot(key.clone(), Some(value))
 }
 
@@ -612,62 +707,11 @@ impl StateMachine for ShareStates {
 
     fn apply(&mut self, record: &Record, _: RecordOrigin) {
         self.records += 1;
+
         match record {
             Record::Snapshot(key, None) => drop(self.states.remove(key)),
-            Record::Snapshot(key, Some(value)) => {
-                let highest_leader_epoch = self
-                    .states
-                    .get(key)
-                    .map_or(0, |known| known.highest_leader_epoch)
-                    .max(value.leader_epoch);
-                let state = SharePartitionState {
-                    snapshot_epoch: value.snapshot_epoch,
-                    summary: ShareStateSummary {
-                        state_epoch: value.state_epoch,
-                        leader_epoch: value.leader_epoch,
-                        start: value.start_offset,
-                        complete_count: value.delivery_complete_count,
-                    },
-                    highest_leader_epoch,
-                    is_leader_epoch_confirmed: value.leader_epoch > 0
-                        || value.unknown_tags.get(CONFIRMED_LEADER_EPOCH_TAG).is_some(),
-                    batches: value
-                        .state_batches
-                        .iter()
-                        .map(batch_from_snapshot)
-                        .collect(),
-                    updates: 0,
-                };
-                self.states.insert(key.clone(), state);
-            }
-            Record::Update(key, value) => {
-                let state = self
-                    .states
-                    .entry(key.clone())
-                    .or_insert_with(|| SharePartitionState {
-                        snapshot_epoch: value.snapshot_epoch,
-                        summary: UNINITIALIZED_SUMMARY,
-                        highest_leader_epoch: 0,
-                        is_leader_epoch_confirmed: false,
-                        batches: Vec::new(),
-                        updates: 0,
-                    });
-                let known = &mut state.summary;
-                // As in Kafka, -1 in a field of an update record means that the field is unchanged.
-                if value.leader_epoch != -1 {
-                    known.leader_epoch = value.leader_epoch;
-                }
-                if value.start_offset != -1 {
-                    known.start = value.start_offset;
-                }
-                known.complete_count = value.delivery_complete_count;
-                state.highest_leader_epoch = state.highest_leader_epoch.max(value.leader_epoch);
-                state.is_leader_epoch_confirmed |= value.leader_epoch > 0;
-                let changed: Vec<StateBatch> =
-                    value.state_batches.iter().map(batch_from_update).collect();
-                state.batches = merge::merge_batches(&state.batches, &changed, known.start);
-                state.updates += 1;
-            }
+            Record::Snapshot(key, Some(value)) => self.apply_snapshot(key, value),
+            Record::Update(key, value) => self.apply_update(key, value),
         }
     }
 

@@ -183,6 +183,7 @@ impl SharePartition {
     pub fn new(start: i64, batches: &[StateBatch]) -> Result<Self, String> {
         let offsets = batches.iter().map(|batch| batch.last_offset).chain([start]);
         crate::check_offsets(offsets).map_err(|error| error.message.into_owned())?;
+
         let mut partition = Self {
             start,
             next: start,
@@ -191,6 +192,7 @@ impl SharePartition {
             has_unpersisted_archives: false,
             next_lock_expiry: None,
         };
+
         for batch in batches {
             let StateBatch {
                 first_offset,
@@ -198,21 +200,22 @@ impl SharePartition {
                 state,
                 count,
             } = *batch;
-            let outcome = DeliveryState::from_code(state)
-                .filter(|_| first_offset >= partition.next && last_offset >= first_offset);
-            let outcome = outcome
-                .ok_or_else(|| format!("{batch:?} cannot follow offset {}", partition.next))?;
-            partition.ranges.insert(
-                first_offset,
-                InFlightRange {
-                    last_offset,
-                    count,
-                    state: RangeState::Is(outcome),
-                    original_range: (first_offset, last_offset),
-                },
-            );
+            let is_in_order = first_offset >= partition.next && last_offset >= first_offset;
+            let state = match DeliveryState::from_code(state) {
+                Some(state) if is_in_order => RangeState::Is(state),
+                _ => return Err(format!("{batch:?} cannot follow offset {}", partition.next)),
+            };
+
+            let range = InFlightRange {
+                last_offset,
+                count,
+                state,
+                original_range: (first_offset, last_offset),
+            };
+            partition.ranges.insert(first_offset, range);
             partition.next = last_offset + 1;
         }
+
         partition.advance_start_offset();
         Ok(partition)
     }
@@ -226,11 +229,11 @@ impl SharePartition {
     /// Returns the record ranges whose write to the dead-letter topic has not been confirmed yet.
     #[must_use]
     pub fn pending_dead_letters(&self, limits: &SharePartitionConfig) -> Vec<DeadLetterRange> {
-        let dying = self
+        let archiving = self
             .ranges
             .iter()
             .filter(|(_, run)| run.state == RangeState::Is(DeliveryState::Archiving));
-        let dead_letters = dying.map(|(first, run)| DeadLetterRange {
+        let dead_letters = archiving.map(|(first, run)| DeadLetterRange {
             first_offset: *first,
             last_offset: run.last_offset,
             count: run.count,
@@ -261,12 +264,19 @@ impl SharePartition {
         if log_start <= self.start {
             return;
         }
+
         self.has_unpersisted_archives = true;
         self.split_range_at(log_start);
         self.ranges = self.ranges.split_off(&log_start);
         self.start = log_start;
         self.next = self.next.max(log_start);
         self.advance_start_offset();
+    }
+
+    /// Returns the in-flight range that contains `offset`, with its first offset.
+    fn range_containing(&self, offset: i64) -> Option<(i64, &InFlightRange)> {
+        let (first_offset, run) = self.ranges.range(..=offset).next_back()?;
+        (run.last_offset >= offset).then_some((*first_offset, run))
     }
 
     /// Splits the in-flight range that contains offset `at`, if there is one, so that a new range starts at `at`.
@@ -335,10 +345,23 @@ impl SharePartition {
 
 /// Returns the state of a record that is released after `count` deliveries.
 fn state_after_release(count: i16, limits: &SharePartitionConfig) -> DeliveryState {
-    match (count >= limits.max_deliveries, limits.has_dlq) {
-        (false, _) => DeliveryState::Available,
-        (true, true) => DeliveryState::Archiving,
-        (true, false) => DeliveryState::Archived,
+    if count < limits.max_deliveries {
+        DeliveryState::Available
+    } else if limits.has_dlq {
+        DeliveryState::Archiving
+    } else {
+        DeliveryState::Archived
+    }
+}
+
+/// Returns the next lock expiry after a lock that expires at `expires_at` is added.
+fn earliest_expiry(
+    next_lock_expiry: Option<MonotonicTime>,
+    expires_at: MonotonicTime,
+) -> MonotonicTime {
+    match next_lock_expiry {
+        Some(next_lock_expiry) => next_lock_expiry.min(expires_at),
+        None => expires_at,
     }
 }
 

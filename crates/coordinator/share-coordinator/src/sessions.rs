@@ -3,7 +3,7 @@
 //! A member's ShareFetch and ShareAcknowledge requests share one epoch sequence. A session ends when the connection
 //! that opened it closes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, Uuid};
 
@@ -96,16 +96,19 @@ impl Sessions {
         connection: u64,
     ) -> Result<(), ApiError> {
         self.end(group, member);
+
         if self.len() >= self.sessions_max || self.partitions + partitions.len() > PARTITIONS_MAX {
             let reason = "The limit of share sessions has been reached.";
             return Err(ApiError::new(ErrorCode::ShareSessionLimitReached, reason));
         }
+
         let mut session = Session {
             epoch: next_epoch(INITIAL_EPOCH),
             partitions: Vec::new(),
             connection,
         };
         session.add_partitions(&partitions);
+
         self.partitions += session.partitions.len();
         self.groups
             .entry(Arc::clone(group))
@@ -129,17 +132,20 @@ impl Sessions {
         if epoch == INITIAL_EPOCH {
             return Err(invalid_epoch());
         }
+
         let session = self
             .groups
             .get_mut(group)
             .and_then(|members| members.get_mut(member))
             .ok_or_else(session_not_found)?;
+
         if epoch == FINAL_EPOCH {
             return Ok(session);
         }
         if epoch != session.epoch {
             return Err(invalid_epoch());
         }
+
         session.epoch = next_epoch(epoch);
         Ok(session)
     }
@@ -160,17 +166,21 @@ impl Sessions {
     ) -> Result<Vec<TopicIdPartition>, ApiError> {
         let capacity = PARTITIONS_MAX.saturating_sub(self.partitions);
         let session = self.advance_epoch(group, member, epoch)?;
-        let before = session.partitions.len();
+        let previous_count = session.partitions.len();
+
         if !forgotten.is_empty() {
-            let forgotten: std::collections::BTreeSet<&TopicIdPartition> =
-                forgotten.iter().collect();
+            let forgotten: BTreeSet<&TopicIdPartition> = forgotten.iter().collect();
             session
                 .partitions
                 .retain(|partition| !forgotten.contains(partition));
         }
-        session.add_partitions(&added[..added.len().min(capacity)]);
+
+        // Partitions beyond the node's limit are ignored.
+        let added = &added[..added.len().min(capacity)];
+        session.add_partitions(added);
+
         let partitions = session.partitions.clone();
-        self.partitions = self.partitions + partitions.len() - before;
+        self.partitions = self.partitions + partitions.len() - previous_count;
         Ok(partitions)
     }
 
@@ -206,13 +216,14 @@ impl Session {
         if partitions.is_empty() {
             return;
         }
-        let mut known: std::collections::BTreeSet<TopicIdPartition> =
-            self.partitions.iter().copied().collect();
-        self.partitions.extend(
-            partitions
-                .iter()
-                .filter(|partition| known.insert(**partition)),
-        );
+
+        let mut present: BTreeSet<TopicIdPartition> = self.partitions.iter().copied().collect();
+        for &partition in partitions {
+            let is_new = present.insert(partition);
+            if is_new {
+                self.partitions.push(partition);
+            }
+        }
     }
 }
 

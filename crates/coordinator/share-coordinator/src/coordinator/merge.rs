@@ -7,10 +7,28 @@ use std::collections::BTreeMap;
 /// Decides between conflicting states of a record: whether the state ends its delivery, the delivery count, and the
 /// state. Kafka compares only the last two, so a late release can bring back a record that was accepted with a lower
 /// delivery count after the share-partition was reloaded.
-type StatePrecedence = (bool, i16, i8);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct StatePrecedence {
+    ends_delivery: bool,
+    count: i16,
+    state: i8,
+}
 
 fn precedence(batch: &StateBatch) -> StatePrecedence {
-    (batch.state >= ACKNOWLEDGED, batch.count, batch.state)
+    StatePrecedence {
+        ends_delivery: batch.state >= ACKNOWLEDGED,
+        count: batch.count,
+        state: batch.state,
+    }
+}
+
+/// A boundary of a batch. Where one batch ends and another starts at the same offset, the end sorts first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Edge {
+    /// The batch's first offset, or the offset after its last.
+    offset: i64,
+    is_start: bool,
+    precedence: StatePrecedence,
 }
 
 /// Merges `known` and `changed` into sorted, non-overlapping batches that give the state of each record from offset
@@ -20,46 +38,63 @@ pub(super) fn merge_batches(
     changed: &[StateBatch],
     start: i64,
 ) -> Vec<StateBatch> {
-    let mut edges: Vec<(i64, bool, StatePrecedence)> =
-        Vec::with_capacity(2 * (known.len() + changed.len()));
-    for batch in known
-        .iter()
-        .chain(changed)
-        .filter(|batch| batch.last_offset >= start && batch.last_offset >= batch.first_offset)
-    {
-        let rank = precedence(batch);
-        edges.push((batch.first_offset.max(start), true, rank));
-        edges.push((batch.last_offset.saturating_add(1), false, rank));
-    }
-    // Sort the range boundaries by offset. Where one range ends and another starts at the same offset, the end comes
-    // first.
-    edges.sort_unstable();
-    let (mut open, mut merged): (BTreeMap<StatePrecedence, usize>, Vec<StateBatch>) =
-        Default::default();
-    let mut from = i64::MIN;
-    for (at, is_start, rank) in edges {
-        if at > from
-            && let Some((&(_, count, state), _)) = open.last_key_value()
+    let mut merged = Vec::new();
+    // Counts the batches that cover the offsets from `first_offset` up to the next edge.
+    let mut covering: BTreeMap<StatePrecedence, usize> = BTreeMap::new();
+    let mut first_offset = i64::MIN;
+
+    for edge in sorted_edges(known, changed, start) {
+        if edge.offset > first_offset
+            && let Some((winner, _)) = covering.last_key_value()
         {
-            push_coalesced(
-                &mut merged,
-                StateBatch {
-                    first_offset: from,
-                    last_offset: at - 1,
-                    state,
-                    count,
-                },
-            );
+            let batch = StateBatch {
+                first_offset,
+                last_offset: edge.offset - 1,
+                state: winner.state,
+                count: winner.count,
+            };
+            push_coalesced(&mut merged, batch);
         }
-        from = at;
-        let count = open.entry(rank).or_default();
-        match is_start {
-            true => *count += 1,
-            false if *count > 1 => *count -= 1,
-            false => drop(open.remove(&rank)),
+        first_offset = edge.offset;
+
+        let batch_count = covering.entry(edge.precedence).or_default();
+        if edge.is_start {
+            *batch_count += 1;
+        } else if *batch_count > 1 {
+            *batch_count -= 1;
+        } else {
+            covering.remove(&edge.precedence);
         }
     }
+
     merged
+}
+
+/// Returns the boundaries of the batches from offset `start` on, in offset order.
+fn sorted_edges(known: &[StateBatch], changed: &[StateBatch], start: i64) -> Vec<Edge> {
+    let mut edges = Vec::with_capacity(2 * (known.len() + changed.len()));
+
+    for batch in known.iter().chain(changed) {
+        let first_offset = batch.first_offset.max(start);
+        if batch.last_offset < first_offset {
+            continue;
+        }
+
+        let precedence = precedence(batch);
+        edges.push(Edge {
+            offset: first_offset,
+            is_start: true,
+            precedence,
+        });
+        edges.push(Edge {
+            offset: batch.last_offset.saturating_add(1),
+            is_start: false,
+            precedence,
+        });
+    }
+
+    edges.sort_unstable();
+    edges
 }
 
 fn push_coalesced(merged: &mut Vec<StateBatch>, next: StateBatch) {

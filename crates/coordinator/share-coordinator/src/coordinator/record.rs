@@ -30,34 +30,28 @@ impl Record {
     pub fn encode(&self) -> (Vec<u8>, Option<Vec<u8>>) {
         match self {
             Record::Snapshot(key, value) => {
-                let (group_id, topic_id, partition) =
-                    (Cow::Borrowed(&*key.group), key.topic, key.partition);
                 let key = ShareSnapshotKey {
-                    group_id,
-                    topic_id,
-                    partition,
+                    group_id: Cow::Borrowed(&*key.group),
+                    topic_id: key.topic,
+                    partition: key.partition,
                 };
-                (
-                    encode_with_prefix(SNAPSHOT_RECORD_TYPE, &key),
-                    value
-                        .as_ref()
-                        .map(|value| encode_with_prefix(RECORD_VERSION, value)),
-                )
+
+                let key = encode_with_prefix(SNAPSHOT_RECORD_TYPE, &key);
+                let value = value
+                    .as_ref()
+                    .map(|value| encode_with_prefix(RECORD_VERSION, value));
+                (key, value)
             }
             Record::Update(key, value) => {
-                let (group_id, topic_id, partition) =
-                    (Cow::Borrowed(&*key.group), key.topic, key.partition);
-                (
-                    encode_with_prefix(
-                        UPDATE_RECORD_TYPE,
-                        &ShareUpdateKey {
-                            group_id,
-                            topic_id,
-                            partition,
-                        },
-                    ),
-                    Some(encode_with_prefix(RECORD_VERSION, value)),
-                )
+                let key = ShareUpdateKey {
+                    group_id: Cow::Borrowed(&*key.group),
+                    topic_id: key.topic,
+                    partition: key.partition,
+                };
+
+                let key = encode_with_prefix(UPDATE_RECORD_TYPE, &key);
+                let value = encode_with_prefix(RECORD_VERSION, value);
+                (key, Some(value))
             }
         }
     }
@@ -77,12 +71,15 @@ impl Record {
                     topic: key.topic_id,
                     partition: key.partition,
                 };
-                let value = value.map(|value| {
-                    let mut reader = Reader::new(value);
-                    let version = reader.i16()?;
-                    ShareSnapshotValue::decode(&mut reader, version)
-                });
-                Ok(Some(Record::Snapshot(key, value.transpose()?)))
+
+                let Some(value) = value else {
+                    return Ok(Some(Record::Snapshot(key, None)));
+                };
+
+                let mut reader = Reader::new(value);
+                let version = reader.i16()?;
+                let value = ShareSnapshotValue::decode(&mut reader, version)?;
+                Ok(Some(Record::Snapshot(key, Some(value))))
             }
             UPDATE_RECORD_TYPE => {
                 let key = ShareUpdateKey::decode(&mut reader, RECORD_VERSION)?;
@@ -91,15 +88,15 @@ impl Record {
                     topic: key.topic_id,
                     partition: key.partition,
                 };
+
                 // Ignore a tombstone whose key is of the update record type. Kafka never writes one: it deletes a
                 // share-partition's whole state with a tombstone for the snapshot key.
                 let Some(value) = value else { return Ok(None) };
+
                 let mut reader = Reader::new(value);
                 let version = reader.i16()?;
-                Ok(Some(Record::Update(
-                    key,
-                    ShareUpdateValue::decode(&mut reader, version)?,
-                )))
+                let value = ShareUpdateValue::decode(&mut reader, version)?;
+                Ok(Some(Record::Update(key, value)))
             }
             _ => Ok(None),
         }
@@ -107,16 +104,14 @@ impl Record {
 
     /// Returns the record's approximate size in a batch, in bytes.
     pub(super) fn size(&self) -> usize {
-        let (key, value) = match self {
-            Record::Snapshot(key, value) => (
-                key,
-                value
-                    .as_ref()
-                    .map_or(0, |value| value.encoded_len(RECORD_VERSION).unwrap_or(0)),
-            ),
+        let (key, value_bytes) = match self {
+            Record::Snapshot(key, None) => (key, 0),
+            Record::Snapshot(key, Some(value)) => {
+                (key, value.encoded_len(RECORD_VERSION).unwrap_or(0))
+            }
             Record::Update(key, value) => (key, value.encoded_len(RECORD_VERSION).unwrap_or(0)),
         };
-        key.group.len() + value + 40
+        key.group.len() + value_bytes + 40
     }
 }
 

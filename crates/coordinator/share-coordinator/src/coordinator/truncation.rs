@@ -30,28 +30,30 @@ impl LeaderEpochStarts {
     /// Encodes the history as the value of a tagged field.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
-        let entry = |(epoch, start): &(LeaderEpoch, Offset)| {
-            epoch
-                .0
-                .to_be_bytes()
-                .into_iter()
-                .chain(start.0.to_be_bytes())
-        };
-        self.0.iter().flat_map(entry).collect()
+        let mut bytes = Vec::with_capacity(self.0.len() * ENTRY_BYTES);
+        for (epoch, start) in &self.0 {
+            bytes.extend(epoch.0.to_be_bytes());
+            bytes.extend(start.0.to_be_bytes());
+        }
+        bytes
     }
 
     /// Decodes the result of [`LeaderEpochStarts::to_bytes`]. Ignores incomplete entries and negative offsets.
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Self {
-        let entries = bytes
-            .chunks(ENTRY_BYTES)
-            .take(EPOCHS_MAX)
-            .filter_map(|entry| {
-                let (epoch, rest) = entry.split_first_chunk()?;
-                let start = i64::from_be_bytes(*rest.first_chunk()?);
-                (start >= 0).then_some((LeaderEpoch(i32::from_be_bytes(*epoch)), Offset(start)))
-            });
-        Self(entries.collect())
+        let entries = bytes.chunks(ENTRY_BYTES).take(EPOCHS_MAX);
+        Self(entries.filter_map(Self::decode_entry).collect())
+    }
+
+    fn decode_entry(entry: &[u8]) -> Option<(LeaderEpoch, Offset)> {
+        let (epoch, rest) = entry.split_first_chunk()?;
+        let epoch = i32::from_be_bytes(*epoch);
+        let start = i64::from_be_bytes(*rest.first_chunk()?);
+        if start < 0 {
+            return None;
+        }
+
+        Some((LeaderEpoch(epoch), Offset(start)))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -71,44 +73,48 @@ pub struct ShareRewind {
 impl SharePartitionState {
     /// Returns the rewind that is needed if this state covers offsets that later epochs have reused.
     pub(super) fn required_rewind(&self, epochs: &LeaderEpochStarts) -> Option<ShareRewind> {
-        let (_, end) = epochs
+        let (_, next_epoch_start) = epochs
             .0
             .iter()
             .find(|(epoch, _)| epoch.0 > self.summary.leader_epoch)?;
-        let state_end = self
-            .batches
-            .last()
-            .map_or(self.summary.start, |last| last.last_offset + 1);
-        let rewind = ShareRewind {
-            previous_start: self.summary.start,
-            truncation_offset: end.0,
+        let state_end = match self.batches.last() {
+            Some(batch) => batch.last_offset + 1,
+            None => self.summary.start,
         };
-        (self.is_leader_epoch_confirmed && state_end > end.0).then_some(rewind)
+        if !self.is_leader_epoch_confirmed || state_end <= next_epoch_start.0 {
+            return None;
+        }
+
+        Some(ShareRewind {
+            previous_start: self.summary.start,
+            truncation_offset: next_epoch_start.0,
+        })
     }
 
     /// Returns the summary and the record states without the offsets from `end` on.
     pub(super) fn truncated_to(&self, end: i64) -> (ShareStateSummary, Vec<StateBatch>) {
-        let retained = self.batches.iter().filter(|batch| batch.first_offset < end);
-        let batches: Vec<StateBatch> = retained
-            .map(|batch| StateBatch {
-                last_offset: batch.last_offset.min(end - 1),
+        let mut batches = Vec::new();
+        let mut complete_count: i64 = 0;
+        for batch in &self.batches {
+            if batch.first_offset >= end {
+                continue;
+            }
+
+            let last_offset = batch.last_offset.min(end - 1);
+            batches.push(StateBatch {
+                last_offset,
                 ..*batch
-            })
-            .collect();
-        let complete = batches
-            .iter()
-            .filter(|batch| matches!(batch.state, ACKNOWLEDGED | ARCHIVED));
-        let count: i64 = complete
-            .map(|batch| batch.last_offset - batch.first_offset + 1)
-            .sum();
-        let complete_count = i32::try_from(count).unwrap_or(i32::MAX);
-        (
-            ShareStateSummary {
-                start: self.summary.start.min(end),
-                complete_count,
-                ..self.summary
-            },
-            batches,
-        )
+            });
+            if matches!(batch.state, ACKNOWLEDGED | ARCHIVED) {
+                complete_count += last_offset - batch.first_offset + 1;
+            }
+        }
+
+        let summary = ShareStateSummary {
+            start: self.summary.start.min(end),
+            complete_count: i32::try_from(complete_count).unwrap_or(i32::MAX),
+            ..self.summary
+        };
+        (summary, batches)
     }
 }

@@ -2,8 +2,8 @@
 //! acquisition lock expires.
 
 use super::{
-    AcquisitionLock, DeadLetterRange, DeliveryState, InFlightRange, RangeState, SharePartition,
-    SharePartitionConfig, StateWrite, state_after_release,
+    AcquisitionLock, DeadLetterRange, DeliveryState, RangeState, SharePartition,
+    SharePartitionConfig, StateWrite, earliest_expiry, state_after_release,
 };
 use crate::StateBatch;
 use std::sync::Arc;
@@ -33,18 +33,53 @@ pub struct Acknowledgement {
 
 impl Acknowledgement {
     /// Splits the range into runs of consecutive records with the same acknowledge type.
-    fn ranges_by_type(&self) -> Vec<(i64, i64, i8)> {
-        let mut parts: Vec<(i64, i64, i8)> = Vec::new();
+    fn ranges_by_type(&self) -> Vec<AckRange> {
         if let [ack_type] = self.ack_types[..] {
-            return vec![(self.first_offset, self.last_offset, ack_type)];
+            return vec![AckRange {
+                first_offset: self.first_offset,
+                last_offset: self.last_offset,
+                ack_type,
+            }];
         }
-        for (offset, ack_type) in (self.first_offset..=self.last_offset).zip(&self.ack_types) {
-            match parts.last_mut() {
-                Some((_, last, before)) if before == ack_type => *last = offset,
-                _ => parts.push((offset, offset, *ack_type)),
+
+        let mut ranges: Vec<AckRange> = Vec::new();
+        for (offset, &ack_type) in (self.first_offset..=self.last_offset).zip(&self.ack_types) {
+            match ranges.last_mut() {
+                Some(previous) if previous.ack_type == ack_type => previous.last_offset = offset,
+                _ => ranges.push(AckRange {
+                    first_offset: offset,
+                    last_offset: offset,
+                    ack_type,
+                }),
             }
         }
-        parts
+        ranges
+    }
+}
+
+/// Consecutive records with the same acknowledge type.
+#[derive(Clone, Copy)]
+struct AckRange {
+    first_offset: i64,
+    last_offset: i64,
+    ack_type: i8,
+}
+
+/// Returns the state that an acknowledgement other than a renewal gives to a record after `count` deliveries.
+fn state_after_ack(
+    ack_type: i8,
+    count: i16,
+    limits: &SharePartitionConfig,
+) -> Result<DeliveryState, ApiError> {
+    match ack_type {
+        ack_type::ACK_TYPE_ACCEPT => Ok(DeliveryState::Acknowledged),
+        ack_type::ACK_TYPE_RELEASE => Ok(state_after_release(count, limits)),
+        ack_type::ACK_TYPE_REJECT if limits.has_dlq => Ok(DeliveryState::Archiving),
+        ack_type::ACK_TYPE_REJECT | ack_type::ACK_TYPE_GAP => Ok(DeliveryState::Archived),
+        _ => Err(ApiError::new(
+            ErrorCode::InvalidRequest,
+            format!("Invalid acknowledge type: {ack_type}"),
+        )),
     }
 }
 
@@ -76,168 +111,168 @@ impl SharePartition {
         now: MonotonicTime,
         limits: &SharePartitionConfig,
         member: &Arc<str>,
-        all: &[Acknowledgement],
+        acknowledgements: &[Acknowledgement],
     ) -> Result<Option<StateWrite>, ApiError> {
-        let mut deciding = AckChanges {
+        let mut changes = AckChanges {
             write_id: self.write_count + 1,
             ..AckChanges::default()
         };
-        let start = self.start;
-        for one in all.iter().filter(|one| one.last_offset >= start) {
-            let result = self.check_delivered(one).and_then(|()| {
-                let mut parts = one.ranges_by_type().into_iter();
-                parts.try_for_each(|(first, last, ack_type)| {
-                    self.apply_ack(
-                        now,
-                        limits,
-                        member,
-                        (first.max(start), last),
-                        ack_type,
-                        &mut deciding,
-                    )
-                })
-            });
-            if let Err(error) = result {
-                let undone = self.next_state_write(deciding.batches, Vec::new());
-                self.complete_write(now, limits, &undone, false);
+
+        for ack in acknowledgements {
+            if let Err(error) = self.apply_ack(now, limits, member, ack, &mut changes) {
+                // Undo the changes so far by treating them as a write that failed.
+                let failed_write = self.next_state_write(changes.batches, Vec::new());
+                self.complete_write(now, limits, &failed_write, false);
                 return Err(error);
             }
         }
-        let AckChanges {
-            batches,
-            dead_letters,
-            ..
-        } = deciding;
+
         // If a new leader could redeliver records below the start offset, acknowledging them persists that offset.
-        let is_late = all.iter().any(|one| one.first_offset < start);
-        let needs_write = !batches.is_empty() || (is_late && self.has_unpersisted_archives);
-        Ok(needs_write.then(|| self.next_state_write(batches, dead_letters)))
+        let is_late = acknowledgements
+            .iter()
+            .any(|ack| ack.first_offset < self.start);
+        let must_persist_start = is_late && self.has_unpersisted_archives;
+        if changes.batches.is_empty() && !must_persist_start {
+            return Ok(None);
+        }
+
+        Ok(Some(
+            self.next_state_write(changes.batches, changes.dead_letters),
+        ))
     }
 
-    fn check_delivered(&self, one: &Acknowledgement) -> Result<(), ApiError> {
-        let invalid = |reason: &'static str| Err(ApiError::new(ErrorCode::InvalidRequest, reason));
-        let from = one.first_offset.max(self.start);
-        if self.ranges.range(..=from).next_back().is_none() {
-            return Err(invalid_record_state(
-                "Batch record not found. The request batch offsets are not found in the cache.",
-            ));
-        }
-        let end = self
-            .ranges
-            .range(..=one.last_offset)
-            .next_back()
-            .map_or(self.start, |(_, run)| run.original_range.1);
-        if end < one.first_offset {
-            return invalid(
-                "Batch record not found. The first offset in request is past acquired records.",
-            );
-        }
-        if end < one.last_offset {
-            return invalid(
-                "Batch record not found. The last offset in request is past acquired records.",
-            );
-        }
-        Ok(())
-    }
-
+    /// Applies one acknowledgement, ignoring the records below the start offset.
     fn apply_ack(
         &mut self,
         now: MonotonicTime,
         limits: &SharePartitionConfig,
         member: &Arc<str>,
-        (first_offset, last_offset): (i64, i64),
-        ack_type: i8,
-        deciding: &mut AckChanges,
+        ack: &Acknowledgement,
+        changes: &mut AckChanges,
     ) -> Result<(), ApiError> {
-        if first_offset > last_offset {
+        if ack.last_offset < self.start {
             return Ok(());
         }
-        self.check_acquired_by(member, first_offset, last_offset)?;
-        if ack_type == ack_type::ACK_TYPE_RENEW && !limits.renew_enabled {
+        self.check_delivered(ack)?;
+
+        for mut range in ack.ranges_by_type() {
+            range.first_offset = range.first_offset.max(self.start);
+            if range.first_offset > range.last_offset {
+                continue;
+            }
+
+            self.check_acquired_by(member, range.first_offset, range.last_offset)?;
+            self.apply_ack_range(now, limits, range, changes)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the acknowledged offsets are within the in-flight ranges.
+    fn check_delivered(&self, ack: &Acknowledgement) -> Result<(), ApiError> {
+        let first_offset = ack.first_offset.max(self.start);
+        if self.ranges.range(..=first_offset).next_back().is_none() {
+            return Err(invalid_record_state(
+                "Batch record not found. The request batch offsets are not found in the cache.",
+            ));
+        }
+
+        let (_, last_delivered) = match self.ranges.range(..=ack.last_offset).next_back() {
+            Some((_, run)) => run.original_range,
+            None => (self.start, self.start),
+        };
+        if last_delivered < ack.first_offset {
+            let reason =
+                "Batch record not found. The first offset in request is past acquired records.";
+            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+        }
+        if last_delivered < ack.last_offset {
+            let reason =
+                "Batch record not found. The last offset in request is past acquired records.";
+            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+        }
+
+        Ok(())
+    }
+
+    /// Renews the locks of acquired records, or marks the records as pending and adds their new state to `changes`.
+    fn apply_ack_range(
+        &mut self,
+        now: MonotonicTime,
+        limits: &SharePartitionConfig,
+        range: AckRange,
+        changes: &mut AckChanges,
+    ) -> Result<(), ApiError> {
+        let is_renewal = range.ack_type == ack_type::ACK_TYPE_RENEW;
+        if is_renewal && !limits.renew_enabled {
             return Err(invalid_record_state(
                 "Renewing acquisition locks is not enabled for the group.",
             ));
         }
-        let number = deciding.write_id;
-        for (first_offset, run) in self.ranges_within(first_offset, last_offset) {
+
+        for (first_offset, run) in self.ranges_within(range.first_offset, range.last_offset) {
             let RangeState::Acquired(lock) = &mut run.state else {
                 continue;
             };
-            let outcome = match ack_type {
-                ack_type::ACK_TYPE_RENEW => {
-                    lock.expires_at = now.plus_millis(i64::from(limits.lock_ms));
-                    continue;
-                }
-                ack_type::ACK_TYPE_ACCEPT => DeliveryState::Acknowledged,
-                ack_type::ACK_TYPE_RELEASE => state_after_release(run.count, limits),
-                ack_type::ACK_TYPE_REJECT if limits.has_dlq => DeliveryState::Archiving,
-                ack_type::ACK_TYPE_REJECT | ack_type::ACK_TYPE_GAP => DeliveryState::Archived,
-                _ => {
-                    return Err(ApiError::new(
-                        ErrorCode::InvalidRequest,
-                        format!("Invalid acknowledge type: {ack_type}"),
-                    ));
-                }
-            };
-            let (last_offset, count) = (run.last_offset, run.count);
-            run.state = RangeState::PendingWrite(outcome, lock.clone(), number);
-            deciding.batches.push(StateBatch {
+            if is_renewal {
+                lock.expires_at = now.plus_millis(i64::from(limits.lock_ms));
+                continue;
+            }
+
+            let outcome = state_after_ack(range.ack_type, run.count, limits)?;
+            run.state = RangeState::PendingWrite(outcome, lock.clone(), changes.write_id);
+
+            changes.batches.push(StateBatch {
                 first_offset,
-                last_offset,
+                last_offset: run.last_offset,
                 state: outcome.code(),
-                count,
+                count: run.count,
             });
             if outcome == DeliveryState::Archiving {
-                deciding.dead_letters.push(DeadLetterRange {
+                changes.dead_letters.push(DeadLetterRange {
                     first_offset,
-                    last_offset,
-                    count,
-                    is_rejected: ack_type == ack_type::ACK_TYPE_REJECT,
+                    last_offset: run.last_offset,
+                    count: run.count,
+                    is_rejected: range.ack_type == ack_type::ACK_TYPE_REJECT,
                 });
             }
         }
+
         Ok(())
     }
 
     /// Checks that the member holds all of these records.
     fn check_acquired_by(&self, member: &Arc<str>, first: i64, last: i64) -> Result<(), ApiError> {
-        let around = self
-            .ranges
-            .range(..=first)
-            .next_back()
-            .filter(|(_, run)| run.last_offset >= first);
-        let from = around.map_or(first, |(first, _)| *first);
-        let mut at = from;
-        for (start, run) in self.ranges.range(from..=last) {
-            if *start > at {
-                return Err(invalid_record_state(
-                    "The offset cannot be acknowledged. The offset is not acquired.",
-                ));
+        const OFFSET_NOT_ACQUIRED: &str =
+            "The offset cannot be acknowledged. The offset is not acquired.";
+        const BATCH_NOT_ACQUIRED: &str =
+            "The batch cannot be acknowledged. The batch is not in the acquired state.";
+
+        let mut expected_offset = match self.range_containing(first) {
+            Some((first_offset, _)) => first_offset,
+            None => first,
+        };
+
+        for (&first_offset, run) in self.ranges.range(expected_offset..=last) {
+            if first_offset > expected_offset {
+                return Err(invalid_record_state(OFFSET_NOT_ACQUIRED));
             }
-            at = run.last_offset + 1;
-            let is_full_range = (*start, run.last_offset) == run.original_range;
-            match (&run.state, is_full_range) {
-                (RangeState::Acquired(lock), _) if lock.member == *member => {}
-                (RangeState::Acquired(_), true) => {
-                    return Err(invalid_record_state(
-                        "Member is not the owner of batch record",
-                    ));
+            expected_offset = run.last_offset + 1;
+
+            let is_whole_batch = (first_offset, run.last_offset) == run.original_range;
+            let reason = match &run.state {
+                RangeState::Acquired(lock) if lock.member == *member => continue,
+                RangeState::Acquired(_) if is_whole_batch => {
+                    "Member is not the owner of batch record"
                 }
-                (RangeState::Acquired(_), false) => {
-                    return Err(invalid_record_state("Member is not the owner of offset"));
+                RangeState::Acquired(_) => "Member is not the owner of offset",
+                RangeState::Is(_) | RangeState::PendingWrite(..) if is_whole_batch => {
+                    BATCH_NOT_ACQUIRED
                 }
-                (RangeState::Is(_) | RangeState::PendingWrite(..), true) => {
-                    return Err(invalid_record_state(
-                        "The batch cannot be acknowledged. The batch is not in the acquired state.",
-                    ));
-                }
-                (RangeState::Is(_) | RangeState::PendingWrite(..), false) => {
-                    return Err(invalid_record_state(
-                        "The offset cannot be acknowledged. The offset is not acquired.",
-                    ));
-                }
-            }
+                RangeState::Is(_) | RangeState::PendingWrite(..) => OFFSET_NOT_ACQUIRED,
+            };
+            return Err(invalid_record_state(reason));
         }
+
         Ok(())
     }
 
@@ -251,37 +286,40 @@ impl SharePartition {
         write: &StateWrite,
         is_written: bool,
     ) -> bool {
-        let start = self.start;
-        let (mut is_free, mut earliest_expiry) = (false, self.next_lock_expiry);
+        let previous_start = self.start;
+        let mut has_released_records = false;
+
         for batch in &write.batches {
-            for (_, run) in self
-                .ranges
-                .range_mut(batch.first_offset..=batch.last_offset)
-            {
-                let RangeState::PendingWrite(outcome, lock, number) = &run.state else {
+            let offsets = batch.first_offset..=batch.last_offset;
+            for (_, run) in self.ranges.range_mut(offsets) {
+                let RangeState::PendingWrite(outcome, lock, write_id) = &run.state else {
                     continue;
                 };
-                if *number != write.write_id {
+                if *write_id != write.write_id {
                     continue;
                 }
-                run.state = match is_written {
-                    true => RangeState::Is(*outcome),
-                    false if lock.expires_at <= now => {
-                        RangeState::Is(state_after_release(run.count, limits))
-                    }
-                    false => {
-                        earliest_expiry =
-                            earliest_expiry.into_iter().chain([lock.expires_at]).min();
-                        RangeState::Acquired(lock.clone())
-                    }
-                };
-                is_free |= run.is_available();
-                self.has_unpersisted_archives |= !is_written && run.count >= limits.max_deliveries;
+
+                if is_written {
+                    run.state = RangeState::Is(*outcome);
+                } else if lock.expires_at <= now {
+                    run.state = RangeState::Is(state_after_release(run.count, limits));
+                } else {
+                    self.next_lock_expiry =
+                        Some(earliest_expiry(self.next_lock_expiry, lock.expires_at));
+                    run.state = RangeState::Acquired(lock.clone());
+                }
+
+                if run.is_available() {
+                    has_released_records = true;
+                }
+                if !is_written && run.count >= limits.max_deliveries {
+                    self.has_unpersisted_archives = true;
+                }
             }
         }
-        self.next_lock_expiry = earliest_expiry;
+
         self.advance_start_offset();
-        is_free || self.start > start
+        has_released_records || self.start > previous_start
     }
 
     /// Releases all records held by a member that has left.
@@ -300,6 +338,7 @@ impl SharePartition {
         limits: &SharePartitionConfig,
     ) -> Option<StateWrite> {
         let write = self.release_locks_where(limits, |lock| lock.expires_at <= now);
+
         let locks = self.ranges.values().filter_map(|run| match &run.state {
             RangeState::Acquired(lock) => Some(lock.expires_at),
             RangeState::Is(_) | RangeState::PendingWrite(..) => None,
@@ -308,48 +347,51 @@ impl SharePartition {
         write
     }
 
+    /// Releases the acquired records whose lock satisfies `must_release`. Returns the write that persists their new
+    /// state, or `None` if there are no such records.
     fn release_locks_where(
         &mut self,
         limits: &SharePartitionConfig,
-        is_over: impl Fn(&AcquisitionLock) -> bool,
+        must_release: impl Fn(&AcquisitionLock) -> bool,
     ) -> Option<StateWrite> {
-        let (mut batches, mut dead) = (Vec::new(), Vec::new());
-        for (first_offset, run) in &mut self.ranges {
-            let InFlightRange {
-                last_offset,
-                count,
-                state,
-                ..
-            } = run;
-            let (first_offset, last_offset, count) = (*first_offset, *last_offset, *count);
-            let RangeState::Acquired(lock) = state else {
+        let mut batches = Vec::new();
+        let mut dead_letters = Vec::new();
+
+        for (&first_offset, run) in &mut self.ranges {
+            let RangeState::Acquired(lock) = &run.state else {
                 continue;
             };
-            if !is_over(lock) {
+            if !must_release(lock) {
                 continue;
             }
-            let outcome = state_after_release(count, limits);
-            *state = RangeState::Is(outcome);
-            self.has_unpersisted_archives |= outcome != DeliveryState::Available;
+
+            let outcome = state_after_release(run.count, limits);
+            run.state = RangeState::Is(outcome);
+            if outcome != DeliveryState::Available {
+                self.has_unpersisted_archives = true;
+            }
+
             batches.push(StateBatch {
                 first_offset,
-                last_offset,
+                last_offset: run.last_offset,
                 state: outcome.code(),
-                count,
+                count: run.count,
             });
             if outcome == DeliveryState::Archiving {
-                dead.push(DeadLetterRange {
+                dead_letters.push(DeadLetterRange {
                     first_offset,
-                    last_offset,
-                    count,
+                    last_offset: run.last_offset,
+                    count: run.count,
                     is_rejected: false,
                 });
             }
         }
+
         if batches.is_empty() {
             return None;
         }
-        let write = self.next_state_write(batches, dead);
+
+        let write = self.next_state_write(batches, dead_letters);
         self.advance_start_offset();
         Some(write)
     }
@@ -360,18 +402,19 @@ impl SharePartition {
         for (first_offset, run) in self.ranges_within(range.first_offset, range.last_offset) {
             if run.state == RangeState::Is(DeliveryState::Archiving) {
                 run.state = RangeState::Is(DeliveryState::Archived);
-                let state = DeliveryState::Archived.code();
                 batches.push(StateBatch {
                     first_offset,
                     last_offset: run.last_offset,
-                    state,
+                    state: DeliveryState::Archived.code(),
                     count: run.count,
                 });
             }
         }
+
         if batches.is_empty() {
             return None;
         }
+
         let write = self.next_state_write(batches, Vec::new());
         self.advance_start_offset();
         Some(write)

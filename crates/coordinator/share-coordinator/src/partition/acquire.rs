@@ -2,7 +2,8 @@
 //! never delivered.
 
 use super::{
-    AcquisitionLock, DeliveryState, InFlightRange, RangeState, SharePartition, SharePartitionConfig,
+    AcquisitionLock, DeliveryState, InFlightRange, RangeState, SharePartition,
+    SharePartitionConfig, earliest_expiry,
 };
 use std::sync::Arc;
 use types::MonotonicTime;
@@ -75,6 +76,26 @@ impl AcquisitionProgress<'_> {
             count,
         });
     }
+
+    /// Returns the last offset of a new range that starts at `first` and ends at or before `last`.
+    fn last_offset_of_new_range(&self, first: i64, last: i64) -> i64 {
+        let available_records = last - first + 1;
+        if self.remaining_records >= available_records {
+            return last;
+        }
+
+        // Extend the range to the end of the batch that contains the last requested record.
+        let last_requested = first + self.remaining_records - 1;
+        let batch = self
+            .log
+            .iter()
+            .rfind(|batch| batch.first_offset <= last_requested);
+        let batch_end = match batch {
+            Some(batch) => batch.last_offset_in_batch.max(last_requested),
+            None => last_requested,
+        };
+        batch_end.min(last)
+    }
 }
 
 impl SharePartition {
@@ -87,33 +108,36 @@ impl SharePartition {
         limits: &SharePartitionConfig,
         records_max: i64,
     ) -> Option<(i64, i64)> {
-        let (mut from, mut left) = (None, records_max);
+        let mut first_available = None;
+        let mut remaining_records = records_max;
         for (first, last) in self.available_ranges() {
-            from.get_or_insert(first);
-            left -= last - first + 1;
-            if left <= 0 {
-                return from.map(|from| (from, last + left));
+            let from = *first_available.get_or_insert(first);
+            remaining_records -= last - first + 1;
+            if remaining_records <= 0 {
+                let excess_records = -remaining_records;
+                return Some((from, last - excess_records));
             }
         }
+
         let capacity = limits.max_record_locks - self.in_flight_count();
-        if capacity > 0 {
-            return Some((
-                from.unwrap_or(self.next),
-                self.next + left.min(capacity) - 1,
-            ));
+        if capacity <= 0 {
+            return first_available.map(|from| (from, self.next - 1));
         }
-        from.map(|from| (from, self.next - 1))
+
+        let from = first_available.unwrap_or(self.next);
+        let new_records = remaining_records.min(capacity);
+        Some((from, self.next + new_records - 1))
     }
 
     /// Returns the ranges of in-flight offsets that can be acquired, in offset order. These are the released records,
     /// and any never-delivered offsets that lie between delivered ones.
     pub(super) fn available_ranges(&self) -> impl Iterator<Item = (i64, i64)> {
-        let mut at = self.start;
-        self.ranges.iter().flat_map(move |(first, run)| {
-            let hole = (at < *first).then(|| (at, first - 1));
-            at = run.last_offset + 1;
-            hole.into_iter()
-                .chain(run.is_available().then_some((*first, run.last_offset)))
+        let mut gap_start = self.start;
+        self.ranges.iter().flat_map(move |(&first, run)| {
+            let gap = (gap_start < first).then(|| (gap_start, first - 1));
+            let released = run.is_available().then_some((first, run.last_offset));
+            gap_start = run.last_offset + 1;
+            gap.into_iter().chain(released)
         })
     }
 
@@ -128,23 +152,24 @@ impl SharePartition {
         from: i64,
         log: &[LogBatch],
     ) -> Vec<AcquiredRange> {
-        let (Some(first), Some(last)) = (log.first(), log.last()) else {
+        let (Some(first_batch), Some(last_batch)) = (log.first(), log.last()) else {
             return Vec::new();
         };
-        if last.last_offset_in_batch < self.start || request.records_max <= 0 {
+        let mut last_offset = last_batch.last_offset_in_batch;
+        if last_offset < self.start || request.records_max <= 0 {
             return Vec::new();
         }
-        let capacity = limits.max_record_locks - self.in_flight_count();
-        let (remaining_records, last) = match capacity {
-            1.. => (request.records_max.min(capacity), last.last_offset_in_batch),
+
+        let mut capacity = limits.max_record_locks - self.in_flight_count();
+        if capacity <= 0 {
             // The limit on in-flight records is reached, so only released records can be acquired and no new ones.
-            _ => (
-                request.records_max.min(self.next - from),
-                last.last_offset_in_batch.min(self.next - 1),
-            ),
-        };
+            capacity = self.next - from;
+            last_offset = last_offset.min(self.next - 1);
+        }
+
         // Another request may have advanced the start offset while the log was read.
-        self.archive_compacted_offsets(from.max(self.start), first.first_offset);
+        self.archive_compacted_offsets(from.max(self.start), first_batch.first_offset);
+
         let expires_at = now.plus_millis(i64::from(limits.lock_ms));
         let lock = AcquisitionLock {
             member: Arc::clone(&request.member),
@@ -155,39 +180,57 @@ impl SharePartition {
             limits,
             request,
             log,
-            remaining_records,
+            remaining_records: request.records_max.min(capacity),
             acquired: Vec::new(),
         };
-        let mut at = first.first_offset.max(self.start);
-        while at <= last && acquisition.remaining_records > 0 {
-            let around = self
-                .ranges
-                .range(..=at)
-                .next_back()
-                .filter(|(_, run)| run.last_offset >= at);
-            let next = around
-                .or_else(|| self.ranges.range(at..).next())
-                .map(|(first, run)| (*first, run.original_range));
-            at = match next {
-                Some((first, (_, end))) if first <= at => {
-                    let end = end.min(last);
-                    if !self.acquire_for_redelivery(&mut acquisition, at, end) {
-                        break;
-                    }
-                    end + 1
-                }
-                Some((first, _)) => self.acquire_new(&mut acquisition, at, last.min(first - 1)) + 1,
-                None => self.acquire_new(&mut acquisition, at, last) + 1,
-            };
-        }
+        let first_offset = first_batch.first_offset.max(self.start);
+        self.acquire_offsets(&mut acquisition, first_offset, last_offset);
+
         let acquired = self.filter_aborted(acquisition.acquired, log);
         if !acquired.is_empty() {
-            self.next_lock_expiry = Some(
-                self.next_lock_expiry
-                    .map_or(expires_at, |known| known.min(expires_at)),
-            );
+            self.next_lock_expiry = Some(earliest_expiry(self.next_lock_expiry, expires_at));
         }
         acquired
+    }
+
+    /// Acquires the available records from offset `first` through `last`, until the request is satisfied or redelivery
+    /// is throttled.
+    fn acquire_offsets(
+        &mut self,
+        acquisition: &mut AcquisitionProgress<'_>,
+        first: i64,
+        last: i64,
+    ) {
+        let mut offset = first;
+
+        while offset <= last && acquisition.remaining_records > 0 {
+            match self.range_at_or_after(offset) {
+                Some((run_first, run)) if run_first <= offset => {
+                    let (_, original_last) = run.original_range;
+                    let range_last = original_last.min(last);
+                    let may_continue = self.acquire_for_redelivery(acquisition, offset, range_last);
+                    if !may_continue {
+                        break;
+                    }
+                    offset = range_last + 1;
+                }
+                Some((run_first, _)) => {
+                    let gap_last = last.min(run_first - 1);
+                    offset = self.acquire_new(acquisition, offset, gap_last) + 1;
+                }
+                None => offset = self.acquire_new(acquisition, offset, last) + 1,
+            }
+        }
+    }
+
+    /// Returns the in-flight range that contains `offset`, or else the next one, with its first offset.
+    fn range_at_or_after(&self, offset: i64) -> Option<(i64, &InFlightRange)> {
+        if let Some(containing) = self.range_containing(offset) {
+            return Some(containing);
+        }
+
+        let (first_offset, run) = self.ranges.range(offset..).next()?;
+        Some((*first_offset, run))
     }
 
     /// Archives the offsets in `from..to`, whose records compaction has removed from the log.
@@ -195,45 +238,48 @@ impl SharePartition {
         if to <= from {
             return;
         }
+
         self.has_unpersisted_archives = true;
         if self.ranges.is_empty() {
             self.start = to;
             self.next = to;
             return;
         }
-        let mut at = from;
-        while at < to {
-            let next = self
-                .ranges
-                .range(at..)
-                .next()
-                .map(|(first, run)| (*first, run.last_offset));
-            let (first, last_offset) = next.unwrap_or((to, to));
-            if first > at {
-                let last_offset = first.min(to) - 1;
-                let state = RangeState::Is(DeliveryState::Archived);
-                self.ranges.insert(
-                    at,
-                    InFlightRange {
-                        last_offset,
-                        count: 0,
-                        state,
-                        original_range: (at, last_offset),
-                    },
-                );
-                at = last_offset + 1;
-            } else {
-                at = last_offset + 1;
+
+        self.archive_undelivered(from, to);
+        self.next = self.next.max(to);
+
+        for (_, run) in self.ranges_within(from, to - 1) {
+            if run.is_available() {
+                run.state = RangeState::Is(DeliveryState::Archived);
             }
         }
-        self.next = self.next.max(to);
-        for (_, run) in self
-            .ranges_within(from, to - 1)
-            .filter(|(_, run)| run.is_available())
-        {
-            run.state = RangeState::Is(DeliveryState::Archived);
-        }
         self.advance_start_offset();
+    }
+
+    /// Fills the gaps between the in-flight ranges in `from..to` with archived ranges.
+    fn archive_undelivered(&mut self, from: i64, to: i64) {
+        let mut offset = from;
+
+        while offset < to {
+            let gap_end = match self.ranges.range(offset..).next() {
+                Some((&first, run)) if first == offset => {
+                    offset = run.last_offset + 1;
+                    continue;
+                }
+                Some((&first, _)) => first.min(to),
+                None => to,
+            };
+
+            let archived = InFlightRange {
+                last_offset: gap_end - 1,
+                count: 0,
+                state: RangeState::Is(DeliveryState::Archived),
+                original_range: (offset, gap_end - 1),
+            };
+            self.ranges.insert(offset, archived);
+            offset = gap_end;
+        }
     }
 
     /// Acquires never-delivered records from offset `first` up to at most `last`. Returns the last offset that was
@@ -244,50 +290,46 @@ impl SharePartition {
         first: i64,
         last: i64,
     ) -> i64 {
-        let end = if acquisition.remaining_records < last - first + 1 {
-            // Extend the range to the end of the batch that contains the last requested record.
-            let target_last = first + acquisition.remaining_records - 1;
-            let batch = acquisition
-                .log
-                .iter()
-                .rfind(|batch| batch.first_offset <= target_last);
-            batch
-                .map_or(target_last, |batch| {
-                    batch.last_offset_in_batch.max(target_last)
-                })
-                .min(last)
-        } else {
-            last
-        };
+        let end = acquisition.last_offset_of_new_range(first, last);
         if self.ranges.is_empty() {
             self.start = first;
         }
-        let (request, log) = (acquisition.request, acquisition.log);
-        match request.mode {
-            AcquireMode::BatchOptimized => {
-                let mut from = first;
-                if end - first + 1 > request.batch_size {
-                    for batch in log.iter().take_while(|batch| batch.first_offset <= end) {
-                        if batch.first_offset - from >= request.batch_size {
-                            self.lock_new(
-                                acquisition,
-                                from,
-                                batch.first_offset - 1,
-                                batch.first_offset - 1,
-                            );
-                            from = batch.first_offset;
-                        }
-                    }
-                }
-                self.lock_new(acquisition, from, end, end);
-            }
+
+        match acquisition.request.mode {
+            AcquireMode::BatchOptimized => self.lock_new_batches(acquisition, first, end),
             AcquireMode::RecordLimit => {
                 let last_locked = end.min(first + acquisition.remaining_records - 1);
                 self.lock_new(acquisition, first, end, last_locked);
             }
         }
+
         self.next = self.next.max(end + 1);
         end
+    }
+
+    /// Acquires the never-delivered records from `first` through `last`, divided at batch boundaries into ranges of at
+    /// least the requested batch size. The last range may be smaller.
+    fn lock_new_batches(
+        &mut self,
+        acquisition: &mut AcquisitionProgress<'_>,
+        first: i64,
+        last: i64,
+    ) {
+        let batch_size = acquisition.request.batch_size;
+        let log = acquisition.log;
+        let mut range_first = first;
+
+        if last - first + 1 > batch_size {
+            for batch in log.iter().take_while(|batch| batch.first_offset <= last) {
+                if batch.first_offset - range_first >= batch_size {
+                    let range_last = batch.first_offset - 1;
+                    self.lock_new(acquisition, range_first, range_last, range_last);
+                    range_first = batch.first_offset;
+                }
+            }
+        }
+
+        self.lock_new(acquisition, range_first, last, last);
     }
 
     /// Starts tracking the never-delivered records from `first` to `last_offset`. Records up to `last_locked` are
@@ -307,15 +349,17 @@ impl SharePartition {
             original_range,
         };
         self.ranges.insert(first, locked);
+
         if last_locked < last_offset {
-            let free = InFlightRange {
+            let available = InFlightRange {
                 last_offset,
                 count: 0,
                 state: RangeState::Is(DeliveryState::Available),
                 original_range,
             };
-            self.ranges.insert(last_locked + 1, free);
+            self.ranges.insert(last_locked + 1, available);
         }
+
         acquisition.add_acquired(first, last_locked, 1);
     }
 
@@ -330,103 +374,151 @@ impl SharePartition {
         first: i64,
         last: i64,
     ) -> bool {
-        let limit = acquisition.limits.max_deliveries;
-        let throttled_from = REDELIVERY_THROTTLE_THRESHOLD.max(limit.saturating_add(1) / 2);
-        let free: Vec<(i64, i16)> = self
+        let max_deliveries = acquisition.limits.max_deliveries;
+        let throttled_from =
+            REDELIVERY_THROTTLE_THRESHOLD.max(max_deliveries.saturating_add(1) / 2);
+        let available: Vec<(i64, i16)> = self
             .ranges_within(first, last)
             .filter(|(_, run)| run.is_available())
             .map(|(first, run)| (first, run.count))
             .collect();
-        let is_throttled = free.iter().any(|(_, count)| *count >= throttled_from);
+
+        let is_throttled = available.iter().any(|(_, count)| *count >= throttled_from);
         if is_throttled && !acquisition.acquired.is_empty() {
             return false;
         }
-        let (mut acquired, mut part) = (0, None);
-        for (first, count) in free {
-            let is_last_attempt = limit > 2 && count == limit - 1;
-            if is_last_attempt && acquired > 0 {
+
+        let acquired_records = self.redeliver(acquisition, &available, throttled_from);
+        !is_throttled || acquired_records <= 0
+    }
+
+    /// Acquires the `available` ranges, given as first offset and delivery count, and returns the number of acquired
+    /// records. The first range whose delivery count is at least `throttled_from` limits that number.
+    fn redeliver(
+        &mut self,
+        acquisition: &mut AcquisitionProgress<'_>,
+        available: &[(i64, i16)],
+        throttled_from: i16,
+    ) -> i64 {
+        let max_deliveries = acquisition.limits.max_deliveries;
+        let has_record_limit = acquisition.request.mode == AcquireMode::RecordLimit;
+        let mut acquired_records = 0;
+        let mut throttle_limit = None;
+
+        for &(first_offset, count) in available {
+            // On its last attempt, a record is delivered alone.
+            let is_last_attempt = max_deliveries > 2 && count == max_deliveries - 1;
+            if is_last_attempt && acquired_records > 0 {
                 break;
             }
-            let run = &self.ranges[&first];
-            let len = run.last_offset - first + 1;
-            if count >= throttled_from && part.is_none() {
-                let (start, end) = run.original_range;
-                let halved = u32::from(count.abs_diff(throttled_from)) + 1;
-                part = Some(((end - start + 1) >> halved.min(62)).max(1));
+
+            let run = &self.ranges[&first_offset];
+            let run_records = run.last_offset - first_offset + 1;
+            if count >= throttled_from && throttle_limit.is_none() {
+                throttle_limit = Some(throttled_record_limit(run, throttled_from));
             }
-            let mut allowed = if is_last_attempt { 1 } else { len };
-            if acquisition.request.mode == AcquireMode::RecordLimit {
+
+            let mut allowed = if is_last_attempt { 1 } else { run_records };
+            if has_record_limit {
                 allowed = allowed.min(acquisition.remaining_records);
             }
-            allowed = part.map_or(allowed, |part: i64| allowed.min((part - acquired).max(1)));
-            self.split_range_at(first + allowed);
-            self.lock_range_for_redelivery(acquisition, first);
-            acquired += allowed;
-            let is_full = acquisition.request.mode == AcquireMode::RecordLimit
-                && acquisition.remaining_records <= 0;
-            if allowed < len
-                || is_last_attempt
-                || is_full
-                || part.is_some_and(|part| acquired >= part)
-            {
+            if let Some(limit) = throttle_limit {
+                allowed = allowed.min((limit - acquired_records).max(1));
+            }
+
+            self.split_range_at(first_offset + allowed);
+            self.lock_range_for_redelivery(acquisition, first_offset);
+            acquired_records += allowed;
+
+            let is_request_full = has_record_limit && acquisition.remaining_records <= 0;
+            let is_throttle_reached = throttle_limit.is_some_and(|limit| acquired_records >= limit);
+            if allowed < run_records || is_last_attempt || is_request_full || is_throttle_reached {
                 break;
             }
         }
-        !(is_throttled && acquired > 0)
+
+        acquired_records
     }
 
+    /// Acquires the in-flight range that starts at `first`, and increments its delivery count.
     fn lock_range_for_redelivery(&mut self, acquisition: &mut AcquisitionProgress<'_>, first: i64) {
         let Some(run) = self.ranges.get_mut(&first) else {
             return;
         };
         run.count = run.count.saturating_add(1);
         run.state = RangeState::Acquired(acquisition.lock.clone());
-        let (last, count) = (run.last_offset, run.count);
-        match acquisition.acquired.last_mut() {
-            Some(before)
-                if before.last_offset + 1 == first
-                    && before.count == count
-                    && before.first_offset >= run.original_range.0 =>
-            {
-                before.last_offset = last;
-                acquisition.remaining_records -= last - first + 1;
-            }
-            _ => acquisition.add_acquired(first, last, count),
+
+        // Parts of the same original range are reported to the member as one range.
+        let (original_first, _) = run.original_range;
+        if let Some(previous) = acquisition.acquired.last_mut()
+            && previous.last_offset + 1 == first
+            && previous.count == run.count
+            && previous.first_offset >= original_first
+        {
+            previous.last_offset = run.last_offset;
+            acquisition.remaining_records -= run.last_offset - first + 1;
+        } else {
+            acquisition.add_acquired(first, run.last_offset, run.count);
         }
     }
 
     /// Archives records of aborted transactions and removes them from `acquired`.
     fn filter_aborted(
         &mut self,
-        acquired: Vec<AcquiredRange>,
+        mut acquired: Vec<AcquiredRange>,
         log: &[LogBatch],
     ) -> Vec<AcquiredRange> {
-        let mut left = acquired;
         for batch in log.iter().filter(|batch| batch.is_aborted) {
-            let mut rest = Vec::with_capacity(left.len() + 1);
-            for one in left {
-                let (first, last) = (
-                    one.first_offset.max(batch.first_offset),
-                    one.last_offset.min(batch.last_offset_in_batch),
-                );
-                if first > last {
-                    rest.push(one);
-                    continue;
-                }
-                self.ranges_within(first, last)
-                    .for_each(|(_, run)| run.state = RangeState::Is(DeliveryState::Archived));
-                rest.extend((one.first_offset < first).then(|| AcquiredRange {
-                    last_offset: first - 1,
-                    ..one
-                }));
-                rest.extend((last < one.last_offset).then(|| AcquiredRange {
-                    first_offset: last + 1,
-                    ..one
-                }));
-            }
-            left = rest;
+            acquired = self.archive_aborted_batch(acquired, batch);
         }
+
         self.advance_start_offset();
-        left
+        acquired
     }
+
+    /// Archives the acquired records of an aborted batch. Returns the parts of `acquired` outside of that batch.
+    fn archive_aborted_batch(
+        &mut self,
+        acquired: Vec<AcquiredRange>,
+        batch: &LogBatch,
+    ) -> Vec<AcquiredRange> {
+        let mut retained = Vec::with_capacity(acquired.len() + 1);
+
+        for range in acquired {
+            let first_aborted = range.first_offset.max(batch.first_offset);
+            let last_aborted = range.last_offset.min(batch.last_offset_in_batch);
+            if first_aborted > last_aborted {
+                retained.push(range);
+                continue;
+            }
+
+            for (_, run) in self.ranges_within(first_aborted, last_aborted) {
+                run.state = RangeState::Is(DeliveryState::Archived);
+            }
+
+            if range.first_offset < first_aborted {
+                retained.push(AcquiredRange {
+                    last_offset: first_aborted - 1,
+                    ..range
+                });
+            }
+            if last_aborted < range.last_offset {
+                retained.push(AcquiredRange {
+                    first_offset: last_aborted + 1,
+                    ..range
+                });
+            }
+        }
+
+        retained
+    }
+}
+
+/// Returns how many records may be redelivered together with `run`: the size of its original range, halved once for
+/// each delivery from `throttled_from` on, but at least 1.
+fn throttled_record_limit(run: &InFlightRange, throttled_from: i16) -> i64 {
+    let (original_first, original_last) = run.original_range;
+    let original_records = original_last - original_first + 1;
+    let halvings = u32::from(run.count.abs_diff(throttled_from)) + 1;
+    (original_records >> halvings.min(62)).max(1)
 }

@@ -3,7 +3,7 @@
 
 use super::{
     AcquireRequest, AcquiredRange, AcquisitionLock, DeliveryState, InFlightRange, RangeState,
-    SharePartition, SharePartitionConfig,
+    SharePartition, SharePartitionConfig, earliest_expiry,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,9 +37,13 @@ impl SharePartition {
         records_max: i64,
     ) -> Option<(i64, i64)> {
         let capacity = limits.max_record_locks - self.in_flight_count();
-        let is_free = self.available_ranges().next().is_some();
-        (capacity > 0 || is_free)
-            .then(|| (self.start, self.next + records_max.min(capacity.max(0)) - 1))
+        let has_available_records = self.available_ranges().next().is_some();
+        if capacity <= 0 && !has_available_records {
+            return None;
+        }
+
+        let new_records = records_max.min(capacity.max(0));
+        Some((self.start, self.next + new_records - 1))
     }
 
     /// Like [`SharePartition::acquire`], but preserves per-key order. `records` must hold all log records from the
@@ -57,71 +61,63 @@ impl SharePartition {
             member: Arc::clone(&request.member),
             expires_at,
         };
-        let last = end
-            .min(self.start + limits.max_record_locks - 1)
-            .max(self.next - 1)
-            .min(end);
-        let (mut acquired, mut left): (Vec<AcquiredRange>, i64) = (Vec::new(), request.records_max);
-        let mut closed: BTreeSet<u64> = BTreeSet::new();
-        let (start, mut at, mut is_full) = (self.start, self.start, false);
-        for record in records
-            .iter()
-            .filter(|record| (start..=last).contains(&record.offset))
-        {
-            self.archive_gap(at, record.offset - 1);
-            at = record.offset + 1;
-            let is_closed = record.key.is_some_and(|key| closed.contains(&key));
-            match self.availability(record.offset, &request.member) {
+
+        // Records that are already in flight are considered even if they exceed the limit.
+        let last_within_limit = self.start + limits.max_record_locks - 1;
+        let last_offset = last_within_limit.max(self.next - 1).min(end);
+
+        let acquired = self.lock_in_key_order(&lock, request.records_max, records, last_offset);
+        if !acquired.is_empty() {
+            self.next_lock_expiry = Some(earliest_expiry(self.next_lock_expiry, expires_at));
+        }
+
+        self.advance_start_offset();
+        acquired
+    }
+
+    /// Acquires up to `records_max` of the `records` from the start offset through `last_offset`. A record that cannot
+    /// be acquired blocks all later records with its key. Offsets without a record are archived.
+    fn lock_in_key_order(
+        &mut self,
+        lock: &AcquisitionLock,
+        records_max: i64,
+        records: &[KeyedRecord],
+        last_offset: i64,
+    ) -> Vec<AcquiredRange> {
+        let offsets = self.start..=last_offset;
+        let mut acquired = Vec::new();
+        let mut remaining_records = records_max;
+        let mut blocked_keys: BTreeSet<u64> = BTreeSet::new();
+        let mut gap_start = self.start;
+
+        for &KeyedRecord { offset, key } in records {
+            if !offsets.contains(&offset) {
+                continue;
+            }
+            self.archive_gap(gap_start, offset - 1);
+            gap_start = offset + 1;
+
+            let is_blocked = key.is_some_and(|key| blocked_keys.contains(&key));
+            match self.availability(offset, &lock.member) {
                 RecordAvailability::Complete | RecordAvailability::HeldByMember => {}
-                RecordAvailability::Available(count) if !is_closed && left > 0 => {
-                    left -= 1;
-                    self.set_record_state(
-                        record.offset,
-                        count.saturating_add(1),
-                        RangeState::Acquired(lock.clone()),
-                    );
-                    match acquired.last_mut() {
-                        Some(before)
-                            if before.last_offset + 1 == record.offset
-                                && before.count == count.saturating_add(1) =>
-                        {
-                            before.last_offset = record.offset;
-                        }
-                        _ => acquired.push(AcquiredRange {
-                            first_offset: record.offset,
-                            last_offset: record.offset,
-                            count: count.saturating_add(1),
-                        }),
-                    }
+                RecordAvailability::Available(count) if !is_blocked && remaining_records > 0 => {
+                    let count = count.saturating_add(1);
+                    self.set_record_state(offset, count, RangeState::Acquired(lock.clone()));
+                    push_acquired(&mut acquired, offset, count);
+                    remaining_records -= 1;
                 }
-                availability => {
-                    // Once enough records have been acquired, stop at the first record that is not in flight yet. Going
-                    // further would needlessly add records to the in-flight state.
-                    if left <= 0 && record.offset >= self.next {
-                        is_full = true;
-                        break;
-                    }
-                    if let RecordAvailability::Available(count) = availability {
-                        self.set_record_state(
-                            record.offset,
-                            count,
-                            RangeState::Is(DeliveryState::Available),
-                        );
-                    }
-                    closed.extend(record.key);
+                // Once enough records have been acquired, stop at the first record that is not in flight yet. Going
+                // further would needlessly add records to the in-flight state.
+                _ if remaining_records <= 0 && offset >= self.next => return acquired,
+                RecordAvailability::Available(count) => {
+                    self.set_record_state(offset, count, RangeState::Is(DeliveryState::Available));
+                    blocked_keys.extend(key);
                 }
+                RecordAvailability::HeldByOther => blocked_keys.extend(key),
             }
         }
-        if !is_full {
-            self.archive_gap(at, last);
-        }
-        if !acquired.is_empty() {
-            self.next_lock_expiry = Some(
-                self.next_lock_expiry
-                    .map_or(expires_at, |known| known.min(expires_at)),
-            );
-        }
-        self.advance_start_offset();
+
+        self.archive_gap(gap_start, last_offset);
         acquired
     }
 
@@ -135,29 +131,23 @@ impl SharePartition {
     }
 
     fn availability(&self, offset: i64, member: &str) -> RecordAvailability {
-        let run = self
-            .ranges
-            .range(..=offset)
-            .next_back()
-            .filter(|(_, run)| run.last_offset >= offset)
-            .map(|(_, run)| run);
-        match run {
-            None if offset < self.start => RecordAvailability::Complete,
-            None => RecordAvailability::Available(0),
-            Some(run) => match &run.state {
-                RangeState::Is(DeliveryState::Available) => {
-                    RecordAvailability::Available(run.count)
-                }
-                RangeState::Is(_) => RecordAvailability::Complete,
-                RangeState::Acquired(lock) if *lock.member == *member => {
-                    RecordAvailability::HeldByMember
-                }
-                // A record with a pending acknowledgement still counts as held, because the write that persists the
-                // acknowledgement can fail.
-                RangeState::Acquired(_) | RangeState::PendingWrite(..) => {
-                    RecordAvailability::HeldByOther
-                }
-            },
+        let run = match self.range_containing(offset) {
+            Some((_, run)) => run,
+            None if offset < self.start => return RecordAvailability::Complete,
+            None => return RecordAvailability::Available(0),
+        };
+
+        match &run.state {
+            RangeState::Is(DeliveryState::Available) => RecordAvailability::Available(run.count),
+            RangeState::Is(_) => RecordAvailability::Complete,
+            RangeState::Acquired(lock) if *lock.member == *member => {
+                RecordAvailability::HeldByMember
+            }
+            // A record with a pending acknowledgement still counts as held, because the write that persists the
+            // acknowledgement can fail.
+            RangeState::Acquired(_) | RangeState::PendingWrite(..) => {
+                RecordAvailability::HeldByOther
+            }
         }
     }
 
@@ -174,6 +164,20 @@ impl SharePartition {
             },
         );
         self.next = self.next.max(offset + 1);
+    }
+}
+
+/// Appends a record to `acquired`, extending the last range if the record follows it with the same delivery count.
+fn push_acquired(acquired: &mut Vec<AcquiredRange>, offset: i64, count: i16) {
+    match acquired.last_mut() {
+        Some(previous) if previous.last_offset + 1 == offset && previous.count == count => {
+            previous.last_offset = offset;
+        }
+        _ => acquired.push(AcquiredRange {
+            first_offset: offset,
+            last_offset: offset,
+            count,
+        }),
     }
 }
 
