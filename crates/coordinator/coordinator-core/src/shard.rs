@@ -145,24 +145,39 @@ impl<M: StateMachine> Shard<M> {
     }
 
     fn apply_effects(&mut self, effects: Effects<M>) {
-        let Effects {
-            log_changes,
-            batch_split_points,
-            replies,
-            timers,
-            post_commit_actions,
-        } = effects;
-        let count = log_changes.len();
-        let mut batch_split_points = batch_split_points.into_iter().chain([count]).peekable();
-        for (at, change) in log_changes.into_iter().enumerate() {
+        self.stage_changes(effects.log_changes, effects.batch_split_points);
+
+        for (timer, deadline) in effects.timers {
+            self.timers.schedule(timer, deadline);
+        }
+
+        for reply in effects.replies {
+            self.release_or_defer(DeferredEvent::Reply(reply));
+        }
+        for action in effects.post_commit_actions {
+            self.release_or_defer(DeferredEvent::Action(action));
+        }
+    }
+
+    /// Applies an operation's changes and queues them for appending. `split_points` holds the ascending indexes of the
+    /// changes with which a new batch may begin.
+    fn stage_changes(&mut self, changes: Vec<LogChange<M::Record>>, split_points: Vec<usize>) {
+        let change_count = changes.len();
+        let mut split_points = split_points.into_iter().chain([change_count]).peekable();
+
+        for (index, change) in changes.into_iter().enumerate() {
             let (record, kind) = self.apply_change(change);
-            while batch_split_points.next_if(|end| *end <= at).is_some() {}
+
+            // Skip the split points that precede this change.
+            while split_points.next_if(|point| *point <= index).is_some() {}
+            let allows_split_after = split_points.peek() == Some(&(index + 1));
             self.staged_changes.push_back(StagedChange {
                 record,
                 kind,
-                allows_split_after: batch_split_points.peek() == Some(&(at + 1)),
+                allows_split_after,
             });
             self.staged_count += 1;
+
             // Transactional changes must reach the log promptly, because a transaction's state is looked up in the
             // partition's log rather than in the coordinator's memory. Allow all changes queued so far to be appended
             // without waiting for the previous batch to be committed.
@@ -170,29 +185,22 @@ impl<M: StateMachine> Shard<M> {
                 self.immediate_append_limit = self.staged_count;
             }
         }
-        for (timer, at) in timers {
-            self.timers.schedule(timer, at);
-        }
-        let condition = if self.staged_count > self.appended_count {
-            ReleaseCondition::CommittedChangeCount(self.staged_count)
+    }
+
+    /// Releases `event` if all changes so far are committed, and otherwise defers it until they are.
+    fn release_or_defer(&mut self, event: DeferredEvent<M>) {
+        if self.staged_count > self.appended_count {
+            let condition = ReleaseCondition::CommittedChangeCount(self.staged_count);
+            self.deferred_events.push_back((condition, event));
+        } else if self.log_end > self.high_watermark {
+            let condition = ReleaseCondition::Committed(self.log_end);
+            self.deferred_events.push_back((condition, event));
         } else {
-            ReleaseCondition::Committed(self.log_end)
-        };
-        let all = replies
-            .into_iter()
-            .map(DeferredEvent::Reply)
-            .chain(post_commit_actions.into_iter().map(DeferredEvent::Action));
-        for event in all {
-            if condition == ReleaseCondition::Committed(self.log_end)
-                && self.log_end <= self.high_watermark
-            {
-                self.release_deferred_event(event);
-            } else {
-                self.deferred_events.push_back((condition, event));
-            }
+            self.release_deferred_event(event);
         }
     }
 
+    /// Applies a change to the state machine. Returns its record, if it has one, and the kind of batch that it needs.
     fn apply_change(&mut self, change: LogChange<M::Record>) -> (Option<M::Record>, BatchKind) {
         match change {
             LogChange::Record {
@@ -204,14 +212,16 @@ impl<M: StateMachine> Shard<M> {
                     self.state_machine
                         .apply(&record, RecordOrigin::Live { transaction });
                 }
-                (
-                    Some(record),
-                    transaction.map_or(BatchKind::NonTransactional, BatchKind::InTransaction),
-                )
+
+                let kind = match transaction {
+                    Some(transaction) => BatchKind::InTransaction(transaction),
+                    None => BatchKind::NonTransactional,
+                };
+                (Some(record), kind)
             }
             LogChange::End(end) => {
-                self.state_machine
-                    .end_transaction(end.transaction.0, end.outcome);
+                let (producer_id, _) = end.transaction;
+                self.state_machine.end_transaction(producer_id, end.outcome);
                 (None, BatchKind::End(end))
             }
         }
@@ -251,29 +261,16 @@ impl<M: StateMachine> Shard<M> {
             return None;
         }
         let kind = self.staged_changes.front()?.kind;
-        let (mut bytes, mut count) = (0, 0);
-        for (at, staged) in self.staged_changes.iter().enumerate() {
-            if at > 0 && (staged.kind != kind || staged.record.is_none()) {
-                count = at;
-                break;
-            }
-            bytes += staged.record.as_ref().map_or(0, M::record_bytes);
-            // Records that must be written atomically cannot be split, so end the batch before the group of such
-            // records that would exceed the size limit. A group that exceeds the limit by itself gets a batch of its
-            // own.
-            if bytes > BATCH_BYTES_MAX && count > 0 {
-                break;
-            }
-            if staged.allows_split_after {
-                count = at + 1;
-            }
-        }
+        let (count, is_full) = self.measure_next_batch(kind);
+
         if self.log_end <= self.high_watermark {
             self.immediate_append_limit = self.staged_count;
         }
-        if bytes <= BATCH_BYTES_MAX && self.appended_count >= self.immediate_append_limit {
+        let may_append_immediately = self.appended_count < self.immediate_append_limit;
+        if !is_full && !may_append_immediately {
             return None;
         }
+
         self.in_flight_change_count = count as u64;
         let records = self
             .staged_changes
@@ -283,11 +280,42 @@ impl<M: StateMachine> Shard<M> {
         Some(StagedBatch { records, kind })
     }
 
+    /// Returns how many staged changes go into the next batch, whose kind is `kind`, and whether that batch is full.
+    fn measure_next_batch(&self, kind: BatchKind) -> (usize, bool) {
+        let mut bytes = 0;
+        let mut count = 0;
+
+        for (index, staged) in self.staged_changes.iter().enumerate() {
+            let is_marker = staged.record.is_none();
+            if index > 0 && (staged.kind != kind || is_marker) {
+                count = index;
+                break;
+            }
+
+            if let Some(record) = &staged.record {
+                bytes += M::record_bytes(record);
+            }
+            // Records that must be written atomically cannot be split, so end the batch before the group of such
+            // records that would exceed the size limit. A group that exceeds the limit by itself gets a batch of its
+            // own.
+            if bytes > BATCH_BYTES_MAX && count > 0 {
+                break;
+            }
+
+            if staged.allows_split_after {
+                count = index + 1;
+            }
+        }
+
+        (count, bytes > BATCH_BYTES_MAX)
+    }
+
     /// Reports that the last taken batch was appended and the log now ends at `log_end`.
     pub fn on_appended(&mut self, log_end: Offset) {
         self.appended_count += self.in_flight_change_count;
         self.in_flight_change_count = 0;
         self.log_end = log_end;
+
         for (condition, _) in &mut self.deferred_events {
             match *condition {
                 ReleaseCondition::CommittedChangeCount(count) if count <= self.appended_count => {
@@ -302,6 +330,7 @@ impl<M: StateMachine> Shard<M> {
     /// Reports that the log is committed below `high_watermark`.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
         self.high_watermark = self.high_watermark.max(high_watermark);
+
         while let Some((ReleaseCondition::Committed(offset), _)) = self.deferred_events.front() {
             if *offset > self.high_watermark {
                 break;
