@@ -122,28 +122,44 @@ pub fn compute_partition_lag(
         Some(offset) if offset > log.end => CommittedOffsetStatus::PastLogEnd,
         Some(_) => CommittedOffsetStatus::Committed,
     };
-    let from = next_read_offset(committed, log);
-    let left = offsets_between(from, log.stable_end);
-    let (records, at_most, oldest) = match readable {
-        _ if left == 0 => (0, false, None),
-        Some(readable) => (
-            readable.records.min(left),
-            readable.is_upper_bound,
-            readable.oldest_timestamp,
-        ),
-        None => (left, true, None),
+    let deleted_unread_offsets = match committed {
+        Some(offset) if offset >= 0 => offsets_between(offset, log.start),
+        _ => 0,
     };
-    let records = records.saturating_sub(done);
+
+    let from = next_read_offset(committed, log);
+    let unread = unread_records(offsets_between(from, log.stable_end), readable);
+    let records = unread.records.saturating_sub(done);
+    let has_lag = records > 0;
+    let is_inexact = unread.is_upper_bound || state == CommittedOffsetStatus::NegativeCommit;
+
     PartitionLag {
         state,
         records: Some(records),
-        is_upper_bound: records > 0 && (at_most || state == CommittedOffsetStatus::NegativeCommit),
-        deleted_unread_offsets: committed
-            .filter(|offset| *offset >= 0)
-            .map_or(0, |offset| offsets_between(offset, log.start)),
+        is_upper_bound: has_lag && is_inexact,
+        deleted_unread_offsets,
         unstable_offsets: offsets_between(from.max(log.stable_end), log.end),
-        oldest_timestamp: oldest.filter(|_| records > 0),
+        oldest_timestamp: if has_lag {
+            unread.oldest_timestamp
+        } else {
+            None
+        },
         position: committed.map_or(0, i64::cast_unsigned).wrapping_add(done),
+    }
+}
+
+/// Returns the records in `unread_offsets` offsets: those that the scan found, or one per offset without a scan.
+fn unread_records(unread_offsets: u64, scanned: Option<&ReadableRecords>) -> ReadableRecords {
+    match scanned {
+        Some(scanned) => ReadableRecords {
+            records: scanned.records.min(unread_offsets),
+            ..*scanned
+        },
+        None => ReadableRecords {
+            records: unread_offsets,
+            is_upper_bound: true,
+            oldest_timestamp: None,
+        },
     }
 }
 

@@ -64,7 +64,10 @@ pub struct TotalLag {
 impl TotalLag {
     /// Adds a partition's lag.
     pub fn add_partition(&mut self, count: &PartitionLag, now: Timestamp) {
-        self.unreachable_partitions += usize::from(count.records.is_none());
+        if count.records.is_none() {
+            self.unreachable_partitions += 1;
+        }
+
         self.accumulate(LagMeasurement {
             records: count.records,
             time_lag_ms: count.time_lag_ms(now),
@@ -157,37 +160,51 @@ impl GroupLagHistory {
     ) -> Vec<LagHistoryChunk> {
         let minute = Self::epoch_minute(now);
         let due = self.roll_chunks(minute);
-        let by_partition = topics.values().map(Vec::len).sum::<usize>() <= PARTITIONS_MAX;
-        let (mut total, mut last) = (
-            TotalLag::default(),
-            GroupLagSample {
-                sampled_at: now,
-                topics: BTreeMap::new(),
-            },
-        );
-        for (topic, counts) in topics {
-            let mut sum = TotalLag::default();
-            counts
-                .iter()
-                .for_each(|count| sum.add_partition(count, now));
-            for chunk in &mut self.open {
-                chunk.put_topic(minute, topic, sum.lag);
-                for (partition, count) in counts.iter().enumerate().filter(|_| by_partition) {
-                    let measure = LagMeasurement {
-                        records: count.records,
-                        time_lag_ms: count.time_lag_ms(now),
-                    };
-                    chunk.put_partition(minute, topic, partition, measure);
-                }
+        let partition_count: usize = topics.values().map(Vec::len).sum();
+        let keeps_partitions = partition_count <= PARTITIONS_MAX;
+
+        let mut total = TotalLag::default();
+        let mut sample = GroupLagSample {
+            sampled_at: now,
+            topics: BTreeMap::new(),
+        };
+        for (topic, partitions) in topics {
+            let mut topic_total = TotalLag::default();
+            for partition in partitions {
+                topic_total.add_partition(partition, now);
             }
-            total.merge(&sum);
-            last.topics.insert(Arc::clone(topic), sum);
+
+            for chunk in &mut self.open {
+                chunk.put_topic(minute, topic, topic_total.lag);
+            }
+            if keeps_partitions {
+                self.record_partitions(now, topic, partitions);
+            }
+
+            total.merge(&topic_total);
+            sample.topics.insert(Arc::clone(topic), topic_total);
         }
-        self.last_sample = last;
+
+        self.last_sample = sample;
         self.progress
             .observe(now, total.position, total.lag.records);
         self.push_recent(minute, total.lag);
         due
+    }
+
+    /// Adds the lag of each of a topic's partitions to the open chunks.
+    fn record_partitions(&mut self, now: Timestamp, topic: &Arc<str>, partitions: &[PartitionLag]) {
+        let minute = Self::epoch_minute(now);
+
+        for (partition, count) in partitions.iter().enumerate() {
+            let measure = LagMeasurement {
+                records: count.records,
+                time_lag_ms: count.time_lag_ms(now),
+            };
+            for chunk in &mut self.open {
+                chunk.put_partition(minute, topic, partition, measure);
+            }
+        }
     }
 
     /// Replaces each history chunk whose time period has ended with an empty one, and returns the chunks that must now
@@ -195,35 +212,42 @@ impl GroupLagHistory {
     /// shortest chunk period. The chunk that holds hourly samples is returned once an hour.
     fn roll_chunks(&mut self, minute: i64) -> Vec<LagHistoryChunk> {
         if self.open.is_empty() {
-            self.open = ChunkKind::ALL
-                .iter()
-                .map(|kind| LagHistoryChunk::for_minute(*kind, minute))
-                .collect();
+            self.open_chunks_at(minute);
             return Vec::new();
         }
-        let is_over = |chunk: &LagHistoryChunk| !chunk.contains_minute(minute);
-        let ended: Vec<bool> = self.open.iter().map(is_over).collect();
-        let (any_ended, hour) = (
-            ended.iter().any(|ended| *ended),
-            ended[1..].iter().any(|ended| *ended),
-        );
-        let is_due = |kind: ChunkKind| {
-            if kind == ChunkKind::Hourly {
-                hour
-            } else {
-                any_ended
+
+        let mut has_any_ended = false;
+        let mut has_hour_ended = false;
+        for chunk in &self.open {
+            if !chunk.contains_minute(minute) {
+                has_any_ended = true;
+                has_hour_ended |= chunk.kind() != ChunkKind::PerMinuteByPartition;
             }
-        };
-        let due = self
-            .open
-            .iter()
-            .filter(|chunk| is_due(chunk.kind()))
-            .cloned()
-            .collect();
-        for (chunk, _) in self.open.iter_mut().zip(ended).filter(|(_, ended)| *ended) {
-            *chunk = LagHistoryChunk::for_minute(chunk.kind(), minute);
+        }
+
+        let mut due = Vec::new();
+        for chunk in &mut self.open {
+            let is_due = match chunk.kind() {
+                ChunkKind::PerMinuteByPartition | ChunkKind::PerMinuteByTopic => has_any_ended,
+                ChunkKind::Hourly => has_hour_ended,
+            };
+            if is_due {
+                due.push(chunk.clone());
+            }
+
+            if !chunk.contains_minute(minute) {
+                *chunk = LagHistoryChunk::for_minute(chunk.kind(), minute);
+            }
         }
         due
+    }
+
+    /// Starts an empty chunk of each kind for the period that contains `minute`.
+    fn open_chunks_at(&mut self, minute: i64) {
+        self.open = ChunkKind::ALL
+            .iter()
+            .map(|kind| LagHistoryChunk::for_minute(*kind, minute))
+            .collect();
     }
 
     fn push_recent(&mut self, minute: i64, measure: LagMeasurement) {
@@ -240,11 +264,9 @@ impl GroupLagHistory {
     pub fn restore_from_chunks(&mut self, chunks: &[LagHistoryChunk], now: Timestamp) {
         let minute = Self::epoch_minute(now);
         if self.open.is_empty() {
-            self.open = ChunkKind::ALL
-                .iter()
-                .map(|kind| LagHistoryChunk::for_minute(*kind, minute))
-                .collect();
+            self.open_chunks_at(minute);
         }
+
         for open in &mut self.open {
             for chunk in chunks {
                 if chunk.has_same_period(open) {
@@ -252,24 +274,37 @@ impl GroupLagHistory {
                 }
             }
         }
-        let known: BTreeMap<i64, LagMeasurement> = self.recent_totals.iter().copied().collect();
-        let mut minutes: BTreeMap<i64, TotalLag> = BTreeMap::new();
-        for chunk in chunks
-            .iter()
-            .filter(|chunk| chunk.kind() == ChunkKind::PerMinuteByTopic)
-        {
-            for (at, measure) in chunk
-                .topic_samples()
-                .filter(|(at, _)| (minute - MAX_RECENT_MINUTES as i64 + 1..=minute).contains(at))
-            {
-                minutes.entry(at).or_default().accumulate(measure);
-            }
-        }
-        let mut recent: BTreeMap<i64, LagMeasurement> =
-            minutes.into_iter().map(|(at, sum)| (at, sum.lag)).collect();
-        recent.extend(known);
+
+        let mut recent = totals_of_last_hour(chunks, minute);
+        // The totals in memory are exact, so they replace the rounded ones from the log.
+        recent.extend(self.recent_totals.iter().copied());
         self.recent_totals = recent.into_iter().collect();
     }
+}
+
+/// Sums the topics' samples for each minute of the hour that ends with `last_minute`.
+fn totals_of_last_hour(
+    chunks: &[LagHistoryChunk],
+    last_minute: i64,
+) -> BTreeMap<i64, LagMeasurement> {
+    let last_hour = last_minute - MAX_RECENT_MINUTES as i64 + 1..=last_minute;
+
+    let mut totals: BTreeMap<i64, TotalLag> = BTreeMap::new();
+    for chunk in chunks {
+        if chunk.kind() != ChunkKind::PerMinuteByTopic {
+            continue;
+        }
+        for (minute, measure) in chunk.topic_samples() {
+            if last_hour.contains(&minute) {
+                totals.entry(minute).or_default().accumulate(measure);
+            }
+        }
+    }
+
+    totals
+        .into_iter()
+        .map(|(minute, total)| (minute, total.lag))
+        .collect()
 }
 
 /// Returns the tombstones that delete a group's history.

@@ -12,6 +12,8 @@ use types::Timestamp;
 
 /// Maximum number of offsets in one request.
 pub const OFFSETS_MAX: usize = 100;
+/// The encoded size of the result for one committed offset.
+const ENTRY_BYTES: usize = 17;
 
 /// A request for the number of unread records from each of the given offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,9 +38,9 @@ impl LagRequest {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![u8::from(self.needs_exact_timestamp)];
-        self.offsets
-            .iter()
-            .for_each(|offset| bytes.extend(offset.to_be_bytes()));
+        for offset in &self.offsets {
+            bytes.extend(offset.to_be_bytes());
+        }
         bytes
     }
 
@@ -47,10 +49,13 @@ impl LagRequest {
     pub fn decode(bytes: &[u8]) -> Option<LagRequest> {
         let (exact, offsets) = bytes.split_first()?;
         let (offsets, rest) = offsets.as_chunks();
-        let is_one = rest.is_empty() && offsets.len() <= OFFSETS_MAX;
-        is_one.then(|| LagRequest {
+        if !rest.is_empty() || offsets.len() > OFFSETS_MAX {
+            return None;
+        }
+
+        Some(LagRequest {
             needs_exact_timestamp: *exact == 1,
-            offsets: offsets.iter().map(|one| i64::from_be_bytes(*one)).collect(),
+            offsets: offsets.iter().copied().map(i64::from_be_bytes).collect(),
         })
     }
 }
@@ -59,24 +64,16 @@ impl LagResponse {
     /// Encodes the response as the value of a tagged field.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let LogOffsets {
-            start,
-            stable_end,
-            end,
-        } = self.log;
-        let mut bytes: Vec<u8> = [start, stable_end, end]
-            .into_iter()
-            .flat_map(i64::to_be_bytes)
-            .collect();
-        for ReadableRecords {
-            records,
-            is_upper_bound,
-            oldest_timestamp,
-        } in &self.readable_records
-        {
-            bytes.extend(records.to_be_bytes());
-            bytes.push(u8::from(*is_upper_bound));
-            bytes.extend(oldest_timestamp.unwrap_or(Timestamp::NONE).0.to_be_bytes());
+        let mut bytes = Vec::new();
+        for offset in [self.log.start, self.log.stable_end, self.log.end] {
+            bytes.extend(offset.to_be_bytes());
+        }
+
+        for readable in &self.readable_records {
+            let oldest_timestamp = readable.oldest_timestamp.unwrap_or(Timestamp::NONE);
+            bytes.extend(readable.records.to_be_bytes());
+            bytes.push(u8::from(readable.is_upper_bound));
+            bytes.extend(oldest_timestamp.0.to_be_bytes());
         }
         bytes
     }
@@ -84,35 +81,45 @@ impl LagResponse {
     /// Decodes a response. Returns `None` if it is malformed.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<LagResponse> {
-        let (log, rest) = bytes.split_first_chunk::<24>()?;
-        let (log, _) = log.as_chunks::<8>();
-        let [start, stable_end, end] = [0, 1, 2].map(|at: usize| i64::from_be_bytes(log[at]));
-        let (each, rest) = rest.as_chunks::<17>();
-        let readable_records = each.iter().map(|one| {
-            let number = |at: usize| {
-                one[at..]
-                    .first_chunk()
-                    .map(|bytes| i64::from_be_bytes(*bytes))
-            };
-            let oldest_timestamp = number(9)
-                .map(Timestamp)
-                .filter(|time| *time != Timestamp::NONE);
-            Some(ReadableRecords {
-                records: u64::try_from(number(0)?).ok()?,
-                is_upper_bound: one[8] == 1,
-                oldest_timestamp,
-            })
-        });
-        let readable_records = readable_records.collect::<Option<Vec<ReadableRecords>>>()?;
-        rest.is_empty().then_some(LagResponse {
-            log: LogOffsets {
-                start,
-                stable_end,
-                end,
-            },
+        let (start, rest) = split_i64(bytes)?;
+        let (stable_end, rest) = split_i64(rest)?;
+        let (end, rest) = split_i64(rest)?;
+        let log = LogOffsets {
+            start,
+            stable_end,
+            end,
+        };
+
+        let (entries, rest) = rest.as_chunks::<ENTRY_BYTES>();
+        if !rest.is_empty() {
+            return None;
+        }
+
+        let readable_records = entries.iter().map(decode_entry).collect::<Option<_>>()?;
+        Some(LagResponse {
+            log,
             readable_records,
         })
     }
+}
+
+/// Decodes the result for one committed offset. Returns `None` if the number of records is negative.
+fn decode_entry(entry: &[u8; ENTRY_BYTES]) -> Option<ReadableRecords> {
+    let (records, rest) = split_i64(entry)?;
+    let (is_upper_bound, rest) = rest.split_first()?;
+    let (oldest_ms, _) = split_i64(rest)?;
+
+    let oldest = Timestamp(oldest_ms);
+    Some(ReadableRecords {
+        records: u64::try_from(records).ok()?,
+        is_upper_bound: *is_upper_bound == 1,
+        oldest_timestamp: (oldest != Timestamp::NONE).then_some(oldest),
+    })
+}
+
+fn split_i64(bytes: &[u8]) -> Option<(i64, &[u8])> {
+    let (number, rest) = bytes.split_first_chunk()?;
+    Some((i64::from_be_bytes(*number), rest))
 }
 
 #[cfg(test)]

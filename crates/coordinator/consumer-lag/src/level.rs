@@ -28,31 +28,43 @@ pub(crate) fn dequantize(level: u16) -> Option<u64> {
     if level < STEPS_PER_POWER_OF_TWO {
         return Some(level);
     }
-    let shift = u32::try_from(level / STEPS_PER_POWER_OF_TWO - 1)
-        .expect("small")
-        .min(63 - STEP_BITS);
-    let (floor, step) = (
-        (STEPS_PER_POWER_OF_TWO + level % STEPS_PER_POWER_OF_TWO) << shift,
-        1_u64 << shift,
-    );
+
+    let shift =
+        u32::try_from(level / STEPS_PER_POWER_OF_TWO - 1).expect("a u16 level should fit in a u32");
+    // A level that `quantize` never returns must not overflow the result.
+    let shift = shift.min(63 - STEP_BITS);
+
+    let floor = (STEPS_PER_POWER_OF_TWO + level % STEPS_PER_POWER_OF_TWO) << shift;
+    let step = 1_u64 << shift;
     Some(floor + step / 2)
 }
 
 /// Encodes quantized samples as the differences between consecutive values, with run-length encoding for repeated
 /// values.
 pub(crate) fn encode_levels(levels: impl Iterator<Item = u16>, out: &mut Vec<u8>) {
-    let (mut before, mut equal) = (0_i32, 0_u64);
+    let mut previous = 0_i32;
+    let mut run_length = 0_u64;
+
     for level in levels.map(i32::from) {
-        let change = level - before;
-        before = level;
-        if change == 0 {
-            equal += 1;
+        if level == previous {
+            run_length += 1;
             continue;
         }
-        write_run_length(&mut equal, out);
-        write_varint(u64::from((change << 1 ^ change >> 31) as u32), out);
+
+        write_run_length(&mut run_length, out);
+        write_varint(u64::from(zigzag_encode(level - previous)), out);
+        previous = level;
     }
-    write_run_length(&mut equal, out);
+
+    write_run_length(&mut run_length, out);
+}
+
+fn zigzag_encode(number: i32) -> u32 {
+    ((number << 1) ^ (number >> 31)) as u32
+}
+
+fn zigzag_decode(number: u32) -> i32 {
+    (number >> 1) as i32 ^ -((number & 1) as i32)
 }
 
 fn write_run_length(count: &mut u64, out: &mut Vec<u8>) {
@@ -64,23 +76,27 @@ fn write_run_length(count: &mut u64, out: &mut Vec<u8>) {
 
 /// Decodes quantized samples from `bytes` until `levels` is full. Returns `None` if the input is malformed.
 pub(crate) fn decode_levels(bytes: &mut &[u8], levels: &mut [u16]) -> Option<()> {
-    let (mut before, mut at) = (0_i32, 0);
-    while at < levels.len() {
+    let mut level = 0_i32;
+    let mut filled = 0;
+
+    while filled < levels.len() {
         let change = read_varint(bytes)?;
-        if change == 0 {
-            let equal = usize::try_from(read_varint(bytes)?).ok()?;
-            let end = at
-                .checked_add(equal)
-                .filter(|end| *end <= levels.len() && equal > 0)?;
-            levels[at..end].fill(u16::try_from(before).ok()?);
-            at = end;
-            continue;
+        // A change of 0 is followed by the number of times that the previous level repeats.
+        let run_length = if change == 0 {
+            usize::try_from(read_varint(bytes)?).ok()?
+        } else {
+            let change = zigzag_decode(u32::try_from(change).ok()?);
+            level = level.checked_add(change)?;
+            1
+        };
+
+        if run_length == 0 || run_length > levels.len() - filled {
+            return None;
         }
-        let change = u32::try_from(change).ok()?;
-        before = before.checked_add((change >> 1) as i32 ^ -((change & 1) as i32))?;
-        levels[at] = u16::try_from(before).ok()?;
-        at += 1;
+        levels[filled..filled + run_length].fill(u16::try_from(level).ok()?);
+        filled += run_length;
     }
+
     Some(())
 }
 

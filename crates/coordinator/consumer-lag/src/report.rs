@@ -2,7 +2,7 @@
 
 use crate::count::{LogOffsets, PartitionLag};
 use crate::history::{GroupLagHistory, GroupLagSample, LagSeries, MINUTE_MS, TotalLag};
-use crate::trend::{LagMeasurement, LagTrend, TrendDirection};
+use crate::trend::{LagTrend, TrendDirection};
 use serde_json::{Map, Value, json};
 use types::Timestamp;
 
@@ -28,21 +28,15 @@ fn millis_to_json_seconds(waiting_ms: Option<u64>) -> Value {
 }
 
 fn total_to_json(sum: &TotalLag) -> Map<String, Value> {
-    let TotalLag {
-        lag: LagMeasurement {
-            records,
-            time_lag_ms,
-        },
-        is_upper_bound,
-        deleted_unread_offsets,
-        unstable_offsets,
-        unreachable_partitions,
-        position: _,
-    } = sum;
     let value = json!({
-        "records": records, "is_upper_bound": is_upper_bound, "seconds": millis_to_json_seconds(*time_lag_ms), "lost": deleted_unread_offsets,
-        "in_transactions": unstable_offsets, "unreachable": unreachable_partitions,
+        "records": sum.lag.records,
+        "is_upper_bound": sum.is_upper_bound,
+        "seconds": millis_to_json_seconds(sum.lag.time_lag_ms),
+        "lost": sum.deleted_unread_offsets,
+        "in_transactions": sum.unstable_offsets,
+        "unreachable": sum.unreachable_partitions,
     });
+
     if let Value::Object(fields) = value {
         fields
     } else {
@@ -56,11 +50,15 @@ fn trend_to_json(trend: &LagTrend) -> Value {
     } else {
         None
     };
+
     // Round to two decimals; further digits are noise.
     let rounded = |number: f64| (number * 100.0).round() / 100.0;
     json!({
-        "state": trend.direction.name(), "records_per_minute": rounded(trend.records_per_minute),
-        "seconds_per_minute": rounded(trend.lag_seconds_per_minute), "caught_up_in_s": caught_up_in, "text": trend.describe(),
+        "state": trend.direction.name(),
+        "records_per_minute": rounded(trend.records_per_minute),
+        "seconds_per_minute": rounded(trend.lag_seconds_per_minute),
+        "caught_up_in_s": caught_up_in,
+        "text": trend.describe(),
     })
 }
 
@@ -74,47 +72,54 @@ pub fn summary_report(
     may_know: &dyn Fn(&str) -> bool,
 ) -> Option<Value> {
     let GroupLagSample { sampled_at, topics } = history.last_sample();
-    let (minute, _) = history.recent_totals().last()?;
-    let (mut total, mut reports) = (TotalLag::default(), Vec::new());
-    for (topic, of_topic) in topics.iter().filter(|(topic, _)| may_know(topic)) {
-        total.merge(of_topic);
-        let mut fields = total_to_json(of_topic);
+    let (last_minute, _) = history.recent_totals().last()?;
+
+    let mut total = TotalLag::default();
+    let mut topic_reports = Vec::new();
+    for (topic, topic_total) in topics.iter().filter(|(topic, _)| may_know(topic)) {
+        total.merge(topic_total);
+        let mut fields = total_to_json(topic_total);
         fields.insert("topic".to_owned(), json!(&**topic));
-        reports.push(Value::Object(fields));
+        topic_reports.push(Value::Object(fields));
     }
-    let knows_all = reports.len() == topics.len();
+    let has_all_topics = topic_reports.len() == topics.len();
+
     let mut report = total_to_json(&total);
     report.insert("at_ms".to_owned(), json!(sampled_at.0));
-    report.insert("topics".to_owned(), Value::Array(reports));
-    if knows_all {
-        let first = history
-            .recent_totals()
-            .next()
-            .map_or(*minute, |(first, _)| *first);
-        let measure = |sampled_at: i64| {
-            let mut found = history
-                .recent_totals()
-                .filter(|(minute, _)| *minute == sampled_at);
-            found
-                .next()
-                .map(|(_, measure)| *measure)
-                .unwrap_or_default()
-        };
-        let measures: Vec<LagMeasurement> = (first..=*minute).map(measure).collect();
-        report.insert(
-            "trend".to_owned(),
-            trend_to_json(&history.trend(*sampled_at, &total, has_members)),
-        );
-        report.insert(
-            "recent".to_owned(),
-            json!({
-                "from_ms": first * MINUTE_MS, "step_ms": MINUTE_MS,
-                "records": measures.iter().map(|measure| measure.records).collect::<Vec<_>>(),
-                "seconds": measures.iter().map(|measure| millis_to_json_seconds(measure.time_lag_ms)).collect::<Vec<_>>(),
-            }),
-        );
+    report.insert("topics".to_owned(), Value::Array(topic_reports));
+    if has_all_topics {
+        let trend = history.trend(*sampled_at, &total, has_members);
+        report.insert("trend".to_owned(), trend_to_json(&trend));
+        report.insert("recent".to_owned(), recent_to_json(history, *last_minute));
     }
+
     Some(Value::Object(report))
+}
+
+/// Reports the group's total lag for each minute through `last_minute`. A minute without a sample is null.
+fn recent_to_json(history: &GroupLagHistory, last_minute: i64) -> Value {
+    let first_minute = match history.recent_totals().next() {
+        Some((minute, _)) => *minute,
+        None => last_minute,
+    };
+
+    let mut records = Vec::new();
+    let mut seconds = Vec::new();
+    for minute in first_minute..=last_minute {
+        let sample = history
+            .recent_totals()
+            .find(|(sampled_minute, _)| *sampled_minute == minute);
+        let measure = sample.map(|(_, measure)| *measure).unwrap_or_default();
+        records.push(measure.records);
+        seconds.push(millis_to_json_seconds(measure.time_lag_ms));
+    }
+
+    json!({
+        "from_ms": first_minute * MINUTE_MS,
+        "step_ms": MINUTE_MS,
+        "records": records,
+        "seconds": seconds,
+    })
 }
 
 /// Reports a group's current lag, with its partitions and `history`. The trend is derived from `recent`.
@@ -127,51 +132,80 @@ pub fn detailed_report(
     history: &[LagSeries],
 ) -> Value {
     let mut total = TotalLag::default();
-    partitions
+    for entry in partitions {
+        total.add_partition(&entry.count, now);
+    }
+
+    let partition_reports = partitions
         .iter()
-        .for_each(|entry| total.add_partition(&entry.count, now));
-    let partition_json = |entry: &PartitionLagEntry<'_>| {
-        let (count, log) = (&entry.count, entry.log);
-        json!({
-            "topic": entry.topic, "partition": entry.partition, "state": count.state.name(),
-            "committed": entry.committed, "log_start": log.map(|log| log.start), "log_end": log.map(|log| log.end),
-            "records": count.records, "is_upper_bound": count.is_upper_bound, "seconds": millis_to_json_seconds(count.time_lag_ms(now)),
-            "lost": count.deleted_unread_offsets, "in_transactions": count.unstable_offsets, "member": entry.member,
-        })
-    };
-    let furthest = partitions
-        .iter()
-        .filter(|entry| entry.count.records.is_some_and(|records| records > 0));
-    let furthest = furthest.max_by_key(|entry| (entry.count.time_lag_ms(now), entry.count.records));
-    let most_lagging = furthest.map(|entry| {
-        json!({
-            "topic": entry.topic, "partition": entry.partition, "member": entry.member, "records": entry.count.records,
-            "seconds": millis_to_json_seconds(entry.count.time_lag_ms(now)),
-        })
-    });
-    let of_series = |series: &LagSeries| {
-        json!({
-            "topic": &*series.topic, "partition": series.partition, "from_ms": series.start_ms, "step_ms": series.step_ms,
-            "records": series.samples.iter().map(|measure| measure.records).collect::<Vec<_>>(),
-            "seconds": series.samples.iter().map(|measure| millis_to_json_seconds(measure.time_lag_ms)).collect::<Vec<_>>(),
-        })
-    };
+        .map(|entry| partition_to_json(entry, now))
+        .collect();
+    let trend = recent.trend(now, &total, has_members);
+    let most_lagging = most_lagging_to_json(partitions, now);
+    let series_reports = history.iter().map(series_to_json).collect();
+
     let mut report = total_to_json(&total);
     report.insert("at_ms".to_owned(), json!(now.0));
-    report.insert(
-        "partitions".to_owned(),
-        Value::Array(partitions.iter().map(partition_json).collect()),
-    );
-    report.insert(
-        "trend".to_owned(),
-        trend_to_json(&recent.trend(now, &total, has_members)),
-    );
-    report.insert("most_lagging".to_owned(), json!(most_lagging));
-    report.insert(
-        "history".to_owned(),
-        Value::Array(history.iter().map(of_series).collect()),
-    );
+    report.insert("partitions".to_owned(), Value::Array(partition_reports));
+    report.insert("trend".to_owned(), trend_to_json(&trend));
+    report.insert("most_lagging".to_owned(), most_lagging);
+    report.insert("history".to_owned(), Value::Array(series_reports));
     Value::Object(report)
+}
+
+fn partition_to_json(entry: &PartitionLagEntry<'_>, now: Timestamp) -> Value {
+    json!({
+        "topic": entry.topic,
+        "partition": entry.partition,
+        "state": entry.count.state.name(),
+        "committed": entry.committed,
+        "log_start": entry.log.map(|log| log.start),
+        "log_end": entry.log.map(|log| log.end),
+        "records": entry.count.records,
+        "is_upper_bound": entry.count.is_upper_bound,
+        "seconds": millis_to_json_seconds(entry.count.time_lag_ms(now)),
+        "lost": entry.count.deleted_unread_offsets,
+        "in_transactions": entry.count.unstable_offsets,
+        "member": entry.member,
+    })
+}
+
+/// Reports the partition with the highest time lag, or null if no partition has unread records.
+fn most_lagging_to_json(partitions: &[PartitionLagEntry<'_>], now: Timestamp) -> Value {
+    let lagging = partitions
+        .iter()
+        .filter(|entry| entry.count.records.is_some_and(|records| records > 0));
+    let most_lagging =
+        lagging.max_by_key(|entry| (entry.count.time_lag_ms(now), entry.count.records));
+    let Some(entry) = most_lagging else {
+        return Value::Null;
+    };
+
+    json!({
+        "topic": entry.topic,
+        "partition": entry.partition,
+        "member": entry.member,
+        "records": entry.count.records,
+        "seconds": millis_to_json_seconds(entry.count.time_lag_ms(now)),
+    })
+}
+
+fn series_to_json(series: &LagSeries) -> Value {
+    let mut records = Vec::new();
+    let mut seconds = Vec::new();
+    for measure in &series.samples {
+        records.push(measure.records);
+        seconds.push(millis_to_json_seconds(measure.time_lag_ms));
+    }
+
+    json!({
+        "topic": &*series.topic,
+        "partition": series.partition,
+        "from_ms": series.start_ms,
+        "step_ms": series.step_ms,
+        "records": records,
+        "seconds": seconds,
+    })
 }
 
 #[cfg(test)]

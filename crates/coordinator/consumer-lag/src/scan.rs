@@ -45,15 +45,14 @@ impl ReadableRecordScanner {
     /// Starts a scan at `start_offset`, the offset that a group reads next.
     #[must_use]
     pub fn new(start_offset: i64, end: i64) -> ReadableRecordScanner {
-        let (aborted, aborted_producers) = Default::default();
         ReadableRecordScanner {
             start_offset,
             end,
             next_offset: start_offset,
             records: 0,
             oldest_timestamp: None,
-            aborted,
-            aborted_producers,
+            aborted: BTreeSet::new(),
+            aborted_producers: BTreeSet::new(),
             has_gaps: false,
         }
     }
@@ -86,61 +85,71 @@ impl ReadableRecordScanner {
     /// Returns the number of bytes that the scanned batches occupy in the log. This is more than `bytes.len()` if
     /// `bytes` ends partway through the last batch, and 0 if `bytes` does not contain a complete header.
     pub fn scan_batches(&mut self, bytes: &[u8]) -> usize {
-        let mut at = 0;
-        while at < bytes.len() && !self.is_done() {
-            let Ok(header) = BatchHeader::parse(&bytes[at..]) else {
+        let mut position = 0;
+        while position < bytes.len() && !self.is_done() {
+            let Ok(header) = BatchHeader::parse(&bytes[position..]) else {
                 break;
             };
-            self.count_batch(&header, &bytes[at..]);
-            at += header.size.max(BATCH_OVERHEAD);
+            self.count_batch(&header, &bytes[position..]);
+            position += header.size.max(BATCH_OVERHEAD);
         }
-        at
+        position
     }
 
+    /// Advances the scan past one batch and counts its readable records. `bytes` starts with that batch.
     fn count_batch(&mut self, header: &BatchHeader, bytes: &[u8]) {
-        let last = header.last_offset().0;
+        let last_offset = header.last_offset().0;
         self.has_gaps |= header.base_offset.0 > self.next_offset;
-        self.next_offset = self.next_offset.max(last.saturating_add(1));
-        while let Some(entry) = self
-            .aborted
-            .first()
-            .copied()
-            .filter(|(first, _)| *first <= last)
+        self.next_offset = self.next_offset.max(last_offset.saturating_add(1));
+
+        while let Some(&(first_offset, producer_id)) = self.aborted.first()
+            && first_offset <= last_offset
         {
-            self.aborted.remove(&entry);
-            self.aborted_producers.insert(entry.1);
+            self.aborted.pop_first();
+            self.aborted_producers.insert(producer_id);
         }
+
         if header.is_control() {
             self.aborted_producers.remove(&header.producer_id.0);
             self.has_gaps = true;
             return;
         }
-        let count = i64::from(header.record_count).max(0);
-        let is_dense = count > i64::from(header.last_offset_delta);
-        self.has_gaps |= !is_dense || header.is_transactional();
-        if last < self.start_offset || count == 0 {
+
+        self.has_gaps |= !has_record_at_every_offset(header) || header.is_transactional();
+        let is_aborted =
+            header.is_transactional() && self.aborted_producers.contains(&header.producer_id.0);
+        if last_offset < self.start_offset || header.record_count <= 0 || is_aborted {
             return;
         }
-        if header.is_transactional() && self.aborted_producers.contains(&header.producer_id.0) {
-            return;
+
+        let (records, oldest_timestamp) = self.unread_in_batch(header, bytes);
+        self.records += u64::try_from(records).unwrap_or(0);
+        if records > 0 && self.oldest_timestamp.is_none() {
+            self.oldest_timestamp = oldest_timestamp;
         }
-        let read_before = (self.start_offset - header.base_offset.0).max(0);
-        let partial_count = (read_before > 0)
-            .then(|| count_records_from(bytes, self.start_offset))
-            .flatten();
-        let (records, oldest) = partial_count.unwrap_or_else(|| {
+    }
+
+    /// Returns the number of a batch's records from the scan's start offset on, and the timestamp of the first.
+    fn unread_in_batch(&self, header: &BatchHeader, bytes: &[u8]) -> (i64, Option<Timestamp>) {
+        let consumed_offsets = (self.start_offset - header.base_offset.0).max(0);
+        if consumed_offsets > 0
+            && let Some(exact) = count_records_from(bytes, self.start_offset)
+        {
+            return exact;
+        }
+
+        let record_count = i64::from(header.record_count);
+        let records = if has_record_at_every_offset(header) {
+            record_count - consumed_offsets
+        } else {
             // If the group has consumed only part of a compacted batch, the header does not reveal how many of its
             // records are unread, so compute an upper bound.
-            let left = (last - self.start_offset.max(header.base_offset.0) + 1)
-                .min(count)
-                .max(0);
-            (
-                if is_dense { count - read_before } else { left },
-                Some(estimate_timestamp(header, read_before)),
-            )
-        });
-        self.records += u64::try_from(records).unwrap_or(0);
-        self.oldest_timestamp = self.oldest_timestamp.or(oldest.filter(|_| records > 0));
+            let first_unread = self.start_offset.max(header.base_offset.0);
+            let unread_offsets = header.last_offset().0 - first_unread + 1;
+            unread_offsets.min(record_count).max(0)
+        };
+
+        (records, Some(estimate_timestamp(header, consumed_offsets)))
     }
 
     /// Returns the number of readable records. If the scan stopped before the end, each remaining offset is counted as
@@ -157,11 +166,17 @@ impl ReadableRecordScanner {
     }
 }
 
+fn has_record_at_every_offset(header: &BatchHeader) -> bool {
+    header.record_count.max(0) > header.last_offset_delta
+}
+
 /// Returns the number of records at or after `from` in a batch, and the timestamp of the first. Returns `None` if the
 /// batch is truncated.
 fn count_records_from(bytes: &[u8], from: i64) -> Option<(i64, Option<Timestamp>)> {
     let (batch, _) = BatchView::parse(bytes).ok()?;
-    let (mut count, mut oldest) = (0, None);
+
+    let mut count = 0;
+    let mut oldest = None;
     let visit = |timestamp: Timestamp, offset: Offset| {
         if offset.0 >= from {
             count += 1;
@@ -169,6 +184,7 @@ fn count_records_from(bytes: &[u8], from: i64) -> Option<(i64, Option<Timestamp>
         }
         ControlFlow::Continue(())
     };
+
     batch
         .for_each_timestamp(&mut CompressionScratch::default(), RECORD_BYTES_MAX, visit)
         .ok()?;
@@ -182,6 +198,7 @@ fn estimate_timestamp(header: &BatchHeader, before: i64) -> Timestamp {
     if header.timestamp_type() == TimestampType::LogAppendTime || header.has_delete_horizon() {
         return max;
     }
+
     let span = max.0.saturating_sub(header.base_timestamp.0).max(0);
     let part = span as f64 * before as f64 / f64::from(header.last_offset_delta.max(1));
     Timestamp(header.base_timestamp.0.saturating_add(part as i64))

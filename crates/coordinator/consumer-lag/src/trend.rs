@@ -17,6 +17,8 @@ const KEEPING_UP_MAX_LAG_MS: u64 = 10_000;
 const STALLED_AFTER_MS: i64 = 115_000;
 /// Lag counts as steady if it changes by less than this fraction per minute.
 const STEADY_MAX_CHANGE_PER_MINUTE: f64 = 0.002;
+/// A group counts as falling behind if its time lag grows by at least this many seconds per minute.
+const FALLING_BEHIND_MIN_SECS_PER_MINUTE: f64 = 0.5;
 /// Longest catch-up estimate that is reported, in seconds. Estimates beyond a month are meaningless.
 const MAX_CATCH_UP_SECS: f64 = 31.0 * 24.0 * 3600.0;
 
@@ -85,14 +87,20 @@ impl CommitProgress {
             self.lagging_since = None;
             return;
         };
-        if self
-            .position
-            .replace(position)
-            .is_some_and(|previous| previous != position)
+
+        if let Some(previous) = self.position
+            && previous != position
         {
-            (self.changed_at, self.lagging_since) = (Some(now), None);
+            self.changed_at = Some(now);
+            self.lagging_since = None;
         }
-        self.lagging_since = (lag_records > 0).then(|| self.lagging_since.unwrap_or(now).min(now));
+        self.position = Some(position);
+
+        if lag_records > 0 {
+            self.lagging_since = Some(self.lagging_since.unwrap_or(now).min(now));
+        } else {
+            self.lagging_since = None;
+        }
     }
 
     pub(crate) fn activity(&self, now: Timestamp, has_members: bool) -> ConsumerActivity {
@@ -107,6 +115,55 @@ impl CommitProgress {
 }
 
 impl TrendDirection {
+    /// Classifies a group's lag. The slopes are per minute, and `None` if there are too few samples.
+    fn classify(
+        current: LagMeasurement,
+        activity: ConsumerActivity,
+        records_slope: Option<f64>,
+        seconds_slope: Option<f64>,
+    ) -> TrendDirection {
+        let lag_records = match current.records {
+            None => return TrendDirection::Unknown,
+            Some(0) => return TrendDirection::CaughtUp,
+            Some(records) => records as f64,
+        };
+
+        if !activity.has_members && !activity.has_recent_progress {
+            return TrendDirection::Abandoned;
+        }
+        if activity.lagging_without_progress_ms >= STALLED_AFTER_MS {
+            let seconds = activity.lagging_without_progress_ms as f64 / 1e3;
+            return TrendDirection::Stalled { seconds };
+        }
+        if let Some(time_lag_ms) = current.time_lag_ms
+            && time_lag_ms < KEEPING_UP_MAX_LAG_MS
+        {
+            return TrendDirection::KeepingUp;
+        }
+
+        let Some(records_slope) = records_slope else {
+            return TrendDirection::Unknown;
+        };
+        let steady_slope_max = lag_records * STEADY_MAX_CHANGE_PER_MINUTE;
+        if -records_slope > steady_slope_max {
+            let seconds = lag_records / -records_slope * 60.0;
+            if seconds > MAX_CATCH_UP_SECS {
+                return TrendDirection::Steady;
+            }
+            return TrendDirection::CatchingUp { seconds };
+        }
+
+        let is_growing = match seconds_slope {
+            Some(seconds_slope) => seconds_slope >= FALLING_BEHIND_MIN_SECS_PER_MINUTE,
+            None => records_slope > steady_slope_max,
+        };
+        if is_growing {
+            TrendDirection::FallingBehind
+        } else {
+            TrendDirection::Steady
+        }
+    }
+
     /// Returns the name used in lag reports.
     #[must_use]
     pub fn name(self) -> &'static str {
@@ -130,54 +187,24 @@ impl LagTrend {
         current: LagMeasurement,
         activity: ConsumerActivity,
     ) -> LagTrend {
-        let mut last: Vec<(i64, LagMeasurement)> = samples.rev().take(WINDOW_MINUTES).collect();
-        last.reverse();
-        let records = least_squares_slope(
-            last.iter()
-                .filter_map(|(at, measure)| Some((*at, measure.records? as f64))),
-        );
-        let seconds = least_squares_slope(
-            last.iter()
-                .filter_map(|(at, measure)| Some((*at, measure.time_lag_ms? as f64 / 1e3))),
-        );
-        let trend = |direction| LagTrend {
-            direction,
-            records_per_minute: records.unwrap_or(0.0),
-            lag_seconds_per_minute: seconds.unwrap_or(0.0),
-        };
-        let Some(left) = current.records else {
-            return trend(TrendDirection::Unknown);
-        };
-        let (by_records, by_clock) = (records.unwrap_or(0.0), seconds.unwrap_or(0.0));
-        trend(if left == 0 {
-            TrendDirection::CaughtUp
-        } else if !activity.has_members && !activity.has_recent_progress {
-            TrendDirection::Abandoned
-        } else if activity.lagging_without_progress_ms >= STALLED_AFTER_MS {
-            TrendDirection::Stalled {
-                seconds: activity.lagging_without_progress_ms as f64 / 1e3,
-            }
-        } else if current
-            .time_lag_ms
-            .is_some_and(|waiting| waiting < KEEPING_UP_MAX_LAG_MS)
-        {
-            TrendDirection::KeepingUp
-        } else if records.is_none() {
-            TrendDirection::Unknown
-        } else if -by_records > left as f64 * STEADY_MAX_CHANGE_PER_MINUTE {
-            let seconds = left as f64 / -by_records * 60.0;
-            if seconds > MAX_CATCH_UP_SECS {
-                TrendDirection::Steady
-            } else {
-                TrendDirection::CatchingUp { seconds }
-            }
-        } else if by_clock >= 0.5
-            || (seconds.is_none() && by_records > left as f64 * STEADY_MAX_CHANGE_PER_MINUTE)
-        {
-            TrendDirection::FallingBehind
-        } else {
-            TrendDirection::Steady
-        })
+        let mut window: Vec<(i64, LagMeasurement)> = samples.rev().take(WINDOW_MINUTES).collect();
+        window.reverse();
+
+        let record_lags = window
+            .iter()
+            .filter_map(|(minute, lag)| Some((*minute, lag.records? as f64)));
+        let records_slope = least_squares_slope(record_lags);
+
+        let time_lags = window
+            .iter()
+            .filter_map(|(minute, lag)| Some((*minute, lag.time_lag_ms? as f64 / 1e3)));
+        let seconds_slope = least_squares_slope(time_lags);
+
+        LagTrend {
+            direction: TrendDirection::classify(current, activity, records_slope, seconds_slope),
+            records_per_minute: records_slope.unwrap_or(0.0),
+            lag_seconds_per_minute: seconds_slope.unwrap_or(0.0),
+        }
     }
 
     /// Describes the trend as a phrase that can follow the group's name, such as "will catch up in about 12 minutes".
@@ -191,7 +218,9 @@ impl LagTrend {
                 format!("will catch up in about {}", format_duration(seconds))
             }
             TrendDirection::Steady => "has a steady lag".to_owned(),
-            TrendDirection::FallingBehind if self.lag_seconds_per_minute >= 0.5 => {
+            TrendDirection::FallingBehind
+                if self.lag_seconds_per_minute >= FALLING_BEHIND_MIN_SECS_PER_MINUTE =>
+            {
                 format!(
                     "is falling behind by {:.0} s per minute",
                     self.lag_seconds_per_minute
@@ -229,20 +258,28 @@ pub fn format_duration(seconds: f64) -> String {
 /// Returns the least-squares slope per minute, or `None` if there are too few points.
 fn least_squares_slope(points: impl Iterator<Item = (i64, f64)>) -> Option<f64> {
     let points: Vec<(i64, f64)> = points.collect();
-    let first = points.first()?.0;
+    if points.len() < MIN_SAMPLES {
+        return None;
+    }
+
+    let (first_minute, _) = points[0];
     let count = points.len() as f64;
-    let at = |minute: i64| (minute - first) as f64;
-    let (mean_at, mean) = points.iter().fold((0.0, 0.0), |sum, (m, n)| {
-        (sum.0 + at(*m) / count, sum.1 + n / count)
-    });
-    let (above, below) = points.iter().fold((0.0, 0.0), |sum, (minute, number)| {
-        let from_mean = at(*minute) - mean_at;
-        (
-            sum.0 + from_mean * (number - mean),
-            sum.1 + from_mean * from_mean,
-        )
-    });
-    (points.len() >= MIN_SAMPLES && below > 0.0).then(|| above / below)
+    let mut mean_minute = 0.0;
+    let mut mean_lag = 0.0;
+    for (minute, lag) in &points {
+        mean_minute += (minute - first_minute) as f64 / count;
+        mean_lag += lag / count;
+    }
+
+    let mut covariance = 0.0;
+    let mut variance = 0.0;
+    for (minute, lag) in &points {
+        let deviation = (minute - first_minute) as f64 - mean_minute;
+        covariance += deviation * (lag - mean_lag);
+        variance += deviation * deviation;
+    }
+
+    (variance > 0.0).then(|| covariance / variance)
 }
 
 /// Record lag and time lag at one point in time.

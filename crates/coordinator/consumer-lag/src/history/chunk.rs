@@ -179,60 +179,52 @@ impl LagHistoryChunk {
         measure: LagMeasurement,
     ) {
         let Some(row) = row else { return };
-        let length = self.kind.samples_per_row();
-        let Some(step) = usize::try_from(
-            minute.div_euclid(self.kind.step_minutes()) - self.first_sample_interval(),
-        )
-        .ok()
-        .filter(|at| *at < length) else {
-            return;
+
+        let row_length = self.kind.samples_per_row();
+        let interval = minute.div_euclid(self.kind.step_minutes());
+        let column = match usize::try_from(interval - self.first_sample_interval()) {
+            Ok(column) if column < row_length => column,
+            _ => return,
         };
+
         if !self.topics.contains_key(topic) {
             self.topics
                 .insert(Arc::clone(topic), TopicSamples::default());
         }
-        let cells = self
+        let samples = self
             .topics
             .get_mut(topic)
             .expect("the topic was just inserted");
-        let waiting = measure.time_lag_ms.map(|ms| ms / TIME_LAG_UNIT_MS);
-        for (levels, number) in [
-            (&mut cells.records, measure.records),
-            (&mut cells.time_lags, waiting),
+
+        let time_lag = measure.time_lag_ms.map(|ms| ms / TIME_LAG_UNIT_MS);
+        let row_end = (row + 1) * row_length;
+        for (levels, value) in [
+            (&mut samples.records, measure.records),
+            (&mut samples.time_lags, time_lag),
         ] {
-            if levels.len() < (row + 1) * length {
-                levels.resize((row + 1) * length, 0);
+            if levels.len() < row_end {
+                levels.resize(row_end, 0);
             }
-            let cell = &mut levels[row * length + step];
-            *cell = level::quantize(number).max(*cell);
+            let stored = &mut levels[row * row_length + column];
+            *stored = level::quantize(value).max(*stored);
         }
     }
 
     /// Merges the samples of another chunk for the same period.
     pub(super) fn merge(&mut self, other: &LagHistoryChunk) {
-        for (topic, from) in &other.topics {
-            let to = self.topics.entry(Arc::clone(topic)).or_default();
-            for (to, from) in [
-                (&mut to.records, &from.records),
-                (&mut to.time_lags, &from.time_lags),
-            ] {
-                to.resize(to.len().max(from.len()), 0);
-                to.iter_mut()
-                    .zip(from)
-                    .for_each(|(to, from)| *to = *from.max(to));
-            }
+        for (topic, other_samples) in &other.topics {
+            let samples = self.topics.entry(Arc::clone(topic)).or_default();
+            merge_levels(&mut samples.records, &other_samples.records);
+            merge_levels(&mut samples.time_lags, &other_samples.time_lags);
         }
     }
 
     /// Returns the samples of each topic's total as (minute, lag) pairs.
     pub(super) fn topic_samples(&self) -> impl Iterator<Item = (i64, LagMeasurement)> {
-        let (first, length) = (self.first_sample_interval(), self.kind.samples_per_row());
-        self.topics.values().flat_map(move |cells| {
-            (0..length)
-                .zip(first..)
-                .map(|(at, minute)| (minute, cells.lag_at(at)))
-                .filter(|(_, measure)| *measure != LagMeasurement::default())
-        })
+        self.topics
+            .values()
+            .flat_map(|samples| self.row_samples(samples, 0))
+            .filter(|(_, measure)| *measure != LagMeasurement::default())
     }
 
     /// Returns each time series in the chunk as a `(topic, partition, samples)` tuple. The partition is `None` for a
@@ -247,17 +239,35 @@ impl LagHistoryChunk {
             impl Iterator<Item = (i64, LagMeasurement)>,
         ),
     > {
-        let (first, length) = (self.first_sample_interval(), self.kind.samples_per_row());
-        let before = self.partition_row(0);
-        self.topics.iter().flat_map(move |(topic, cells)| {
-            (0..cells.records.len() / length).map(move |row| {
-                let partition = before.and_then(|before| row.checked_sub(before));
-                let measures = (0..length)
-                    .zip(first..)
-                    .map(move |(at, step)| (step, cells.lag_at(row * length + at)));
-                (topic, partition, measures)
+        self.topics.iter().flat_map(move |(topic, samples)| {
+            let row_count = samples.records.len() / self.kind.samples_per_row();
+            (0..row_count).map(move |row| {
+                (
+                    topic,
+                    self.partition_of_row(row),
+                    self.row_samples(samples, row),
+                )
             })
         })
+    }
+
+    /// Returns the partition whose samples are in `row`, or `None` if the row holds the topic's total.
+    fn partition_of_row(&self, row: usize) -> Option<usize> {
+        row.checked_sub(self.partition_row(0)?)
+    }
+
+    /// Returns the samples of one row, each with its minute or hour since the Unix epoch.
+    fn row_samples(
+        &self,
+        samples: &TopicSamples,
+        row: usize,
+    ) -> impl Iterator<Item = (i64, LagMeasurement)> {
+        let row_length = self.kind.samples_per_row();
+        let intervals = self.first_sample_interval()..;
+
+        (0..row_length)
+            .zip(intervals)
+            .map(move |(column, interval)| (interval, samples.lag_at(row * row_length + column)))
     }
 
     /// Encodes the chunk as a record.
@@ -265,22 +275,21 @@ impl LagHistoryChunk {
     pub fn to_record(&self, group: &str) -> LagHistoryRecord {
         let mut value = vec![FORMAT_VERSION];
         level::write_varint(u64::try_from(self.sequence).unwrap_or(0), &mut value);
-        for (topic, cells) in &self.topics {
+
+        for (topic, samples) in &self.topics {
             level::write_varint(topic.len() as u64, &mut value);
             value.extend(topic.as_bytes());
-            level::write_varint(
-                (cells.records.len() / self.kind.samples_per_row()) as u64,
-                &mut value,
-            );
-            level::encode_levels(
-                cells.records.iter().chain(&cells.time_lags).copied(),
-                &mut value,
-            );
+
+            let row_count = samples.records.len() / self.kind.samples_per_row();
+            level::write_varint(row_count as u64, &mut value);
+
+            let levels = samples.records.iter().chain(&samples.time_lags);
+            level::encode_levels(levels.copied(), &mut value);
         }
+
+        let slot = self.sequence.rem_euclid(self.kind.retained_chunks());
         LagHistoryRecord {
-            key: self
-                .kind
-                .record_key(self.sequence.rem_euclid(self.kind.retained_chunks()), group),
+            key: self.kind.record_key(slot, group),
             value: Some(value),
         }
     }
@@ -300,57 +309,74 @@ impl LagHistoryChunk {
             .find(|kind| kind.name() == name)?;
         let _slot: i64 = parts.next()?.parse().ok()?;
         let group = parts.next()?;
+
         let Some(value) = value else {
             return Some((group, None));
         };
+        let chunk = Self::decode_value(kind, value)?;
+        Some((group, Some(chunk)))
+    }
+
+    /// Decodes a record value. Returns `None` if it is corrupt or has a different format version.
+    fn decode_value(kind: ChunkKind, value: &[u8]) -> Option<LagHistoryChunk> {
         let (version, mut rest) = value.split_first()?;
         if *version != FORMAT_VERSION {
             return None;
         }
+
         let sequence = i64::try_from(level::read_varint(&mut rest)?).ok()?;
-        let (mut topics, mut cells_left) = (BTreeMap::new(), MAX_SAMPLES_PER_CHUNK);
-        while !rest.is_empty() {
-            let length = usize::try_from(level::read_varint(&mut rest)?).ok()?;
-            let (topic, after) = rest.split_at_checked(length)?;
-            rest = after;
-            let rows = usize::try_from(level::read_varint(&mut rest)?).ok()?;
-            let cells = rows.checked_mul(kind.samples_per_row())?;
-            cells_left = cells_left.checked_sub(cells)?;
-            let mut levels = vec![0; 2 * cells];
-            level::decode_levels(&mut rest, &mut levels)?;
-            let time_lags = levels.split_off(cells);
-            topics.insert(
-                std::str::from_utf8(topic).ok()?.into(),
-                TopicSamples {
-                    records: levels,
-                    time_lags,
-                },
-            );
-        }
         // Reject a sequence number so large that multiplying it by the period length could overflow.
-        (sequence < i64::from(u32::MAX)).then_some((
-            group,
-            Some(LagHistoryChunk {
-                kind,
-                sequence,
-                topics,
-            }),
-        ))
+        if sequence >= i64::from(u32::MAX) {
+            return None;
+        }
+
+        let mut topics = BTreeMap::new();
+        let mut sample_budget = MAX_SAMPLES_PER_CHUNK;
+        while !rest.is_empty() {
+            let name_length = usize::try_from(level::read_varint(&mut rest)?).ok()?;
+            let name = rest.split_off(..name_length)?;
+            let topic = std::str::from_utf8(name).ok()?;
+
+            let row_count = usize::try_from(level::read_varint(&mut rest)?).ok()?;
+            let sample_count = row_count.checked_mul(kind.samples_per_row())?;
+            sample_budget = sample_budget.checked_sub(sample_count)?;
+
+            topics.insert(topic.into(), TopicSamples::decode(&mut rest, sample_count)?);
+        }
+
+        Some(LagHistoryChunk {
+            kind,
+            sequence,
+            topics,
+        })
+    }
+}
+
+/// Raises each of `levels` to the corresponding level of `other`, growing `levels` if it is shorter.
+fn merge_levels(levels: &mut Vec<u16>, other: &[u16]) {
+    levels.resize(levels.len().max(other.len()), 0);
+    for (level, other_level) in levels.iter_mut().zip(other) {
+        *level = (*level).max(*other_level);
     }
 }
 
 impl TopicSamples {
-    fn lag_at(&self, at: usize) -> LagMeasurement {
-        let waiting = self
-            .time_lags
-            .get(at)
-            .and_then(|level| level::dequantize(*level));
+    /// Decodes `sample_count` record lags, followed by as many time lags.
+    fn decode(bytes: &mut &[u8], sample_count: usize) -> Option<TopicSamples> {
+        let mut records = vec![0; 2 * sample_count];
+        level::decode_levels(bytes, &mut records)?;
+        let time_lags = records.split_off(sample_count);
+        Some(TopicSamples { records, time_lags })
+    }
+
+    fn lag_at(&self, index: usize) -> LagMeasurement {
+        let records = self.records.get(index).copied();
+        let time_lag = self.time_lags.get(index).copied();
+
+        let time_lag_units = time_lag.and_then(level::dequantize);
         LagMeasurement {
-            records: self
-                .records
-                .get(at)
-                .and_then(|level| level::dequantize(*level)),
-            time_lag_ms: waiting.map(|units| units.saturating_mul(TIME_LAG_UNIT_MS)),
+            records: records.and_then(level::dequantize),
+            time_lag_ms: time_lag_units.map(|units| units.saturating_mul(TIME_LAG_UNIT_MS)),
         }
     }
 }

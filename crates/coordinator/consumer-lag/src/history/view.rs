@@ -39,58 +39,82 @@ pub fn build_series(
     topic: Option<&str>,
 ) -> Vec<LagSeries> {
     let since_ms = since_ms.clamp(0, MONTH_MS);
-    let topics = if since_ms <= DAY_MS {
-        ChunkKind::PerMinuteByTopic
-    } else {
-        ChunkKind::Hourly
-    };
-    let partitions = if since_ms <= HOUR_MS {
-        ChunkKind::PerMinuteByPartition
-    } else {
-        ChunkKind::Hourly
-    };
-    let mut found: BTreeMap<SeriesKey<'_>, (ChunkKind, BTreeMap<i64, LagMeasurement>)> =
-        BTreeMap::new();
+    let mut series: BTreeMap<SeriesKey<'_>, SparseSeries> = BTreeMap::new();
+
     for chunk in chunks {
+        let kind = chunk.kind();
+        let first_step = (now_ms - since_ms).div_euclid(kind.step_ms()) + 1;
+        let last_step = now_ms.div_euclid(kind.step_ms());
+
         for (row_topic, partition, measures) in chunk.rows() {
-            let kind = if partition.is_some() {
-                partitions
-            } else {
-                topics
-            };
-            if chunk.kind() != kind || (partition.is_some() && topic != Some(row_topic)) {
+            let is_requested = partition.is_none() || topic == Some(row_topic);
+            if !is_requested || kind != finest_kind(partition, since_ms) {
                 continue;
             }
-            let range = (now_ms - since_ms).div_euclid(kind.step_ms()) + 1
-                ..=now_ms.div_euclid(kind.step_ms());
-            let known = measures.filter(|(step, measure)| {
-                range.contains(step) && *measure != LagMeasurement::default()
-            });
-            for (step, measure) in known {
-                let (_, steps) = found
-                    .entry((row_topic, partition))
-                    .or_insert_with(|| (kind, BTreeMap::new()));
-                // The same sample may be seen twice, because `chunks` can contain both the copy of a chunk from the log
-                // and the copy from memory.
-                let before = steps.entry(step).or_default();
-                before.records = before.records.max(measure.records);
-                before.time_lag_ms = before.time_lag_ms.max(measure.time_lag_ms);
+
+            for (step, measure) in measures {
+                let has_value = measure != LagMeasurement::default();
+                if has_value && (first_step..=last_step).contains(&step) {
+                    let row_series = series
+                        .entry((row_topic, partition))
+                        .or_insert_with(|| SparseSeries::new(kind));
+                    row_series.add_sample(step, measure);
+                }
             }
         }
     }
-    let series = found
+
+    series
         .into_iter()
-        .filter_map(|((topic, partition), (kind, steps))| {
-            let (first, last) = (*steps.keys().next()?, *steps.keys().next_back()?);
-            Some(LagSeries {
-                topic: Arc::clone(topic),
-                partition,
-                start_ms: first * kind.step_ms(),
-                step_ms: kind.step_ms(),
-                samples: (first..=last)
-                    .map(|step| steps.get(&step).copied().unwrap_or_default())
-                    .collect(),
-            })
-        });
-    series.collect()
+        .filter_map(|(key, sparse)| sparse.fill_gaps(key))
+        .collect()
+}
+
+/// Returns the finest kind of chunk that retains `since_ms` of history for a partition, or for a topic's total.
+fn finest_kind(partition: Option<usize>, since_ms: i64) -> ChunkKind {
+    match partition {
+        Some(_) if since_ms <= HOUR_MS => ChunkKind::PerMinuteByPartition,
+        None if since_ms <= DAY_MS => ChunkKind::PerMinuteByTopic,
+        _ => ChunkKind::Hourly,
+    }
+}
+
+/// The samples of one time series, by minute or hour since the Unix epoch.
+struct SparseSeries {
+    step_ms: i64,
+    samples: BTreeMap<i64, LagMeasurement>,
+}
+
+impl SparseSeries {
+    fn new(kind: ChunkKind) -> SparseSeries {
+        SparseSeries {
+            step_ms: kind.step_ms(),
+            samples: BTreeMap::new(),
+        }
+    }
+
+    fn add_sample(&mut self, step: i64, measure: LagMeasurement) {
+        // The same sample may be seen twice, because `chunks` can contain both the copy of a chunk from the log
+        // and the copy from memory.
+        let stored = self.samples.entry(step).or_default();
+        stored.records = stored.records.max(measure.records);
+        stored.time_lag_ms = stored.time_lag_ms.max(measure.time_lag_ms);
+    }
+
+    /// Returns the series with an empty sample for each missing step, or `None` if it has no samples.
+    fn fill_gaps(&self, (topic, partition): SeriesKey<'_>) -> Option<LagSeries> {
+        let (&first_step, _) = self.samples.first_key_value()?;
+        let (&last_step, _) = self.samples.last_key_value()?;
+        let samples = (first_step..=last_step)
+            .map(|step| self.samples.get(&step).copied().unwrap_or_default())
+            .collect();
+
+        Some(LagSeries {
+            topic: Arc::clone(topic),
+            partition,
+            start_ms: first_step * self.step_ms,
+            step_ms: self.step_ms,
+            samples,
+        })
+    }
 }
