@@ -107,7 +107,7 @@ impl AclPlanner<'_> {
                 plan.delete.push(acl.clone());
             } else if self.covers(acl, TopicRole::Following) {
                 let replacements = self.split(acl, TopicRole::is_frozen);
-                create.extend(replacements.filter(|one| !self.local.contains(one)));
+                create.extend(replacements.filter(|literal| !self.local.contains(literal)));
                 plan.delete_after_creation.push(acl.clone());
             }
         }
@@ -183,28 +183,43 @@ impl AclPlanner<'_> {
     /// Takes over the local ACLs that came from this source through another mirror, or that a failback finds on both
     /// clusters.
     fn adopt(&self, wanted: &BTreeSet<Acl>, copied: &mut CopiedState, moved: &MovedPrincipals<'_>) {
-        let OtherMirrors { running, ended } = self.others;
-
         for acl in self.local {
-            let is_left_over =
-                copied.released_acls.contains(acl) || ended.iter().any(|one| one.has_acl(acl));
-            let is_shared = running.iter().any(|one| one.has_acl(acl));
-            let is_released_by_other = running.iter().any(|one| one.released_acls.contains(acl));
-
-            let is_adopted = if wanted.contains(acl) {
-                is_left_over || is_shared || self.config.is_failback
-            } else if !(is_left_over || is_released_by_other) || !self.is_selected(acl) {
-                false
-            } else if acl.resource_type == ResourceType::Topic {
-                self.covers(acl, TopicRole::Following)
-            } else {
-                !self.is_frozen(acl, moved)
-            };
-
-            if is_adopted {
+            if self.should_adopt(acl, wanted.contains(acl), copied, moved) {
                 copied.released_acls.remove(acl);
                 copied.acls.insert(acl.clone());
             }
+        }
+    }
+
+    /// Returns whether this mirror takes over a local ACL. `is_wanted` says whether the source's ACLs call for it.
+    fn should_adopt(
+        &self,
+        acl: &Acl,
+        is_wanted: bool,
+        copied: &CopiedState,
+        moved: &MovedPrincipals<'_>,
+    ) -> bool {
+        let OtherMirrors { running, ended } = self.others;
+        let is_left_over =
+            copied.released_acls.contains(acl) || ended.iter().any(|other| other.has_acl(acl));
+
+        if is_wanted {
+            let is_shared = running.iter().any(|other| other.has_acl(acl));
+            return is_left_over || is_shared || self.config.is_failback;
+        }
+
+        let is_released_by_other = running
+            .iter()
+            .any(|other| other.released_acls.contains(acl));
+        let is_unowned = is_left_over || is_released_by_other;
+        if !is_unowned || !self.is_selected(acl) {
+            return false;
+        }
+
+        if acl.resource_type == ResourceType::Topic {
+            self.covers(acl, TopicRole::Following)
+        } else {
+            !self.is_frozen(acl, moved)
         }
     }
 
@@ -222,13 +237,15 @@ impl AclPlanner<'_> {
         copied.released_acls.retain(|acl| self.local.contains(acl));
     }
 
+    /// Remembers the changes in `plan` that take access away, and forgets the old ones.
     fn record_revocations(&self, plan: &AclPlan, copied: &mut CopiedState) {
         let deleted = plan.delete.iter().chain(&plan.delete_after_creation);
         let grants =
             deleted.filter(|acl| acl.permission == Permission::Allow && self.local.contains(acl));
 
         // A denial takes nothing away if the source had it before the mirror began to copy its resource.
-        let is_first_copy = !std::mem::replace(&mut copied.has_compared_acls, true);
+        let is_first_copy = !copied.has_compared_acls;
+        copied.has_compared_acls = true;
         let is_new = |acl: &Acl| !is_first_copy && !copied.unselected_denials.contains(acl);
         let created = plan.create.iter();
         let denials = created.filter(|acl| acl.permission == Permission::Deny && is_new(acl));
@@ -244,7 +261,7 @@ impl AclPlanner<'_> {
         copied.revocations.drain(..excess);
         copied
             .revocations
-            .retain(|one| self.now - one.time < RECENT_REVOCATION_MS);
+            .retain(|revocation| self.now - revocation.time < RECENT_REVOCATION_MS);
     }
 
     fn unselected_denials(&self, at_source: &BTreeSet<Acl>) -> BTreeSet<Acl> {
@@ -312,7 +329,7 @@ impl AclPlanner<'_> {
     }
 
     fn covers(&self, acl: &Acl, role: TopicRole) -> bool {
-        self.covered(acl).any(|(_, one)| one == role)
+        self.covered(acl).any(|(_, topic_role)| topic_role == role)
     }
 
     /// Returns the topics that an ACL applies to. They are adjacent in the order of their names.
@@ -333,21 +350,18 @@ impl CopiedState {
     pub fn revocation_warnings(&self, local: &BTreeSet<Acl>, topics: &[&str]) -> Vec<String> {
         let mut warnings = Vec::new();
 
-        for acl in self.revocations.iter().filter_map(|one| one.acl.to_acl()) {
-            let is_replaced = |topic: &str| {
-                acl.permission == Permission::Allow && local.contains(&literal_acl(&acl, topic))
-            };
-            let is_affected = |topic: &&str| acl_covers(&acl, topic) && !is_replaced(topic);
-            let is_relevant =
-                acl.resource_type != ResourceType::Topic || topics.iter().any(is_affected);
-
+        for acl in self
+            .revocations
+            .iter()
+            .filter_map(|revocation| revocation.acl.to_acl())
+        {
             let (change, remedy) = match acl.permission {
                 Permission::Allow if !local.contains(&acl) => ("deleted", "create it here again"),
                 Permission::Deny if local.contains(&acl) => ("created", "delete it here"),
                 Permission::Allow | Permission::Deny => continue,
             };
 
-            if is_relevant {
+            if concerns_topics(&acl, topics, local) {
                 warnings.push(format!(
                     "the ACL `{acl}` was recently {change} at the source, and so also here. If that was only meant \
                      to stop the source's clients, {remedy}. `thalweg mirror fence` prevents this"
@@ -363,6 +377,21 @@ impl CopiedState {
         }
         warnings
     }
+}
+
+/// Returns whether a revoked ACL matters to one of `topics`. A deleted grant does not matter to a topic that has its
+/// own literal replacement.
+fn concerns_topics(acl: &Acl, topics: &[&str], local: &BTreeSet<Acl>) -> bool {
+    if acl.resource_type != ResourceType::Topic {
+        return true;
+    }
+
+    let is_replaced = |topic: &str| {
+        acl.permission == Permission::Allow && local.contains(&literal_acl(acl, topic))
+    };
+    topics
+        .iter()
+        .any(|topic| acl_covers(acl, topic) && !is_replaced(topic))
 }
 
 /// Returns the ACLs of this cluster.

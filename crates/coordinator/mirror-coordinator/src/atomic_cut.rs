@@ -118,7 +118,8 @@ pub(crate) fn find_cut(
 
 /// Returns whether a unit has committed, and all its records are below the cut.
 fn is_complete(unit: &Unit<'_>, cut: &[PartitionCut]) -> bool {
-    let is_retained = |one: &Fragment<'_>| one.offsets.last_offset < cut[one.partition].offset;
+    let is_retained =
+        |fragment: &Fragment<'_>| fragment.offsets.last_offset < cut[fragment.partition].offset;
 
     unit.can_include && unit.fragments.iter().all(is_retained)
 }

@@ -23,6 +23,9 @@ use recovery_points::{NoCut, PendingSample};
 use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
 
+/// The leaders' reports, by topic ID and partition index.
+type LeaderReports = BTreeMap<(u128, i32), MirrorLeaderStatus<'static>>;
+
 /// The state of one mirror's coordinator.
 #[derive(Debug, Default)]
 pub struct MirrorCoordinator {
@@ -74,39 +77,13 @@ impl MirrorCoordinator {
         self.move_departed_partitions(mirror);
         self.departing_topics.clear();
 
-        let mut before = std::mem::take(&mut self.stored.partitions);
+        let mut previous = std::mem::take(&mut self.stored.partitions);
         for topic in topics {
-            let has_departed = mirror.departed.contains_key(&**topic.name());
-            if has_departed {
-                self.departing_topics.insert(topic.name().to_string());
-            }
-
-            for (index, _) in topic.partitions_from(0) {
-                let name = (topic.name().to_string(), index);
-                let new = StoredPartition {
-                    topic_id: topic.id().0,
-                    attach_time: now,
-                    ..StoredPartition::default()
-                };
-
-                if has_departed {
-                    self.stored.departed.entry(name).or_insert(new);
-                    continue;
-                }
-
-                let partition = match before.remove(&name) {
-                    Some(known) if known.topic_id == new.topic_id => known,
-                    _ => {
-                        self.on_new_partition(&name, mirror.state);
-                        new
-                    }
-                };
-                self.stored.partitions.insert(name, partition);
-            }
+            self.add_topic(now, mirror, topic, &mut previous);
         }
 
         if mirror.state == MirrorState::Stopping {
-            self.stored.partitions.append(&mut before);
+            self.stored.partitions.append(&mut previous);
         }
         self.clear_discarded_offsets();
         self.plan_unplanned_partitions(mirror);
@@ -114,6 +91,43 @@ impl MirrorCoordinator {
         let partitions = &self.stored.partitions;
         self.lag_targets
             .retain(|name, _| partitions.contains_key(name));
+    }
+
+    /// Adds the partitions of a read-only topic. Those that were already mirrored are moved out of `previous`.
+    fn add_topic(
+        &mut self,
+        now: i64,
+        mirror: &Mirror,
+        topic: &TopicImage,
+        previous: &mut BTreeMap<PartitionName, StoredPartition>,
+    ) {
+        let has_departed = mirror.departed.contains_key(&**topic.name());
+        if has_departed {
+            self.departing_topics.insert(topic.name().to_string());
+        }
+
+        for (index, _) in topic.partitions_from(0) {
+            let name = (topic.name().to_string(), index);
+            let new = StoredPartition {
+                topic_id: topic.id().0,
+                attach_time: now,
+                ..StoredPartition::default()
+            };
+
+            if has_departed {
+                self.stored.departed.entry(name).or_insert(new);
+                continue;
+            }
+
+            let partition = match previous.remove(&name) {
+                Some(stored) if stored.topic_id == new.topic_id => stored,
+                _ => {
+                    self.on_new_partition(&name, mirror.state);
+                    new
+                }
+            };
+            self.stored.partitions.insert(name, partition);
+        }
     }
 
     fn move_departed_partitions(&mut self, mirror: &Mirror) {
@@ -137,29 +151,32 @@ impl MirrorCoordinator {
         self.lag_targets.remove(name);
         self.leaders.remove(name);
 
-        let is_new_topic = name.1 == 0;
+        let (topic, index) = name;
+        let is_new_topic = *index == 0;
         if is_new_topic && state != MirrorState::Stopping {
             // Transactions that the recovery point includes may have records in a topic that existed then.
-            let first_seen_time = self.first_seen_times.get(&name.0).copied();
+            let first_seen_time = self.first_seen_times.get(topic).copied();
             self.discard_recovery_points_from(first_seen_time.unwrap_or(i64::MIN));
         }
     }
 
     /// Records all topics that the source has after the sample of this `time`, whether they are mirrored or not.
     pub fn set_source_topics<'a>(&mut self, time: i64, topics: impl Iterator<Item = &'a String>) {
-        let time = if std::mem::replace(&mut self.has_listed_topics, true) {
+        let time = if self.has_listed_topics {
             time
         } else {
             i64::MIN
         };
-        let mut before = std::mem::take(&mut self.first_seen_times);
-        self.first_seen_times = topics
-            .map(|name| {
-                before
-                    .remove_entry(name)
-                    .unwrap_or_else(|| (name.clone(), time))
-            })
-            .collect();
+        self.has_listed_topics = true;
+
+        let mut previous = std::mem::take(&mut self.first_seen_times);
+        for topic in topics {
+            let (topic, first_seen_time) = match previous.remove_entry(topic) {
+                Some(entry) => entry,
+                None => (topic.clone(), time),
+            };
+            self.first_seen_times.insert(topic, first_seen_time);
+        }
     }
 
     /// Returns the mirrored partitions, each with whether it has transactions that a failover may have to remove.
@@ -211,7 +228,9 @@ impl MirrorCoordinator {
             .values()
             .flat_map(|leader| &leader.transactions);
 
-        fragments.any(|one| one.marker_offset >= 0 && one.marker_epoch <= one.producer_epoch)
+        fragments.any(|fragment| {
+            fragment.marker_offset >= 0 && fragment.marker_epoch <= fragment.producer_epoch
+        })
     }
 
     /// Returns the producers whose transactions the leaders have reported last.
@@ -228,15 +247,16 @@ impl MirrorCoordinator {
     /// Returns whether a mirrored topic has never had a record, or `None` if one of its leaders has not reported.
     #[must_use]
     pub fn is_empty(&self, topic: &TopicImage) -> Option<bool> {
-        let leaders = topic
-            .partitions_from(0)
-            .map(|(index, _)| self.leaders.get(&(topic.name().to_string(), index)));
-        Some(
-            leaders
-                .collect::<Option<Vec<_>>>()?
-                .iter()
-                .all(|leader| leader.log_end_offset == 0),
-        )
+        let mut is_empty = true;
+
+        for (index, _) in topic.partitions_from(0) {
+            let leader = self.leaders.get(&(topic.name().to_string(), index))?;
+            if leader.log_end_offset != 0 {
+                is_empty = false;
+            }
+        }
+
+        Some(is_empty)
     }
 
     /// Applies a sample of the source, or `None` if the source did not respond.
@@ -334,43 +354,53 @@ impl MirrorCoordinator {
             .partitions
             .iter()
             .chain(self.departing_partitions());
-        partitions.map(move |(name, partition)| {
-            let state = mirror.state_of(&name.0);
-            let unreached_offset = self.oldest_pending_offset(name, true);
+        partitions
+            .map(move |(name, partition)| self.directive(mirror, name, partition, has_transactions))
+    }
 
-            let mut directive = MirrorReplicaDirective {
-                topic_id: Uuid(partition.topic_id),
-                partition_index: name.1,
-                has_transactions: partition.has_transactions,
-                caught_up_time: partition.caught_up_time.unwrap_or(-1),
-                transactions_from: unreached_offset.unwrap_or(partition.mirrored_end),
-                ..MirrorReplicaDirective::default()
-            };
+    fn directive(
+        &self,
+        mirror: &Mirror,
+        name: &PartitionName,
+        partition: &StoredPartition,
+        mirror_has_transactions: bool,
+    ) -> MirrorReplicaDirective {
+        let (topic, index) = name;
+        let state = mirror.state_of(topic);
+        let unreached_offset = self.oldest_unreached_offset(name);
 
-            if state == MirrorState::Stopping {
-                let cutover = partition
-                    .cutover
-                    .as_ref()
-                    .expect("set_topics has planned the cutover");
-                let keeps_all = mirror.cutover_of(&name.0) == CutoverKind::KeepAll;
+        let mut directive = MirrorReplicaDirective {
+            topic_id: Uuid(partition.topic_id),
+            partition_index: *index,
+            has_transactions: partition.has_transactions,
+            caught_up_time: partition.caught_up_time.unwrap_or(-1),
+            transactions_from: unreached_offset.unwrap_or(partition.mirrored_end),
+            ..MirrorReplicaDirective::default()
+        };
 
-                directive.rollback_offset = cutover.offset;
-                directive.cutover = Some(MirrorCutover {
-                    roll_back: !keeps_all && !is_exempt_from_rollback(&name.0),
-                    commits: cutover.commits.clone(),
-                    ..MirrorCutover::default()
-                });
-            } else {
-                directive.rollback_offset = self.stable_offset(name, partition);
-            }
+        if state == MirrorState::Stopping {
+            let cutover = partition
+                .cutover
+                .as_ref()
+                .expect("set_topics has planned the cutover");
+            let keeps_all = mirror.cutover_of(topic) == CutoverKind::KeepAll;
 
-            if state.is_fetching() {
-                let log_start = self.log_start_to_follow(name, partition, has_transactions);
-                directive.log_start_offset = log_start.unwrap_or(-1);
-            }
+            directive.rollback_offset = cutover.offset;
+            directive.cutover = Some(MirrorCutover {
+                roll_back: !keeps_all && !is_exempt_from_rollback(topic),
+                commits: cutover.commits.clone(),
+                ..MirrorCutover::default()
+            });
+        } else {
+            directive.rollback_offset = self.stable_offset(name, partition);
+        }
 
-            directive
-        })
+        if state.is_fetching() {
+            let log_start = self.log_start_to_follow(name, partition, mirror_has_transactions);
+            directive.log_start_offset = log_start.unwrap_or(-1);
+        }
+
+        directive
     }
 
     /// Returns the offset below which no failover changes a record of the partition.
@@ -402,43 +432,54 @@ impl MirrorCoordinator {
 
     /// Applies the leaders' responses to the last directives.
     pub fn on_leaders(&mut self, state: MirrorState, leaders: Vec<MirrorLeaderStatus<'static>>) {
-        let mut by_id = BTreeMap::new();
+        let mut reports = LeaderReports::new();
         for leader in leaders {
-            by_id.insert((leader.topic_id.0, leader.partition_index), leader);
+            reports.insert((leader.topic_id.0, leader.partition_index), leader);
         }
 
         self.leaders.clear();
+        let has_lost_recovery_point = self.apply_mirrored_reports(state, &mut reports);
+        self.link_reported_transactions();
+        self.apply_departed_reports(&mut reports);
+
+        // The report of a cutover shows the recovery point that it has used.
+        if state != MirrorState::Stopping {
+            if has_lost_recovery_point {
+                self.discard_recovery_points_from(i64::MIN);
+                self.clear_discarded_offsets();
+            }
+            self.advance_recovery_point();
+        }
+        self.check_group_inputs();
+    }
+
+    /// Takes the reports of the mirrored partitions out of `reports` and applies them. Returns whether a partition that
+    /// can roll back now ends, or was truncated, below the recovery point.
+    fn apply_mirrored_reports(&mut self, state: MirrorState, reports: &mut LeaderReports) -> bool {
         self.has_new_transactional_records = false;
         let mut has_lost_recovery_point = false;
 
         for (name, partition) in &mut self.stored.partitions {
-            let Some(leader) = by_id.remove(&(partition.topic_id, name.1)) else {
+            let (_, index) = name;
+            let Some(leader) = reports.remove(&(partition.topic_id, *index)) else {
                 continue;
             };
 
+            let sampled_end = end_in_sample(self.latest.as_ref(), name);
             // Without a current sample, the source may have deleted the missing records too.
             if let Some(source_start) = partition.source_start
-                && end_in_sample(self.latest.as_ref(), name).is_some()
+                && sampled_end.is_some()
                 && state != MirrorState::Stopping
             {
                 partition.missing_oldest = (leader.log_start_offset - source_start).max(0);
             }
 
-            let was_verified = state == MirrorState::Paused && partition.caught_up_time.is_some();
-            if leader.is_verified || was_verified {
-                let targets = [
-                    end_in_sample(self.latest.as_ref(), name),
-                    self.lag_targets.get(name).copied(),
-                ];
-                let reached = targets
-                    .into_iter()
-                    .flatten()
-                    .find(|(_, end)| leader.mirrored_end_offset >= *end);
-
-                if let Some((time, _)) = reached {
-                    partition.caught_up_time = Some(time);
-                    self.lag_targets.remove(name);
-                }
+            let lag_target = self.lag_targets.get(name).copied();
+            if let Some(time) =
+                reached_sample_time(state, partition, &leader, [sampled_end, lag_target])
+            {
+                partition.caught_up_time = Some(time);
+                self.lag_targets.remove(name);
             }
 
             let has_grown = leader.mirrored_end_offset > partition.mirrored_end;
@@ -455,18 +496,24 @@ impl MirrorCoordinator {
                 self.pending.clear();
             }
 
-            let is_below_point = partition
-                .recovery
-                .as_ref()
-                .is_some_and(|point| lowest_end < point.offset);
-            has_lost_recovery_point |= is_below_point && partition.can_roll_back(name);
+            if let Some(point) = &partition.recovery
+                && lowest_end < point.offset
+                && partition.can_roll_back(name)
+            {
+                has_lost_recovery_point = true;
+            }
 
             self.leaders.insert(name.clone(), leader);
         }
-        self.link_reported_transactions();
 
+        has_lost_recovery_point
+    }
+
+    /// Takes the reports of the departed partitions out of `reports` and applies them.
+    fn apply_departed_reports(&mut self, reports: &mut LeaderReports) {
         for (name, partition) in &mut self.stored.departed {
-            let Some(leader) = by_id.remove(&(partition.topic_id, name.1)) else {
+            let (_, index) = name;
+            let Some(leader) = reports.remove(&(partition.topic_id, *index)) else {
                 continue;
             };
 
@@ -475,17 +522,25 @@ impl MirrorCoordinator {
             }
             self.leaders.insert(name.clone(), leader);
         }
-
-        // The report of a cutover shows the recovery point that it has used.
-        if state != MirrorState::Stopping {
-            if has_lost_recovery_point {
-                self.discard_recovery_points_from(i64::MIN);
-                self.clear_discarded_offsets();
-            }
-            self.advance_recovery_point();
-        }
-        self.check_group_inputs();
     }
+}
+
+/// Returns the time of the first of `targets` that a partition has reached, if its records are verified. Each target is
+/// the time of a sample and the partition's end offset in it.
+fn reached_sample_time(
+    state: MirrorState,
+    partition: &StoredPartition,
+    leader: &MirrorLeaderStatus<'_>,
+    targets: [Option<(i64, i64)>; 2],
+) -> Option<i64> {
+    let was_verified = state == MirrorState::Paused && partition.caught_up_time.is_some();
+    if !leader.is_verified && !was_verified {
+        return None;
+    }
+
+    let mut targets = targets.into_iter().flatten();
+    let (time, _) = targets.find(|(_, end)| leader.mirrored_end_offset >= *end)?;
+    Some(time)
 }
 
 /// Returns the time of a sample, and a partition's end offset in it.

@@ -106,7 +106,8 @@ impl OffsetOrigins {
         starts.retain(|known| *known != start);
         starts.push(start);
         if starts.len() > MAX_SHARE_STARTS {
-            let oldest_unused = usize::from(Some(starts[0]) == current_start);
+            let is_oldest_current = Some(starts[0]) == current_start;
+            let oldest_unused = if is_oldest_current { 1 } else { 0 };
             starts.remove(oldest_unused);
         }
     }

@@ -103,7 +103,7 @@ impl CopiedState {
     /// operator who creates the same ACL later therefore owns it, and the records cannot outgrow the metadata.
     pub fn prune(&mut self, acls: &BTreeSet<Acl>, settings: &Settings, others: &OtherMirrors) {
         let others = || others.running.iter().chain(&others.ended);
-        let is_needed = |acl: &Acl| acls.contains(acl) && !others().any(|one| one.has_acl(acl));
+        let is_needed = |acl: &Acl| acls.contains(acl) && !others().any(|other| other.has_acl(acl));
 
         self.acls.retain(is_needed);
         self.released_acls.retain(is_needed);
@@ -114,7 +114,7 @@ impl CopiedState {
             let Some(value) = settings.get(key) else {
                 return false;
             };
-            copied.values.contains(value) && !others().any(|one| one.has_setting(key, value))
+            copied.values.contains(value) && !others().any(|other| other.has_setting(key, value))
         });
     }
 

@@ -48,15 +48,14 @@ impl SourceSample {
             return false;
         }
 
-        let is_share_group = self
-            .groups
-            .get(id)
-            .is_some_and(|group| group.is_share_group);
-        is_share_group
-            || self
-                .offset_producers
-                .get(id)
-                .is_some_and(BTreeSet::is_empty)
+        if let Some(group) = self.groups.get(id)
+            && group.is_share_group
+        {
+            return true;
+        }
+
+        let producers = self.offset_producers.get(id);
+        producers.is_some_and(BTreeSet::is_empty)
     }
 }
 

@@ -61,25 +61,29 @@ impl SettingsPlanner<'_> {
         let (owner, name) = key;
         let local = self.local.get(key);
 
-        match local {
-            None if wanted.is_none() => return None,
-            None if record.as_ref().is_some_and(|record| record.was_seen) => return record,
-            None => {}
-            Some(local) if !self.is_copy(key, local, wanted, record.as_ref()) => {
-                if let Some(wanted) = wanted.filter(|wanted| *wanted != local) {
+        if let Some(local) = local {
+            if !self.is_copy(key, local, wanted, record.as_ref()) {
+                if let Some(wanted) = wanted
+                    && wanted != local
+                {
                     plan.notes.push(format!(
                         "{owner} keeps {name}={local}, which this mirror has not set. The source has {wanted}"
                     ));
                 }
                 return None;
             }
-            Some(local) if Some(local) == wanted || !(self.follows)(owner, name) => {
+
+            if Some(local) == wanted || !(self.follows)(owner, name) {
                 return Some(CopiedSetting {
                     values: [local.clone()].into(),
                     was_seen: true,
                 });
             }
-            Some(_) => {}
+        } else if wanted.is_none() {
+            return None;
+        } else if record.as_ref().is_some_and(|record| record.was_seen) {
+            // An operator has removed the copy.
+            return record;
         }
 
         let changes = plan.changes.entry(owner.clone()).or_default();
@@ -101,8 +105,9 @@ impl SettingsPlanner<'_> {
 
         // After a cutover, the values belong to the applications that have moved, until a failback takes them back.
         let mut ended = self.others.ended.iter();
-        let is_left_over =
-            ended.any(|one| (self.is_failback || !one.has_cut_over) && one.has_setting(key, local));
+        let is_left_over = ended.any(|other| {
+            (self.is_failback || !other.has_cut_over) && other.has_setting(key, local)
+        });
 
         let is_on_both = wanted == Some(local);
 

@@ -105,12 +105,17 @@ impl StoredMirror {
             source_contact_time: None,
             ..self.clone()
         };
-        copy.partitions
-            .values_mut()
-            .for_each(|one| one.caught_up_time = one.caught_up_time.map(|_| 0));
-        copy.recovery_point
-            .iter_mut()
-            .for_each(|point| (point.time, point.outdated_ms) = (0, 0));
+
+        for partition in copy.partitions.values_mut() {
+            if let Some(time) = &mut partition.caught_up_time {
+                *time = 0;
+            }
+        }
+        if let Some(point) = &mut copy.recovery_point {
+            point.time = 0;
+            point.outdated_ms = 0;
+        }
+
         copy
     }
 }

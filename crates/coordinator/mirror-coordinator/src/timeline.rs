@@ -63,7 +63,10 @@ impl Timeline {
 
     /// Returns the first round that is known to be later than `round` in every partition.
     pub(crate) fn successor(&self, round: usize) -> Option<usize> {
-        let received = self.rounds[..=round].iter().map(|one| one.received).max()?;
+        let received = self.rounds[..=round]
+            .iter()
+            .map(|span| span.received)
+            .max()?;
 
         self.first_round_after(received)
     }

@@ -114,46 +114,18 @@ impl TopicPlanner<'_> {
     #[must_use]
     pub fn plan(&self, sources: &BTreeMap<String, SourceTopic>) -> TopicPlan {
         let mut plan = TopicPlan::default();
-        plan.notes.extend(
-            (sources.is_empty() && self.mirror.departed.is_empty()).then(|| {
-                "no topic of the source matches the patterns and may be described".to_owned()
-            }),
-        );
+        if sources.is_empty() && self.mirror.departed.is_empty() {
+            let note = "no topic of the source matches the patterns and may be described";
+            plan.notes.push(note.to_owned());
+        }
+
         for (local, link) in self.image.mirrored_topics(&self.mirror.name) {
             let name = &**local.name();
-            if self.mirror.departed.contains_key(name) {
-                continue;
-            }
-
-            let source = sources.get(name);
-            if !self.config.topics.matches(name) {
-                plan.notes.push(format!(
-                    "topic {name} is excluded, but is still mirrored. To end that and keep its records, promote it or \
-                     fail it over with --topics"
-                ));
-            }
-            if link.is_reserved && (source.is_none() || (self.is_empty)(local) == Some(false)) {
-                let action = MirrorTopicAction::Release.name().into();
-                plan.changes.push(MirrorTopicChange {
-                    name: name.to_owned().into(),
-                    action,
-                    topic_id: local.id(),
-                    ..Default::default()
-                });
-            } else if !link.is_reserved
-                && source.is_none_or(|source| link.is_other_topic(source.id))
-            {
-                let event = if source.is_some() {
-                    "deleted and created again"
-                } else {
-                    "deleted"
-                };
-                plan.add_problem(name, format!(
-                    "topic {name} was {event} at the source. Its records remain here, and may be the only copy"
-                ));
-                plan.orphans.insert(name.to_owned());
+            if !self.mirror.departed.contains_key(name) {
+                self.check_mirrored_topic(local, &link, sources.get(name), &mut plan);
             }
         }
+
         for (name, source) in sources {
             if plan.orphans.contains(name) {
                 continue;
@@ -164,9 +136,51 @@ impl TopicPlanner<'_> {
                 Err(reason) => plan.add_problem(name, format!("topic {name}: {reason}")),
             }
         }
+
         plan
     }
 
+    /// Releases a reserved topic that cannot be attached, and reports a mirrored topic whose source topic is gone.
+    fn check_mirrored_topic(
+        &self,
+        local: &TopicImage,
+        link: &MirrorLink,
+        source: Option<&SourceTopic>,
+        plan: &mut TopicPlan,
+    ) {
+        let name = &**local.name();
+        if !self.config.topics.matches(name) {
+            plan.notes.push(format!(
+                "topic {name} is excluded, but is still mirrored. To end that and keep its records, promote it or \
+                 fail it over with --topics"
+            ));
+        }
+
+        if link.is_reserved {
+            if source.is_none() || (self.is_empty)(local) == Some(false) {
+                plan.changes.push(MirrorTopicChange {
+                    name: name.to_owned().into(),
+                    action: MirrorTopicAction::Release.name().into(),
+                    topic_id: local.id(),
+                    ..Default::default()
+                });
+            }
+            return;
+        }
+
+        let event = match source {
+            None => "deleted",
+            Some(source) if link.is_other_topic(source.id) => "deleted and created again",
+            Some(_) => return,
+        };
+        let message = format!(
+            "topic {name} was {event} at the source. Its records remain here, and may be the only copy"
+        );
+        plan.add_problem(name, message);
+        plan.orphans.insert(name.to_owned());
+    }
+
+    /// Returns the change that makes a local topic follow `source`, if it needs one, or the reason why it cannot.
     fn plan_topic(
         &self,
         name: &str,
@@ -195,30 +209,20 @@ impl TopicPlanner<'_> {
             self.copied_configs(name, all_configs, local.is_none(), notes)
         };
 
-        let action = match (local, link.as_ref().and_then(|link| link.mirror.as_deref())) {
+        let action = match (local, link) {
             (None, _) => Some(MirrorTopicAction::Create),
-            (Some(local), None) => {
+            (Some(local), Some(link)) if is_mirrored => {
+                self.plan_mirrored_topic(local, &link, source, &configs)?
+            }
+            (Some(local), link) => {
                 self.plan_existing_topic(local, link, source, all_configs, notes)?
             }
-            (Some(_), Some(other)) if other != self.mirror.name => {
-                return Err(format!(
-                    "it belongs to mirror {other}; exclude it from this one"
-                ));
-            }
-            (Some(local), Some(_)) if link.as_ref().is_some_and(|link| link.is_reserved) => {
-                ((self.is_empty)(local) == Some(true)).then_some(MirrorTopicAction::Attach)
-            }
-            (Some(local), Some(_)) => {
-                let had_unknown_configs =
-                    link.as_ref().is_some_and(|link| link.has_unknown_configs);
-                let is_current = has_unknown_configs == had_unknown_configs
-                    && (has_unknown_configs || self.changed_configs(name, &configs).is_empty());
-
-                (!is_current || source.partition_count > local.partition_count())
-                    .then_some(MirrorTopicAction::Update)
-            }
         };
-        Ok(action.map(|action| MirrorTopicChange {
+        let Some(action) = action else {
+            return Ok(None);
+        };
+
+        Ok(Some(MirrorTopicChange {
             name: name.to_owned().into(),
             action: action.name().into(),
             topic_id: local.map_or(Uuid::ZERO, TopicImage::id),
@@ -230,6 +234,37 @@ impl TopicPlanner<'_> {
             has_unknown_configs,
             ..MirrorTopicChange::default()
         }))
+    }
+
+    /// Decides how to change a topic that already belongs to a mirror. `configs` are those that it should have.
+    fn plan_mirrored_topic(
+        &self,
+        local: &TopicImage,
+        link: &MirrorLink,
+        source: &SourceTopic,
+        configs: &[MirrorTopicConfig<'_>],
+    ) -> Result<Option<MirrorTopicAction>, String> {
+        if let Some(other) = link.mirror.as_deref()
+            && other != self.mirror.name
+        {
+            return Err(format!(
+                "it belongs to mirror {other}; exclude it from this one"
+            ));
+        }
+
+        if link.is_reserved {
+            let is_empty = (self.is_empty)(local) == Some(true);
+            return Ok(is_empty.then_some(MirrorTopicAction::Attach));
+        }
+
+        let has_current_configs = if source.has_denied_configs() {
+            link.has_unknown_configs
+        } else {
+            !link.has_unknown_configs && self.changed_configs(local.name(), configs).is_empty()
+        };
+        let has_new_partitions = source.partition_count > local.partition_count();
+        let needs_update = !has_current_configs || has_new_partitions;
+        Ok(needs_update.then_some(MirrorTopicAction::Update))
     }
 
     /// Returns whether the source's SQL catalog may be copied. Its records name the users as whom queries run, so
@@ -250,10 +285,12 @@ impl TopicPlanner<'_> {
         let source_origin = source_configs
             .get(MirrorLink::SOURCE_CONFIG)
             .and_then(|id| id.value.parse::<Uuid>().ok());
+        let was_mirrored_from_source =
+            link.is_some_and(|link| link.source_topic_id == source.id && source.id != Uuid::ZERO);
         let shares_history = source.id == local.id()
             || source_origin == Some(local.id())
-            || link
-                .is_some_and(|link| link.source_topic_id == source.id && source.id != Uuid::ZERO);
+            || was_mirrored_from_source;
+
         if shares_history && source_configs.contains_key(MirrorLink::MIRROR_CONFIG) {
             notes.push(format!(
                 "topic {} is skipped, because the source has only a read-only copy of it",
@@ -261,30 +298,47 @@ impl TopicPlanner<'_> {
             ));
             return Ok(None);
         }
+
+        if local.partition_count() > source.partition_count {
+            return Err(name_conflict(local.name(), "more partitions"));
+        }
+        if shares_history {
+            self.check_failback(local, source).map_err(str::to_owned)?;
+            return Ok(Some(MirrorTopicAction::Attach));
+        }
+
+        match (self.is_empty)(local) {
+            Some(true) => Ok(Some(MirrorTopicAction::Reserve)),
+            Some(false) => Err(name_conflict(local.name(), "other records")),
+            None => Err("it exists here, and its partitions are unavailable".to_owned()),
+        }
+    }
+
+    /// Checks that a writable topic that shares its history with the source may become a mirror of it.
+    fn check_failback(&self, local: &TopicImage, source: &SourceTopic) -> Result<(), &'static str> {
         let is_newer = local
             .partitions_from(0)
-            .any(|(_, one)| one.leader_epoch.0 > source.leader_epoch);
-        let reason = match (shares_history, (self.is_empty)(local)) {
-            _ if local.partition_count() > source.partition_count => {
-                return Err(name_conflict(local.name(), "more partitions"));
-            }
-            (true, _) if is_newer && !self.config.discards_cutover => {
+            .any(|(_, partition)| partition.leader_epoch.0 > source.leader_epoch);
+
+        if is_newer && !self.config.discards_cutover {
+            return Err(
                 "this cluster has taken it over from the source. Exclude it, or create the mirror with --failback \
-                 --discard-cutover to remove everything that was written here since"
-            }
-            (true, _) if self.may_fail_back && source.has_denied_configs() => {
-                "a failback needs DescribeConfigs on it at the source, to check that it is writable there"
-            }
-            (true, _) if self.may_fail_back => return Ok(Some(MirrorTopicAction::Attach)),
-            (true, _) => {
+                 --discard-cutover to remove everything that was written here since",
+            );
+        }
+        if !self.may_fail_back {
+            return Err(
                 "it is writable on both clusters. Exclude it, or create the mirror with --failback to discard the \
-                 records that only this cluster has"
-            }
-            (false, Some(true)) => return Ok(Some(MirrorTopicAction::Reserve)),
-            (false, Some(false)) => return Err(name_conflict(local.name(), "other records")),
-            (false, None) => "it exists here, and its partitions are unavailable",
-        };
-        Err(reason.to_owned())
+                 records that only this cluster has",
+            );
+        }
+        if source.has_denied_configs() {
+            return Err(
+                "a failback needs DescribeConfigs on it at the source, to check that it is writable there",
+            );
+        }
+
+        Ok(())
     }
 
     /// Returns the configs to set on the local topic, sorted by name.
@@ -309,15 +363,18 @@ impl TopicPlanner<'_> {
             } else {
                 &self.config.topic_configs
             };
-            let differs = (is_tiering || INHERITED_CONFIGS.contains(&&**name))
-                && self.defaults.get(name) != Some(value);
-            if !(*is_override || differs) || !filter.matches(name) {
+            let may_inherit = is_tiering || INHERITED_CONFIGS.contains(&&**name);
+            let needs_override =
+                *is_override || (may_inherit && self.defaults.get(name) != Some(value));
+            if !needs_override || !filter.matches(name) {
                 continue;
             }
-            let row = topic_row(name).filter(|row| row.support == ConfigSupport::Implemented);
-            match row.map_or(Err("Thalweg does not have this config".into()), |row| {
-                row.validate_value(value)
-            }) {
+
+            let validation = match topic_row(name) {
+                Some(row) if row.support == ConfigSupport::Implemented => row.validate_value(value),
+                _ => Err("Thalweg does not have this config".into()),
+            };
+            match validation {
                 Ok(()) => copied.push(MirrorTopicConfig {
                     name: name.clone().into(),
                     value: value.clone().into(),

@@ -34,30 +34,40 @@ impl TransactionTracker {
     /// Applies a batch that has been appended.
     pub fn on_batch(&mut self, batch: &BatchView<'_>) {
         let header = &batch.header;
-        let (producer_id, producer_epoch) = (header.producer_id.0, header.producer_epoch.0);
-        if header.is_transactional() && !header.is_control() && header.has_producer_id() {
-            let first_offset = header.base_offset.0;
-            let new = || TransactionFragment {
-                producer_id,
-                producer_epoch,
-                first_offset,
-                ..Default::default()
-            };
-            self.open.entry(producer_id).or_insert_with(new).last_offset = header.last_offset().0;
-        } else if let Some((_, commits)) = batch.transaction_marker()
-            && let Some(open) = self.open.remove(&producer_id)
-        {
-            if self.completed.len() == MAX_COMPLETED {
-                self.forget_before(self.completed[0].marker_offset + 1);
-            }
-            let (marker_offset, marker_epoch) = (header.base_offset.0, producer_epoch);
-            self.completed.push_back(TransactionFragment {
-                marker_offset,
-                marker_epoch,
-                is_aborted: !commits,
-                ..open
-            });
+        let producer_id = header.producer_id.0;
+
+        let has_transactional_records =
+            header.is_transactional() && !header.is_control() && header.has_producer_id();
+        if has_transactional_records {
+            let fragment = self
+                .open
+                .entry(producer_id)
+                .or_insert_with(|| TransactionFragment {
+                    producer_id,
+                    producer_epoch: header.producer_epoch.0,
+                    first_offset: header.base_offset.0,
+                    ..Default::default()
+                });
+            fragment.last_offset = header.last_offset().0;
+            return;
         }
+
+        let Some((_, commits)) = batch.transaction_marker() else {
+            return;
+        };
+        let Some(fragment) = self.open.remove(&producer_id) else {
+            return;
+        };
+
+        if self.completed.len() == MAX_COMPLETED {
+            self.forget_before(self.completed[0].marker_offset + 1);
+        }
+        self.completed.push_back(TransactionFragment {
+            marker_offset: header.base_offset.0,
+            marker_epoch: header.producer_epoch.0,
+            is_aborted: !commits,
+            ..fragment
+        });
     }
 
     /// Forgets the transactions whose marker is below `offset`.
@@ -68,6 +78,7 @@ impl TransactionTracker {
         {
             self.start = forgotten.marker_offset + 1;
         }
+
         if self.completed.is_empty() {
             self.completed.shrink_to_fit();
         }

@@ -49,6 +49,51 @@ pub struct GroupPosition {
     pub local: Option<i64>,
 }
 
+impl GroupPosition {
+    /// Describes how the group's offset in this partition differs from the source's, if it does.
+    fn finding(
+        &self,
+        group: &str,
+        (topic, index): &PartitionName,
+        if_behind: Severity,
+    ) -> Option<(Severity, String)> {
+        let source = self.source;
+        let is_mirrored = self.stage == TopicStage::Mirrored;
+        // After a cutover, the group may have been reset or deleted on purpose.
+        let behind = if is_mirrored {
+            if_behind
+        } else {
+            Severity::Warning
+        };
+
+        let Some(local) = self.local else {
+            let message = format!(
+                "group {group} has no offset for {topic}-{index} here, but {source} at the source"
+            );
+            return Some((behind, message));
+        };
+
+        if local < source {
+            let message = format!(
+                "group {group} is at offset {local} of {topic}-{index} here, but at {source} at the source"
+            );
+            return Some((behind, message));
+        }
+
+        if is_mirrored
+            && let Some(later) = self.later_source
+            && local > source.max(later)
+        {
+            let message = format!(
+                "group {group} is at offset {local} of {topic}-{index} here, but only at {later} at the source"
+            );
+            return Some((Severity::Warning, message));
+        }
+
+        None
+    }
+}
+
 impl Report {
     /// Compares the log start and end offsets of a partition. Returns the offsets that both clusters have.
     pub fn check_partition(
@@ -58,11 +103,11 @@ impl Report {
         offsets: &PartitionOffsets,
     ) -> Range<i64> {
         let (Some(source), Some(local)) = (&offsets.source, &offsets.local) else {
-            let place = match offsets.source {
+            let cluster = match offsets.source {
                 Some(_) => "on this cluster",
                 None => "at the source",
             };
-            let message = format!("{topic}-{index} is unavailable {place}");
+            let message = format!("{topic}-{index} is unavailable {cluster}");
             self.add(MirrorCheck::LogEnds, topic, Severity::Difference, message);
             return 0..0;
         };
@@ -129,40 +174,15 @@ impl Report {
         self.count(MirrorCheck::Groups, 1);
 
         let mut worst: Option<(Severity, String)> = None;
-        for ((topic, index), position) in positions {
-            let source = position.source;
-            let is_mirrored = position.stage == TopicStage::Mirrored;
-
-            // After a cutover, the group may have been reset or deleted on purpose.
-            let behind = if is_mirrored {
-                if_behind
-            } else {
-                Severity::Warning
+        for (name, position) in positions {
+            let Some((severity, message)) = position.finding(group, name, if_behind) else {
+                continue;
             };
 
-            let (severity, message) = match (position.local, position.later_source) {
-                (None, _) => (
-                    behind,
-                    format!(
-                        "group {group} has no offset for {topic}-{index} here, but {source} at the source"
-                    ),
-                ),
-                (Some(local), _) if local < source => (
-                    behind,
-                    format!(
-                        "group {group} is at offset {local} of {topic}-{index} here, but at {source} at the source"
-                    ),
-                ),
-                (Some(local), Some(later)) if is_mirrored && local > source.max(later) => (
-                    Severity::Warning,
-                    format!(
-                        "group {group} is at offset {local} of {topic}-{index} here, but only at {later} at the source"
-                    ),
-                ),
-                (Some(_), _) => continue,
-            };
-
-            if worst.as_ref().is_none_or(|(known, _)| severity > *known) {
+            if worst
+                .as_ref()
+                .is_none_or(|(worst_severity, _)| severity > *worst_severity)
+            {
                 worst = Some((severity, message));
             }
         }

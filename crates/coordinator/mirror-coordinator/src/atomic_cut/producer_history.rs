@@ -114,7 +114,7 @@ impl<'a> ProducerHistory<'a> {
 
     fn link_consecutive_fragments(&mut self) {
         self.fragments
-            .sort_by_key(|one| (one.partition, one.offsets.first_offset));
+            .sort_by_key(|fragment| (fragment.partition, fragment.offsets.first_offset));
 
         for index in 1..self.fragments.len() {
             let next = self.fragments[index];
@@ -128,12 +128,15 @@ impl<'a> ProducerHistory<'a> {
 
     /// Returns the fragments that have committed or may still commit. Aborted ones are invisible in any cut.
     fn unaborted(&self) -> impl Iterator<Item = &Fragment<'a>> {
-        self.fragments.iter().filter(|one| !one.offsets.is_aborted)
+        self.fragments
+            .iter()
+            .filter(|fragment| !fragment.offsets.is_aborted)
     }
 
     /// Returns whether the `later` round shows a commit marker that the `earlier` one does not.
     pub(super) fn commits_between(&self, earlier: usize, later: usize) -> bool {
-        self.unaborted().any(|one| one.ends_between(earlier, later))
+        self.unaborted()
+            .any(|fragment| fragment.ends_between(earlier, later))
     }
 
     /// Returns whether `round` can be proved to be a boundary.
@@ -169,8 +172,8 @@ impl<'a> ProducerHistory<'a> {
     /// By fact 1, a fragment that was still growing after a round has no marker anywhere below that round.
     fn was_still_writing(&self, round: usize, successor: usize) -> bool {
         self.unaborted()
-            .filter(|one| !one.had_ended_by(round))
-            .all(|one| one.has_records_after(successor))
+            .filter(|fragment| !fragment.had_ended_by(round))
+            .all(|fragment| fragment.has_records_after(successor))
     }
 
     /// Without a commit between a round and its successor, both show the markers of one instant between them. By
@@ -181,11 +184,10 @@ impl<'a> ProducerHistory<'a> {
             return false;
         }
 
-        let open = self
-            .fragments
-            .iter()
-            .filter(|one| one.first_record_round <= round && !one.had_ended_by(successor));
-        let Some(last_record_round) = open.map(|one| one.last_record_round).max() else {
+        let open = self.fragments.iter().filter(|fragment| {
+            fragment.first_record_round <= round && !fragment.had_ended_by(successor)
+        });
+        let Some(last_record_round) = open.map(|fragment| fragment.last_record_round).max() else {
             return false;
         };
 
@@ -198,8 +200,8 @@ impl<'a> ProducerHistory<'a> {
         };
 
         self.unaborted()
-            .filter(|one| one.ends_between(before_last_record, round))
-            .all(|one| one.next_fragment_round <= round)
+            .filter(|fragment| fragment.ends_between(before_last_record, round))
+            .all(|fragment| fragment.next_fragment_round <= round)
     }
 
     /// Returns the producer's units, oldest first.
@@ -224,7 +226,7 @@ impl<'a> ProducerHistory<'a> {
 
             let can_exclude = follows_boundary || self.commits_after_first_round(&fragments);
             let has_ended = precedes_boundary || self.commits_before_last_round(&fragments);
-            let has_all_markers = fragments.iter().all(|one| one.marker().is_some());
+            let has_all_markers = fragments.iter().all(|fragment| fragment.marker().is_some());
 
             units.push(Unit {
                 fragments,
@@ -237,14 +239,18 @@ impl<'a> ProducerHistory<'a> {
 
     fn commits_after_first_round(&self, unit: &[Fragment<'a>]) -> bool {
         match self.timeline.successor(0) {
-            Some(successor) => each_transaction_has(unit, |one| one.has_records_after(successor)),
+            Some(successor) => {
+                each_transaction_has(unit, |fragment| fragment.has_records_after(successor))
+            }
             None => false,
         }
     }
 
     fn commits_before_last_round(&self, unit: &[Fragment<'a>]) -> bool {
         match self.timeline.predecessor(self.timeline.rounds.len() - 1) {
-            Some(predecessor) => each_transaction_has(unit, |one| one.had_ended_by(predecessor)),
+            Some(predecessor) => {
+                each_transaction_has(unit, |fragment| fragment.had_ended_by(predecessor))
+            }
             None => false,
         }
     }
@@ -255,7 +261,7 @@ fn each_transaction_has(unit: &[Fragment<'_>], test: impl Fn(&Fragment<'_>) -> b
     // KIP-890 bumps the epoch in each commit marker.
     let is_one_transaction = unit
         .iter()
-        .any(|one| one.offsets.marker_epoch > one.offsets.producer_epoch);
+        .any(|fragment| fragment.offsets.marker_epoch > fragment.offsets.producer_epoch);
 
     if is_one_transaction {
         unit.iter().any(test)

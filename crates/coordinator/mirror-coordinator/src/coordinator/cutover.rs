@@ -3,7 +3,7 @@
 //! A cutover applies to the mirror's selection, or to all its topics. These are its *selected* partitions.
 
 use super::MirrorCoordinator;
-use crate::offsets::{GroupOffset, Groups, PartitionName};
+use crate::offsets::{GroupOffset, GroupOffsets, Groups, PartitionName};
 use crate::sample::SourceSample;
 use crate::stored::{PartitionCutover, RecoveryPoint, StoredPartition};
 use metadata::{Mirror, TopicImage};
@@ -55,21 +55,28 @@ impl SourceActivity {
             return;
         };
 
+        self.record_commits(previous, sample);
+        // Writes come second, so that they replace the commits: a consumer has no more work once its producers stop.
+        self.record_writes(previous, sample);
+    }
+
+    fn record_commits(&mut self, previous: &SourceSample, sample: &SourceSample) {
         for (id, group) in &sample.groups {
             let earlier = previous.groups.get(id);
 
-            for (name, offset) in &group.offsets {
+            for (name @ (topic, _), offset) in &group.offsets {
                 if earlier.and_then(|group| group.offsets.get(name)) != Some(offset) {
                     let description = format!(
                         "group {id} is still committing offsets at the source; stop its consumers"
                     );
-                    self.set(&name.0, sample.time, description);
+                    self.set(topic, sample.time, description);
                     self.commit_times.insert(id.clone(), sample.time);
                 }
             }
         }
+    }
 
-        // Writes come second, so that they replace the commits: a consumer has no more work once its producers stop.
+    fn record_writes(&mut self, previous: &SourceSample, sample: &SourceSample) {
         for (name @ (topic, index), sampled) in sample.partitions.iter().rev() {
             let earlier_end = previous.partitions.get(name).map(|earlier| earlier.end());
 
@@ -127,6 +134,23 @@ fn offsets_in(groups: &Groups, name: &PartitionName) -> BTreeMap<String, GroupOf
     offsets
 }
 
+/// Returns the first topic outside the selection in which a group's `target` offset is not its `latest` one.
+fn first_outdated_topic<'a>(
+    mirror: &Mirror,
+    latest: &'a GroupOffsets,
+    target: Option<&GroupOffsets>,
+) -> Option<&'a str> {
+    for (name @ (topic, _), latest_offset) in &latest.offsets {
+        let target_offset = target.and_then(|target| target.offsets.get(name));
+        let is_current = target_offset.is_some_and(|target| target.offset == latest_offset.offset);
+
+        if !is_current && !is_selected(mirror, topic) {
+            return Some(topic);
+        }
+    }
+    None
+}
+
 impl MirrorCoordinator {
     fn selected<'a>(
         &'a self,
@@ -148,7 +172,11 @@ impl MirrorCoordinator {
     /// Returns a partition that has never caught up, if the mirror has group offsets but has seen no transaction. The
     /// offsets may have been committed with records that are still missing there.
     fn partition_that_may_hide_transactions(&self) -> Option<&PartitionName> {
-        let has_consumer_groups = self.stored.groups.values().any(|one| !one.is_share_group);
+        let has_consumer_groups = self
+            .stored
+            .groups
+            .values()
+            .any(|group| !group.is_share_group);
         if !has_consumer_groups || self.has_transactions() || self.stored.recovery_point.is_some() {
             return None;
         }
@@ -234,12 +262,8 @@ impl MirrorCoordinator {
         let mut blockers = Vec::new();
 
         for (id, group) in &sample.groups {
-            let is_outdated = |(name, latest): &(&PartitionName, &GroupOffset)| {
-                let target = targets.get(id).and_then(|group| group.offsets.get(*name));
-                !is_selected(mirror, &name.0)
-                    && target.is_none_or(|target| target.offset != latest.offset)
-            };
-            let Some(((topic, _), _)) = group.offsets.iter().find(is_outdated) else {
+            let target = targets.get(id);
+            let Some(topic) = first_outdated_topic(mirror, group, target) else {
                 continue;
             };
             if !self.may_be_moving(id, mirror, sample) {
@@ -308,21 +332,34 @@ impl MirrorCoordinator {
             return None;
         }
 
-        let reason = match self.rollback_span_ms(point) {
-            _ if point.is_from_mirror => {
-                "the source is itself a mirror, so transactions may be incomplete even at the recovery point".to_owned()
-            }
-            Some(..=MAX_DEFAULT_ROLLBACK_MS) => return None,
-            Some(span_ms) => format!(
-                "the recovery point is {:.1} s older than the newest mirrored record{}",
-                span_ms as f64 / 1_000.0,
-                self.stall_clause()
-            ),
-            None => "a partition's leader is new or offline, so it is unknown how much a rollback would remove".to_owned(),
-        };
+        let reason = self.rollback_risk(point)?;
         Some(format!(
             "{reason}. Choose --transactions keep-all, which removes nothing but may leave transactions incomplete, or \
              recovery-point, which removes the transactions that were mirrored after that point"
+        ))
+    }
+
+    /// Returns why a rollback to `point` is too uncertain or too large to be the default, if it is.
+    fn rollback_risk(&self, point: &RecoveryPoint) -> Option<String> {
+        if point.is_from_mirror {
+            let reason = "the source is itself a mirror, so transactions may be incomplete even \
+                          at the recovery point";
+            return Some(reason.to_owned());
+        }
+
+        let Some(span_ms) = self.rollback_span_ms(point) else {
+            let reason = "a partition's leader is new or offline, so it is unknown how much a \
+                          rollback would remove";
+            return Some(reason.to_owned());
+        };
+        if span_ms <= MAX_DEFAULT_ROLLBACK_MS {
+            return None;
+        }
+
+        Some(format!(
+            "the recovery point is {:.1} s older than the newest mirrored record{}",
+            span_ms as f64 / 1_000.0,
+            self.stall_clause()
         ))
     }
 
@@ -373,8 +410,11 @@ impl MirrorCoordinator {
         };
 
         let reports_all_later_markers = leader.transactions_from <= point.offset;
-        let mut commits = leader.transactions.iter().filter(|one| !one.is_aborted);
-        !reports_all_later_markers || commits.any(|one| one.marker_offset >= point.offset)
+        let mut commits = leader
+            .transactions
+            .iter()
+            .filter(|fragment| !fragment.is_aborted);
+        !reports_all_later_markers || commits.any(|fragment| fragment.marker_offset >= point.offset)
     }
 
     /// Returns the reasons why the mirror's failover cannot start.
@@ -392,10 +432,9 @@ impl MirrorCoordinator {
         // Without a recovery point, every leader must confirm that it has no transactions.
         if mirror.cutover.uses_recovery_point() && self.stored.recovery_point.is_none() {
             for (name, _) in self.selected(mirror) {
-                blockers.extend(
-                    self.leader_in_state(name, MirrorPartitionState::Paused)
-                        .err(),
-                );
+                if let Err(reason) = self.leader_in_state(name, MirrorPartitionState::Paused) {
+                    blockers.push(reason);
+                }
             }
         }
         blockers
@@ -500,13 +539,15 @@ impl MirrorCoordinator {
         let Some(sample) = &self.latest else { return };
 
         for id in &sample.active_groups {
-            let mut partitions = sample
-                .groups
-                .get(id)
-                .into_iter()
-                .flat_map(|group| group.offsets.keys());
+            let Some(group) = sample.groups.get(id) else {
+                continue;
+            };
 
-            if partitions.any(|(topic, _)| is_selected(mirror, topic)) {
+            if group
+                .offsets
+                .keys()
+                .any(|(topic, _)| is_selected(mirror, topic))
+            {
                 let note = format!(
                     "group {id} still has members at the source; their later commits are not copied"
                 );
@@ -522,12 +563,11 @@ impl MirrorCoordinator {
 
         let mut cutovers = Vec::new();
         for (name, partition) in self.stored.partitions.iter().chain(&self.stored.departed) {
-            if partition.cutover.is_none() && mirror.state_of(&name.0) == MirrorState::Stopping {
-                let kind = mirror.cutover_of(&name.0);
-                cutovers.push((
-                    name.clone(),
-                    self.rollback_of(name, partition, kind, has_transactions),
-                ));
+            let (topic, _) = name;
+            if partition.cutover.is_none() && mirror.state_of(topic) == MirrorState::Stopping {
+                let kind = mirror.cutover_of(topic);
+                let cutover = self.rollback_of(name, partition, kind, has_transactions);
+                cutovers.push((name.clone(), cutover));
             }
         }
 
@@ -580,25 +620,22 @@ impl MirrorCoordinator {
     ///
     /// Describes a partition whose cutover is not complete.
     pub fn release(&self, topic: &TopicImage) -> Result<MirrorTopicChange<'static>, String> {
-        let stopped = |(partition_index, _)| {
-            let leader = self.leader_in_state(
-                &(topic.name().to_string(), partition_index),
-                MirrorPartitionState::Stopped,
-            )?;
-            Ok(MirrorPartitionEpoch {
+        let mut partitions = Vec::new();
+        for (partition_index, _) in topic.partitions_from(0) {
+            let name = (topic.name().to_string(), partition_index);
+            let leader = self.leader_in_state(&name, MirrorPartitionState::Stopped)?;
+            partitions.push(MirrorPartitionEpoch {
                 partition_index,
                 leader_epoch: leader.leader_epoch,
                 ..Default::default()
-            })
-        };
+            });
+        }
+
         Ok(MirrorTopicChange {
             name: topic.name().to_string().into(),
             action: MirrorTopicAction::Release.name().into(),
             topic_id: topic.id(),
-            partitions: topic
-                .partitions_from(0)
-                .map(stopped)
-                .collect::<Result<_, String>>()?,
+            partitions,
             ..MirrorTopicChange::default()
         })
     }

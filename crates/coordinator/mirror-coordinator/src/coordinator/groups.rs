@@ -2,7 +2,7 @@
 
 use super::MirrorCoordinator;
 use crate::acls::{TopicRole, TopicRoles};
-use crate::offset_origins::{GroupCommit, GroupPartition, LocalOffsets, OffsetOrigin};
+use crate::offset_origins::{GroupCommit, GroupPartition, LocalOffset, LocalOffsets, OffsetOrigin};
 use crate::offsets::{GroupOffset, GroupOffsets, Groups, PartitionName};
 use metadata::Mirror;
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
@@ -20,24 +20,9 @@ impl MirrorCoordinator {
             let mut offsets = BTreeMap::new();
 
             for (name, latest) in &group.offsets {
-                let Some(leader) = self.leaders.get(name) else {
-                    continue;
-                };
-
-                let state = mirror.state_of(&name.0);
-                let offset = if state == MirrorState::Stopping {
-                    self.offset_after_cutover(mirror, id, name, leader)
-                } else if !state.is_fetching() || !leader.is_verified {
-                    None
-                } else if has_transactions && self.stored.recovery_point.is_some() {
-                    // A later offset would skip input whose output a failover removes.
-                    self.offset_at_recovery_point(id, name).cloned()
-                } else {
-                    Some(latest.clone())
-                };
-
-                if let Some(offset) = offset {
-                    offsets.insert(name.clone(), lower_to(offset, leader.mirrored_end_offset));
+                if let Some(offset) = self.target_offset(mirror, id, name, latest, has_transactions)
+                {
+                    offsets.insert(name.clone(), offset);
                 }
             }
 
@@ -54,6 +39,34 @@ impl MirrorCoordinator {
         }
 
         targets
+    }
+
+    /// Returns the offset that a group should have in one partition, given its `latest` offset at the source. Returns
+    /// `None` if the partition is not ready for an offset.
+    fn target_offset(
+        &self,
+        mirror: &Mirror,
+        group: &str,
+        name: &PartitionName,
+        latest: &GroupOffset,
+        mirror_has_transactions: bool,
+    ) -> Option<GroupOffset> {
+        let leader = self.leaders.get(name)?;
+        let (topic, _) = name;
+        let state = mirror.state_of(topic);
+
+        let offset = if state == MirrorState::Stopping {
+            self.offset_after_cutover(mirror, group, name, leader)?
+        } else if !state.is_fetching() || !leader.is_verified {
+            return None;
+        } else if mirror_has_transactions && self.stored.recovery_point.is_some() {
+            // A later offset would skip input whose output a failover removes.
+            self.offset_at_recovery_point(group, name)?.clone()
+        } else {
+            latest.clone()
+        };
+
+        Some(lower_to(offset, leader.mirrored_end_offset))
     }
 
     /// Returns the latest offset of a group that includes no transaction after the recovery point.
@@ -125,23 +138,11 @@ impl MirrorCoordinator {
 
         for (name, target) in &targets.offsets {
             let key = (group.to_owned(), name.clone());
-            let origins = &self.stored.offset_origins;
-
             let change = match current.get(name) {
-                None => Some((target.clone(), OffsetCommitMode::Follow)),
-                Some(local)
-                    if origins.origin(&key, local, is_share_group) == OffsetOrigin::Source =>
-                {
-                    let has_changed = local.committed != *target;
-                    has_changed.then(|| (target.clone(), OffsetCommitMode::Follow))
-                }
-                Some(local) if origins.may_replace(&key, local.committed.offset, is_failback) => {
-                    Some((target.clone(), OffsetCommitMode::Replace))
-                }
                 Some(local) => {
-                    let lowered = self.keep_own_offset(&key, &local.committed, target);
-                    lowered.map(|offset| (offset, OffsetCommitMode::Own))
+                    self.plan_offset_change(&key, local, target, is_share_group, is_failback)
                 }
+                None => Some((target.clone(), OffsetCommitMode::Follow)),
             };
 
             if let Some(change) = change {
@@ -151,6 +152,29 @@ impl MirrorCoordinator {
 
         self.record_share_starts(group, &commit, current);
         commit
+    }
+
+    /// Returns the change to an offset that a group already has on this cluster, if it needs one.
+    fn plan_offset_change(
+        &mut self,
+        key: &GroupPartition,
+        local: &LocalOffset,
+        target: &GroupOffset,
+        is_share_group: bool,
+        is_failback: bool,
+    ) -> Option<(GroupOffset, OffsetCommitMode)> {
+        let origins = &self.stored.offset_origins;
+
+        if origins.origin(key, local, is_share_group) == OffsetOrigin::Source {
+            let has_changed = local.committed != *target;
+            return has_changed.then(|| (target.clone(), OffsetCommitMode::Follow));
+        }
+        if origins.may_replace(key, local.committed.offset, is_failback) {
+            return Some((target.clone(), OffsetCommitMode::Replace));
+        }
+
+        let lowered = self.keep_own_offset(key, &local.committed, target)?;
+        Some((lowered, OffsetCommitMode::Own))
     }
 
     /// Records that the plan for these `targets` has been applied.
@@ -183,11 +207,8 @@ impl MirrorCoordinator {
             }
 
             let key = (group.to_owned(), name.clone());
-            let mode = match self
-                .stored
-                .offset_origins
-                .origin(&key, local, is_share_group)
-            {
+            let origins = &self.stored.offset_origins;
+            let mode = match origins.origin(&key, local, is_share_group) {
                 OffsetOrigin::Source => OffsetCommitMode::Follow,
                 OffsetOrigin::ThisCluster => OffsetCommitMode::Own,
             };
@@ -211,23 +232,20 @@ impl MirrorCoordinator {
         let at_source = self.stored.groups.get(group);
         let is_known = |name| at_source.is_some_and(|group| group.offsets.contains_key(name));
 
-        let mut found = None;
+        let mut origin = None;
         for (name, local) in current {
             if self.stopped_log_end(name).is_none() || is_known(name) {
                 continue;
             }
 
             let key = (group.to_owned(), name.clone());
-            match self
-                .stored
-                .offset_origins
-                .origin(&key, local, is_share_group)
-            {
+            let origins = &self.stored.offset_origins;
+            match origins.origin(&key, local, is_share_group) {
                 OffsetOrigin::Source => return Some(OffsetOrigin::Source),
-                OffsetOrigin::ThisCluster => found = Some(OffsetOrigin::ThisCluster),
+                OffsetOrigin::ThisCluster => origin = Some(OffsetOrigin::ThisCluster),
             }
         }
-        found
+        origin
     }
 
     /// Returns the copies in partitions that a group has not read since the source deleted its offsets. They would
@@ -302,32 +320,37 @@ impl MirrorCoordinator {
     /// Reports a group that cannot continue from the recovery point, because a partition has skipped past it. Kafka
     /// Streams deletes repartition records soon after it has processed them, so a short lag is enough for that.
     pub(super) fn check_group_inputs(&mut self) {
-        let is_skipped = |name: &&PartitionName| {
-            let point = self
-                .stored
-                .partitions
-                .get(*name)
-                .and_then(|partition| partition.recovery.as_ref());
-            point
-                .zip(self.leaders.get(*name))
-                .is_some_and(|(point, leader)| leader.log_start_offset > point.offset)
-        };
-        let skipped = self
-            .stored
-            .groups
-            .iter()
-            .find_map(|(id, group)| Some((id, group.offsets.keys().find(is_skipped)?)));
-        let Some((id, (topic, _))) = skipped.filter(|_| self.has_transactions()) else {
+        if !self.has_transactions() {
+            return;
+        }
+        let Some((id, topic)) = self.find_skipped_input() else {
             return;
         };
-        self.stored
-            .recovery_point
-            .iter_mut()
-            .for_each(|point| point.has_exact_groups = false);
+
         self.stored.missing_input_note = Some(format!(
             "the recovery point lacks input of group {id}: the source deleted records of topic {topic} before they \
              were mirrored, so the group's results may be incomplete after a failover"
         ));
+        if let Some(point) = &mut self.stored.recovery_point {
+            point.has_exact_groups = false;
+        }
+    }
+
+    /// Returns the first group and topic in which the group reads a partition whose log starts after the recovery
+    /// point.
+    fn find_skipped_input(&self) -> Option<(&str, &str)> {
+        for (id, group) in &self.stored.groups {
+            for name @ (topic, _) in group.offsets.keys() {
+                if let Some(partition) = self.stored.partitions.get(name)
+                    && let Some(point) = &partition.recovery
+                    && let Some(leader) = self.leaders.get(name)
+                    && leader.log_start_offset > point.offset
+                {
+                    return Some((id, topic));
+                }
+            }
+        }
+        None
     }
 
     /// Returns the groups that read only topics whose ACLs follow the source, and have read no departed one.

@@ -40,7 +40,7 @@ impl MirrorCoordinator {
             let producers: BTreeSet<i64> = leader
                 .transactions
                 .iter()
-                .map(|one| one.producer_id)
+                .map(|fragment| fragment.producer_id)
                 .collect();
             for producer_id in producers {
                 let all_topics = self.producer_topics.add(producer_id, topic);
@@ -86,10 +86,11 @@ impl MirrorCoordinator {
 
             // A streams application can move with its own topics, and read its mirrored input on this cluster.
             let mut inputs = link(&topics, format!("group {id} reads"));
-            inputs.may_go_first = inputs.topics.clone();
-            inputs
-                .may_go_first
-                .retain(|topic| is_streams_topic(topic, id));
+            let own_topics = inputs
+                .topics
+                .iter()
+                .filter(|topic| is_streams_topic(topic, id));
+            inputs.may_go_first = own_topics.cloned().collect();
             links.push(inputs);
 
             // After a failover of its output alone, the group's offsets would follow the source past what is missing.
@@ -103,15 +104,8 @@ impl MirrorCoordinator {
             }
         }
 
-        let mut seen = BTreeSet::new();
-        links.retain(|one| {
-            let rule = (
-                one.topics.clone(),
-                one.may_go_first.clone(),
-                one.binds_only_failover,
-            );
-            one.topics.len() > 1 && seen.insert(rule)
-        });
+        links.retain(|link| link.topics.len() > 1);
+        remove_duplicate_links(&mut links);
         links
     }
 
@@ -145,6 +139,20 @@ impl MirrorCoordinator {
 
         None
     }
+}
+
+/// Keeps only the first of the links that differ in nothing but their reason.
+fn remove_duplicate_links(links: &mut Vec<TopicLink<'static>>) {
+    let mut seen = BTreeSet::new();
+
+    links.retain(|link| {
+        let rule = (
+            link.topics.clone(),
+            link.may_go_first.clone(),
+            link.binds_only_failover,
+        );
+        seen.insert(rule)
+    });
 }
 
 fn link(topics: &BTreeSet<String>, reason: String) -> TopicLink<'static> {

@@ -86,12 +86,15 @@ impl MirrorCoordinator {
         let mut topics: BTreeMap<&str, MirroredTopic<'static>> = BTreeMap::new();
 
         for (name, partition) in self.stored.partitions.iter().chain(&self.stored.departed) {
+            let (topic_name, _) = name;
+            let earlier_cutover = mirror.departed.get(topic_name);
+
             let mut described = self.describe_partition(now, name, partition);
-            if !read_only.contains(&*name.0) {
+            if !read_only.contains(topic_name.as_str()) {
                 described.state = MirrorPartitionState::Stopped.name().into();
                 described.reason = "".into();
                 described.time_lag_ms = 0;
-            } else if mirror.departed.contains_key(&name.0)
+            } else if earlier_cutover.is_some()
                 && described.state == MirrorPartitionState::Stopped.name()
             {
                 // The mirror's state does not say when a departed topic is writable, so its partitions do.
@@ -99,13 +102,9 @@ impl MirrorCoordinator {
                 described.reason = "waiting for the topic's other partitions and its groups".into();
             }
 
-            let topic = topics.entry(&name.0).or_insert_with(|| MirroredTopic {
-                name: name.0.clone().into(),
-                earlier_cutover: mirror
-                    .departed
-                    .get(&name.0)
-                    .map_or("", |kind| kind.name())
-                    .into(),
+            let topic = topics.entry(topic_name).or_insert_with(|| MirroredTopic {
+                name: topic_name.clone().into(),
+                earlier_cutover: earlier_cutover.map_or("", |kind| kind.name()).into(),
                 ..MirroredTopic::default()
             });
             topic.partitions.push(described);

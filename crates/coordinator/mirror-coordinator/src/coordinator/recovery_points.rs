@@ -87,6 +87,49 @@ impl PendingSample {
             .find(|name| !self.fragments.contains_key(*name))
     }
 
+    /// Returns a partition's high watermark in the sample's first round.
+    fn first_round_end(&self, name: &PartitionName) -> Option<i64> {
+        self.sample.partitions.get(name)?.ends.first().copied()
+    }
+
+    /// Returns a partition's part of the recovery point, and takes its cut out of `cut`. Returns `None` if the
+    /// partition is newer than the sample.
+    fn partition_recovery_point(
+        &self,
+        name: &PartitionName,
+        mirrored_end: i64,
+        cut: &mut Cut,
+    ) -> Option<PartitionRecoveryPoint> {
+        let (topic, _) = name;
+        let sampled = self.sample.partitions.get(name);
+        if sampled.is_none() && !self.sample.deleted_topics.contains(topic) {
+            return None;
+        }
+
+        // A partition whose topic was deleted at the source keeps all its records.
+        let sampled_end = sampled.and_then(|sampled| sampled.end());
+        let PartitionCut { offset, commits } = match cut.partitions.remove(name) {
+            Some(partition_cut) => partition_cut,
+            None => PartitionCut::at(sampled_end.unwrap_or(mirrored_end)),
+        };
+
+        let stable_offset = match self.first_unstable_offset(name) {
+            Some(first_unstable) => first_unstable.min(offset),
+            None => offset,
+        };
+        // A replica that started inside a transaction would not know its first offset.
+        let source_start = sampled
+            .and_then(|sampled| sampled.start)
+            .map(|start| start.min(stable_offset));
+
+        Some(PartitionRecoveryPoint {
+            offset,
+            stable_offset,
+            commits,
+            source_start,
+        })
+    }
+
     /// Returns the first offset of the transactions that overlap the sample in a partition.
     fn first_unstable_offset(&self, name: &PartitionName) -> Option<i64> {
         self.fragments
@@ -96,32 +139,16 @@ impl PendingSample {
             .min()
     }
 
+    /// Returns the latest state of the source that this sample proves to have no partly visible transaction.
     fn cut(&self) -> Result<Cut, NoCut> {
         let sample = &self.sample;
         let has_stable_groups = sample.has_all_groups && sample.has_stable_groups;
-
-        let mut names = Vec::new();
-        let mut histories = Vec::new();
-        for (name, fragments) in &self.fragments {
-            if fragments.is_empty() {
-                continue;
-            }
-
-            let ends = &sample.partitions[name].ends;
-            let has_inner_rounds = ends.len() > 2 && ends.len() == sample.timeline.rounds.len();
-            if !has_inner_rounds {
-                return Err(NoCut::FirstTransaction);
-            }
-            if !ends.is_sorted() {
-                return Err(NoCut::LostRecords(name.clone()));
-            }
-
-            names.push(name.clone());
-            histories.push(PartitionHistory { ends, fragments });
-        }
+        let (names, mut histories) = self.transactional_histories()?;
 
         if histories.is_empty() || is_idle_in_first_gap(&histories, &sample.timeline) {
-            let cuts = histories.iter().map(|one| PartitionCut::at(one.ends[1]));
+            let cuts = histories
+                .iter()
+                .map(|history| PartitionCut::at(history.ends[1]));
             return Ok(Cut {
                 partitions: names.into_iter().zip(cuts).collect(),
                 has_exact_groups: has_stable_groups,
@@ -140,6 +167,35 @@ impl PendingSample {
             partitions: names.into_iter().zip(cuts).collect(),
             has_exact_groups: sample.has_all_groups && has_only_plain_groups,
         })
+    }
+
+    /// Returns the name and history of each partition that has fragments, in the same order.
+    fn transactional_histories(
+        &self,
+    ) -> Result<(Vec<PartitionName>, Vec<PartitionHistory<'_>>), NoCut> {
+        let sample = &self.sample;
+        let mut names = Vec::new();
+        let mut histories = Vec::new();
+
+        for (name, fragments) in &self.fragments {
+            if fragments.is_empty() {
+                continue;
+            }
+
+            let ends = &sample.partitions[name].ends;
+            let has_inner_rounds = ends.len() > 2 && ends.len() == sample.timeline.rounds.len();
+            if !has_inner_rounds {
+                return Err(NoCut::FirstTransaction);
+            }
+            if !ends.is_sorted() {
+                return Err(NoCut::LostRecords(name.clone()));
+            }
+
+            names.push(name.clone());
+            histories.push(PartitionHistory { ends, fragments });
+        }
+
+        Ok((names, histories))
     }
 }
 
@@ -177,11 +233,13 @@ impl MirrorCoordinator {
 
     /// Counts the time between two consecutive samples toward the recovery point's expiration.
     pub(super) fn age_recovery_point(&mut self, elapsed_ms: i64) {
-        let has_expired = |point: &mut RecoveryPoint| {
+        if let Some(point) = &mut self.stored.recovery_point {
             point.outdated_ms += elapsed_ms.clamp(0, MAX_SAMPLE_INTERVAL_MS);
-            point.outdated_ms > EXPIRATION_MS
-        };
-        self.stored.recovery_point.take_if(has_expired);
+            if point.outdated_ms > EXPIRATION_MS {
+                self.stored.recovery_point = None;
+            }
+        }
+
         self.clear_discarded_offsets();
     }
 
@@ -203,19 +261,21 @@ impl MirrorCoordinator {
     /// Removes the partitions' offsets of a recovery point that has been discarded.
     pub(super) fn clear_discarded_offsets(&mut self) {
         if self.stored.recovery_point.is_none() {
-            self.stored
-                .partitions
-                .values_mut()
-                .for_each(|partition| partition.recovery = None);
+            for partition in self.stored.partitions.values_mut() {
+                partition.recovery = None;
+            }
         }
     }
 
+    /// Drops the expired pending samples, and adds `sample` if it is consistent.
     pub(super) fn add_pending_sample(&mut self, sample: &SourceSample) {
         self.pending
             .retain(|pending| sample.time - pending.sample.time <= EXPIRATION_MS);
         if !sample.is_consistent {
             return;
         }
+
+        // The sample need not wait for the partitions that a failover never rolls back.
         let exempt = sample.partitions.iter().filter(|((topic, _), partition)| {
             partition.has_no_transactions || is_exempt_from_rollback(topic)
         });
@@ -226,29 +286,30 @@ impl MirrorCoordinator {
             sample: sample.clone(),
             fragments,
         });
+
         if self.pending.len() > MAX_PENDING_SAMPLES {
-            // Keep the samples evenly spaced, so that a mirror with a steady lag reaches one regularly.
-            let gap_without =
-                |at: &usize| self.pending[at + 1].sample.time - self.pending[at - 1].sample.time;
-            let closest = (1..MAX_PENDING_SAMPLES)
-                .min_by_key(gap_without)
-                .expect("the range is not empty");
-            self.pending.remove(closest);
+            self.remove_most_crowded_sample();
         }
     }
 
-    /// Returns a partition's lowest offset in the pending samples, or only in those that it has not reached.
-    pub(super) fn oldest_pending_offset(
-        &self,
-        name: &PartitionName,
-        only_unreached: bool,
-    ) -> Option<i64> {
-        let samples = self
-            .pending
+    /// Removes the pending sample whose neighbors are closest in time. That keeps the samples evenly spaced, so that a
+    /// mirror with a steady lag reaches one regularly.
+    fn remove_most_crowded_sample(&mut self) {
+        let gap_without = |index: &usize| {
+            self.pending[index + 1].sample.time - self.pending[index - 1].sample.time
+        };
+        let closest = (1..MAX_PENDING_SAMPLES)
+            .min_by_key(gap_without)
+            .expect("the range is not empty");
+        self.pending.remove(closest);
+    }
+
+    /// Returns a partition's lowest offset in the pending samples that it has not reached.
+    pub(super) fn oldest_unreached_offset(&self, name: &PartitionName) -> Option<i64> {
+        self.pending
             .iter()
-            .filter(|pending| !(only_unreached && pending.fragments.contains_key(name)));
-        samples
-            .filter_map(|pending| pending.sample.partitions.get(name)?.ends.first().copied())
+            .filter(|pending| !pending.fragments.contains_key(name))
+            .filter_map(|pending| pending.first_round_end(name))
             .min()
     }
 
@@ -257,23 +318,26 @@ impl MirrorCoordinator {
         let Some(leader) = self.leaders.get(name) else {
             return 0;
         };
-        let sampled = self
+
+        let first_round_ends = self
             .pending
             .iter()
-            .filter_map(|pending| pending.first_unstable_offset(name));
-        let unstable = sampled.chain(
-            leader
-                .transactions
-                .iter()
-                .map(|fragment| fragment.first_offset),
-        );
-        unstable.fold(
-            self.oldest_pending_offset(name, false)
-                .unwrap_or(leader.mirrored_end_offset),
-            i64::min,
-        )
+            .filter_map(|pending| pending.first_round_end(name));
+        let mut stable_offset = first_round_ends.min().unwrap_or(leader.mirrored_end_offset);
+
+        for pending in &self.pending {
+            if let Some(offset) = pending.first_unstable_offset(name) {
+                stable_offset = stable_offset.min(offset);
+            }
+        }
+        for fragment in &leader.transactions {
+            stable_offset = stable_offset.min(fragment.first_offset);
+        }
+
+        stable_offset
     }
 
+    /// Moves the recovery point to the latest pending sample that all partitions have reached and that proves a cut.
     pub(super) fn advance_recovery_point(&mut self) {
         for mut pending in std::mem::take(&mut self.pending) {
             if let Err(reason) = self.collect_fragments(&mut pending) {
@@ -284,6 +348,8 @@ impl MirrorCoordinator {
                 self.pending.push(pending);
                 continue;
             }
+
+            // The samples that are still pending are older than this one.
             self.pending.clear();
             match pending.cut() {
                 Ok(cut) => self.set_recovery_point(pending, cut),
@@ -310,9 +376,9 @@ impl MirrorCoordinator {
                 return Err(NoCut::UnknownTransactions(name.clone()));
             }
 
-            let overlaps = |one: &&TransactionFragment| {
-                let had_ended = (0..first).contains(&one.marker_offset);
-                one.first_offset < last && !had_ended
+            let overlaps = |fragment: &&TransactionFragment| {
+                let had_ended = (0..first).contains(&fragment.marker_offset);
+                fragment.first_offset < last && !had_ended
             };
             let fragments = leader.transactions.iter().filter(overlaps);
             pending
@@ -345,30 +411,10 @@ impl MirrorCoordinator {
         }
 
         for (name, partition) in &mut self.stored.partitions {
-            let sampled = sample.partitions.get(name);
-            // A partition whose topic was deleted at the source keeps all its records.
-            let offset = sampled
-                .and_then(|sampled| sampled.end())
-                .unwrap_or(partition.mirrored_end);
-            let PartitionCut { offset, commits } = cut
-                .partitions
-                .remove(name)
-                .unwrap_or(PartitionCut::at(offset));
-            let stable_offset = pending
-                .first_unstable_offset(name)
-                .map_or(offset, |first| first.min(offset));
-            // A replica that started inside a transaction would not know its first offset.
-            let source_start = sampled
-                .and_then(|sampled| sampled.start)
-                .map(|start| start.min(stable_offset));
-            let is_covered = sampled.is_some() || sample.deleted_topics.contains(&name.0);
-            partition.recovery = is_covered.then_some(PartitionRecoveryPoint {
-                offset,
-                stable_offset,
-                commits,
-                source_start,
-            });
+            partition.recovery =
+                pending.partition_recovery_point(name, partition.mirrored_end, &mut cut);
         }
+
         let SourceSample {
             time,
             groups,
@@ -403,10 +449,8 @@ impl MirrorCoordinator {
     /// Returns why the last samples have not become the recovery point, if that is known.
     #[must_use]
     pub fn stall_reason(&self) -> Option<String> {
-        if self
-            .latest
-            .as_ref()
-            .is_some_and(|sample| !sample.is_consistent)
+        if let Some(sample) = &self.latest
+            && !sample.is_consistent
         {
             return Some(
                 "a broker or partition of the source is unavailable, or its topics are changing"

@@ -104,7 +104,8 @@ impl TopicPlanner<'_> {
 
         let mut changed = BTreeSet::new();
         for config in wanted {
-            if current.remove(&*config.name) != Some(&*config.value) {
+            let current_value = current.remove(&*config.name);
+            if current_value != Some(&*config.value) {
                 changed.insert(config.name.to_string());
             }
         }

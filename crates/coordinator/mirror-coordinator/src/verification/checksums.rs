@@ -58,20 +58,14 @@ pub fn compare_batches(
     base_offsets.dedup();
 
     for offset in base_offsets {
-        let difference = match compare_pair(source.get(&offset), local.get(&offset), compaction) {
-            Pair::Identical => {
-                comparison.compared += 1;
-                continue;
+        match compare_pair(source.get(&offset), local.get(&offset), compaction) {
+            Pair::Identical => comparison.compared += 1,
+            Pair::Compacted => comparison.skipped += 1,
+            Pair::Different(difference) => {
+                comparison.difference = Some(format!("the batch at offset {offset} {difference}"));
+                break;
             }
-            Pair::Compacted => {
-                comparison.skipped += 1;
-                continue;
-            }
-            Pair::Different(difference) => difference,
-        };
-
-        comparison.difference = Some(format!("the batch at offset {offset} {difference}"));
-        break;
+        }
     }
 
     comparison

@@ -158,7 +158,10 @@ impl Report {
     }
 
     fn counts_of(&mut self, check: MirrorCheck) -> &mut MirrorCheckCount<'static> {
-        let counts = self.counts.iter_mut().find(|one| one.check == check.name());
+        let counts = self
+            .counts
+            .iter_mut()
+            .find(|counts| counts.check == check.name());
 
         counts.expect("the report was created for this check")
     }
