@@ -39,13 +39,9 @@ pub fn certificate_subject(certificate: &[u8]) -> Option<String> {
 /// certificate cannot be parsed.
 #[must_use]
 pub fn certificate_expiry_ms(certificate: &[u8]) -> Option<i64> {
-    Some(
-        parse_certificate(certificate)?
-            .validity()
-            .not_after
-            .timestamp()
-            .saturating_mul(1_000),
-    )
+    let certificate = parse_certificate(certificate)?;
+    let expiry_secs = certificate.validity().not_after.timestamp();
+    Some(expiry_secs.saturating_mul(1_000))
 }
 
 /// Returns the subject alternative names of a DER certificate as text. Returns none if it cannot be parsed.
@@ -69,9 +65,12 @@ pub fn certificate_alternative_names(certificate: &[u8]) -> Vec<String> {
 /// Returns whether the issuer name in `certificate` equals the subject name of the certificate `issuer`. Signatures are
 /// not checked here; rustls does that.
 pub(crate) fn is_issuer_of(issuer: &[u8], certificate: &[u8]) -> bool {
-    parse_certificate(issuer)
-        .zip(parse_certificate(certificate))
-        .is_some_and(|(a, b)| a.subject().as_raw() == b.issuer().as_raw())
+    let (Some(issuer), Some(certificate)) =
+        (parse_certificate(issuer), parse_certificate(certificate))
+    else {
+        return false;
+    };
+    issuer.subject().as_raw() == certificate.issuer().as_raw()
 }
 
 /// Returns the public key of a DER certificate, or `None` unless it is an elliptic curve key.
@@ -95,54 +94,46 @@ fn parse_certificate(der: &[u8]) -> Option<X509Certificate<'_>> {
 fn format_name(name: &X509Name<'_>) -> Option<String> {
     let mut parts = Vec::new();
     for relative_name in name.iter() {
-        parts.push(
-            relative_name
-                .iter()
-                .map(format_attribute)
-                .collect::<Option<Vec<_>>>()?
-                .join("+"),
-        );
+        let attributes: Option<Vec<String>> = relative_name.iter().map(format_attribute).collect();
+        parts.push(attributes?.join("+"));
     }
+
     parts.reverse();
     Some(parts.join(","))
 }
 
+/// Formats an attribute as `NAME=TEXT`, or as `NAME=#HEX` if it has no short name or its value is not a string.
 fn format_attribute(pair: &AttributeTypeAndValue<'_>) -> Option<String> {
-    let (oid, value) = (pair.attr_type(), pair.attr_value());
-    let keyword = ATTRIBUTE_SHORT_NAMES
+    let oid = pair.attr_type();
+    let value = pair.attr_value();
+    let short_name = ATTRIBUTE_SHORT_NAMES
         .iter()
-        .find(|(known, _)| *known == oid.as_bytes())
-        .map(|(_, keyword)| *keyword);
-    let mut out = String::new();
-    match (keyword, decode_string(value)) {
-        (Some(keyword), Some(text)) => write_escaped(&mut out, keyword, &text),
-        (keyword, _) => {
-            let hex: String = value
-                .to_der_vec()
-                .ok()?
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect();
-            out = format!(
-                "{}=#{hex}",
-                keyword.map_or_else(|| oid.to_id_string(), str::to_owned)
-            );
-        }
+        .find(|(named_oid, _)| *named_oid == oid.as_bytes())
+        .map(|(_, short_name)| *short_name);
+
+    if let Some(short_name) = short_name
+        && let Some(text) = decode_string(value)
+    {
+        return Some(format!("{short_name}={}", escape_value(&text)));
     }
-    Some(out)
+
+    let name = match short_name {
+        Some(short_name) => short_name.to_owned(),
+        None => oid.to_id_string(),
+    };
+    let der = value.to_der_vec().ok()?;
+    let hex: String = der.iter().map(|byte| format!("{byte:02x}")).collect();
+    Some(format!("{name}=#{hex}"))
 }
 
-fn write_escaped(out: &mut String, keyword: &str, text: &str) {
-    out.push_str(keyword);
-    out.push('=');
-    let inner = text.trim_matches(' ');
-    let lead = text.len() - text.trim_start_matches(' ').len();
-    let trail = if inner.is_empty() {
-        0
-    } else {
-        text.len() - text.trim_end_matches(' ').len()
-    };
-    (0..lead).for_each(|_| out.push_str("\\ "));
+/// Escapes special characters, and leading and trailing spaces.
+fn escape_value(text: &str) -> String {
+    let after_leading = text.trim_start_matches(' ');
+    let inner = after_leading.trim_end_matches(' ');
+    let leading_spaces = text.len() - after_leading.len();
+    let trailing_spaces = after_leading.len() - inner.len();
+
+    let mut out = "\\ ".repeat(leading_spaces);
     for c in inner.chars() {
         match c {
             '\0' => out.push_str("\\00"),
@@ -150,7 +141,8 @@ fn write_escaped(out: &mut String, keyword: &str, text: &str) {
             c => out.push(c),
         }
     }
-    (0..trail).for_each(|_| out.push_str("\\ "));
+    out.push_str(&"\\ ".repeat(trailing_spaces));
+    out
 }
 
 /// Decodes a value of one of the ASN.1 string types.

@@ -28,63 +28,66 @@ const UNSUPPORTED_CIPHER_MESSAGE: &str = "the private key uses an unsupported en
 /// Decrypts a PKCS #8 `EncryptedPrivateKeyInfo`.
 pub(crate) fn decrypt_private_key(der: &[u8], password: &Secret) -> Result<Vec<u8>, ConfigError> {
     let info = EncryptedPrivateKeyInfo::from_der(der).map_err(|_| UNSUPPORTED_CIPHER_MESSAGE)?;
-    let (algorithm, encrypted) = (info.encryption_algorithm, info.encrypted_data.as_bytes());
+    let algorithm = info.encryption_algorithm;
+    let encrypted = info.encrypted_data.as_bytes();
+
     let key = match algorithm.oid {
         JKS_KEY_PROTECTOR_OID => decrypt_jks_key(encrypted, password),
         pkcs12::PKCS_12_PBE_WITH_SHAAND3_KEY_TRIPLE_DES_CBC => {
-            let parameters = algorithm
-                .parameters
-                .and_then(|any| any.decode_as::<Pkcs12PbeParams>().ok());
-            let parameters = parameters
-                .filter(|parameters| parameters.iterations.unsigned_abs() <= ITERATIONS_MAX);
-            decrypt_triple_des(
-                encrypted,
-                &parameters.ok_or(UNSUPPORTED_CIPHER_MESSAGE)?,
-                password,
-            )
-        }
-        _ => {
-            let info = EncryptedPrivateKeyInfoRef::from_der(der)
+            let parameters = algorithm.parameters.ok_or(UNSUPPORTED_CIPHER_MESSAGE)?;
+            let parameters: Pkcs12PbeParams = parameters
+                .decode_as()
                 .map_err(|_| UNSUPPORTED_CIPHER_MESSAGE)?;
-            let kdf = info
-                .encryption_algorithm
-                .pbes2()
-                .and_then(|parameters| parameters.kdf.pbkdf2());
-            kdf.filter(|kdf| kdf.iteration_count <= ITERATIONS_MAX)
-                .ok_or(UNSUPPORTED_CIPHER_MESSAGE)?;
-            info.decrypt(password.expose_secret())
-                .ok()
-                .map(|key| key.as_bytes().to_vec())
+            if parameters.iterations.unsigned_abs() > ITERATIONS_MAX {
+                return Err(UNSUPPORTED_CIPHER_MESSAGE.into());
+            }
+            decrypt_triple_des(encrypted, &parameters, password)
         }
+        _ => return decrypt_pbes2(der, password),
     };
+
     Ok(key.ok_or(WRONG_PASSWORD_MESSAGE)?)
 }
 
+/// Decrypts an `EncryptedPrivateKeyInfo` that uses PBES2 with PBKDF2.
+fn decrypt_pbes2(der: &[u8], password: &Secret) -> Result<Vec<u8>, ConfigError> {
+    let info = EncryptedPrivateKeyInfoRef::from_der(der).map_err(|_| UNSUPPORTED_CIPHER_MESSAGE)?;
+    let parameters = info
+        .encryption_algorithm
+        .pbes2()
+        .ok_or(UNSUPPORTED_CIPHER_MESSAGE)?;
+    let kdf = parameters.kdf.pbkdf2().ok_or(UNSUPPORTED_CIPHER_MESSAGE)?;
+    if kdf.iteration_count > ITERATIONS_MAX {
+        return Err(UNSUPPORTED_CIPHER_MESSAGE.into());
+    }
+
+    let key = info
+        .decrypt(password.expose_secret())
+        .map_err(|_| WRONG_PASSWORD_MESSAGE)?;
+    Ok(key.as_bytes().to_vec())
+}
+
+/// Decrypts a key that uses PBE-SHA1-3DES. Returns `None` if the password is wrong.
 fn decrypt_triple_des(
     encrypted: &[u8],
     parameters: &Pkcs12PbeParams,
     password: &Secret,
 ) -> Option<Vec<u8>> {
-    let Pkcs12PbeParams { salt, iterations } = parameters;
+    const KEY_BYTES: usize = 24;
+    const IV_BYTES: usize = 8;
+
+    let password = password.expose_secret();
+    let salt = parameters.salt.as_bytes();
     let derive = |purpose, length| {
-        derive_key_utf8::<sha1::Sha1>(
-            password.expose_secret(),
-            salt.as_bytes(),
-            purpose,
-            *iterations,
-            length,
-        )
-        .ok()
+        derive_key_utf8::<sha1::Sha1>(password, salt, purpose, parameters.iterations, length)
     };
-    let (key, iv) = (
-        derive(Pkcs12KeyType::EncryptionKey, 24)?,
-        derive(Pkcs12KeyType::Iv, 8)?,
-    );
+    let key = derive(Pkcs12KeyType::EncryptionKey, KEY_BYTES).ok()?;
+    let iv = derive(Pkcs12KeyType::Iv, IV_BYTES).ok()?;
+
     let cipher = cbc::Decryptor::<des::TdesEde3>::new_from_slices(&key, &iv).ok()?;
-    cipher
-        .decrypt_padded::<Pkcs7>(&mut encrypted.to_vec())
-        .ok()
-        .map(<[u8]>::to_vec)
+    let mut buffer = encrypted.to_vec();
+    let decrypted = cipher.decrypt_padded::<Pkcs7>(&mut buffer).ok()?;
+    Some(decrypted.to_vec())
 }
 
 fn password_utf16(password: &Secret) -> Vec<u8> {
@@ -99,26 +102,31 @@ fn password_utf16(password: &Secret) -> Vec<u8> {
 /// and key.
 fn decrypt_jks_key(encrypted: &[u8], password: &Secret) -> Option<Vec<u8>> {
     const SHA1_DIGEST_BYTES: usize = 20;
+
     let (salt, rest) = encrypted.split_at_checked(SHA1_DIGEST_BYTES)?;
-    let (encrypted, check) = rest.split_at_checked(rest.len().checked_sub(SHA1_DIGEST_BYTES)?)?;
+    let key_bytes = rest.len().checked_sub(SHA1_DIGEST_BYTES)?;
+    let (encrypted_key, checksum) = rest.split_at(key_bytes);
     let password = password_utf16(password);
-    let hash = |more: &[u8]| {
-        digest::digest(
-            &digest::SHA1_FOR_LEGACY_USE_ONLY,
-            &[&password[..], more].concat(),
-        )
-    };
-    let mut stream = hash(salt);
-    let mut key = Vec::with_capacity(encrypted.len());
-    for part in encrypted.chunks(SHA1_DIGEST_BYTES) {
-        key.extend(
-            part.iter()
-                .zip(stream.as_ref())
-                .map(|(byte, mask)| byte ^ mask),
-        );
-        stream = hash(stream.as_ref());
+
+    let mut keystream = hash_with_password(&password, salt);
+    let mut key = Vec::with_capacity(key_bytes);
+    for block in encrypted_key.chunks(SHA1_DIGEST_BYTES) {
+        for (byte, mask) in block.iter().zip(keystream.as_ref()) {
+            key.push(byte ^ mask);
+        }
+        keystream = hash_with_password(&password, keystream.as_ref());
     }
-    bool::from(hash(&key).as_ref().ct_eq(check)).then_some(key)
+
+    let expected_checksum = hash_with_password(&password, &key);
+    let is_intact = bool::from(expected_checksum.as_ref().ct_eq(checksum));
+    is_intact.then_some(key)
+}
+
+fn hash_with_password(password: &[u8], data: &[u8]) -> digest::Digest {
+    digest::digest(
+        &digest::SHA1_FOR_LEGACY_USE_ONLY,
+        &[password, data].concat(),
+    )
 }
 
 /// Verifies the integrity hash at the end of a JKS store.

@@ -50,43 +50,56 @@ impl LoginModule {
 /// # Errors
 /// Returns a description of the syntax error. It omits the input, which may contain a password.
 pub fn parse_login_module(text: &str) -> Result<LoginModule, ConfigError> {
-    let mut words = JaasTokenizer(text);
-    let class = words
-        .next()?
-        .filter(|word| !word.is_quoted)
-        .ok_or("no login module is specified")?
-        .text;
-    let flag = words
-        .next()?
-        .map(|word| word.text.to_ascii_lowercase())
-        .unwrap_or_default();
+    let mut tokens = JaasTokenizer { rest: text };
+    let class = match tokens.next()? {
+        Some(token) if !token.is_quoted => token.text,
+        _ => return Err("no login module is specified".into()),
+    };
+
+    let flag = match tokens.next()? {
+        Some(token) => token.text.to_ascii_lowercase(),
+        None => String::new(),
+    };
     if !["required", "requisite", "sufficient", "optional"].contains(&flag.as_str()) {
         return Err("expected `required` after the name of the login module".into());
     }
-    let mut options = BTreeMap::new();
-    loop {
-        let name = words.next()?.ok_or("missing semicolon at the end")?;
-        if name.is_symbol(";") {
-            break;
-        }
-        let has_equals = words.next()?.is_some_and(|word| word.is_symbol("="));
-        let value = words
-            .next()?
-            .filter(|word| has_equals && !word.is_symbol(";") && !word.is_symbol("="));
-        // After an unescaped quote, the option's name may be the rest of a password.
-        let number = options.len() + 1;
-        let value = value
-            .ok_or_else(|| format!("option {number} has no value: expected NAME=\"VALUE\""))?;
-        options.insert(name.text, value.text);
-    }
-    if words.next()?.is_some() {
+
+    let options = parse_options(&mut tokens)?;
+    if tokens.next()?.is_some() {
         return Err(
             "more than one login module is specified: configure each mechanism separately with \
              listener.name.LISTENER.MECHANISM.sasl.jaas.config"
                 .into(),
         );
     }
+
     Ok(LoginModule { class, options })
+}
+
+/// Parses `NAME=VALUE` pairs up to and including the semicolon.
+fn parse_options(tokens: &mut JaasTokenizer<'_>) -> Result<BTreeMap<String, String>, ConfigError> {
+    let mut options = BTreeMap::new();
+
+    loop {
+        let name = tokens.next()?.ok_or("missing semicolon at the end")?;
+        if name.is_symbol(";") {
+            return Ok(options);
+        }
+
+        let separator = tokens.next()?;
+        let has_equals = separator.is_some_and(|token| token.is_symbol("="));
+        match tokens.next()? {
+            Some(value) if has_equals && !value.is_symbol(";") && !value.is_symbol("=") => {
+                options.insert(name.text, value.text);
+            }
+            _ => {
+                // After an unescaped quote, the option's name may be the rest of a password.
+                let number = options.len() + 1;
+                let reason = format!("option {number} has no value: expected NAME=\"VALUE\"");
+                return Err(reason.into());
+            }
+        }
+    }
 }
 
 struct JaasToken {
@@ -101,56 +114,68 @@ impl JaasToken {
 }
 
 /// Tokenizer for a JAAS config: names, quoted values, `=` and `;`.
-struct JaasTokenizer<'t>(&'t str);
+struct JaasTokenizer<'t> {
+    rest: &'t str,
+}
 
 impl JaasTokenizer<'_> {
     fn next(&mut self) -> Result<Option<JaasToken>, ConfigError> {
-        self.0 = self.0.trim_start();
-        let Some(first) = self.0.chars().next() else {
+        self.rest = self.rest.trim_start();
+        let Some(first) = self.rest.chars().next() else {
             return Ok(None);
         };
         if first == '"' || first == '\'' {
             return self.read_quoted(first).map(Some);
         }
+
         let is_symbol = |c: char| c == '=' || c == ';';
-        let end = match is_symbol(first) {
-            true => 1,
-            false => self
-                .0
-                .find(|c: char| c.is_whitespace() || is_symbol(c))
-                .unwrap_or(self.0.len()),
+        let length = if is_symbol(first) {
+            1
+        } else {
+            let word_end = self.rest.find(|c: char| c.is_whitespace() || is_symbol(c));
+            word_end.unwrap_or(self.rest.len())
         };
-        let (word, rest) = self.0.split_at(end);
-        self.0 = rest;
+
+        let (word, rest) = self.rest.split_at(length);
+        self.rest = rest;
         Ok(Some(JaasToken {
             text: word.to_owned(),
             is_quoted: false,
         }))
     }
 
+    /// Reads a quoted value. The remaining text must start with the opening `quote`.
     fn read_quoted(&mut self, quote: char) -> Result<JaasToken, ConfigError> {
         let mut text = String::new();
-        let mut chars = self.0[1..].char_indices();
-        while let Some((at, c)) = chars.next() {
-            match c {
-                c if c == quote => {
-                    self.0 = &self.0[1 + at + 1..];
-                    return Ok(JaasToken {
-                        text,
-                        is_quoted: true,
-                    });
-                }
-                // Escapes follow Java's `StreamTokenizer`.
-                '\\' => text.extend(chars.next().map(|(_, escaped)| match escaped {
-                    'n' => '\n',
-                    't' => '\t',
-                    'r' => '\r',
-                    other => other,
-                })),
-                c => text.push(c),
+        let mut chars = self.rest[1..].chars();
+
+        while let Some(c) = chars.next() {
+            if c == quote {
+                self.rest = chars.as_str();
+                return Ok(JaasToken {
+                    text,
+                    is_quoted: true,
+                });
+            }
+
+            if c == '\\' {
+                text.extend(chars.next().map(unescape));
+            } else {
+                text.push(c);
             }
         }
+
         Err("a value has no closing quote".into())
+    }
+}
+
+/// Returns the character that a backslash followed by `escaped` stands for, as in Java's `StreamTokenizer`.
+fn unescape(escaped: char) -> char {
+    match escaped {
+        'n' => '\n',
+        't' => '\t',
+        'r' => '\r',
+        other => other,
     }
 }
 

@@ -73,38 +73,58 @@ impl KeyStore {
         password: Option<&Secret>,
         key_password: Option<&Secret>,
     ) -> Result<KeyStore, ConfigError> {
-        let mut store = match (kind, bytes) {
-            (StoreKind::Pem, _) => pem::read_store(bytes, key_password.or(password)),
-            (StoreKind::Java, [0xfe, 0xed, 0xfe, 0xed, ..]) => jks::read_store(bytes, password, key_password),
-            (StoreKind::Java, [0x30, ..]) => pkcs12::read_store(bytes, password, key_password),
-            (StoreKind::Java, [0xce, 0xce, 0xce, 0xce, ..]) => {
-                Err("JCEKS stores are not supported: convert the store with `keytool -importkeystore -deststoretype PKCS12`"
-                    .into())
-            }
-            (StoreKind::Java, _) if bytes.trim_ascii_start().starts_with(b"-----BEGIN") => {
-                Err("the file contains PEM text: set the store type to PEM".into())
-            }
-            (StoreKind::Java, _) => Err("the file is neither a PKCS12 nor a JKS store".into()),
-        }?;
+        let mut store = match kind {
+            StoreKind::Pem => pem::read_store(bytes, key_password.or(password))?,
+            StoreKind::Java => KeyStore::read_java(bytes, password, key_password)?,
+        };
+
         for KeyEntry { key, chain } in &mut store.keys {
-            if let Some(complete) = chain
-                .first()
-                .and_then(|leaf| elliptic_curve::with_public_key(key, leaf))
+            if let Some(leaf) = chain.first()
+                && let Some(complete_key) = elliptic_curve::with_public_key(key, leaf)
             {
-                *key = complete;
+                *key = complete_key;
             }
         }
+
         Ok(store)
+    }
+
+    /// Parses a JKS or PKCS #12 store, depending on its first bytes.
+    fn read_java(
+        bytes: &[u8],
+        password: Option<&Secret>,
+        key_password: Option<&Secret>,
+    ) -> Result<KeyStore, ConfigError> {
+        const JKS_MAGIC: &[u8] = &[0xfe, 0xed, 0xfe, 0xed];
+        const JCEKS_MAGIC: &[u8] = &[0xce, 0xce, 0xce, 0xce];
+        const DER_SEQUENCE_TAG: &[u8] = &[0x30];
+
+        if bytes.starts_with(JKS_MAGIC) {
+            return jks::read_store(bytes, password, key_password);
+        }
+        if bytes.starts_with(DER_SEQUENCE_TAG) {
+            return pkcs12::read_store(bytes, password, key_password);
+        }
+
+        let reason = if bytes.starts_with(JCEKS_MAGIC) {
+            "JCEKS stores are not supported: convert the store with \
+             `keytool -importkeystore -deststoretype PKCS12`"
+        } else if bytes.trim_ascii_start().starts_with(b"-----BEGIN") {
+            "the file contains PEM text: set the store type to PEM"
+        } else {
+            "the file is neither a PKCS12 nor a JKS store"
+        };
+        Err(reason.into())
     }
 }
 
 /// Builds the certificate chain from `leaf`, using the issuers found in `others`.
 fn build_chain(leaf: Vec<u8>, others: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let mut chain = vec![leaf];
-    while let Some(above) =
-        find_issuer(&chain[chain.len() - 1], others).filter(|above| !chain.contains(above))
+    while let Some(issuer) = find_issuer(&chain[chain.len() - 1], others)
+        && !chain.contains(issuer)
     {
-        chain.push(above.clone());
+        chain.push(issuer.clone());
     }
     chain
 }

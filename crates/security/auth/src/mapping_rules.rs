@@ -4,6 +4,8 @@
 //! whose pattern matches the whole name applies.
 
 use regex::Regex;
+use std::iter::Peekable;
+use std::str::Chars;
 use types::ConfigError;
 
 /// A listener's principal mapping rules.
@@ -45,9 +47,11 @@ impl MappingRules {
     pub fn parse(text: &str) -> Result<MappingRules, ConfigError> {
         let mut rules = Vec::new();
         let mut rest = text.trim();
+
         while !rest.is_empty() {
             let (rule, after) = parse_rule(rest)?;
             rules.push(rule);
+
             let after = after.trim_start();
             rest = match after.strip_prefix(',') {
                 Some(next) => next.trim_start(),
@@ -55,6 +59,7 @@ impl MappingRules {
                 None => return Err(format!("a comma is missing before `{after}`").into()),
             };
         }
+
         if rules.is_empty() {
             rules.push(Rule::Unchanged);
         }
@@ -70,15 +75,20 @@ impl MappingRules {
                 pattern,
                 replacement,
                 case,
-            } => Some(case.apply(expand_replacement(replacement, &pattern.captures(name)?))),
+            } => {
+                let groups = pattern.captures(name)?;
+                Some(case.apply(expand_replacement(replacement, &groups)))
+            }
         })
     }
 }
 
+/// Parses the rule at the start of `text`. Returns it with the remaining text.
 fn parse_rule(text: &str) -> Result<(Rule, &str), ConfigError> {
     if let Some(rest) = text.strip_prefix("DEFAULT") {
         return Ok((Rule::Unchanged, rest));
     }
+
     let invalid = || {
         format!(
             "invalid rule `{text}`: expected DEFAULT or RULE:PATTERN/REPLACEMENT/, the latter optionally followed by L or U"
@@ -92,18 +102,18 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), ConfigError> {
         Some(b'U') => (CaseConversion::Upper, &rest[1..]),
         _ => (CaseConversion::Preserve, rest),
     };
+
     // The `regex` crate matches in linear time. Java's regex engine supports more syntax, such as lookahead, but a
     // crafted name can make it run for an unbounded time (attack S35 in `docs/internals/attacks.md`).
     let compiled = Regex::new(&format!("^(?:{pattern})$"));
     let pattern = compiled.map_err(|error| format!("invalid pattern `{pattern}`: {error}"))?;
-    Ok((
-        Rule::Replace {
-            pattern,
-            replacement: replacement.to_owned(),
-            case,
-        },
-        rest,
-    ))
+
+    let rule = Rule::Replace {
+        pattern,
+        replacement: replacement.to_owned(),
+        case,
+    };
+    Ok((rule, rest))
 }
 
 /// Splits at the first unescaped slash.
@@ -125,32 +135,38 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
 pub(crate) fn expand_replacement(replacement: &str, groups: &regex::Captures<'_>) -> String {
     let mut out = String::new();
     let mut chars = replacement.chars().peekable();
+
     while let Some(c) = chars.next() {
         match c {
             '\\' => out.extend(chars.next()),
             '$' => {
-                let mut group = chars
-                    .next_if(char::is_ascii_digit)
-                    .and_then(|digit| digit.to_digit(10))
-                    .unwrap_or(0);
-                while let Some(digit) = chars.peek().and_then(|digit| digit.to_digit(10)) {
-                    let longer = group * 10 + digit;
-                    if longer as usize >= groups.len() {
-                        break;
-                    }
-                    group = longer;
-                    chars.next();
+                let group = read_group_number(&mut chars, groups.len());
+                if let Some(captured) = groups.get(group) {
+                    out.push_str(captured.as_str());
                 }
-                out.push_str(
-                    groups
-                        .get(group as usize)
-                        .map_or("", |found| found.as_str()),
-                );
             }
             c => out.push(c),
         }
     }
+
     out
+}
+
+/// Reads the digits after a `$`: the first one, and more while the number stays below `group_count`. Returns 0 if there
+/// is no digit.
+fn read_group_number(chars: &mut Peekable<Chars<'_>>, group_count: usize) -> usize {
+    let mut group = None;
+
+    while let Some(digit) = chars.peek().and_then(|c| c.to_digit(10)) {
+        let longer = group.unwrap_or(0) * 10 + digit as usize;
+        if group.is_some() && longer >= group_count {
+            break;
+        }
+        group = Some(longer);
+        chars.next();
+    }
+
+    group.unwrap_or(0)
 }
 
 #[cfg(test)]

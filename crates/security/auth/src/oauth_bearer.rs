@@ -35,27 +35,30 @@ pub(crate) struct ClientMessage<'m> {
     pub(crate) token: &'m str,
 }
 
+/// Parses a client's initial response: `n,[a=NAME],` and then key-value pairs, one of which is `auth=Bearer TOKEN`.
 pub(crate) fn parse_message(message: &[u8]) -> Option<ClientMessage<'_>> {
     let text = std::str::from_utf8(message).ok()?;
     let (header, pairs) = text
         .strip_suffix(KEY_VALUE_PAIR_SEPARATOR)?
         .split_once(KEY_VALUE_PAIR_SEPARATOR)?;
-    let authorization_id = header.strip_prefix("n,")?.strip_suffix(',')?;
-    let authorization_id = if authorization_id.is_empty() {
-        ""
-    } else {
-        authorization_id.strip_prefix("a=")?
+
+    let authorization_id = match header.strip_prefix("n,")?.strip_suffix(',')? {
+        "" => "",
+        attribute => attribute.strip_prefix("a=")?,
     };
+
     let bearer = pairs
         .split(KEY_VALUE_PAIR_SEPARATOR)
         .find_map(|pair| pair.strip_prefix("auth="))?;
     let (scheme, token) = bearer.split_once(' ')?;
-    scheme
-        .eq_ignore_ascii_case("bearer")
-        .then_some(ClientMessage {
-            authorization_id,
-            token: token.trim(),
-        })
+    if !scheme.eq_ignore_ascii_case("bearer") {
+        return None;
+    }
+
+    Some(ClientMessage {
+        authorization_id,
+        token: token.trim(),
+    })
 }
 
 /// A validated token.
@@ -97,69 +100,77 @@ impl BearerValidator {
         let (header, claims) = signed
             .split_once('.')
             .ok_or("the token is not a JSON Web Token")?;
+
         let header = decode_jwt_part(header).ok_or("the token header is malformed")?;
         let signature = URL_SAFE_NO_PAD
             .decode(signature)
             .map_err(|_| "the token signature is malformed")?;
+
         // RFC 7515, section 4.1.11: reject critical extensions, because none are supported.
         if header.get("crit").is_some() {
             return Err("the token header has an unsupported critical extension (crit)".into());
         }
         keys.verify_jwt_signature(&header, signed.as_bytes(), &signature)?;
+
         let claims = decode_jwt_part(claims).ok_or("the token claims are malformed")?;
         self.check_claims(&claims, now_ms)
     }
 
     fn check_claims(&self, claims: &Value, now_ms: i64) -> Result<BearerToken, AuthError> {
         let skew_ms = self.clock_skew_seconds.saturating_mul(1000);
-        let time = |name: &str| {
-            claims
-                .get(name)
-                .and_then(Value::as_f64)
-                .map(|seconds| (seconds * 1000.0) as i64)
-        };
-        let expires_at_ms = time("exp").ok_or("the token has no expiration time (exp)")?;
+        let expires_at_ms =
+            time_claim_ms(claims, "exp").ok_or("the token has no expiration time (exp)")?;
         if expires_at_ms.saturating_add(skew_ms) <= now_ms {
             return Err("the token has expired".into());
         }
-        let not_before_ms = time("nbf")
-            .into_iter()
-            .chain(time("iat"))
-            .max()
-            .ok_or("the token has no issue time (iat)")?;
+
+        // The later of the two times applies. A missing claim sorts first.
+        let not_before_ms = time_claim_ms(claims, "nbf").max(time_claim_ms(claims, "iat"));
+        let not_before_ms = not_before_ms.ok_or("the token has no issue time (iat)")?;
         if not_before_ms.saturating_sub(skew_ms) > now_ms {
             return Err("the token is not valid yet".into());
         }
+
         let issuer = claims.get("iss").and_then(Value::as_str);
         if self.issuer.is_some() && issuer != self.issuer.as_deref() {
             return Err("the token has an unexpected issuer (iss)".into());
         }
-        let is_expected = |audience: &Value| {
-            audience
-                .as_str()
-                .is_some_and(|name| self.audiences.iter().any(|expected| expected == name))
-        };
-        let for_us = match claims.get("aud") {
-            Some(Value::Array(all)) => all.iter().any(is_expected),
-            Some(one) => is_expected(one),
-            None => false,
-        };
-        if !self.audiences.is_empty() && !for_us {
+        if !self.accepts_audience(claims) {
             return Err("the token has an unexpected audience (aud)".into());
         }
-        let principal = claims
-            .get(&self.subject_claim)
-            .and_then(Value::as_str)
-            .map(str::trim);
-        let principal = principal.filter(|name| !name.is_empty());
-        let principal = principal
-            .ok_or_else(|| format!("the token has no subject ({})", self.subject_claim))?
-            .to_owned();
+
+        let subject = claims.get(&self.subject_claim).and_then(Value::as_str);
+        let principal = subject.unwrap_or_default().trim();
+        if principal.is_empty() {
+            return Err(format!("the token has no subject ({})", self.subject_claim).into());
+        }
+
         Ok(BearerToken {
-            principal,
+            principal: principal.to_owned(),
             expires_at_ms,
         })
     }
+
+    /// Returns whether the `aud` claim names an expected audience. Any token is accepted if none is configured.
+    fn accepts_audience(&self, claims: &Value) -> bool {
+        if self.audiences.is_empty() {
+            return true;
+        }
+
+        let audiences = match claims.get("aud") {
+            Some(Value::Array(audiences)) => audiences.as_slice(),
+            Some(audience) => std::slice::from_ref(audience),
+            None => return false,
+        };
+        let mut names = audiences.iter().filter_map(Value::as_str);
+        names.any(|name| self.audiences.iter().any(|expected| expected == name))
+    }
+}
+
+/// Returns a claim that holds seconds since the Unix epoch, converted to milliseconds.
+fn time_claim_ms(claims: &Value, name: &str) -> Option<i64> {
+    let seconds = claims.get(name)?.as_f64()?;
+    Some((seconds * 1000.0) as i64)
 }
 
 /// Returns the username stored in the given claim of a token. Does not validate the token, which is left to the server
@@ -209,6 +220,7 @@ impl KeySet {
             .get("keys")
             .and_then(Value::as_array)
             .ok_or("the key set has no `keys` array")?;
+
         let keys: Vec<JsonWebKey> = keys.iter().filter_map(parse_jwk).collect();
         match keys.len() {
             0 => Err("the key set contains no RSA, EC or Ed25519 signing key".into()),
@@ -229,28 +241,36 @@ impl KeySet {
             .get("alg")
             .and_then(Value::as_str)
             .ok_or("the token header has no algorithm (alg)")?;
-        let id = header.get("kid").and_then(Value::as_str);
-        let mut fitting = self.0.iter().filter(|key| {
-            (id.is_none() || key.id.as_deref() == id)
-                && key
-                    .algorithm
-                    .as_deref()
-                    .is_none_or(|only| only == algorithm)
-        });
-        if fitting.clone().next().is_none() {
+        let key_id = header.get("kid").and_then(Value::as_str);
+
+        let mut has_matching_key = false;
+        for key in self.0.iter().filter(|key| key.matches(key_id, algorithm)) {
+            if key.material.verify_signature(algorithm, signed, signature) {
+                return Ok(());
+            }
+            has_matching_key = true;
+        }
+
+        if !has_matching_key {
             return Err("the identity provider has no key matching the token".into());
         }
-        let is_signed =
-            fitting.any(|key| key.material.verify_signature(algorithm, signed, signature));
-        if is_signed {
-            Ok(())
-        } else {
-            Err(format!(
-                "the token signature ({}) does not match the identity provider's keys",
-                sanitize_algorithm(algorithm)
-            )
-            .into())
-        }
+        let algorithm = sanitize_algorithm(algorithm);
+        let reason = format!(
+            "the token signature ({algorithm}) does not match the identity provider's keys"
+        );
+        Err(reason.into())
+    }
+}
+
+impl JsonWebKey {
+    /// Returns whether a token with this key ID and algorithm may have been signed with this key.
+    fn matches(&self, key_id: Option<&str>, algorithm: &str) -> bool {
+        let matches_id = key_id.is_none() || self.id.as_deref() == key_id;
+        let allows_algorithm = self
+            .algorithm
+            .as_deref()
+            .is_none_or(|allowed| allowed == algorithm);
+        matches_id && allows_algorithm
     }
 }
 
@@ -263,37 +283,51 @@ fn sanitize_algorithm(algorithm: &str) -> String {
         .collect()
 }
 
+/// Parses a JSON Web Key. Returns `None` if it is malformed, of an unsupported type, or not for signing.
 fn parse_jwk(key: &Value) -> Option<JsonWebKey> {
     let text = |name: &str| key.get(name).and_then(Value::as_str);
-    let bytes = |name: &str| {
-        URL_SAFE_NO_PAD
-            .decode(text(name)?.trim_end_matches('='))
-            .ok()
-    };
-    if text("use").is_some_and(|purpose| purpose != "sig") {
+    if let Some(purpose) = text("use")
+        && purpose != "sig"
+    {
         return None;
     }
-    // Build an uncompressed elliptic curve point from the `x` and `y` coordinates. Pad each with zeros, because some
-    // providers omit leading zeros although the standard requires them.
-    let point = |length: usize| {
-        let pad = |part: Vec<u8>| Some([vec![0; length.checked_sub(part.len())?], part].concat());
-        Some([vec![4], pad(bytes("x")?)?, pad(bytes("y")?)?].concat())
-    };
+
     let material = match (text("kty")?, text("crv")) {
         ("RSA", _) => PublicKeyMaterial::Rsa {
-            n: bytes("n")?,
-            e: bytes("e")?,
+            n: decode_jwk_field(key, "n")?,
+            e: decode_jwk_field(key, "e")?,
         },
-        ("EC", Some("P-256")) => PublicKeyMaterial::P256(point(32)?),
-        ("EC", Some("P-384")) => PublicKeyMaterial::P384(point(48)?),
-        ("OKP", Some("Ed25519")) => PublicKeyMaterial::Ed25519(bytes("x")?),
+        ("EC", Some("P-256")) => PublicKeyMaterial::P256(decode_curve_point(key, 32)?),
+        ("EC", Some("P-384")) => PublicKeyMaterial::P384(decode_curve_point(key, 48)?),
+        ("OKP", Some("Ed25519")) => PublicKeyMaterial::Ed25519(decode_jwk_field(key, "x")?),
         _ => return None,
     };
+
     Some(JsonWebKey {
         id: text("kid").map(str::to_owned),
         algorithm: text("alg").map(str::to_owned),
         material,
     })
+}
+
+fn decode_jwk_field(key: &Value, name: &str) -> Option<Vec<u8>> {
+    let text = key.get(name)?.as_str()?;
+    URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
+}
+
+/// Builds an uncompressed elliptic curve point from a key's `x` and `y` coordinates.
+fn decode_curve_point(key: &Value, coordinate_bytes: usize) -> Option<Vec<u8>> {
+    const UNCOMPRESSED_POINT_TAG: u8 = 4;
+
+    let mut point = vec![UNCOMPRESSED_POINT_TAG];
+    for name in ["x", "y"] {
+        let coordinate = decode_jwk_field(key, name)?;
+        // Some providers omit leading zeros, although the standard requires them.
+        let padding = coordinate_bytes.checked_sub(coordinate.len())?;
+        point.resize(point.len() + padding, 0);
+        point.extend(coordinate);
+    }
+    Some(point)
 }
 
 impl PublicKeyMaterial {
@@ -305,6 +339,7 @@ impl PublicKeyMaterial {
                 .verify(signed, tag)
                 .is_ok()
         };
+
         match self {
             PublicKeyMaterial::Rsa { n, e } => {
                 let parameters = match algorithm {
@@ -316,6 +351,7 @@ impl PublicKeyMaterial {
                     "PS512" => &signature::RSA_PSS_2048_8192_SHA512,
                     _ => return false,
                 };
+
                 RsaPublicKeyComponents { n, e }
                     .verify(parameters, signed, tag)
                     .is_ok()

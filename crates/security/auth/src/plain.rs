@@ -28,12 +28,14 @@ pub(crate) fn parse_client_message(message: &[u8]) -> Result<ClientMessage<'_>, 
         )
         .into());
     };
+
     if user.is_empty() {
         return Err("Authentication failed: username not specified".into());
     }
     if password.is_empty() {
         return Err("Authentication failed: password not specified".into());
     }
+
     Ok(ClientMessage {
         authorization_id,
         user,

@@ -143,6 +143,7 @@ impl SaslServer {
             client_principal,
             reply_token,
         } = ticket;
+
         // The client has proved its identity, so it may learn why it has no username.
         let user = rules
             .apply(&client_principal)
@@ -150,11 +151,13 @@ impl SaslServer {
                 message: format!("Authentication failed: {reason}"),
                 detail: Some(reason.into()),
             })?;
+
         let mut server = Self::new(Mechanism::Gssapi);
         if reply_token.is_empty() {
             let offer = server.offer_security_layer(context, user)?;
             return Ok((server, offer));
         }
+
         server.state = SaslServerState::KerberosReplySent(context, user);
         Ok((server, reply_token))
     }
@@ -181,49 +184,31 @@ impl SaslServer {
         message: &[u8],
         accounts: &dyn CredentialStore,
     ) -> Result<SaslStepResult, AuthenticationFailure> {
-        match (
-            std::mem::replace(&mut self.state, SaslServerState::Initial),
-            self.mechanism,
-        ) {
-            (SaslServerState::ChallengeSent(challenge, authenticated), mechanism) => {
-                match challenge.verify_client_final(message) {
-                    Some(server_final) => Ok(SaslStepResult::Done(server_final, authenticated)),
-                    None if challenge.is_from_old_librdkafka(message) => {
-                        let reason = "the client uses librdkafka older than 2.6.1, whose SCRAM messages are rejected by \
-                        Kafka 4 and by this node: upgrade the client";
-                        Err(AuthenticationFailure::invalid_credentials(
-                            mechanism,
-                            Some(reason.to_owned()),
-                        ))
-                    }
-                    None => Err(AuthenticationFailure::invalid_credentials(mechanism, None)),
-                }
-            }
-            (SaslServerState::BearerRejected(reason), mechanism) => Err(AuthenticationFailure {
-                message: oauth_bearer::INVALID_TOKEN_RESPONSE.to_owned(),
-                detail: Some(reason),
-            }
-            .check_error_ack(message, mechanism)),
-            (SaslServerState::Initial, Mechanism::Plain) => authenticate_plain(message, accounts),
-            (SaslServerState::Initial, Mechanism::Scram(hash)) => {
-                self.scram_challenge(hash, message, accounts)
-            }
-            (SaslServerState::Initial, Mechanism::OauthBearer) => {
-                self.authenticate_bearer(message, accounts)
-            }
-            (SaslServerState::Initial, Mechanism::Gssapi) => {
-                Err(gssapi_failure("no Kerberos ticket was validated"))
-            }
-            (SaslServerState::KerberosReplySent(context, user), _) => match message {
-                [] => self
-                    .offer_security_layer(context, user)
-                    .map(SaslStepResult::Continue),
-                _ => Err(gssapi_failure(
-                    "expected an empty message after mutual authentication",
-                )),
+        match std::mem::replace(&mut self.state, SaslServerState::Initial) {
+            SaslServerState::Initial => match self.mechanism {
+                Mechanism::Plain => authenticate_plain(message, accounts),
+                Mechanism::Scram(hash) => self.scram_challenge(hash, message, accounts),
+                Mechanism::OauthBearer => self.authenticate_bearer(message, accounts),
+                Mechanism::Gssapi => Err(gssapi_failure("no Kerberos ticket was validated")),
             },
-            (SaslServerState::SecurityLayerOffered(mut context, user), _) => {
+            SaslServerState::ChallengeSent(challenge, client) => {
+                let server_final = self.verify_scram_proof(&challenge, message)?;
+                Ok(SaslStepResult::Done(server_final, client))
+            }
+            SaslServerState::BearerRejected(reason) => Err(self.bearer_failure(message, reason)),
+            SaslServerState::KerberosReplySent(context, user) => {
+                if !message.is_empty() {
+                    return Err(gssapi_failure(
+                        "expected an empty message after mutual authentication",
+                    ));
+                }
+
+                let offer = self.offer_security_layer(context, user)?;
+                Ok(SaslStepResult::Continue(offer))
+            }
+            SaslServerState::SecurityLayerOffered(mut context, user) => {
                 gssapi::check_selected_layer(&mut *context, message).map_err(gssapi_failure)?;
+
                 // As in Kafka, the session outlives the ticket unless `connections.max.reauth.ms` ends it.
                 let client = AuthenticatedClient {
                     user,
@@ -233,6 +218,44 @@ impl SaslServer {
                 Ok(SaslStepResult::Done(Vec::new(), client))
             }
         }
+    }
+
+    /// Verifies a SCRAM client-final message, and returns the server-final message.
+    fn verify_scram_proof(
+        &self,
+        challenge: &ScramChallenge,
+        message: &[u8],
+    ) -> Result<Vec<u8>, AuthenticationFailure> {
+        if let Some(server_final) = challenge.verify_client_final(message) {
+            return Ok(server_final);
+        }
+
+        if challenge.is_from_old_librdkafka(message) {
+            let reason = "the client uses librdkafka older than 2.6.1, whose SCRAM messages are \
+                          rejected by Kafka 4 and by this node: upgrade the client";
+            return Err(self.invalid_credentials(reason));
+        }
+        Err(AuthenticationFailure::invalid_credentials(
+            self.mechanism,
+            None,
+        ))
+    }
+
+    /// Returns the failure to report after the server has sent an OAUTHBEARER error: that error if the client's
+    /// `message` is the expected one-byte acknowledgement, and a generic "invalid credentials" failure otherwise.
+    fn bearer_failure(&self, message: &[u8], reason: String) -> AuthenticationFailure {
+        if message != oauth_bearer::ERROR_ACK {
+            return self.invalid_credentials(reason);
+        }
+
+        AuthenticationFailure {
+            message: oauth_bearer::INVALID_TOKEN_RESPONSE.to_owned(),
+            detail: Some(reason),
+        }
+    }
+
+    fn invalid_credentials(&self, detail: impl Into<String>) -> AuthenticationFailure {
+        AuthenticationFailure::invalid_credentials(self.mechanism, Some(detail.into()))
     }
 
     fn offer_security_layer(
@@ -245,6 +268,7 @@ impl SaslServer {
         Ok(offer)
     }
 
+    /// Responds to a SCRAM client-first message with a challenge.
     fn scram_challenge(
         &mut self,
         hash: ScramHash,
@@ -255,94 +279,83 @@ impl SaslServer {
             None => ClientFirstMessage::parse(message),
             Some(user) => ClientFirstMessage::parse_for_user(user, message),
         };
-        let first = first.ok_or_else(|| {
-            AuthenticationFailure::invalid_credentials(
-                self.mechanism,
-                Some("malformed SCRAM client message".into()),
-            )
-        })?;
-        let found = match first.is_token {
-            true => accounts
-                .delegation_token(hash, &first.user)
-                .map(|(owner, key, ends)| (owner, key, Some(ends))),
-            false => accounts
-                .scram_credential(hash, &first.user)
-                .map(|credential| (first.user.clone(), credential, None)),
+        let Some(first) = first else {
+            return Err(self.invalid_credentials("malformed SCRAM client message"));
         };
-        let (user, credential, credential_expiry_ms) = found.unwrap_or_else(|| {
-            (
-                first.user.clone(),
-                ScramCredential::for_unknown_user(hash, &first.user, accounts.fake_salt_secret()),
-                None,
-            )
-        });
+
+        let (client, credential) = look_up_scram_user(hash, &first, accounts);
         if !first.authorization_id.is_empty() && first.authorization_id != first.user {
             return Err(AuthenticationFailure::with_message(
                 "Authentication failed: Client requested an authorization id that is different from username",
             ));
         }
-        let authenticated = AuthenticatedClient {
-            user,
-            credential_expiry_ms,
-            via_delegation_token: first.is_token,
-        };
+
         let challenge = ScramChallenge::new(hash, credential, first, &accounts.new_nonce());
         let message = challenge.server_first_message().to_vec();
-        self.state = SaslServerState::ChallengeSent(Box::new(challenge), authenticated);
+        self.state = SaslServerState::ChallengeSent(Box::new(challenge), client);
         Ok(SaslStepResult::Continue(message))
     }
 
+    /// Validates the token in an OAUTHBEARER message. If it is invalid, the exchange fails only at the next step.
     fn authenticate_bearer(
         &mut self,
         message: &[u8],
         accounts: &dyn CredentialStore,
     ) -> Result<SaslStepResult, AuthenticationFailure> {
-        let first = oauth_bearer::parse_message(message).ok_or_else(|| {
-            AuthenticationFailure::invalid_credentials(
-                self.mechanism,
-                Some("malformed OAUTHBEARER client message".into()),
-            )
-        })?;
-        match accounts.validate_bearer_token(first.token) {
-            Ok(token)
-                if !first.authorization_id.is_empty()
-                    && first.authorization_id != token.principal =>
-            {
-                Err(AuthenticationFailure::with_message(
-                    "Authentication failed: Client requested an authorization id that is different from the token's principal name",
-                ))
-            }
-            Ok(BearerToken {
-                principal: user,
-                expires_at_ms,
-            }) => Ok(SaslStepResult::Done(
-                Vec::new(),
-                AuthenticatedClient {
-                    user,
-                    credential_expiry_ms: Some(expires_at_ms),
-                    via_delegation_token: false,
-                },
-            )),
+        let Some(first) = oauth_bearer::parse_message(message) else {
+            return Err(self.invalid_credentials("malformed OAUTHBEARER client message"));
+        };
+
+        let token = match accounts.validate_bearer_token(first.token) {
+            Ok(token) => token,
             Err(reason) => {
                 self.state = SaslServerState::BearerRejected(reason.into());
-                Ok(SaslStepResult::Continue(
-                    oauth_bearer::INVALID_TOKEN_RESPONSE.as_bytes().to_vec(),
-                ))
+                let response = oauth_bearer::INVALID_TOKEN_RESPONSE.as_bytes().to_vec();
+                return Ok(SaslStepResult::Continue(response));
             }
+        };
+
+        if !first.authorization_id.is_empty() && first.authorization_id != token.principal {
+            return Err(AuthenticationFailure::with_message(
+                "Authentication failed: Client requested an authorization id that is different from the token's \
+                 principal name",
+            ));
         }
+
+        let client = AuthenticatedClient {
+            user: token.principal,
+            credential_expiry_ms: Some(token.expires_at_ms),
+            via_delegation_token: false,
+        };
+        Ok(SaslStepResult::Done(Vec::new(), client))
     }
 }
 
-impl AuthenticationFailure {
-    /// Chooses the failure to report after the server has sent an OAUTHBEARER error. Returns `self` if the client's
-    /// `message` is the expected one-byte acknowledgement, and a generic "invalid credentials" failure otherwise.
-    fn check_error_ack(self, message: &[u8], mechanism: Mechanism) -> AuthenticationFailure {
-        if message == oauth_bearer::ERROR_ACK {
-            self
-        } else {
-            AuthenticationFailure::invalid_credentials(mechanism, self.detail)
+/// Returns the identity that a SCRAM client claims, and the credential that its proof must match. An unknown user or
+/// token gets a fake credential, so that the client cannot tell it from an existing one.
+fn look_up_scram_user(
+    hash: ScramHash,
+    first: &ClientFirstMessage,
+    accounts: &dyn CredentialStore,
+) -> (AuthenticatedClient, ScramCredential) {
+    let mut client = AuthenticatedClient {
+        user: first.user.clone(),
+        credential_expiry_ms: None,
+        via_delegation_token: first.is_token,
+    };
+
+    if first.is_token {
+        if let Some((owner, credential, expiry_ms)) = accounts.delegation_token(hash, &first.user) {
+            client.user = owner;
+            client.credential_expiry_ms = Some(expiry_ms);
+            return (client, credential);
         }
+    } else if let Some(credential) = accounts.scram_credential(hash, &first.user) {
+        return (client, credential);
     }
+
+    let fake = ScramCredential::for_unknown_user(hash, &first.user, accounts.fake_salt_secret());
+    (client, fake)
 }
 
 fn gssapi_failure(detail: impl Into<String>) -> AuthenticationFailure {
@@ -358,6 +371,7 @@ fn authenticate_plain(
         user,
         password,
     } = plain::parse_client_message(message).map_err(AuthenticationFailure::with_message)?;
+
     // An unknown user and a wrong password produce the same failure, so a client cannot learn which users exist (attack
     // S26 in `docs/internals/attacks.md`).
     if !accounts.is_password(user, &Secret::new(password)) {
@@ -365,19 +379,19 @@ fn authenticate_plain(
             "Authentication failed: Invalid username or password",
         ));
     }
+
     if !authorization_id.is_empty() && authorization_id != user {
         return Err(AuthenticationFailure::with_message(
             "Authentication failed: Client requested an authorization id that is different from username",
         ));
     }
-    Ok(SaslStepResult::Done(
-        Vec::new(),
-        AuthenticatedClient {
-            user: user.to_owned(),
-            credential_expiry_ms: None,
-            via_delegation_token: false,
-        },
-    ))
+
+    let client = AuthenticatedClient {
+        user: user.to_owned(),
+        credential_expiry_ms: None,
+        via_delegation_token: false,
+    };
+    Ok(SaslStepResult::Done(Vec::new(), client))
 }
 
 /// The credentials that a client authenticates with.
@@ -419,10 +433,8 @@ impl SaslClient {
     ) -> Result<SaslClient, AuthError> {
         let state = match (mechanism, credentials) {
             (Mechanism::Plain, Credentials::Password { user, password, .. }) => {
-                ClientState::SingleMessage(plain::encode_client_message(
-                    user,
-                    password.expose_secret(),
-                ))
+                let message = plain::encode_client_message(user, password.expose_secret());
+                ClientState::SingleMessage(message)
             }
             (
                 Mechanism::Scram(hash),
@@ -450,6 +462,7 @@ impl SaslClient {
                 return Err("GSSAPI requires a Kerberos ticket, not a password or token".into());
             }
         };
+
         Ok(SaslClient(state))
     }
 

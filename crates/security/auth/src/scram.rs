@@ -195,11 +195,8 @@ impl ClientFirstMessage {
         let bare = text
             .strip_prefix("n,,")
             .or_else(|| text.strip_prefix("y,,"))?;
-        let nonce = bare
-            .split(',')
-            .nth(1)?
-            .strip_prefix("r=")
-            .filter(|nonce| is_valid_nonce(nonce))?;
+        let nonce = parse_nonce(bare.split(',').nth(1)?)?;
+
         Some(ClientFirstMessage {
             header: text[..text.len() - bare.len()].to_owned(),
             client_first_bare: bare.to_owned(),
@@ -218,16 +215,15 @@ impl ClientFirstMessage {
             "" => String::new(),
             named => unescape_username(named.strip_prefix("a=")?)?,
         };
+
         let mut parts = bare.split(',');
         let user = unescape_username(parts.next()?.strip_prefix("n=")?)?;
-        let nonce = parts
-            .next()?
-            .strip_prefix("r=")
-            .filter(|nonce| is_valid_nonce(nonce))?;
+        let nonce = parse_nonce(parts.next()?)?;
         if user.is_empty() {
             return None;
         }
         let is_token = parts.any(|extension| extension.eq_ignore_ascii_case(TOKEN_EXTENSION));
+
         let header = text[..text.len() - bare.len()].to_owned();
         Some(ClientFirstMessage {
             header,
@@ -264,6 +260,7 @@ impl ScramChallenge {
             STANDARD.encode(&credential.salt),
             credential.iterations
         );
+
         Self {
             hash,
             credential,
@@ -289,31 +286,29 @@ impl ScramChallenge {
     pub(crate) fn verify_client_final(&self, message: &[u8]) -> Option<Vec<u8>> {
         let text = std::str::from_utf8(message).ok()?;
         let (without_proof, proof) = text.rsplit_once(",p=")?;
+
         let mut parts = without_proof.split(',');
         let binding = STANDARD.decode(parts.next()?.strip_prefix("c=")?).ok()?;
         let nonce = parts.next()?.strip_prefix("r=")?;
         if binding != self.client_first.header.as_bytes() || nonce != self.nonce {
             return None;
         }
-        let signed = format!(
+
+        let auth_message = format!(
             "{},{},{without_proof}",
             self.client_first.client_first_bare, self.message
         );
-        let signature = self
-            .hash
-            .compute_hmac(&self.credential.stored_key, signed.as_bytes());
-        let client_key = xor(&STANDARD.decode(proof).ok()?, &signature)?;
-        let is_right: bool = self
-            .hash
-            .digest(&client_key)
-            .ct_eq(&self.credential.stored_key)
-            .into();
-        is_right.then(|| {
-            let signature = self
-                .hash
-                .compute_hmac(&self.credential.server_key, signed.as_bytes());
-            format!("v={}", STANDARD.encode(signature)).into_bytes()
-        })
+        let stored_key = &self.credential.stored_key;
+        let client_signature = self.hash.compute_hmac(stored_key, auth_message.as_bytes());
+        let client_key = xor(&STANDARD.decode(proof).ok()?, &client_signature)?;
+        let is_valid = bool::from(self.hash.digest(&client_key).ct_eq(stored_key));
+        if !is_valid {
+            return None;
+        }
+
+        let server_key = &self.credential.server_key;
+        let server_signature = self.hash.compute_hmac(server_key, auth_message.as_bytes());
+        Some(format!("v={}", STANDARD.encode(server_signature)).into_bytes())
     }
 }
 
@@ -342,6 +337,7 @@ impl ScramClient {
             String::new()
         };
         let client_first_bare = format!("n={},r={nonce}{extension}", escape_username(user));
+
         Self {
             hash,
             password: password.clone(),
@@ -359,46 +355,41 @@ impl ScramClient {
     pub(crate) fn respond(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, AuthError> {
         let text = std::str::from_utf8(message)
             .map_err(|_| "the server's SCRAM message is not valid UTF-8".to_owned())?;
-        if let Some(expected) = &self.expected_server_final {
-            return match text == expected {
-                true => Ok(None),
-                false => {
-                    Err("invalid SCRAM server signature: the server does not know the password and may be an impostor"
-                        .into())
-                }
-            };
+
+        let Some(expected) = &self.expected_server_final else {
+            return self.respond_to_challenge(text).map(Some);
+        };
+        if text != expected {
+            let reason = "invalid SCRAM server signature: the server does not know the password \
+                          and may be an impostor";
+            return Err(reason.into());
         }
+        Ok(None)
+    }
+
+    /// Returns the client-final message, and remembers the server-final message to expect (RFC 5802, section 3).
+    fn respond_to_challenge(&mut self, server_first: &str) -> Result<Vec<u8>, AuthError> {
         let (nonce, salt, iterations) = self
-            .parse_challenge(text)
+            .parse_challenge(server_first)
             .ok_or_else(|| "the server's SCRAM message is malformed".to_owned())?;
-        let in_bounds = u32::try_from(ITERATIONS_MIN).is_ok_and(|min| iterations.get() >= min)
-            && u32::try_from(ITERATIONS_MAX).is_ok_and(|max| iterations.get() <= max);
-        if !in_bounds {
-            return Err(format!(
-                "the server requested {iterations} SCRAM iterations; the allowed range is {ITERATIONS_MIN} to \
-                 {ITERATIONS_MAX}"
-            )
-            .into());
-        }
-        let salted = self
-            .hash
-            .salted_password(self.password.expose_secret(), &salt, iterations);
+        check_iterations(iterations)?;
+
+        let hash = self.hash;
+        let salted = hash.salted_password(self.password.expose_secret(), &salt, iterations);
         let without_proof = format!("c={},r={nonce}", STANDARD.encode(GS2_HEADER_NO_BINDING));
-        let signed = format!("{},{text},{without_proof}", self.client_first_bare);
-        let client_key = self.hash.compute_hmac(&salted, b"Client Key");
-        let signature = self
-            .hash
-            .compute_hmac(&self.hash.digest(&client_key), signed.as_bytes());
-        let proof = xor(&client_key, &signature)
+        let auth_message = format!("{},{server_first},{without_proof}", self.client_first_bare);
+
+        let client_key = hash.compute_hmac(&salted, b"Client Key");
+        let stored_key = hash.digest(&client_key);
+        let client_signature = hash.compute_hmac(&stored_key, auth_message.as_bytes());
+        let proof = xor(&client_key, &client_signature)
             .expect("the key and signature should have the same length");
-        let server_key = self.hash.compute_hmac(&salted, b"Server Key");
-        self.expected_server_final = Some(format!(
-            "v={}",
-            STANDARD.encode(self.hash.compute_hmac(&server_key, signed.as_bytes()))
-        ));
-        Ok(Some(
-            format!("{without_proof},p={}", STANDARD.encode(proof)).into_bytes(),
-        ))
+
+        let server_key = hash.compute_hmac(&salted, b"Server Key");
+        let server_signature = hash.compute_hmac(&server_key, auth_message.as_bytes());
+        self.expected_server_final = Some(format!("v={}", STANDARD.encode(server_signature)));
+
+        Ok(format!("{without_proof},p={}", STANDARD.encode(proof)).into_bytes())
     }
 
     /// Parses the server-first message into its nonce, salt and iteration count.
@@ -410,24 +401,41 @@ impl ScramClient {
         let nonce = parts.next()?.strip_prefix("r=")?;
         let salt = STANDARD.decode(parts.next()?.strip_prefix("s=")?).ok()?;
         let iterations = parts.next()?.strip_prefix("i=")?.parse().ok()?;
+
         // The server must append its own nonce to the client's nonce. Otherwise an attacker could replay an earlier
         // exchange.
-        (nonce.len() > self.nonce.len() && nonce.starts_with(&self.nonce))
-            .then_some((nonce, salt, iterations))
+        let extends_client_nonce = nonce.len() > self.nonce.len() && nonce.starts_with(&self.nonce);
+        extends_client_nonce.then_some((nonce, salt, iterations))
     }
 }
 
-fn xor(left: &[u8], right: &[u8]) -> Option<Vec<u8>> {
-    (left.len() == right.len()).then(|| {
-        left.iter()
-            .zip(right)
-            .map(|(left, right)| left ^ right)
-            .collect()
-    })
+/// Rejects an iteration count from the server that is outside the allowed range.
+fn check_iterations(iterations: NonZeroU32) -> Result<(), AuthError> {
+    let allowed = i64::from(ITERATIONS_MIN)..=i64::from(ITERATIONS_MAX);
+    if allowed.contains(&i64::from(iterations.get())) {
+        return Ok(());
+    }
+
+    let reason = format!(
+        "the server requested {iterations} SCRAM iterations; the allowed range is {ITERATIONS_MIN} to {ITERATIONS_MAX}"
+    );
+    Err(reason.into())
 }
 
-fn is_valid_nonce(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
+fn xor(left: &[u8], right: &[u8]) -> Option<Vec<u8>> {
+    if left.len() != right.len() {
+        return None;
+    }
+
+    let pairs = left.iter().zip(right);
+    Some(pairs.map(|(left, right)| left ^ right).collect())
+}
+
+/// Parses the attribute `r=NONCE`. Returns `None` if the nonce is empty or not printable.
+fn parse_nonce(attribute: &str) -> Option<&str> {
+    let nonce = attribute.strip_prefix("r=")?;
+    let is_valid = !nonce.is_empty() && nonce.bytes().all(|byte| byte.is_ascii_graphic());
+    is_valid.then_some(nonce)
 }
 
 fn escape_username(name: &str) -> String {
@@ -436,8 +444,16 @@ fn escape_username(name: &str) -> String {
 
 /// Unescapes a SCRAM username. Returns `None` if an equals sign does not start `=2C` or `=3D`.
 fn unescape_username(name: &str) -> Option<String> {
+    if name.contains('\0') {
+        return None;
+    }
+
+    // NUL stands in for an escaped equals sign, so that any remaining equals sign is invalid.
     let plain = name.replace("=2C", ",").replace("=3D", "\0");
-    (!plain.contains('=') && !name.contains('\0')).then(|| plain.replace('\0', "="))
+    if plain.contains('=') {
+        return None;
+    }
+    Some(plain.replace('\0', "="))
 }
 
 #[cfg(test)]

@@ -291,6 +291,7 @@ impl Acl {
     /// Returns INVALID_REQUEST with the same message as Kafka's controller.
     pub fn validate(&self) -> Result<(), ApiError> {
         let invalid = |reason: String| Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+
         if self.resource_type == ResourceType::Cluster && *self.name != *CLUSTER_NAME {
             return invalid(format!(
                 "The only valid name for the CLUSTER resource is {CLUSTER_NAME}"
@@ -299,6 +300,7 @@ impl Acl {
         if self.name.is_empty() {
             return invalid("Invalid empty resource name".to_owned());
         }
+
         if Principal::parse(&self.principal).is_none() {
             return invalid(format!(
                 "Could not parse principal from `{}` (no colon is present separating the principal type from the \
@@ -306,6 +308,7 @@ impl Acl {
                 self.principal
             ));
         }
+
         AclHost::validate(&self.host)
             .map_err(|reason| ApiError::new(ErrorCode::InvalidRequest, reason))
     }

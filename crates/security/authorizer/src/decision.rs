@@ -18,21 +18,26 @@ impl SuperUsers {
     /// # Errors
     /// Returns an error if an entry is not a valid principal, because it would never match.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
-        let entries = text
-            .split(';')
-            .map(str::trim)
-            .filter(|entry| !entry.is_empty());
-        let known = |entry: &str| match Principal::parse(entry) {
-            Some(principal)
-                if !principal.principal_type.is_empty() && !principal.name.is_empty() =>
-            {
-                Ok(Box::from(entry))
+        let mut users = BTreeSet::new();
+
+        for entry in text.split(';').map(str::trim) {
+            if entry.is_empty() {
+                continue;
             }
-            _ => Err(format!(
-                "invalid entry `{entry}` in super.users: expected KIND:NAME, such as User:admin"
-            )),
-        };
-        Ok(entries.map(known).collect::<Result<_, _>>().map(Self)?)
+
+            let is_valid = Principal::parse(entry).is_some_and(|principal| {
+                !principal.principal_type.is_empty() && !principal.name.is_empty()
+            });
+            if !is_valid {
+                let reason = format!(
+                    "invalid entry `{entry}` in super.users: expected KIND:NAME, such as User:admin"
+                );
+                return Err(reason.into());
+            }
+            users.insert(Box::from(entry));
+        }
+
+        Ok(Self(users))
     }
 
     /// Returns whether `principal` is a super user.
@@ -40,7 +45,7 @@ impl SuperUsers {
     pub fn contains(&self, principal: Principal<'_>) -> bool {
         self.0
             .iter()
-            .any(|one| Principal::parse(one) == Some(principal))
+            .any(|user| Principal::parse(user) == Some(principal))
     }
 }
 
@@ -117,16 +122,16 @@ impl Authorizer {
     /// Creates an authorizer. `allow_if_no_acl` is `allow.everyone.if.no.acl.found`.
     #[must_use]
     pub fn new(super_users: Arc<SuperUsers>, allow_if_no_acl: bool, acls: &[Arc<Acl>]) -> Self {
-        let index_for = |kind: &ResourceType| {
-            (
-                *kind,
-                AclIndex::from_acls(acls.iter().filter(|acl| acl.resource_type == *kind)),
-            )
-        };
+        let mut index_by_type = BTreeMap::new();
+        for &resource_type in ResourceType::ALL {
+            let acls_of_type = acls.iter().filter(|acl| acl.resource_type == resource_type);
+            index_by_type.insert(resource_type, AclIndex::from_acls(acls_of_type));
+        }
+
         Self {
             super_users,
             allow_if_no_acl,
-            index_by_type: Arc::new(ResourceType::ALL.iter().map(index_for).collect()),
+            index_by_type: Arc::new(index_by_type),
             topic_origins: Arc::default(),
         }
     }
@@ -197,6 +202,7 @@ impl Authorizer {
         }
     }
 
+    /// Authorizes an action by the super users and the ACLs alone. A DENY ACL overrides every ALLOW ACL.
     fn authorize_by_acls<'a>(&'a self, action: &Action<'a>) -> AuthorizationResult<'a> {
         if self.super_users.contains(action.principal) {
             return AuthorizationResult {
@@ -204,27 +210,27 @@ impl Authorizer {
                 reason: AuthorizationReason::SuperUser,
             };
         }
-        let (mut has_acl, mut allowing) = (false, None);
-        for rules in
-            self.index_by_type[&action.resource.resource_type].matching_rules(action.resource.name)
-        {
+
+        let index = &self.index_by_type[&action.resource.resource_type];
+        let mut has_acl = false;
+        let mut allowing_acl = None;
+        for rules in index.matching_rules(action.resource.name) {
             has_acl = true;
-            for rule in rules
-                .rules_for(action.principal)
-                .filter(|rule| rule_matches(rule, action))
-            {
-                match rule.acl.permission {
-                    Permission::Deny => {
-                        return AuthorizationResult {
-                            is_allowed: false,
-                            reason: AuthorizationReason::Acl(&rule.acl),
-                        };
-                    }
-                    Permission::Allow => allowing = allowing.or(Some(&*rule.acl)),
+            for rule in rules.rules_for(action.principal) {
+                if !rule_matches(rule, action) {
+                    continue;
                 }
+                if rule.acl.permission == Permission::Deny {
+                    return AuthorizationResult {
+                        is_allowed: false,
+                        reason: AuthorizationReason::Acl(&rule.acl),
+                    };
+                }
+                allowing_acl.get_or_insert(&*rule.acl);
             }
         }
-        match allowing {
+
+        match allowing_acl {
             Some(acl) => AuthorizationResult {
                 is_allowed: true,
                 reason: AuthorizationReason::Acl(acl),
@@ -262,6 +268,7 @@ impl Authorizer {
                 name: "hardcode",
             },
         };
+
         self.authorize(&nameless).is_allowed
             || self.index_by_type[&resource_type].allows_any_resource(&nameless)
     }
@@ -274,17 +281,21 @@ impl Authorizer {
         host: IpAddr,
         resource: Resource<'_>,
     ) -> i32 {
-        let all = resource.resource_type.operations().iter();
-        let allowed = all.filter(|operation| {
-            self.authorize(&Action {
+        let mut bits = 0;
+
+        for &operation in resource.resource_type.operations() {
+            let action = Action {
                 principal,
                 host,
-                operation: **operation,
+                operation,
                 resource,
-            })
-            .is_allowed
-        });
-        allowed.fold(0, |bits, operation| bits | (1 << operation.code()))
+            };
+            if self.authorize(&action).is_allowed {
+                bits |= 1 << operation.code();
+            }
+        }
+
+        bits
     }
 }
 
@@ -294,8 +305,9 @@ fn rule_matches(rule: &AclRule, action: &Action<'_>) -> bool {
     let acl = &rule.acl;
     let is_implied =
         acl.permission == Permission::Allow && operation_implies(acl.operation, action.operation);
-    (acl.operation == Operation::All || acl.operation == action.operation || is_implied)
-        && rule.host.matches(action.host)
+    let matches_operation =
+        acl.operation == Operation::All || acl.operation == action.operation || is_implied;
+    matches_operation && rule.host.matches(action.host)
 }
 
 /// Returns whether an ALLOW ACL for `granted` also allows `requested`. For example, READ implies DESCRIBE. Such
@@ -316,25 +328,39 @@ fn operation_implies(granted: Operation, requested: Operation) -> bool {
 impl AclIndex {
     /// Returns whether there is any resource name for which an ALLOW ACL permits the action and no DENY ACL forbids it.
     fn allows_any_resource(&self, action: &Action<'_>) -> bool {
-        let rules = self
-            .all_rules
-            .rules_for(action.principal)
-            .filter(|rule| rule_matches_exactly(rule, action))
-            .map(|rule| &*rule.acl);
-        let (denials, permissions): (Vec<&Acl>, Vec<&Acl>) =
-            rules.partition(|acl| acl.permission == Permission::Deny);
-        let is_every = |acl: &Acl| acl.pattern == PatternType::Literal && *acl.name == *"*";
-        if denials.iter().any(|acl| is_every(acl)) {
-            return false;
+        let mut denying: Vec<&Acl> = Vec::new();
+        let mut allowing: Vec<&Acl> = Vec::new();
+        for rule in self.all_rules.rules_for(action.principal) {
+            if !rule_matches_exactly(rule, action) {
+                continue;
+            }
+            match rule.acl.permission {
+                Permission::Deny if has_wildcard_name(&rule.acl) => return false,
+                Permission::Deny => denying.push(&rule.acl),
+                Permission::Allow => allowing.push(&rule.acl),
+            }
         }
-        let literal: BTreeSet<&str> = resource_names(&denials, PatternType::Literal);
-        let prefixed: BTreeSet<&str> = resource_names(&denials, PatternType::Prefixed);
-        permissions.into_iter().any(|acl| {
-            let is_denied = (acl.pattern == PatternType::Literal && literal.contains(&*acl.name))
-                || prefixed.iter().any(|prefix| acl.name.starts_with(prefix));
-            is_every(acl) || !is_denied
-        })
+
+        let denied_names = resource_names(&denying, PatternType::Literal);
+        let denied_prefixes = resource_names(&denying, PatternType::Prefixed);
+        for acl in allowing {
+            let is_denied_by_name =
+                acl.pattern == PatternType::Literal && denied_names.contains(&*acl.name);
+            let is_denied = is_denied_by_name
+                || denied_prefixes
+                    .iter()
+                    .any(|prefix| acl.name.starts_with(prefix));
+            if has_wildcard_name(acl) || !is_denied {
+                return true;
+            }
+        }
+
+        false
     }
+}
+
+fn has_wildcard_name(acl: &Acl) -> bool {
+    acl.pattern == PatternType::Literal && *acl.name == *"*"
 }
 
 /// Returns whether a rule's host and operation match the action. Unlike in normal authorization, implied operations do

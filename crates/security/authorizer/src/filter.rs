@@ -73,14 +73,6 @@ impl AclFilter {
         codes: [i8; 4],
         [name, principal, host]: [Option<Box<str>>; 3],
     ) -> Option<Self> {
-        const ANY_CODE: i8 = 1;
-        fn decode_filter_code<T>(code: i8, word: fn(i8) -> Option<T>) -> Option<Option<T>> {
-            if code == ANY_CODE {
-                Some(None)
-            } else {
-                word(code).map(Some)
-            }
-        }
         let [kind, pattern, operation, permission] = codes;
         Some(Self {
             resource_type: decode_filter_code(kind, ResourceType::from_code)?,
@@ -96,9 +88,6 @@ impl AclFilter {
     /// Returns whether the filter matches this ACL.
     #[must_use]
     pub fn matches(&self, acl: &Acl) -> bool {
-        fn matches_if_set<T: PartialEq>(expected: Option<&T>, value: &T) -> bool {
-            expected.is_none_or(|expected| expected == value)
-        }
         matches_if_set(self.resource_type.as_ref(), &acl.resource_type)
             && self.has_name(acl)
             && matches_if_set(self.principal.as_ref(), &acl.principal)
@@ -113,6 +102,7 @@ impl AclFilter {
         {
             return false;
         }
+
         let Some(name) = &self.name else { return true };
         match (self.pattern, acl.pattern) {
             (PatternFilter::Match, PatternType::Literal) => *name == acl.name || *acl.name == *"*",
@@ -120,4 +110,19 @@ impl AclFilter {
             (PatternFilter::Any | PatternFilter::Exact(_), _) => *name == acl.name,
         }
     }
+}
+
+/// Decodes the code of a filter field. Returns `Some(None)` for ANY, and `None` for an unknown code.
+fn decode_filter_code<T>(code: i8, from_code: fn(i8) -> Option<T>) -> Option<Option<T>> {
+    const ANY_CODE: i8 = 1;
+
+    if code == ANY_CODE {
+        Some(None)
+    } else {
+        from_code(code).map(Some)
+    }
+}
+
+fn matches_if_set<T: PartialEq>(expected: Option<&T>, value: &T) -> bool {
+    expected.is_none_or(|expected| expected == value)
 }

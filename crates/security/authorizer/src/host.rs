@@ -56,7 +56,7 @@ impl AclHost {
     pub(crate) fn matches(self, address: IpAddr) -> bool {
         match self {
             AclHost::Wildcard => true,
-            AclHost::Address(one) => one == address,
+            AclHost::Address(host) => host == address,
             AclHost::Range {
                 base,
                 prefix_len,
@@ -71,15 +71,23 @@ impl AclHost {
 }
 
 fn parse_cidr_range(address: &str, prefix_len: &str) -> Option<AclHost> {
-    let address: IpAddr = address
-        .parse()
-        .ok()
-        .filter(|address: &IpAddr| address.to_canonical() == *address)?;
-    let is_number =
-        !prefix_len.is_empty() && prefix_len.bytes().all(|digit| digit.is_ascii_digit());
-    let prefix_len: u8 = prefix_len.parse().ok().filter(|_| is_number)?;
+    let address: IpAddr = address.parse().ok()?;
+    if address.to_canonical() != address {
+        return None;
+    }
+
+    // `parse` alone would accept a leading plus sign.
+    if !prefix_len.bytes().all(|digit| digit.is_ascii_digit()) {
+        return None;
+    }
+    let prefix_len: u8 = prefix_len.parse().ok()?;
     let is_v4 = address.is_ipv4();
-    (prefix_len <= if is_v4 { 32 } else { 128 }).then(|| AclHost::Range {
+    let address_len = if is_v4 { 32 } else { 128 };
+    if prefix_len > address_len {
+        return None;
+    }
+
+    Some(AclHost::Range {
         base: mask_to_prefix(address_bits(address), prefix_len),
         prefix_len,
         is_v4,

@@ -20,7 +20,7 @@ impl RulesByPrincipal {
     fn add(&mut self, acl: &Arc<Acl>) {
         let name = Principal::parse(&acl.principal).map_or("", |principal| principal.name);
         let rules = match self.0.get_mut(name) {
-            Some(known) => known,
+            Some(rules) => rules,
             None => self.0.entry(name.into()).or_default(),
         };
         let rule = AclRule {
@@ -41,8 +41,12 @@ impl RulesByPrincipal {
         let principal_rules = self.0.get(principal.name).into_iter().flatten();
         let principal_rules = principal_rules
             .filter(move |rule| Principal::parse(&rule.acl.principal) == Some(principal));
-        let everybodys = self.0.get("*").into_iter().flatten();
-        principal_rules.chain(everybodys.filter(|rule| *rule.acl.principal == *WILDCARD_PRINCIPAL))
+
+        let wildcard_rules = self.0.get("*").into_iter().flatten();
+        let wildcard_rules =
+            wildcard_rules.filter(|rule| *rule.acl.principal == *WILDCARD_PRINCIPAL);
+
+        principal_rules.chain(wildcard_rules)
     }
 }
 
@@ -72,32 +76,30 @@ impl AclIndex {
     pub(crate) fn from_acls<'a>(acls: impl Iterator<Item = &'a Arc<Acl>>) -> AclIndex {
         let mut index = AclIndex::default();
         let mut prefixes: BTreeMap<&str, RulesByPrincipal> = BTreeMap::new();
+
         for acl in acls {
             index.all_rules.add(acl);
-            match acl.pattern {
-                PatternType::Prefixed => prefixes.entry(&acl.name).or_default().add(acl),
+            let rules = match acl.pattern {
+                PatternType::Prefixed => prefixes.entry(&acl.name).or_default(),
                 PatternType::Literal if *acl.name == *"*" => {
-                    index.wildcard_rules.get_or_insert_default().add(acl)
+                    index.wildcard_rules.get_or_insert_default()
                 }
-                PatternType::Literal => index
-                    .literal_rules
-                    .entry(acl.name.clone())
-                    .or_default()
-                    .add(acl),
-            }
+                PatternType::Literal => index.literal_rules.entry(acl.name.clone()).or_default(),
+            };
+            rules.add(acl);
         }
+
+        // The prefixes are sorted, so the parent of each is the previous entry or one of that entry's ancestors.
         for (prefix, rules) in prefixes {
-            let parent_prefix_index = longest_prefix(
-                &index.prefixed_rules,
-                index.prefixed_rules.len().checked_sub(1),
-                prefix,
-            );
+            let previous_index = index.prefixed_rules.len().checked_sub(1);
+            let parent_prefix_index = longest_prefix(&index.prefixed_rules, previous_index, prefix);
             index.prefixed_rules.push(PrefixRules {
                 prefix: prefix.into(),
                 parent_prefix_index,
                 rules,
             });
         }
+
         index
     }
 
@@ -111,19 +113,16 @@ impl AclIndex {
         // that prefix. Following the parent links from there therefore finds the longest match.
         let last = self
             .prefixed_rules
-            .partition_point(|known| *known.prefix <= *name)
+            .partition_point(|entry| *entry.prefix <= *name)
             .checked_sub(1);
-        let mut at = longest_prefix(&self.prefixed_rules, last, name);
-        let prefixed = std::iter::from_fn(move || {
-            let found = &self.prefixed_rules[at?];
-            at = found.parent_prefix_index;
-            Some(&found.rules)
-        });
-        self.literal_rules
-            .get(name)
-            .into_iter()
-            .chain(prefixed)
-            .chain(&self.wildcard_rules)
+        let longest = longest_prefix(&self.prefixed_rules, last, name);
+        let prefixed = std::iter::successors(longest, |index| {
+            self.prefixed_rules[*index].parent_prefix_index
+        })
+        .map(|index| &self.prefixed_rules[index].rules);
+
+        let literal = self.literal_rules.get(name).into_iter();
+        literal.chain(prefixed).chain(&self.wildcard_rules)
     }
 }
 

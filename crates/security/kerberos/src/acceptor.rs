@@ -25,15 +25,18 @@ impl Acceptor {
     /// # Errors
     /// Fails if the login has no keytab, the library cannot be loaded, or the key is missing.
     pub fn new(login: &KerberosLogin) -> Result<Acceptor, ConfigError> {
-        let (Some(principal), Some(keytab), true) = (
-            login.principal.clone(),
-            login.keytab.clone(),
-            login.may_accept,
-        ) else {
-            return Err(
-                "sasl.jaas.config: a GSSAPI listener needs useKeyTab=true and storeKey=true".into(),
-            );
+        let (principal, keytab) = match (&login.principal, &login.keytab) {
+            (Some(principal), Some(keytab)) if login.may_accept => {
+                (principal.clone(), keytab.clone())
+            }
+            _ => {
+                return Err(
+                    "sasl.jaas.config: a GSSAPI listener needs useKeyTab=true and storeKey=true"
+                        .into(),
+                );
+            }
         };
+
         Credential::service_keys(&principal, &keytab)?;
         Ok(Acceptor { principal, keytab })
     }
@@ -46,27 +49,31 @@ impl Acceptor {
         &self,
         token: &[u8],
     ) -> impl Future<Output = Result<AcceptedTicket, KerberosError>> + use<> {
-        let (Acceptor { principal, keytab }, size) = (self.clone(), token.len());
-        let token = (1..=MAX_TOKEN_BYTES)
-            .contains(&size)
-            .then(|| token.to_vec());
+        let acceptor = self.clone();
+        let size = token.len();
+        let token = if (1..=MAX_TOKEN_BYTES).contains(&size) {
+            Ok(token.to_vec())
+        } else {
+            Err(KerberosError::permanent(format!(
+                "the Kerberos token has {size} bytes: expected 1 to {MAX_TOKEN_BYTES}"
+            )))
+        };
+
         async move {
-            let token = token.ok_or_else(|| {
-                KerberosError::permanent(format!(
-                    "the Kerberos token has {size} bytes: expected 1 to {MAX_TOKEN_BYTES}"
-                ))
-            })?;
-            let accept = move || {
-                let accepted =
-                    Context::accept(&Credential::service_keys(&principal, &keytab)?, &token);
-                // The cause comes first, because the log truncates long messages about a client.
-                accepted.map_err(|error| KerberosError {
-                    message: format!("{error} (keytab {keytab})"),
-                    ..error
-                })
-            };
-            CALLS.run(accept).await?
+            let token = token?;
+            CALLS.run(move || acceptor.accept_blocking(&token)).await?
         }
+    }
+
+    /// Reads the keytab and validates `token` with its keys.
+    fn accept_blocking(&self, token: &[u8]) -> Result<AcceptedTicket, KerberosError> {
+        let keys = Credential::service_keys(&self.principal, &self.keytab)?;
+
+        // The cause comes first, because the log truncates long messages about a client.
+        Context::accept(&keys, token).map_err(|error| KerberosError {
+            message: format!("{error} (keytab {})", self.keytab),
+            ..error
+        })
     }
 }
 

@@ -82,29 +82,40 @@ fn check(
     if major == expected {
         return Ok(());
     }
-    let describe = |status: u32, status_type: c_int| {
-        let mut text = OutputBuffer::new(library);
-        // SAFETY: all pointers are valid. If the call fails, `text` stays empty.
-        unsafe {
-            (library.gss_display_status)(
-                &mut 0,
-                status,
-                status_type,
-                KERBEROS_MECHANISM,
-                &mut 0,
-                &mut text.raw,
-            )
-        };
-        String::from_utf8_lossy(text.bytes()).into_owned()
-    };
+
     // The minor status is the Kerberos error, which says more than the generic major status. The library may remap a
     // minor status of 0 to another number, which it then describes as "Success".
-    let specific = (minor != 0).then(|| describe(minor, GSS_C_MECH_CODE));
-    let specific = specific.filter(|text| !matches!(text.as_str(), "" | "Success"));
+    let mut message = String::new();
+    if minor != 0 {
+        message = describe_status(library, minor, GSS_C_MECH_CODE);
+    }
+    if message.is_empty() || message == "Success" {
+        message = describe_status(library, major, GSS_C_GSS_CODE);
+    }
+
     Err(KerberosError {
-        message: specific.unwrap_or_else(|| describe(major, GSS_C_GSS_CODE)),
+        message,
         is_retriable: [KRB5_KDC_UNREACH, KRB5KRB_AP_ERR_REPEAT].contains(&minor.cast_signed()),
     })
+}
+
+/// Returns the library's text for a major or minor status.
+fn describe_status(library: &'static Library, status: u32, status_type: c_int) -> String {
+    let mut text = OutputBuffer::new(library);
+
+    // SAFETY: all pointers are valid. If the call fails, `text` stays empty.
+    unsafe {
+        (library.gss_display_status)(
+            &mut 0,
+            status,
+            status_type,
+            KERBEROS_MECHANISM,
+            &mut 0,
+            &mut text.raw,
+        )
+    };
+
+    String::from_utf8_lossy(text.bytes()).into_owned()
 }
 
 /// A buffer that the library allocates.
@@ -150,19 +161,23 @@ struct Name {
 unsafe impl Send for Name {}
 
 impl Name {
+    /// Returns a name with a null handle, for the library to fill in.
+    fn empty(library: &'static Library) -> Name {
+        Name {
+            library,
+            handle: null_mut(),
+        }
+    }
+
     fn import(
         library: &'static Library,
         text: &str,
         name_type: &'static Oid,
     ) -> Result<Name, KerberosError> {
-        let (text, mut name, mut minor) = (
-            c_string(text)?,
-            Name {
-                library,
-                handle: null_mut(),
-            },
-            0,
-        );
+        let text = c_string(text)?;
+        let mut name = Name::empty(library);
+        let mut minor = 0;
+
         // SAFETY: all pointers are valid during the call.
         let major = unsafe {
             (library.gss_import_name)(
@@ -172,16 +187,21 @@ impl Name {
                 &mut name.handle,
             )
         };
-        check(library, GSS_S_COMPLETE, major, minor).map(|()| name)
+        check(library, GSS_S_COMPLETE, major, minor)?;
+
+        Ok(name)
     }
 
     fn display(&self) -> Result<String, KerberosError> {
-        let (mut text, mut minor) = (OutputBuffer::new(self.library), 0);
+        let mut text = OutputBuffer::new(self.library);
+        let mut minor = 0;
+
         // SAFETY: the handle is null, which the library rejects, or valid. The name type is optional.
         let major = unsafe {
             (self.library.gss_display_name)(&mut minor, self.handle, &mut text.raw, null_mut())
         };
         check(self.library, GSS_S_COMPLETE, major, minor)?;
+
         // A lossy conversion could give two principals the same name.
         String::from_utf8(text.bytes().to_vec())
             .map_err(|_| KerberosError::permanent("the principal is not UTF-8"))
@@ -211,17 +231,15 @@ unsafe impl Sync for Credential {}
 impl Credential {
     /// Opens the keys of `principal` in a keytab, for accepting tickets. Reads the file.
     pub(crate) fn service_keys(principal: &str, keytab: &str) -> Result<Credential, KerberosError> {
-        let acquired = Credential::acquire(
-            library()?,
-            Some(principal),
-            GSS_C_ACCEPT,
-            &[(c"keytab", keytab)],
-            None,
-        );
-        let operation = || format!("failed to read the key of {principal} from keytab {keytab}");
-        acquired
-            .map(|(keys, _)| keys)
-            .map_err(|error| error.context(operation()))
+        let store = [(c"keytab", keytab)];
+        let acquired = Credential::acquire(library()?, Some(principal), GSS_C_ACCEPT, &store, None);
+
+        let (keys, _) = acquired.map_err(|error| {
+            error.context(format!(
+                "failed to read the key of {principal} from keytab {keytab}"
+            ))
+        })?;
+        Ok(keys)
     }
 
     /// Requests a ticket-granting ticket from the KDC, and returns it with its lifetime.
@@ -230,26 +248,24 @@ impl Credential {
         keytab: &str,
     ) -> Result<(Credential, Duration), KerberosError> {
         static NEXT_CACHE_ID: AtomicU64 = AtomicU64::new(0);
-        let (library, name) = (
-            library()?,
-            format!(
-                "MEMORY:thalweg-{}",
-                NEXT_CACHE_ID.fetch_add(1, Ordering::Relaxed)
-            ),
-        );
+
+        let library = library()?;
+        let cache_id = NEXT_CACHE_ID.fetch_add(1, Ordering::Relaxed);
+        let name = format!("MEMORY:thalweg-{cache_id}");
         let cache = MemoryCache {
             library,
             name: c_string(&name)?,
         };
+
         let store = [(c"client_keytab", keytab), (c"ccache", &name)];
-        Credential::acquire(
+        let acquired = Credential::acquire(
             library,
             Some(principal),
             GSS_C_INITIATE,
             &store,
             Some(cache),
-        )
-        .map_err(|error| {
+        );
+        acquired.map_err(|error| {
             error.context(format!(
                 "failed to log in to Kerberos as {principal} with keytab {keytab}"
             ))
@@ -265,19 +281,20 @@ impl Credential {
             TicketCache::Default => None,
             TicketCache::Named(name) => Some((c"ccache", name.as_str())),
         };
-        let tickets = match Credential::acquire(
+        let acquired = Credential::acquire(
             library()?,
             principal,
             GSS_C_INITIATE,
             store.as_slice(),
             None,
-        ) {
-            Ok((_, Duration::ZERO)) => Err(KerberosError::permanent("the ticket has expired")),
-            acquired => acquired.map(|(tickets, _)| tickets),
+        );
+
+        let error = match acquired {
+            Ok((_, Duration::ZERO)) => KerberosError::permanent("the ticket has expired"),
+            Ok((tickets, _)) => return Ok(tickets),
+            Err(error) => error,
         };
-        tickets.map_err(|error| {
-            error.context("the Kerberos ticket cache has no valid ticket (run kinit)")
-        })
+        Err(error.context("the Kerberos ticket cache has no valid ticket (run kinit)"))
     }
 
     /// Acquires a credential from the locations in `store`, and returns it with its remaining lifetime.
@@ -291,6 +308,12 @@ impl Credential {
         let name = principal
             .map(|principal| Name::import(library, principal, PRINCIPAL_NAME))
             .transpose()?;
+        let name_handle = name.as_ref().map_or(null_mut(), |name| name.handle);
+        let mechanisms = Set {
+            count: 1,
+            elements: KERBEROS_MECHANISM,
+        };
+
         let values = store
             .iter()
             .map(|(_, value)| c_string(value))
@@ -304,35 +327,36 @@ impl Credential {
             count: pairs.len() as u32,
             elements: pairs.as_ptr(),
         };
+        let store_pointer = if pairs.is_empty() {
+            null()
+        } else {
+            &raw const store
+        };
+
         let mut credential = Credential {
             library,
             handle: null_mut(),
             _memory_cache: memory_cache,
         };
-        let (mut minor, mut seconds) = (0, 0);
+        let mut minor = 0;
+        let mut lifetime_secs = 0;
         // SAFETY: `name`, `values` and `pairs` outlive the call. A null name or store selects the default.
         let major = unsafe {
             (library.gss_acquire_cred_from)(
                 &mut minor,
-                name.as_ref().map_or(null_mut(), |name| name.handle),
+                name_handle,
                 GSS_C_INDEFINITE,
-                &Set {
-                    count: 1,
-                    elements: KERBEROS_MECHANISM,
-                },
+                &mechanisms,
                 usage,
-                if pairs.is_empty() {
-                    null()
-                } else {
-                    &raw const store
-                },
+                store_pointer,
                 &mut credential.handle,
                 null_mut(),
-                &mut seconds,
+                &mut lifetime_secs,
             )
         };
-        check(library, GSS_S_COMPLETE, major, minor)
-            .map(|()| (credential, Duration::from_secs(seconds.into())))
+        check(library, GSS_S_COMPLETE, major, minor)?;
+
+        Ok((credential, Duration::from_secs(lifetime_secs.into())))
     }
 }
 
@@ -419,20 +443,23 @@ unsafe impl Send for Context {}
 unsafe impl Sync for Context {}
 
 impl Context {
+    /// Returns a context with a null handle, for the library to fill in.
+    fn empty(library: &'static Library) -> Context {
+        Context {
+            library,
+            handle: null_mut(),
+        }
+    }
+
     /// Validates a client's first token. Reads the keytab and writes to the replay cache.
     pub(crate) fn accept(keys: &Credential, token: &[u8]) -> Result<AcceptedTicket, KerberosError> {
         let library = keys.library;
-        let (mut context, mut client) = (
-            Context {
-                library,
-                handle: null_mut(),
-            },
-            Name {
-                library,
-                handle: null_mut(),
-            },
-        );
-        let (mut reply, mut minor, mut flags) = (OutputBuffer::new(library), 0, 0);
+        let mut context = Context::empty(library);
+        let mut client = Name::empty(library);
+        let mut reply = OutputBuffer::new(library);
+        let mut minor = 0;
+        let mut flags = 0;
+
         // SAFETY: all pointers are valid during the call, or null where that is allowed.
         let major = unsafe {
             (library.gss_accept_sec_context)(
@@ -449,6 +476,7 @@ impl Context {
                 null_mut(),
             )
         };
+
         // Kerberos needs one token, so a request for more is a failure too. Tokens of other mechanisms fail because
         // `keys` is only for Kerberos.
         check(library, GSS_S_COMPLETE, major, minor)?;
@@ -457,7 +485,9 @@ impl Context {
                 "anonymous tickets are not accepted",
             ));
         }
-        let (client_principal, reply_token) = (client.display()?, reply.bytes().to_vec());
+
+        let client_principal = client.display()?;
+        let reply_token = reply.bytes().to_vec();
         Ok(AcceptedTicket {
             context: Box::new(context),
             client_principal,
@@ -468,7 +498,9 @@ impl Context {
 
 impl SecurityContext for Context {
     fn wrap_message(&mut self, message: &[u8]) -> Result<Vec<u8>, AuthError> {
-        let (mut token, mut minor) = (OutputBuffer::new(self.library), 0);
+        let mut token = OutputBuffer::new(self.library);
+        let mut minor = 0;
+
         // SAFETY: the context is established, and all pointers are valid or optional.
         let major = unsafe {
             (self.library.gss_wrap)(
@@ -483,6 +515,7 @@ impl SecurityContext for Context {
         };
         check(self.library, GSS_S_COMPLETE, major, minor)
             .map_err(|error| format!("failed to sign a GSSAPI message: {error}"))?;
+
         Ok(token.bytes().to_vec())
     }
 
@@ -493,7 +526,9 @@ impl SecurityContext for Context {
             length: copy.len(),
             value: copy.as_mut_ptr(),
         };
-        let (mut message, mut minor) = (OutputBuffer::new(self.library), 0);
+        let mut message = OutputBuffer::new(self.library);
+        let mut minor = 0;
+
         // SAFETY: the context is established, and all pointers are valid or optional.
         let major = unsafe {
             (self.library.gss_unwrap)(
@@ -507,6 +542,7 @@ impl SecurityContext for Context {
         };
         check(self.library, GSS_S_COMPLETE, major, minor)
             .map_err(|error| format!("invalid GSSAPI message: {error}"))?;
+
         Ok(message.bytes().to_vec())
     }
 }
@@ -544,11 +580,9 @@ impl ClientHandshake {
             &format!("{service}@{host}"),
             HOST_BASED_SERVICE_NAME,
         )?;
+
         let mut handshake = ClientHandshake {
-            context: Context {
-                library,
-                handle: null_mut(),
-            },
+            context: Context::empty(library),
             service,
             tickets,
         };
@@ -558,18 +592,23 @@ impl ClientHandshake {
 
     /// Verifies the server's reply and returns the established context.
     pub(crate) fn finish(mut self, reply: &[u8]) -> Result<Context, KerberosError> {
-        match self.step(reply, GSS_S_COMPLETE)? {
-            (_, flags) if flags & GSS_C_MUTUAL_FLAG != 0 => Ok(self.context),
-            _ => Err(KerberosError::permanent(
+        let (_, flags) = self.step(reply, GSS_S_COMPLETE)?;
+        if flags & GSS_C_MUTUAL_FLAG == 0 {
+            return Err(KerberosError::permanent(
                 "mutual authentication did not take place",
-            )),
+            ));
         }
+
+        Ok(self.context)
     }
 
     /// Passes a token to the library, and returns the next token and the context's flags.
     fn step(&mut self, token: &[u8], expected: u32) -> Result<(Vec<u8>, u32), KerberosError> {
         let library = self.context.library;
-        let (mut output, mut minor, mut flags) = (OutputBuffer::new(library), 0, 0);
+        let mut output = OutputBuffer::new(library);
+        let mut minor = 0;
+        let mut flags = 0;
+
         // SAFETY: the handles are valid, except that the context is null in the first step. All other pointers are
         // valid during the call, or null where that is allowed.
         let major = unsafe {
@@ -589,6 +628,8 @@ impl ClientHandshake {
                 null_mut(),
             )
         };
-        check(library, expected, major, minor).map(|()| (output.bytes().to_vec(), flags))
+        check(library, expected, major, minor)?;
+
+        Ok((output.bytes().to_vec(), flags))
     }
 }

@@ -89,21 +89,25 @@ impl Initiator {
                     .into(),
             );
         }
+
         let service_name = login.service_name.clone().ok_or(
             "sasl.kerberos.service.name is missing: set it to the first part of the brokers' principals, such as kafka",
         )?;
+
         let has_kinit_command =
             get_config("sasl.kerberos.kinit.cmd").is_some_and(|path| path != DEFAULT_KINIT_COMMAND);
         if has_kinit_command && login.ticket_cache.is_some() {
             return Err("sasl.kerberos.kinit.cmd is not supported: use a keytab, or run `kinit -R` yourself".into());
         }
         let renewal = RenewalPolicy::from_configs(get_config)?;
+
         gss::load_library()?;
-        if let (Some(principal), Some(keytab), None) =
-            (&login.principal, &login.keytab, &login.ticket_cache)
+        if login.ticket_cache.is_none()
+            && let (Some(principal), Some(keytab)) = (&login.principal, &login.keytab)
         {
             Credential::service_keys(principal, keytab)?;
         }
+
         Ok(Initiator {
             login,
             service_name,
@@ -121,19 +125,26 @@ impl Initiator {
         self: &Arc<Self>,
         host: &str,
     ) -> Result<(ClientExchange, Vec<u8>), KerberosError> {
-        let (initiator, host) = (Arc::clone(self), host.to_owned());
-        let start = move || {
-            let service = &initiator.service_name;
-            let (handshake, token) = ClientHandshake::start(initiator.tickets()?, service, &host)
-                .map_err(|error| {
-                initiator.renew_early();
-                error.context(format!(
+        let initiator = Arc::clone(self);
+        let host = host.to_owned();
+        CALLS.run(move || initiator.start_blocking(&host)).await?
+    }
+
+    fn start_blocking(&self, host: &str) -> Result<(ClientExchange, Vec<u8>), KerberosError> {
+        let tickets = self.tickets()?;
+        let service = &self.service_name;
+
+        match ClientHandshake::start(tickets, service, host) {
+            Ok((handshake, token)) => {
+                Ok((ClientExchange(ExchangeState::TicketSent(handshake)), token))
+            }
+            Err(error) => {
+                self.renew_early();
+                Err(error.context(format!(
                     "failed to get a Kerberos ticket for {service}/{host}"
-                ))
-            })?;
-            Ok((ClientExchange(ExchangeState::TicketSent(handshake)), token))
-        };
-        CALLS.run(start).await?
+                )))
+            }
+        }
     }
 
     /// Reports that a broker rejected a ticket. Its key may have changed, so tickets from a keytab are renewed as soon
@@ -149,71 +160,85 @@ impl Initiator {
         }
     }
 
+    /// Returns the tickets from the ticket cache, or else those from the keytab.
     fn tickets(&self) -> Result<Arc<Credential>, KerberosError> {
-        let KerberosLogin {
-            principal,
-            keytab,
-            ticket_cache,
-            ..
-        } = &self.login;
-        let cached = ticket_cache
-            .as_ref()
-            .map(|cache| Credential::from_ticket_cache(principal.as_deref(), cache));
-        match (cached, principal.as_ref().zip(keytab.as_ref())) {
-            (Some(Ok(tickets)), _) => Ok(Arc::new(tickets)),
-            (_, Some((principal, keytab))) => self.keytab_tickets(principal, keytab),
-            (Some(Err(error)), None) => Err(error),
-            (None, None) => Err(KerberosError::permanent(
-                "the Kerberos login has no keytab and no ticket cache",
-            )),
+        let login = &self.login;
+
+        let mut cache_error = None;
+        if let Some(cache) = &login.ticket_cache {
+            match Credential::from_ticket_cache(login.principal.as_deref(), cache) {
+                Ok(tickets) => return Ok(Arc::new(tickets)),
+                Err(error) => cache_error = Some(error),
+            }
         }
+
+        if let (Some(principal), Some(keytab)) = (&login.principal, &login.keytab) {
+            return self.keytab_tickets(principal, keytab);
+        }
+
+        Err(cache_error.unwrap_or_else(|| {
+            KerberosError::permanent("the Kerberos login has no keytab and no ticket cache")
+        }))
     }
 
+    /// Returns the result of the last login with the keytab, after logging in again if that is due.
     fn keytab_tickets(
         &self,
         principal: &str,
         keytab: &str,
     ) -> Result<Arc<Credential>, KerberosError> {
-        let mut last = self.keytab_login.lock();
+        let mut last_login = self.keytab_login.lock();
         let started = Instant::now();
-        if let Some(last) = last
-            .as_ref()
-            .filter(|last| started < last.renew_at.min(last.expires_at))
+        if let Some(login) = last_login.as_ref()
+            && started < login.renew_at.min(login.expires_at)
         {
-            return last.tickets.clone();
+            return login.tickets.clone();
         }
+
         let result = Credential::from_keytab(principal, keytab);
         let now = Instant::now();
-        let login = match (
-            result,
-            last.take()
-                .filter(|last| last.tickets.is_ok() && now < last.expires_at),
-        ) {
-            (Ok((tickets, lifetime)), _) => KeytabLogin {
+        let login = match result {
+            Ok((tickets, lifetime)) => KeytabLogin {
                 tickets: Ok(Arc::new(tickets)),
                 attempted_at: now,
                 renew_at: started + self.renewal.delay(lifetime),
                 expires_at: started + lifetime,
             },
-            (Err(error), Some(valid)) => {
-                tracing::warn!(%error, "failed to renew Kerberos tickets; using the current ones until they expire");
-                KeytabLogin {
-                    attempted_at: now,
-                    renew_at: now + self.renewal.min_interval,
-                    ..valid
-                }
-            }
-            (Err(error), None) => {
-                let retry_at = now + FAILED_LOGIN_BACKOFF;
-                KeytabLogin {
-                    tickets: Err(error),
-                    attempted_at: now,
-                    renew_at: retry_at,
-                    expires_at: retry_at,
-                }
-            }
+            Err(error) => self.login_after_failure(now, last_login.take(), error),
         };
-        last.insert(login).tickets.clone()
+
+        let tickets = login.tickets.clone();
+        *last_login = Some(login);
+        tickets
+    }
+
+    /// Returns the login to use after an attempt has failed: the `previous` one while its tickets are valid, and
+    /// otherwise one that reports `error` for a short time.
+    fn login_after_failure(
+        &self,
+        now: Instant,
+        previous: Option<KeytabLogin>,
+        error: KerberosError,
+    ) -> KeytabLogin {
+        if let Some(previous) = previous
+            && previous.tickets.is_ok()
+            && now < previous.expires_at
+        {
+            tracing::warn!(%error, "failed to renew Kerberos tickets; using the current ones until they expire");
+            return KeytabLogin {
+                attempted_at: now,
+                renew_at: now + self.renewal.min_interval,
+                ..previous
+            };
+        }
+
+        let retry_at = now + FAILED_LOGIN_BACKOFF;
+        KeytabLogin {
+            tickets: Err(error),
+            attempted_at: now,
+            renew_at: retry_at,
+            expires_at: retry_at,
+        }
     }
 }
 
@@ -241,6 +266,7 @@ impl ClientExchange {
             }
             ExchangeState::LayerSelected => return Ok(None),
         };
+
         Ok(Some((ClientExchange(next), response)))
     }
 }
@@ -249,26 +275,21 @@ impl RenewalPolicy {
     fn from_configs(
         get_config: &dyn Fn(&str) -> Option<String>,
     ) -> Result<RenewalPolicy, ConfigError> {
-        let fraction = |name: &str, default: f64| match get_config(name) {
-            None => Ok(default),
-            Some(text) => {
-                let number = text
-                    .trim()
-                    .parse()
-                    .ok()
-                    .filter(|number| (0.0..=1.0).contains(number));
-                number.ok_or_else(|| format!("{name} is {text}: expected a number from 0 to 1"))
-            }
-        };
         let name = "sasl.kerberos.min.time.before.relogin";
-        let min_interval_ms: u32 = get_config(name).map_or(Ok(60_000), |text| {
-            text.trim()
-                .parse()
-                .map_err(|_| format!("{name} is {text}: expected 0 to {} milliseconds", u32::MAX))
-        })?;
+        let min_interval_ms: u32 = match get_config(name) {
+            None => 60_000,
+            Some(text) => text.trim().parse().map_err(|_| {
+                format!("{name} is {text}: expected 0 to {} milliseconds", u32::MAX)
+            })?,
+        };
+
         Ok(RenewalPolicy {
-            window_factor: fraction("sasl.kerberos.ticket.renew.window.factor", 0.8)?,
-            jitter: fraction("sasl.kerberos.ticket.renew.jitter", 0.05)?,
+            window_factor: parse_fraction(
+                get_config,
+                "sasl.kerberos.ticket.renew.window.factor",
+                0.8,
+            )?,
+            jitter: parse_fraction(get_config, "sasl.kerberos.ticket.renew.jitter", 0.05)?,
             min_interval: Duration::from_millis(min_interval_ms.into()),
         })
     }
@@ -283,6 +304,22 @@ impl RenewalPolicy {
         } else {
             delay
         }
+    }
+}
+
+/// Parses a config whose value is a number from 0 to 1.
+fn parse_fraction(
+    get_config: &dyn Fn(&str) -> Option<String>,
+    name: &str,
+    default: f64,
+) -> Result<f64, ConfigError> {
+    let Some(text) = get_config(name) else {
+        return Ok(default);
+    };
+
+    match text.trim().parse::<f64>() {
+        Ok(number) if (0.0..=1.0).contains(&number) => Ok(number),
+        _ => Err(format!("{name} is {text}: expected a number from 0 to 1").into()),
     }
 }
 

@@ -37,9 +37,9 @@ impl QuotaBudget {
     /// burst credit equals `quota` multiplied by `span`.
     #[must_use]
     pub fn new_full(now: MonotonicTime, span: Duration, quota: f64) -> Self {
-        let (most, burst_credit) = max_balance_and_credit(span, quota);
+        let (balance, burst_credit) = max_balance_and_credit(span, quota);
         Self {
-            balance: most,
+            balance,
             burst_credit,
             borrowed_credit: 0.0,
             last_refill: now,
@@ -55,22 +55,23 @@ impl QuotaBudget {
         quota: f64,
         amount: f64,
     ) -> Duration {
-        let (most, credit_max) = max_balance_and_credit(span, quota);
-        self.refill(
-            quota * now.since(self.last_refill).as_secs_f64(),
-            most,
-            credit_max,
-        );
+        let (balance_max, credit_max) = max_balance_and_credit(span, quota);
+        let earned = quota * now.since(self.last_refill).as_secs_f64();
+        self.refill(earned, balance_max, credit_max);
         self.last_refill = now;
+
         self.balance -= amount;
-        if self.balance < 0.0 && amount > most {
+        let is_large_request = amount > balance_max;
+        if self.balance < 0.0 && is_large_request {
             let borrowed = std::mem::take(&mut self.burst_credit).min(-self.balance);
             self.borrowed_credit += borrowed;
             self.balance += borrowed;
         }
+
         let missing =
-            (most - self.balance) + (credit_max - self.burst_credit) + self.borrowed_credit;
+            (balance_max - self.balance) + (credit_max - self.burst_credit) + self.borrowed_credit;
         self.full_at = now.plus(duration_from_seconds(missing / quota));
+
         if self.balance >= 0.0 {
             Duration::ZERO
         } else {
@@ -78,13 +79,14 @@ impl QuotaBudget {
         }
     }
 
-    fn refill(&mut self, earned: f64, most: f64, credit_max: f64) {
+    fn refill(&mut self, earned: f64, balance_max: f64, credit_max: f64) {
         let repaid = self.borrowed_credit.min(earned * BURST_REPAYMENT_FRACTION);
         self.borrowed_credit -= repaid;
         self.balance += earned - repaid;
+
         // A balance above the maximum means that the client has been idle. The excess first repays the borrowed amount
         // and then restores the burst credit.
-        let spare = (self.balance - most).max(0.0);
+        let spare = (self.balance - balance_max).max(0.0);
         self.balance -= spare;
         let repaid = self.borrowed_credit.min(spare);
         self.borrowed_credit -= repaid;
@@ -100,11 +102,10 @@ impl QuotaBudget {
 
 /// Returns the maximum balance and the maximum burst credit. Their sum is the per-second `quota` multiplied by `span`.
 fn max_balance_and_credit(span: Duration, quota: f64) -> (f64, f64) {
-    let at_hand = MAX_SAVED_QUOTA_DURATION.min(span);
-    (
-        quota * at_hand.as_secs_f64(),
-        quota * (span - at_hand).as_secs_f64(),
-    )
+    let saved = MAX_SAVED_QUOTA_DURATION.min(span);
+    let balance_max = quota * saved.as_secs_f64();
+    let credit_max = quota * (span - saved).as_secs_f64();
+    (balance_max, credit_max)
 }
 
 /// Converts seconds to a duration, saturating on infinity.

@@ -49,24 +49,20 @@ impl QuotaMeters {
         limit: EffectiveQuota,
         amount: f64,
     ) -> Duration {
-        let key = (quota, limit.scope);
-        if self.budgets.len() >= MAX_METERS && !self.budgets.contains_key(&key) {
-            self.budgets.retain(|_, budget| !budget.is_full(now));
-        }
-        let is_full = self.budgets.len() >= MAX_METERS && !self.budgets.contains_key(&key);
+        let key = self.budget_key(now, quota, limit.scope);
+
         // As in Kafka, a client may use at most one quota window's worth of quota in a burst, not counting the sample
         // that is still in progress.
         let span = self
             .window
             .duration()
             .saturating_sub(self.window.sample_duration());
-        let budget = self.budgets.entry(if is_full {
-            (quota, OVERFLOW_SCOPE)
-        } else {
-            key
-        });
-        let budget = budget.or_insert_with(|| QuotaBudget::new_full(now, span, limit.quota));
+        let budget = self
+            .budgets
+            .entry(key)
+            .or_insert_with(|| QuotaBudget::new_full(now, span, limit.quota));
         let wait = budget.spend(now, span, limit.quota, amount);
+
         // For request time quotas, cap the throttle time at the window length, because on a busy machine the measured
         // request time is only an estimate. Kafka's cap is one sample, which is too short: it cannot enforce the quota
         // on a client whose requests take half a second each.
@@ -77,6 +73,27 @@ impl QuotaMeters {
         }
     }
 
+    /// Returns the key of a client's budget. If there is no room for a new budget even after the full ones are evicted,
+    /// returns the key of the overflow meter.
+    fn budget_key(
+        &mut self,
+        now: MonotonicTime,
+        quota: QuotaType,
+        scope: QuotaScope,
+    ) -> (QuotaType, QuotaScope) {
+        let key = (quota, scope);
+        if self.budgets.len() < MAX_METERS || self.budgets.contains_key(&key) {
+            return key;
+        }
+
+        self.budgets.retain(|_, budget| !budget.is_full(now));
+        if self.budgets.len() < MAX_METERS {
+            key
+        } else {
+            (quota, OVERFLOW_SCOPE)
+        }
+    }
+
     /// Returns how long a client must wait before its next controller mutation. Call [`QuotaMeters::record_mutations`]
     /// only when this is zero.
     pub fn mutation_throttle_time(
@@ -84,9 +101,9 @@ impl QuotaMeters {
         now: MonotonicTime,
         limit: EffectiveQuota,
     ) -> Duration {
-        self.mutation_bucket(now, limit, |bucket, span, quota| {
-            bucket.throttle_time(now, span, quota)
-        })
+        let span = self.mutation_window.duration();
+        let bucket = self.mutation_bucket(now, limit.scope, limit.quota);
+        bucket.throttle_time(now, span, limit.quota)
     }
 
     /// Charges a number of created or deleted partitions to the client's controller mutation quota, and returns the
@@ -97,35 +114,35 @@ impl QuotaMeters {
         limit: EffectiveQuota,
         partitions: f64,
     ) -> Duration {
-        self.mutation_bucket(now, limit, |bucket, span, quota| {
-            bucket.throttle_time(now, span, quota);
-            bucket.consume(partitions);
-            bucket.throttle_time(now, span, quota)
-        })
+        let span = self.mutation_window.duration();
+        let bucket = self.mutation_bucket(now, limit.scope, limit.quota);
+
+        // Refill the bucket before it is charged.
+        bucket.throttle_time(now, span, limit.quota);
+        bucket.consume(partitions);
+        bucket.throttle_time(now, span, limit.quota)
     }
 
+    /// Returns a client's token bucket. If there is no room for a new bucket even after the full ones are evicted,
+    /// returns the overflow bucket.
     fn mutation_bucket(
         &mut self,
         now: MonotonicTime,
-        EffectiveQuota { quota, scope }: EffectiveQuota,
-        with: impl FnOnce(&mut TokenBucket, Duration, f64) -> Duration,
-    ) -> Duration {
-        if self.mutation_buckets.len() >= MAX_METERS && !self.mutation_buckets.contains_key(&scope)
-        {
-            self.mutation_buckets
-                .retain(|_, bucket| !bucket.is_full(now));
+        mut scope: QuotaScope,
+        quota: f64,
+    ) -> &mut TokenBucket {
+        let buckets = &mut self.mutation_buckets;
+        if buckets.len() >= MAX_METERS && !buckets.contains_key(&scope) {
+            buckets.retain(|_, bucket| !bucket.is_full(now));
+            if buckets.len() >= MAX_METERS {
+                scope = OVERFLOW_SCOPE;
+            }
         }
-        let is_full = self.mutation_buckets.len() >= MAX_METERS
-            && !self.mutation_buckets.contains_key(&scope);
-        let bucket = self
-            .mutation_buckets
-            .entry(if is_full { OVERFLOW_SCOPE } else { scope });
+
         let span = self.mutation_window.duration();
-        with(
-            bucket.or_insert_with(|| TokenBucket::new_full(now, span, quota)),
-            span,
-            quota,
-        )
+        buckets
+            .entry(scope)
+            .or_insert_with(|| TokenBucket::new_full(now, span, quota))
     }
 }
 

@@ -63,6 +63,7 @@ impl Rate {
         let Some((started_at, _)) = self.samples.front() else {
             return Duration::ZERO;
         };
+
         let sum: f64 = self.samples.iter().map(|(_, sum)| sum).sum();
         let seconds = effective_window_ms(age_ms(now, *started_at), window) as f64 / 1e3;
         Duration::try_from_secs_f64((sum / quota - seconds).max(0.0)).unwrap_or(Duration::MAX)
@@ -75,10 +76,8 @@ impl Rate {
     }
 
     fn purge_old_samples(&mut self, now: MonotonicTime, window: RateWindow) {
-        while self
-            .samples
-            .front()
-            .is_some_and(|(started_at, _)| age_ms(now, *started_at) >= window.window_ms())
+        while let Some((started_at, _)) = self.samples.front()
+            && age_ms(now, *started_at) >= window.window_ms()
         {
             self.samples.pop_front();
         }

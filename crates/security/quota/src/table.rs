@@ -110,6 +110,46 @@ pub struct EffectiveQuota {
     pub scope: QuotaScope,
 }
 
+/// How a quota entity names a client's user or client ID.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum EntityMatch {
+    /// The entity has the client's name.
+    Named,
+    /// The entity is the default for its type.
+    Default,
+    /// The entity does not include this type.
+    Absent,
+}
+
+impl EntityMatch {
+    /// The ways in which an entity can match the user and the client ID, from the highest precedence to the lowest.
+    const BY_PRECEDENCE: [(Self, Self); 8] = [
+        (Self::Named, Self::Named),
+        (Self::Named, Self::Default),
+        (Self::Named, Self::Absent),
+        (Self::Default, Self::Named),
+        (Self::Default, Self::Default),
+        (Self::Default, Self::Absent),
+        (Self::Absent, Self::Named),
+        (Self::Absent, Self::Default),
+    ];
+
+    /// Adds the part of type `kind` to `entity`, for a client whose name of that type is `name`.
+    fn add_to(self, entity: &mut Entity, kind: EntityKind, name: &str) {
+        let name = match self {
+            EntityMatch::Named => Some(name.to_owned()),
+            EntityMatch::Default => None,
+            EntityMatch::Absent => return,
+        };
+        entity.insert(kind, name);
+    }
+
+    /// Returns `name` if usage is tracked separately for each name.
+    fn scope(self, name: &str) -> Option<Box<str>> {
+        (self != EntityMatch::Absent).then(|| name.into())
+    }
+}
+
 /// All quotas of a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct QuotaTable(BTreeMap<QuotaType, BTreeMap<Entity, f64>>);
@@ -140,33 +180,23 @@ impl QuotaTable {
         user: &str,
         client_id: &str,
     ) -> Option<EffectiveQuota> {
-        let all = self.0.get(&quota)?;
-        let (named_user, named_client) = (Some(Some(user)), Some(Some(client_id)));
-        let default = Some(None);
-        let by_precedence = [
-            (named_user, named_client),
-            (named_user, default),
-            (named_user, None),
-            (default, named_client),
-            (default, default),
-            (default, None),
-            (None, named_client),
-            (None, default),
-        ];
-        by_precedence.into_iter().find_map(|(of_user, of_client)| {
-            let part = |kind: EntityKind, name: Option<Option<&str>>| {
-                name.map(|name| (kind, name.map(str::to_owned)))
-            };
-            let entity = part(EntityKind::User, of_user)
-                .into_iter()
-                .chain(part(EntityKind::ClientId, of_client));
-            let quota = *all.get(&entity.collect::<Entity>())?;
-            let scope = QuotaScope {
-                user: of_user.map(|_| user.into()),
-                client_id: of_client.map(|_| client_id.into()),
-            };
-            Some(EffectiveQuota { quota, scope })
-        })
+        let quotas = self.0.get(&quota)?;
+
+        for (user_match, client_match) in EntityMatch::BY_PRECEDENCE {
+            let mut entity = Entity::new();
+            user_match.add_to(&mut entity, EntityKind::User, user);
+            client_match.add_to(&mut entity, EntityKind::ClientId, client_id);
+
+            if let Some(&quota) = quotas.get(&entity) {
+                let scope = QuotaScope {
+                    user: user_match.scope(user),
+                    client_id: client_match.scope(client_id),
+                };
+                return Some(EffectiveQuota { quota, scope });
+            }
+        }
+
+        None
     }
 
     /// Returns the connection creation rate quota for an IP address.

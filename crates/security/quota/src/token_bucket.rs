@@ -29,10 +29,11 @@ impl TokenBucket {
     /// Refills the bucket and returns how long until its balance is no longer negative.
     pub fn throttle_time(&mut self, now: MonotonicTime, span: Duration, quota: f64) -> Duration {
         let earned = quota * now.since(self.last_refill).as_secs_f64();
-        let most = quota * span.as_secs_f64();
-        self.tokens = (self.tokens + earned).min(most);
+        let capacity = quota * span.as_secs_f64();
+        self.tokens = (self.tokens + earned).min(capacity);
         self.last_refill = now;
-        self.full_at = now.plus(duration_from_seconds((most - self.tokens) / quota));
+        self.full_at = now.plus(duration_from_seconds((capacity - self.tokens) / quota));
+
         if self.tokens >= 0.0 {
             Duration::ZERO
         } else {

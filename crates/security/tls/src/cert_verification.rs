@@ -33,6 +33,7 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(end_entity)?;
+
         if !self.trusted_certificates.contains(end_entity) {
             let algorithms = self.algorithms.all;
             verify_server_cert_signed_by_trust_anchor(
@@ -43,9 +44,11 @@ impl ServerCertVerifier for ServerVerifier {
                 algorithms,
             )?;
         }
+
         if self.verify_hostname {
             verify_server_name(&parsed, server_name)?;
         }
+
         Ok(ServerCertVerified::assertion())
     }
 

@@ -272,15 +272,18 @@ impl TlsServer {
         below: ReadAheadSocket,
     ) -> io::Result<server::TlsStream<ReadAheadSocket>> {
         let config = self.0.load().config.load_full();
-        let shaken = async {
+        let handshake = async {
             let hello = LazyConfigAcceptor::new(Acceptor::default(), below).await?;
             let config = config.for_client(hello.client_hello().named_groups());
             hello.into_stream(config).await
         };
-        let in_time = tokio::time::timeout(HANDSHAKE_MAX, shaken).await;
-        let too_slow = |_| io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake timed out");
-        let mut stream = in_time.map_err(too_slow)??;
-        stream.get_mut().1.set_buffer_limit(Some(RECORDS_BYTES_MAX));
+
+        let result = tokio::time::timeout(HANDSHAKE_MAX, handshake).await;
+        let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake timed out");
+        let mut stream = result.map_err(timed_out)??;
+
+        let (_, connection) = stream.get_mut();
+        connection.set_buffer_limit(Some(RECORDS_BYTES_MAX));
         Ok(stream)
     }
 }
@@ -348,11 +351,13 @@ impl TlsClient {
         stream: TcpStream,
     ) -> io::Result<TlsStream<ReadAheadSocket>> {
         self.reload_if_changed();
+
         let host = host
             .trim_start_matches('[')
             .trim_end_matches(']')
             .to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
+
         TlsConnector::from(self.0.config.load_full())
             .connect(name, ReadAheadSocket::new(stream))
             .await

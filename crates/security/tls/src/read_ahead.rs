@@ -47,10 +47,15 @@ impl RecordCursor {
     /// Returns the number of unread bytes in the record's header or, once the header has been read, in the record's
     /// body.
     fn remaining(&self) -> usize {
-        let body = usize::from(u16::from_be_bytes([self.header[3], self.header[4]]));
-        HEADER_BYTES + if self.read < HEADER_BYTES { 0 } else { body } - self.read
+        if self.read < HEADER_BYTES {
+            return HEADER_BYTES - self.read;
+        }
+
+        let body_bytes = usize::from(u16::from_be_bytes([self.header[3], self.header[4]]));
+        HEADER_BYTES + body_bytes - self.read
     }
 
+    /// Reads from `stream`, but never past the end of the current record's header or body.
     fn poll_read(
         &mut self,
         stream: &mut TcpStream,
@@ -64,15 +69,17 @@ impl RecordCursor {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let mut part =
-            ReadBuf::new(to.initialize_unfilled_to(self.remaining().min(to.remaining())));
+
+        let limit = self.remaining().min(to.remaining());
+        let mut part = ReadBuf::new(to.initialize_unfilled_to(limit));
         ready!(Pin::new(stream).poll_read(cx, &mut part))?;
-        let read = part.filled().len();
+
+        let bytes_read = part.filled().len();
         if self.read < HEADER_BYTES {
-            self.header[self.read..][..read].copy_from_slice(part.filled());
+            self.header[self.read..self.read + bytes_read].copy_from_slice(part.filled());
         }
-        self.read += read;
-        to.advance(read);
+        self.read += bytes_read;
+        to.advance(bytes_read);
         Poll::Ready(Ok(()))
     }
 }
@@ -118,11 +125,13 @@ impl ReadAheadSocket {
     }
 
     fn read_buffered(&mut self, buffer: &mut ReadBuf<'_>) {
-        let some = buffer.remaining().min(self.buffer.len() - self.read_pos);
-        buffer.put_slice(&self.buffer[self.read_pos..self.read_pos + some]);
-        self.read_pos += some;
+        let count = buffer.remaining().min(self.buffer.len() - self.read_pos);
+        buffer.put_slice(&self.buffer[self.read_pos..self.read_pos + count]);
+        self.read_pos += count;
+
         if self.read_pos == self.buffer.len() {
-            (self.buffer, self.read_pos) = (Vec::new(), 0);
+            self.buffer = Vec::new();
+            self.read_pos = 0;
         }
     }
 }
@@ -137,19 +146,21 @@ impl AsyncRead for ReadAheadSocket {
         if let Some(record) = &mut this.record {
             return record.poll_read(&mut this.stream, cx, buffer);
         }
+
         if !this.buffer.is_empty() {
             this.read_buffered(buffer);
             return Poll::Ready(Ok(()));
         }
+
         READ_SCRATCH_BUFFER.with_borrow_mut(|shared| {
             shared.resize(READ_BYTES, 0);
             let mut read = ReadBuf::new(shared);
             ready!(Pin::new(&mut this.stream).poll_read(cx, &mut read))?;
-            let (now, later) = read
-                .filled()
-                .split_at(read.filled().len().min(buffer.remaining()));
-            buffer.put_slice(now);
-            this.buffer.extend_from_slice(later);
+
+            let count = read.filled().len().min(buffer.remaining());
+            let (requested, read_ahead) = read.filled().split_at(count);
+            buffer.put_slice(requested);
+            this.buffer.extend_from_slice(read_ahead);
             Poll::Ready(Ok(()))
         })
     }

@@ -206,58 +206,56 @@ impl TlsSettings {
             })
     }
 
+    /// Returns the crypto provider. If `ssl.cipher.suites` is set, it has only those suites, in that order.
     pub(super) fn crypto_provider(&self) -> Result<Arc<CryptoProvider>, ConfigError> {
         let mut provider = default_crypto_provider();
-        if !self.cipher_suites.is_empty() {
-            // Java uses the standard suite names, while rustls prefixes the TLS 1.3 suites with their version.
-            let name = |suite: &SupportedCipherSuite| {
-                format!("{:?}", suite.suite()).replace("TLS13_", "TLS_")
-            };
-            let rank = |suite: &SupportedCipherSuite| {
-                self.cipher_suites
-                    .iter()
-                    .position(|named| *named == name(suite))
-            };
-            provider.cipher_suites.retain(|suite| rank(suite).is_some());
-            provider.cipher_suites.sort_by_key(rank);
-            if provider.cipher_suites.is_empty() {
-                let known: Vec<String> = default_crypto_provider()
-                    .cipher_suites
-                    .iter()
-                    .map(name)
-                    .collect();
-                return Err(format!(
-                    "ssl.cipher.suites contains no supported cipher suite; supported: {}",
-                    known.join(", ")
-                )
-                .into());
-            }
+        if self.cipher_suites.is_empty() {
+            return Ok(Arc::new(provider));
         }
+
+        let rank = |suite: &SupportedCipherSuite| {
+            let name = java_suite_name(suite);
+            self.cipher_suites
+                .iter()
+                .position(|configured| *configured == name)
+        };
+        provider.cipher_suites.retain(|suite| rank(suite).is_some());
+        provider.cipher_suites.sort_by_key(rank);
+
+        if provider.cipher_suites.is_empty() {
+            let supported = default_crypto_provider().cipher_suites;
+            let names: Vec<String> = supported.iter().map(java_suite_name).collect();
+            return Err(format!(
+                "ssl.cipher.suites contains no supported cipher suite; supported: {}",
+                names.join(", ")
+            )
+            .into());
+        }
+
         Ok(Arc::new(provider))
     }
 
+    /// Loads the keystore's first private key and its certificate chain. Returns `None` if there is no keystore.
     pub(super) fn load_certificates_and_key(
         &self,
     ) -> Result<Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>, ConfigError> {
         let Some(store) = &self.keys else {
             return Ok(None);
         };
-        let KeyEntry { key, chain } = store
-            .load(&self.files)?
-            .keys
-            .into_iter()
-            .next()
-            .ok_or_else(|| store.error_message("it contains no private key"))?;
+
+        let keys = store.load(&self.files)?.keys;
+        let Some(KeyEntry { key, chain }) = keys.into_iter().next() else {
+            return Err(store.error_message("it contains no private key").into());
+        };
         if chain.is_empty() {
             return Err(store
                 .error_message("its private key has no certificate")
                 .into());
         }
+
         let key = PrivateKeyDer::try_from(key).map_err(|reason| store.error_message(reason))?;
-        Ok(Some((
-            chain.into_iter().map(CertificateDer::from).collect(),
-            key,
-        )))
+        let chain = chain.into_iter().map(CertificateDer::from).collect();
+        Ok(Some((chain, key)))
     }
 
     /// Loads the trusted certificates that peers' certificates are verified against.
@@ -267,29 +265,35 @@ impl TlsSettings {
         let Some(store) = &self.truststore else {
             return Ok(None);
         };
-        let mut roots = RootCertStore::empty();
         let loaded = store.load(&self.files)?;
+
         // One file may serve as both keystore and truststore. In that case, the certificate chain that belongs to its
         // private key is trusted too.
-        let of_keys = loaded.keys.into_iter().flat_map(|entry| entry.chain);
-        let trusted: Vec<CertificateDer<'static>> = loaded
-            .certificates
-            .into_iter()
-            .chain(of_keys)
-            .map(CertificateDer::from)
-            .collect();
-        for certificate in &trusted {
-            let name = || auth::certificate_subject(certificate).unwrap_or_default();
-            let added = roots.add(certificate.clone());
-            added.map_err(|error| {
-                store.error_message(&format!("invalid certificate `{}`: {error}", name()))
-            })?;
+        let mut certificates = loaded.certificates;
+        for entry in loaded.keys {
+            certificates.extend(entry.chain);
         }
+        let trusted: Vec<_> = certificates.into_iter().map(CertificateDer::from).collect();
         if trusted.is_empty() {
             return Err(store.error_message("it contains no certificate").into());
         }
+
+        let mut roots = RootCertStore::empty();
+        for certificate in &trusted {
+            if let Err(error) = roots.add(certificate.clone()) {
+                let subject = auth::certificate_subject(certificate).unwrap_or_default();
+                let reason = format!("invalid certificate `{subject}`: {error}");
+                return Err(store.error_message(&reason).into());
+            }
+        }
+
         Ok(Some((roots, trusted)))
     }
+}
+
+/// Returns the standard name of a cipher suite, which Java uses. rustls prefixes the TLS 1.3 suites with their version.
+fn java_suite_name(suite: &SupportedCipherSuite) -> String {
+    format!("{:?}", suite.suite()).replace("TLS13_", "TLS_")
 }
 
 #[expect(
@@ -312,6 +316,7 @@ fn key_source(
     value: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Option<StoreSettings>, ConfigError> {
     let key_password = value("ssl.key.password").map(Secret::new);
+
     if let Some(key) = value("ssl.keystore.key") {
         let chain = value("ssl.keystore.certificate.chain")
             .ok_or("ssl.keystore.key is set, but ssl.keystore.certificate.chain is missing")?;
@@ -324,6 +329,7 @@ fn key_source(
             key_password,
         }));
     }
+
     let Some(path) = value("ssl.keystore.location") else {
         return Ok(None);
     };
@@ -339,27 +345,24 @@ fn key_source(
 fn parse_truststore(
     value: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Option<StoreSettings>, ConfigError> {
-    let (config, source, kind) = if let Some(text) = value("ssl.truststore.certificates") {
-        (
-            "ssl.truststore.certificates",
-            StoreSource::Inline(Secret::new(text)),
-            StoreKind::Pem,
-        )
-    } else if let Some(path) = value("ssl.truststore.location") {
-        (
-            "ssl.truststore.location",
-            StoreSource::File(path.into()),
-            parse_store_kind(value, "ssl.truststore.type")?,
-        )
-    } else {
+    if let Some(text) = value("ssl.truststore.certificates") {
+        return Ok(Some(StoreSettings {
+            config: "ssl.truststore.certificates",
+            source: StoreSource::Inline(Secret::new(text)),
+            kind: StoreKind::Pem,
+            password: value("ssl.truststore.password").map(Secret::new),
+            key_password: None,
+        }));
+    }
+
+    let Some(path) = value("ssl.truststore.location") else {
         return Ok(None);
     };
-    let password = value("ssl.truststore.password").map(Secret::new);
     Ok(Some(StoreSettings {
-        config,
-        source,
-        kind,
-        password,
+        config: "ssl.truststore.location",
+        source: StoreSource::File(path.into()),
+        kind: parse_store_kind(value, "ssl.truststore.type")?,
+        password: value("ssl.truststore.password").map(Secret::new),
         key_password: None,
     }))
 }
@@ -375,18 +378,20 @@ fn parse_store_kind(
 fn parse_tls_versions(
     names: &[String],
 ) -> Result<Vec<&'static SupportedProtocolVersion>, ConfigError> {
-    let known = |name: &str| match name {
+    if names.is_empty() {
+        return Ok(vec![&TLS13, &TLS12]);
+    }
+    names.iter().map(|name| parse_tls_version(name)).collect()
+}
+
+fn parse_tls_version(name: &str) -> Result<&'static SupportedProtocolVersion, ConfigError> {
+    match name {
         "TLSv1.2" => Ok(&TLS12),
         "TLSv1.3" => Ok(&TLS13),
         _ => Err(format!(
-            "unsupported protocol {name} in ssl.enabled.protocols: use TLSv1.2 or TLSv1.3 (older versions are \
-             insecure)"
-        )),
-    };
-    if names.is_empty() {
-        Ok(vec![&TLS13, &TLS12])
-    } else {
-        names.iter().map(|name| Ok(known(name)?)).collect()
+            "unsupported protocol {name} in ssl.enabled.protocols: use TLSv1.2 or TLSv1.3 (older versions are insecure)"
+        )
+        .into()),
     }
 }
 
@@ -409,16 +414,16 @@ impl ServerConfigsByCurve {
     /// Returns the config to use for a client that supports `curves`. `curves` is `None` if the client did not list
     /// any.
     pub(super) fn for_client(&self, curves: Option<&[NamedGroup]>) -> Arc<ServerConfig> {
-        let is_slow = |curves: &[NamedGroup]| {
-            !FAST_CURVES
-                .iter()
-                .any(|quick| curves.contains(&quick.name()))
+        let supports_fast_curve = match curves {
+            Some(curves) => FAST_CURVES.iter().any(|fast| curves.contains(&fast.name())),
+            None => true,
         };
-        Arc::clone(if curves.is_some_and(is_slow) {
-            &self.p384_only
+
+        if supports_fast_curve {
+            Arc::clone(&self.fast_curves)
         } else {
-            &self.fast_curves
-        })
+            Arc::clone(&self.p384_only)
+        }
     }
 }
 
@@ -440,25 +445,22 @@ fn certificate_expiries(
 ) -> Result<Vec<(&'static str, Timestamp)>, ConfigError> {
     let expiry =
         |certificate: CertificateDer<'_>| auth::certificate_expiry_ms(&certificate).map(Timestamp);
-    let chain = settings
-        .load_certificates_and_key()?
-        .into_iter()
-        .flat_map(|(chain, _)| chain);
+    let mut expiries = Vec::new();
+
+    if let Some((chain, _)) = settings.load_certificates_and_key()?
+        && let Some(earliest) = chain.into_iter().filter_map(expiry).min()
+    {
+        expiries.push(("keystore", earliest));
+    }
+
     // Ignore an unusable truststore here. If the listener needs it, building the listener's config has already failed.
-    let trusted = settings
-        .load_trusted_roots()
-        .ok()
-        .flatten()
-        .into_iter()
-        .flat_map(|(_, trusted)| trusted);
-    let stores = [
-        ("keystore", chain.filter_map(expiry).min()),
-        ("truststore", trusted.filter_map(expiry).max()),
-    ];
-    Ok(stores
-        .into_iter()
-        .filter_map(|(store, at)| Some((store, at?)))
-        .collect())
+    if let Ok(Some((_, trusted))) = settings.load_trusted_roots()
+        && let Some(latest) = trusted.into_iter().filter_map(expiry).max()
+    {
+        expiries.push(("truststore", latest));
+    }
+
+    Ok(expiries)
 }
 
 fn server_config_with_curves(
@@ -469,29 +471,18 @@ fn server_config_with_curves(
         kx_groups: curves.to_vec(),
         ..(*settings.crypto_provider()?).clone()
     });
+
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider));
     let builder = builder
         .with_protocol_versions(&settings.versions)
         .map_err(|error| error.to_string())?;
     let builder = match settings.client_auth {
         ClientAuth::None => builder.with_no_client_auth(),
-        client_auth => {
-            let (roots, truststore_certificates) = settings.load_trusted_roots()?.ok_or(
-                "ssl.client.auth requires a truststore to verify client certificates: set ssl.truststore.location",
-            )?;
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-            let verifier = if client_auth == ClientAuth::Requested {
-                verifier.allow_unauthenticated()
-            } else {
-                verifier
-            };
-            let inner = verifier.build().map_err(|error| error.to_string())?;
-            builder.with_client_cert_verifier(Arc::new(ClientVerifier {
-                inner,
-                truststore_certificates,
-            }))
+        ClientAuth::Requested | ClientAuth::Required => {
+            builder.with_client_cert_verifier(Arc::new(client_verifier(settings, provider)?))
         }
     };
+
     let (chain, key) = settings.load_certificates_and_key()?.ok_or(
         "TLS requires a certificate and its private key: set ssl.keystore.location (`thalweg security init` generates \
          them)",
@@ -499,6 +490,7 @@ fn server_config_with_curves(
     let mut config = builder
         .with_single_cert(chain, key)
         .map_err(|error| unusable_key_message(&error))?;
+
     // Choose the cipher suite by the order of `ssl.cipher.suites` rather than by the client's preference, as Java
     // servers do.
     config.ignore_client_order = true;
@@ -506,11 +498,33 @@ fn server_config_with_curves(
     Ok(config)
 }
 
+/// Builds the verifier of client certificates for a listener that requests or requires them.
+fn client_verifier(
+    settings: &TlsSettings,
+    provider: Arc<CryptoProvider>,
+) -> Result<ClientVerifier, ConfigError> {
+    let (roots, truststore_certificates) = settings.load_trusted_roots()?.ok_or(
+        "ssl.client.auth requires a truststore to verify client certificates: set \
+         ssl.truststore.location",
+    )?;
+
+    let mut builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
+    if settings.client_auth == ClientAuth::Requested {
+        builder = builder.allow_unauthenticated();
+    }
+
+    let inner = builder.build().map_err(|error| error.to_string())?;
+    Ok(ClientVerifier {
+        inner,
+        truststore_certificates,
+    })
+}
+
 /// Builds a client's rustls config.
 pub(super) fn build_client_config(settings: &TlsSettings) -> Result<ClientConfig, ConfigError> {
     let provider = settings.crypto_provider()?;
     let (roots, trusted_certificates) = match settings.load_trusted_roots()? {
-        Some(named) => named,
+        Some(truststore) => truststore,
         None => (system_roots()?, Vec::new()),
     };
     let verifier = ServerVerifier {
@@ -519,6 +533,7 @@ pub(super) fn build_client_config(settings: &TlsSettings) -> Result<ClientConfig
         verify_hostname: settings.verify_hostname,
         algorithms: provider.signature_verification_algorithms,
     };
+
     let builder = ClientConfig::builder_with_provider(provider);
     let builder = builder
         .with_protocol_versions(&settings.versions)
@@ -526,6 +541,7 @@ pub(super) fn build_client_config(settings: &TlsSettings) -> Result<ClientConfig
     let builder = builder
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
+
     match settings.load_certificates_and_key()? {
         Some((chain, key)) => Ok(builder
             .with_client_auth_cert(chain, key)
@@ -557,10 +573,12 @@ fn system_roots() -> Result<RootCertStore, ConfigError> {
         .find(|path| path.exists());
     let path =
         path.ok_or("no system CA certificates found: set ssl.truststore.location to the certificates you trust")?;
+
     let bytes =
         std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     let store = KeyStore::read(&bytes, StoreKind::Pem, None, None);
     let store = store.map_err(|reason| format!("cannot read {}: {reason}", path.display()))?;
+
     let mut roots = RootCertStore::empty();
     // Skip certificates that cannot be parsed instead of failing, because a large system CA bundle may contain some.
     let _counts =

@@ -78,64 +78,90 @@ impl KerberosLogin {
         module: &LoginModule,
         service_name: Option<&str>,
     ) -> Result<KerberosLogin, ConfigError> {
-        module
-            .options
-            .iter()
-            .try_for_each(|(name, value)| check_option(name, value))?;
-        let flag = |name: &str| {
-            module
-                .option(name)
-                .map(|value| value.eq_ignore_ascii_case("true"))
-        };
-        let text = |name: &str| module.option(name).map(str::to_owned);
-        let keytab = match (flag("useKeyTab") == Some(true), text("keyTab")) {
-            (true, None) => return Err("useKeyTab=true requires the keyTab option".into()),
-            (true, _) if text("principal").is_none() => {
-                return Err("keyTab requires the principal option".into());
-            }
-            (false, Some(_)) => return Err("keyTab has no effect without useKeyTab=true".into()),
-            (_, keytab) => keytab,
-        };
-        let ticket_cache = match (flag("useTicketCache") == Some(true), text("ticketCache")) {
-            (true, name) => Some(name.map_or(TicketCache::Default, TicketCache::Named)),
-            (false, Some(_)) => {
-                return Err("ticketCache has no effect without useTicketCache=true".into());
-            }
-            (false, None) => None,
-        };
+        for (name, value) in &module.options {
+            check_option(name, value)?;
+        }
+
+        let keytab = parse_keytab(module)?;
+        let ticket_cache = parse_ticket_cache(module)?;
         if keytab.is_none() && ticket_cache.is_none() {
             return Err(
                 "Krb5LoginModule has no credentials: set useKeyTab=true or useTicketCache=true"
                     .into(),
             );
         }
-        let service_name = match (
-            module.option("serviceName"),
-            service_name.filter(|name| !name.is_empty()),
-        ) {
-            (Some(option), Some(config)) if option != config => {
-                return Err(format!(
-                    "serviceName is {option}, but sasl.kerberos.service.name is {config}"
-                )
-                .into());
-            }
-            (option, config) => option.or(config).map(str::to_owned),
-        };
+
         Ok(KerberosLogin {
-            principal: text("principal"),
+            principal: module.option("principal").map(str::to_owned),
             keytab,
             ticket_cache,
-            service_name,
-            may_accept: flag("storeKey") != Some(false),
-            may_initiate: flag("isInitiator") != Some(false),
+            service_name: choose_service_name(module, service_name)?,
+            may_accept: flag_or(module, "storeKey", true),
+            may_initiate: flag_or(module, "isInitiator", true),
         })
     }
+}
+
+/// Returns the value of a flag, or `default` if it is not set.
+fn flag_or(module: &LoginModule, name: &str, default: bool) -> bool {
+    match module.option(name) {
+        Some(value) => value.eq_ignore_ascii_case("true"),
+        None => default,
+    }
+}
+
+fn parse_keytab(module: &LoginModule) -> Result<Option<String>, ConfigError> {
+    let uses_keytab = flag_or(module, "useKeyTab", false);
+    let Some(keytab) = module.option("keyTab") else {
+        if uses_keytab {
+            return Err("useKeyTab=true requires the keyTab option".into());
+        }
+        return Ok(None);
+    };
+
+    if !uses_keytab {
+        return Err("keyTab has no effect without useKeyTab=true".into());
+    }
+    if module.option("principal").is_none() {
+        return Err("keyTab requires the principal option".into());
+    }
+    Ok(Some(keytab.to_owned()))
+}
+
+fn parse_ticket_cache(module: &LoginModule) -> Result<Option<TicketCache>, ConfigError> {
+    let uses_cache = flag_or(module, "useTicketCache", false);
+
+    match module.option("ticketCache") {
+        Some(name) if uses_cache => Ok(Some(TicketCache::Named(name.to_owned()))),
+        Some(_) => Err("ticketCache has no effect without useTicketCache=true".into()),
+        None if uses_cache => Ok(Some(TicketCache::Default)),
+        None => Ok(None),
+    }
+}
+
+/// Returns the `serviceName` option, or else `config`, the value of `sasl.kerberos.service.name`. Fails if they differ.
+fn choose_service_name(
+    module: &LoginModule,
+    config: Option<&str>,
+) -> Result<Option<String>, ConfigError> {
+    let option = module.option("serviceName");
+    let config = config.filter(|name| !name.is_empty());
+
+    if let (Some(option), Some(config)) = (option, config)
+        && option != config
+    {
+        return Err(
+            format!("serviceName is {option}, but sasl.kerberos.service.name is {config}").into(),
+        );
+    }
+    Ok(option.or(config).map(str::to_owned))
 }
 
 fn check_option(name: &str, value: &str) -> Result<(), ConfigError> {
     if TEXT_OPTIONS.contains(&name) {
         return Ok(());
     }
+
     let unsupported = UNSUPPORTED_FLAGS.iter().find(|(flag, _)| *flag == name);
     if unsupported.is_none() && !FLAGS.contains(&name) {
         let known = [&TEXT_OPTIONS[..], &FLAGS].concat().join(", ");
@@ -144,11 +170,14 @@ fn check_option(name: &str, value: &str) -> Result<(), ConfigError> {
         )
         .into());
     }
-    match (value.to_ascii_lowercase().as_str(), unsupported) {
-        ("true", Some((_, alternative))) => {
-            Err(format!("{name}=true is not supported: {alternative}").into())
-        }
-        ("true" | "false", _) => Ok(()),
-        _ => Err(format!("{name} is {value}: expected true or false").into()),
+
+    let is_true = value.eq_ignore_ascii_case("true");
+    if !is_true && !value.eq_ignore_ascii_case("false") {
+        return Err(format!("{name} is {value}: expected true or false").into());
     }
+    if is_true && let Some((_, alternative)) = unsupported {
+        return Err(format!("{name}=true is not supported: {alternative}").into());
+    }
+
+    Ok(())
 }

@@ -78,27 +78,40 @@ impl KerberosNameRules {
         let parameters = split_principal(principal).ok_or_else(|| {
             format!("Kerberos principal {principal} is neither NAME@REALM nor NAME/HOST@REALM")
         })?;
-        let realm = self.default_realm.as_deref();
-        let user = self.rules.iter().find_map(|rule| match rule {
-            Rule::Default => (realm == Some(parameters[0])).then(|| parameters[1].to_owned()),
-            Rule::Custom(rule) => rule.apply(&parameters),
-        });
+
         let config = "sasl.kerberos.principal.to.local.rules";
-        match user {
-            None => {
-                let realm = realm.unwrap_or("not set in krb5.conf");
-                Err(format!(
-                    "no rule in {config} applies to {principal} (the default realm is {realm})"
-                )
-                .into())
+        let user = self
+            .rules
+            .iter()
+            .find_map(|rule| self.apply_rule(rule, &parameters));
+        let Some(user) = user else {
+            let realm = self
+                .default_realm
+                .as_deref()
+                .unwrap_or("not set in krb5.conf");
+            let reason = format!(
+                "no rule in {config} applies to {principal} (the default realm is {realm})"
+            );
+            return Err(reason.into());
+        };
+
+        if user.contains(['/', '@']) || RESERVED_NAMES.contains(&user.as_str()) {
+            let reason = format!(
+                "{config} maps {principal} to `{user}`, which is reserved or contains / or @"
+            );
+            return Err(reason.into());
+        }
+        Ok(user)
+    }
+
+    /// Returns the username if `rule` applies to the principal whose realm and components are `parameters`.
+    fn apply_rule(&self, rule: &Rule, parameters: &[&str]) -> Option<String> {
+        match rule {
+            Rule::Default => {
+                let is_default_realm = self.default_realm.as_deref() == Some(parameters[0]);
+                is_default_realm.then(|| parameters[1].to_owned())
             }
-            Some(user) if user.contains(['/', '@']) || RESERVED_NAMES.contains(&user.as_str()) => {
-                Err(format!(
-                    "{config} maps {principal} to `{user}`, which is reserved or contains / or @"
-                )
-                .into())
-            }
-            Some(user) => Ok(user),
+            Rule::Custom(rule) => rule.apply(parameters),
         }
     }
 }
@@ -107,9 +120,12 @@ impl KerberosNameRules {
 /// principal could imitate the separators of another.
 fn split_principal(principal: &str) -> Option<Vec<&str>> {
     let (name, realm) = principal.split_once('@')?;
+    if realm.contains(['/', '@']) || principal.contains('\\') {
+        return None;
+    }
+
     let parameters: Vec<&str> = std::iter::once(realm).chain(name.split('/')).collect();
-    (parameters.len() <= 3 && !realm.contains(['/', '@']) && !principal.contains('\\'))
-        .then_some(parameters)
+    (parameters.len() <= 3).then_some(parameters)
 }
 
 impl CustomRule {
@@ -119,25 +135,10 @@ impl CustomRule {
             .and_then(|rest| rest.split_once(':'))
             .ok_or(RULE_SYNTAX)?;
         let components: usize = components.parse().map_err(|_| RULE_SYNTAX)?;
-        let (format, mut rest) = rest.split_once(']').ok_or(RULE_SYNTAX)?;
-        // The `regex` crate matches in linear time, whatever the name (attack S35 in `docs/internals/attacks.md`).
-        let compile = |pattern: &str| Regex::new(pattern).map_err(|error| error.to_string());
-        let (mut filter, mut substitution) = (None, None);
-        if let Some(after) = rest.strip_prefix('(') {
-            let (pattern, after) = after.split_once(')').ok_or(RULE_SYNTAX)?;
-            (filter, rest) = (Some(compile(&format!("^(?:{pattern})$"))?), after);
-        }
-        if let Some(after) = rest.strip_prefix("s/") {
-            let (pattern, after) = after.split_once('/').ok_or(RULE_SYNTAX)?;
-            let (replacement, after) = after.split_once('/').ok_or(RULE_SYNTAX)?;
-            let (pattern, replacement) = (compile(pattern)?, replacement.to_owned());
-            substitution = Some(Substitution {
-                pattern,
-                replacement,
-                replaces_all: after.starts_with('g'),
-            });
-            rest = after.strip_prefix('g').unwrap_or(after);
-        }
+        let (format, rest) = rest.split_once(']').ok_or(RULE_SYNTAX)?;
+
+        let (filter, rest) = parse_filter(rest)?;
+        let (substitution, rest) = parse_substitution(rest)?;
         let case = match rest.strip_prefix('/').unwrap_or(rest) {
             "" => CaseConversion::Preserve,
             "L" => CaseConversion::Lower,
@@ -148,6 +149,7 @@ impl CustomRule {
                 ));
             }
         };
+
         Ok(CustomRule {
             components,
             format: parse_format(format, components)?,
@@ -158,53 +160,95 @@ impl CustomRule {
     }
 
     fn apply(&self, parameters: &[&str]) -> Option<String> {
-        if parameters.len() - 1 != self.components {
+        let components = parameters.len() - 1;
+        if components != self.components {
             return None;
         }
-        let parts = self
-            .format
-            .iter()
-            .flat_map(|(text, index)| [text.as_str(), index.map_or("", |at| parameters[at])]);
-        let mut name: String = parts.collect();
-        if self
-            .filter
-            .as_ref()
-            .is_some_and(|filter| !filter.is_match(&name))
+
+        let mut name = String::new();
+        for (text, index) in &self.format {
+            name.push_str(text);
+            if let Some(index) = index {
+                name.push_str(parameters[*index]);
+            }
+        }
+
+        if let Some(filter) = &self.filter
+            && !filter.is_match(&name)
         {
             return None;
         }
-        if let Some(Substitution {
-            pattern,
-            replacement,
-            replaces_all,
-        }) = &self.substitution
-        {
-            // A limit of 0 replaces all matches.
-            let limit = usize::from(!replaces_all);
-            let expand = |groups: &Captures<'_>| expand_replacement(replacement, groups);
-            name = pattern.replacen(&name, limit, expand).into_owned();
+
+        if let Some(substitution) = &self.substitution {
+            name = substitution.apply(&name);
         }
         Some(self.case.apply(name))
     }
 }
 
+impl Substitution {
+    fn apply(&self, name: &str) -> String {
+        let expand = |groups: &Captures<'_>| expand_replacement(&self.replacement, groups);
+        if self.replaces_all {
+            self.pattern.replace_all(name, expand).into_owned()
+        } else {
+            self.pattern.replace(name, expand).into_owned()
+        }
+    }
+}
+
+/// Parses an optional `(FILTER)` at the start of `text`. Returns it with the remaining text.
+fn parse_filter(text: &str) -> Result<(Option<Regex>, &str), String> {
+    let Some(rest) = text.strip_prefix('(') else {
+        return Ok((None, text));
+    };
+
+    let (pattern, rest) = rest.split_once(')').ok_or(RULE_SYNTAX)?;
+    let filter = compile(&format!("^(?:{pattern})$"))?;
+    Ok((Some(filter), rest))
+}
+
+/// Parses an optional `s/PATTERN/REPLACEMENT/g` at the start of `text`. Returns it with the remaining text.
+fn parse_substitution(text: &str) -> Result<(Option<Substitution>, &str), String> {
+    let Some(rest) = text.strip_prefix("s/") else {
+        return Ok((None, text));
+    };
+
+    let (pattern, rest) = rest.split_once('/').ok_or(RULE_SYNTAX)?;
+    let (replacement, rest) = rest.split_once('/').ok_or(RULE_SYNTAX)?;
+    let substitution = Substitution {
+        pattern: compile(pattern)?,
+        replacement: replacement.to_owned(),
+        replaces_all: rest.starts_with('g'),
+    };
+
+    Ok((Some(substitution), rest.strip_prefix('g').unwrap_or(rest)))
+}
+
+fn compile(pattern: &str) -> Result<Regex, String> {
+    // The `regex` crate matches in linear time, whatever the name (attack S35 in `docs/internals/attacks.md`).
+    Regex::new(pattern).map_err(|error| error.to_string())
+}
+
+/// Splits a format into pairs of literal text and the index of the `$N` parameter that follows it, if any.
 fn parse_format(
     mut format: &str,
     components: usize,
 ) -> Result<Vec<(String, Option<usize>)>, String> {
     let mut parts = Vec::new();
+
     while let Some((text, after)) = format.split_once('$') {
-        let (digits, rest) = after.split_at(
-            after
-                .find(|c: char| !c.is_ascii_digit())
-                .unwrap_or(after.len()),
-        );
-        let index = digits.parse().ok().filter(|index| *index <= components);
-        let index =
-            index.ok_or_else(|| format!("`${digits}` is not one of $0 to ${components}"))?;
+        let digit_count = after.bytes().take_while(u8::is_ascii_digit).count();
+        let (digits, rest) = after.split_at(digit_count);
+        let index = match digits.parse::<usize>() {
+            Ok(index) if index <= components => index,
+            _ => return Err(format!("`${digits}` is not one of $0 to ${components}")),
+        };
+
         parts.push((text.to_owned(), Some(index)));
         format = rest;
     }
+
     parts.push((format.to_owned(), None));
     Ok(parts)
 }

@@ -19,12 +19,14 @@ pub(super) fn with_public_key(key: &[u8], certificate: &[u8]) -> Option<Vec<u8>>
     let private_key = info
         .get_mut(2)
         .filter(|field| field.tag() == Tag::OctetString)?;
+
     let mut fields = Vec::<Any>::from_der(private_key.value()).ok()?;
-    if fields.get(1)?.tag() != Tag::OctetString
-        || fields.iter().any(|field| field.tag() == PUBLIC_KEY_TAG)
-    {
+    let has_private_key = fields.get(1)?.tag() == Tag::OctetString;
+    let has_public_key = fields.iter().any(|field| field.tag() == PUBLIC_KEY_TAG);
+    if !has_private_key || has_public_key {
         return None;
     }
+
     // A bit string starts with its number of unused bits.
     let bits = Any::new(Tag::BitString, [&[0], &point[..]].concat()).ok()?;
     fields.push(Any::new(PUBLIC_KEY_TAG, bits.to_der().ok()?).ok()?);

@@ -8,6 +8,8 @@ use types::ConfigError;
 /// Length of the trailing integrity hash, in bytes.
 const DIGEST_BYTES: usize = 20;
 const MISSING_PASSWORD_MESSAGE: &str = "the store password is missing";
+const PRIVATE_KEY_ENTRY: usize = 1;
+const TRUSTED_CERTIFICATE_ENTRY: usize = 2;
 
 /// A reader over a JKS file: the magic number, the version, and then the entries.
 struct JksReader<'a>(&'a [u8]);
@@ -42,6 +44,26 @@ impl<'a> JksReader<'a> {
         let length = self.read_u32()?;
         Ok(self.read_bytes(length)?.to_vec())
     }
+
+    /// Reads and decrypts a private key, followed by its certificate chain.
+    fn read_key_entry(
+        &mut self,
+        version: usize,
+        password: Option<&Secret>,
+    ) -> Result<KeyEntry, ConfigError> {
+        let key_bytes = self.read_u32()?;
+        let encrypted = self.read_bytes(key_bytes)?;
+        let password = password.ok_or(MISSING_PASSWORD_MESSAGE)?;
+        let key = encrypted_key::decrypt_private_key(encrypted, password)?;
+
+        let chain_length = self.read_u32()?;
+        let mut chain = Vec::new();
+        for _ in 0..chain_length {
+            chain.push(self.read_certificate(version)?);
+        }
+
+        Ok(KeyEntry { key, chain })
+    }
 }
 
 pub(super) fn read_store(
@@ -49,38 +71,35 @@ pub(super) fn read_store(
     password: Option<&Secret>,
     key_password: Option<&Secret>,
 ) -> Result<KeyStore, ConfigError> {
-    let sealed = bytes
-        .len()
-        .checked_sub(DIGEST_BYTES)
+    let (content, digest) = bytes
+        .split_last_chunk::<DIGEST_BYTES>()
         .ok_or("unexpected end of file")?;
     if let Some(password) = password
-        && !encrypted_key::verify_jks_digest(&bytes[..sealed], &bytes[sealed..], password)
+        && !encrypted_key::verify_jks_digest(content, digest, password)
     {
         return Err("the password is wrong, or the file is corrupt".into());
     }
-    let mut input = JksReader(&bytes[..sealed]);
-    let (_magic, version, count) = (input.read_u32()?, input.read_u32()?, input.read_u32()?);
+
+    let mut input = JksReader(content);
+    let _magic = input.read_u32()?;
+    let version = input.read_u32()?;
+    let entry_count = input.read_u32()?;
+
     let mut store = KeyStore::default();
-    for _ in 0..count {
+    for _ in 0..entry_count {
         let kind = input.read_u32()?;
-        let (_alias, _date) = (input.read_string()?, input.read_bytes(8)?);
+        let _alias = input.read_string()?;
+        let _date = input.read_bytes(8)?;
+
         match kind {
-            1 => {
-                let length = input.read_u32()?;
-                let encrypted = input.read_bytes(length)?;
-                let key = encrypted_key::decrypt_private_key(
-                    encrypted,
-                    key_password.or(password).ok_or(MISSING_PASSWORD_MESSAGE)?,
-                )?;
-                let length = input.read_u32()?;
-                let chain: Result<_, ConfigError> = (0..length)
-                    .map(|_| input.read_certificate(version))
-                    .collect();
-                store.keys.push(KeyEntry { key, chain: chain? });
+            PRIVATE_KEY_ENTRY => {
+                let entry = input.read_key_entry(version, key_password.or(password))?;
+                store.keys.push(entry);
             }
-            2 => store.certificates.push(input.read_certificate(version)?),
+            TRUSTED_CERTIFICATE_ENTRY => store.certificates.push(input.read_certificate(version)?),
             _ => return Err("the store contains an entry of an unknown type".into()),
         }
     }
+
     Ok(store)
 }

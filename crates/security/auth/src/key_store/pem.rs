@@ -9,7 +9,9 @@ use types::ConfigError;
 
 pub(super) fn read_store(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, ConfigError> {
     let text = std::str::from_utf8(bytes).map_err(|_| "the file is not PEM text")?;
-    let (mut keys, mut certificates) = (Vec::new(), Vec::new());
+
+    let mut keys = Vec::new();
+    let mut certificates = Vec::new();
     for section in PemSections(text) {
         let (label, content) = section?;
         match label {
@@ -26,21 +28,23 @@ pub(super) fn read_store(bytes: &[u8], password: Option<&Secret>) -> Result<KeyS
             _ => {}
         }
     }
-    match (keys.pop(), keys.pop()) {
-        (None, _) if certificates.is_empty() => {
+
+    if keys.len() > 1 {
+        return Err("the file contains more than one private key: keep only one".into());
+    }
+
+    match keys.pop() {
+        None if certificates.is_empty() => {
             Err("the file contains no certificate or private key".into())
         }
-        (None, _) => Ok(KeyStore {
+        Some(_) if certificates.is_empty() => {
+            Err("the file contains a private key but no certificate for it".into())
+        }
+        None => Ok(KeyStore {
             keys: Vec::new(),
             certificates,
         }),
-        (Some(_), Some(_)) => {
-            Err("the file contains more than one private key: keep only one".into())
-        }
-        (Some(_), None) if certificates.is_empty() => {
-            Err("the file contains a private key but no certificate for it".into())
-        }
-        (Some(key), None) => Ok(KeyStore {
+        Some(key) => Ok(KeyStore {
             keys: vec![KeyEntry {
                 key,
                 chain: certificates,
@@ -66,20 +70,22 @@ impl<'t> Iterator for PemSections<'t> {
             self.0 = "";
             return Some(Err(format!("section {label} has no END line").into()));
         };
+
         self.0 = rest;
-        if content.contains("Proc-Type") {
-            return Some(Err(
-                "the private key uses legacy OpenSSL encryption: convert it with `openssl pkcs8 -topk8`".into()
-            ));
-        }
-        let digits: String = content.split_whitespace().collect();
-        let decoded = STANDARD
-            .decode(digits)
-            .map_err(|_| format!("section {label} is not valid base64"));
-        Some(
-            decoded
-                .map(|content| (label, content))
-                .map_err(ConfigError::from),
-        )
+        Some(decode_section(label, content).map(|bytes| (label, bytes)))
     }
+}
+
+/// Decodes the base64 text between a section's BEGIN and END lines.
+fn decode_section(label: &str, content: &str) -> Result<Vec<u8>, ConfigError> {
+    if content.contains("Proc-Type") {
+        let reason = "the private key uses legacy OpenSSL encryption: convert it with \
+                      `openssl pkcs8 -topk8`";
+        return Err(reason.into());
+    }
+
+    let digits: String = content.split_whitespace().collect();
+    STANDARD
+        .decode(digits)
+        .map_err(|_| format!("section {label} is not valid base64").into())
 }

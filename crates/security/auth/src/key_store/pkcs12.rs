@@ -16,13 +16,55 @@ pub(super) fn read_store(
     password: Option<&Secret>,
     key_password: Option<&Secret>,
 ) -> Result<KeyStore, ConfigError> {
-    let [store_password, key_password] =
-        [password, key_password.or(password)].map(|one| one.map_or("", Secret::expose_secret));
+    let archive = open_archive(bytes, password, key_password)?;
+    let mut certificates: Vec<Vec<u8>> = archive
+        .certs
+        .iter()
+        .map(|bag| bag.cert.as_der().to_vec())
+        .collect();
+
+    let mut keys = Vec::new();
+    for bag in &archive.keys {
+        // A store with a single key does not have to mark which certificate belongs to the key. If none is marked, use
+        // the first certificate.
+        let mut leaf_index = 0;
+        if let Some(key_id) = &bag.local_key_id {
+            let marked = archive
+                .certs
+                .iter()
+                .position(|cert| cert.local_key_id.as_ref() == Some(&key_id.0));
+            leaf_index = marked.unwrap_or(0);
+        }
+
+        let chain = match certificates.get(leaf_index) {
+            Some(leaf) => build_chain(leaf.clone(), &certificates),
+            None => Vec::new(),
+        };
+        keys.push(KeyEntry {
+            key: bag.key.as_der().to_vec(),
+            chain,
+        });
+    }
+
+    certificates.retain(|certificate| !keys.iter().any(|entry| entry.chain.contains(certificate)));
+    Ok(KeyStore { keys, certificates })
+}
+
+/// Decrypts the keys and certificates of a store. `key_password` defaults to `password`.
+fn open_archive(
+    bytes: &[u8],
+    password: Option<&Secret>,
+    key_password: Option<&Secret>,
+) -> Result<Pkcs12Archive, ConfigError> {
+    let store_password = password.map_or("", Secret::expose_secret);
+    let key_password = key_password.map_or(store_password, Secret::expose_secret);
+
     let archive = match Pkcs12Archive::from_pkcs12(bytes, store_password) {
         Err(Error::MacError(_)) if password.is_some() => return Err(WRONG_PASSWORD_MESSAGE.into()),
-        Err(_) => read_archive(bytes, [store_password, key_password]),
-        archive => archive,
+        Err(_) => read_archive(bytes, store_password, key_password),
+        Ok(archive) => return Ok(archive),
     };
+
     let archive = archive.map_err(|error| match error {
         Error::UnpadError | Error::Pkcs5Error(_) if password.is_none() => {
             "the store password is missing".to_owned()
@@ -32,64 +74,39 @@ pub(super) fn read_store(
         }
         error => format!("the file is not a valid PKCS12 store: {error}"),
     })?;
-    let all: Vec<Vec<u8>> = archive
-        .certs
-        .iter()
-        .map(|bag| bag.cert.as_der().to_vec())
-        .collect();
-    let mut keys = Vec::new();
-    for bag in &archive.keys {
-        let id = bag.local_key_id.as_ref().map(|id| &id.0);
-        let leaf = archive
-            .certs
-            .iter()
-            .position(|other| id.is_some() && other.local_key_id.as_ref() == id);
-        // A store with a single key does not have to mark which certificate belongs to the key. If none is marked, use
-        // the first certificate.
-        let chain = all
-            .get(leaf.unwrap_or(0))
-            .map_or_else(Vec::new, |leaf| build_chain(leaf.clone(), &all));
-        keys.push(KeyEntry {
-            key: bag.key.as_der().to_vec(),
-            chain,
-        });
-    }
-    let is_in_chain =
-        |certificate: &Vec<u8>| keys.iter().any(|entry| entry.chain.contains(certificate));
-    let certificates = all
-        .into_iter()
-        .filter(|certificate| !is_in_chain(certificate))
-        .collect();
-    Ok(KeyStore { keys, certificates })
+    Ok(archive)
 }
 
-/// Reads a PKCS #12 store part by part, trying both `passwords` on each part. The store's MAC is not checked. This
-/// works around the PKCS #12 library, which uses one password for the whole store, while Java allows a separate key
-/// password.
-fn read_archive(bytes: &[u8], passwords: [&str; 2]) -> Result<Pkcs12Archive, Error> {
+/// Reads a PKCS #12 store part by part, trying both passwords on each part. The store's MAC is not checked. This works
+/// around the PKCS #12 library, which uses one password for the whole store, while Java allows a separate key password.
+fn read_archive(
+    bytes: &[u8],
+    store_password: &str,
+    key_password: &str,
+) -> Result<Pkcs12Archive, Error> {
     let mut store = Pfx {
         mac_data: None,
         ..Pfx::from_der(bytes)?
     };
-    let parts = Vec::<Any>::from_der(
-        store
-            .auth_safe
-            .content
-            .decode_as::<OctetString>()?
-            .as_bytes(),
-    )?;
+    let content = store.auth_safe.content.decode_as::<OctetString>()?;
+    let parts = Vec::<Any>::from_der(content.as_bytes())?;
+
     let mut archive = Pkcs12Archive {
         keys: Vec::new(),
         certs: Vec::new(),
         secrets: Vec::new(),
     };
     for part in parts {
-        store.auth_safe.content = Any::encode_from(&OctetString::new(vec![part].to_der()?)?)?;
-        let bytes = store.to_der()?;
-        let read = |password| Pkcs12Archive::from_pkcs12(&bytes, password);
-        let part = read(passwords[0]).or_else(|_| read(passwords[1]))?;
-        archive.keys.extend(part.keys);
-        archive.certs.extend(part.certs);
+        // Encode a store that consists of only this part.
+        let content = OctetString::new(vec![part].to_der()?)?;
+        store.auth_safe.content = Any::encode_from(&content)?;
+        let single_part_store = store.to_der()?;
+
+        let decrypted = Pkcs12Archive::from_pkcs12(&single_part_store, store_password)
+            .or_else(|_| Pkcs12Archive::from_pkcs12(&single_part_store, key_password))?;
+        archive.keys.extend(decrypted.keys);
+        archive.certs.extend(decrypted.certs);
     }
+
     Ok(archive)
 }

@@ -116,12 +116,14 @@ pub(super) fn library() -> Result<&'static Library, KerberosError> {
     if let Some(library) = LIBRARY.get() {
         return Ok(library);
     }
+
     if cfg!(target_feature = "crt-static") {
         return Err(KerberosError::permanent(
             "GSSAPI (Kerberos) is not available in this statically linked executable, which cannot load MIT Kerberos. \
              Build from source for a glibc target, as the guide's Kerberos page describes",
         ));
     }
+
     let loaded = open().map_err(|reason| {
         KerberosError::permanent(format!(
             "GSSAPI (Kerberos) needs MIT Kerberos, which failed to load: {reason}. Install the package libgssapi-krb5-2 \
@@ -140,6 +142,7 @@ fn open() -> Result<Library, String> {
             .to_string_lossy()
             .into_owned());
     }
+
     // SAFETY: the handle is from `dlopen` above, and nothing closes it.
     unsafe { Library::resolve(handle) }
 }
