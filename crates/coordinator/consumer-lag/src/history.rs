@@ -17,7 +17,7 @@ mod chunk;
 mod view;
 
 use crate::trend::LagMeasurement;
-pub use chunk::{ChunkKind, LagHistoryChunk};
+pub use chunk::{ChunkKind, LagHistoryChunk, LagHistoryRecord, MINUTE_MS};
 pub use view::{LagSeries, build_series};
 
 use crate::count::PartitionLag;
@@ -26,23 +26,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use types::Timestamp;
 
-/// Milliseconds per minute.
-pub const MINUTE_MS: i64 = 60_000;
 /// The number of recent minutes for which the group's exact total lag is kept in memory. Samples stored in the log are
 /// rounded.
 pub const MAX_RECENT_MINUTES: usize = 60;
 /// Maximum number of partitions for which a group keeps per-partition history. Larger groups keep only per-topic
 /// history.
 pub const PARTITIONS_MAX: usize = 10_000;
-
-/// A record of the lag history topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LagHistoryRecord {
-    /// The record key, which identifies the group and the slot (the chunk's position in the group's circular history).
-    pub key: Vec<u8>,
-    /// The encoded chunk, or `None` (a tombstone) if the group was deleted.
-    pub value: Option<Vec<u8>>,
-}
 
 /// The total lag of a topic or group, summed over its partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

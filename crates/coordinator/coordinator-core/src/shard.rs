@@ -1,25 +1,17 @@
 //! A coordinator shard, the only writer of one partition. It stages the state machine's records for appending, and
 //! holds back responses until the records they depend on are committed.
 
-use crate::{
-    CurrentTime, Deadlines, Effects, LogChange, PendingRequestId, ProducerIdAndEpoch, RecordOrigin,
-    StateMachine, TransactionEnd, TransactionOutcome,
+use crate::deadlines::Deadlines;
+use crate::state_machine::{
+    CurrentTime, Effects, LogChange, ProducerIdAndEpoch, ReadyResponse, RecordOrigin, StateMachine,
+    TransactionEnd, TransactionOutcome,
 };
 use std::collections::VecDeque;
 use std::fmt;
-use types::{ApiError, MonotonicTime, Offset, ProducerId};
+use types::{MonotonicTime, Offset, ProducerId};
 
 /// Maximum bytes of records per batch. Further records go into the next batch, unless they must be written atomically.
 const BATCH_BYTES_MAX: usize = 512 * 1024;
-
-/// A response that is ready to be sent.
-#[derive(Debug)]
-pub struct ReadyResponse<R> {
-    /// The ID of the request that this response answers.
-    pub request_id: PendingRequestId,
-    /// The response.
-    pub reply: Result<R, ApiError>,
-}
 
 /// The kind of records in a batch of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,15 +16,8 @@ mod producer_history;
 
 use crate::timeline::Timeline;
 use producer_history::{Fragment, ProducerHistory, Unit};
-use protocol::messages::sync_mirror_replicas_response::TransactionFragment;
 
-/// One partition's high watermark in each round, and all its fragments that overlap that range.
-#[derive(Clone, Copy)]
-pub(crate) struct PartitionHistory<'a> {
-    /// One offset for each round of the timeline, in ascending order.
-    pub(crate) ends: &'a [i64],
-    pub(crate) fragments: &'a [TransactionFragment],
-}
+pub(crate) use producer_history::PartitionHistory;
 
 /// The cut of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,17 +9,18 @@ mod groups;
 mod links;
 mod progress;
 mod recovery_points;
+mod source_activity;
 
 use crate::offsets::PartitionName;
 use crate::sample::SourceSample;
 use crate::stored::{StoredMirror, StoredPartition};
 use crate::transaction_links::ProducerTopics;
-use cutover::SourceActivity;
 use metadata::{Mirror, TopicImage};
 use protocol::messages::sync_mirror_replicas_request::{MirrorCutover, MirrorReplicaDirective};
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
 use protocol::mirror::{CutoverKind, MirrorState, is_exempt_from_rollback};
 use recovery_points::{NoCut, PendingSample};
+use source_activity::SourceActivity;
 use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
 

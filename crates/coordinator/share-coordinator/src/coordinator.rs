@@ -7,18 +7,20 @@
 //! offset back.
 
 mod merge;
+mod partition_state;
 mod record;
 mod truncation;
 
+pub use partition_state::ShareStateSummary;
 pub use record::Record;
 pub use truncation::{LeaderEpochStarts, ShareRewind};
 
-use crate::delivery_state::{ACKNOWLEDGED, ARCHIVED};
 use crate::{SharePartitionKey, StateBatch};
 use coordinator_core::{
     CurrentTime, Effects, PendingRequestId, RecordOrigin, StateMachine, TransactionOutcome,
 };
 use metadata::MetadataImage;
+use partition_state::SharePartitionState;
 use protocol::custom_tagged_fields::CONFIRMED_LEADER_EPOCH_TAG;
 use protocol::messages::share_snapshot_value::ShareSnapshotValue;
 use protocol::messages::share_update_value::ShareUpdateValue;
@@ -76,20 +78,6 @@ pub struct StateUpdate {
     pub batches: Vec<StateBatch>,
 }
 
-/// A share-partition's progress, without per-record state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ShareStateSummary {
-    /// The state epoch.
-    pub state_epoch: i32,
-    /// The epoch of the leader that last read or wrote the state.
-    pub leader_epoch: i32,
-    /// The first offset that is neither acknowledged nor archived, or [`UNINITIALIZED_START_OFFSET`] if there is no
-    /// start offset yet.
-    pub start: i64,
-    /// The number of acknowledged or archived records after the start offset, or -1 if there is no start offset.
-    pub complete_count: i32,
-}
-
 /// A response from the share coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
@@ -106,40 +94,6 @@ pub enum Reply {
     },
     /// The ReadShareGroupStateSummary response.
     Summary(ShareStateSummary),
-}
-
-/// The state of one share-partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct SharePartitionState {
-    snapshot_epoch: i32,
-    summary: ShareStateSummary,
-    /// The highest leader epoch seen. It is kept when the share-partition's state is reset.
-    highest_leader_epoch: i32,
-    /// Whether the summary's leader epoch is that of the leader that last read the state. After a reset it is only a
-    /// placeholder, which says nothing about the log that the offsets refer to.
-    is_leader_epoch_confirmed: bool,
-    batches: Vec<StateBatch>,
-    /// Updates since the last snapshot.
-    updates: u32,
-}
-
-impl SharePartitionState {
-    /// Returns the summary with its start offset moved past the finished records that follow it.
-    fn progress(&self) -> ShareStateSummary {
-        let mut summary = self.summary;
-
-        for batch in &self.batches {
-            let is_finished = [ACKNOWLEDGED, ARCHIVED].contains(&batch.state);
-            if batch.first_offset != summary.start || !is_finished {
-                break;
-            }
-
-            let count = i32::try_from(batch.last_offset + 1 - summary.start).unwrap_or(i32::MAX);
-            summary.start = batch.last_offset + 1;
-            summary.complete_count = summary.complete_count.saturating_sub(count).max(0);
-        }
-        summary
-    }
 }
 
 /// All share-partition state in one partition of `__share_group_state`.

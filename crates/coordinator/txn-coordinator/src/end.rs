@@ -4,7 +4,7 @@
 //! mistaken for one from the next. Older clients keep their epoch unless the coordinator ends the transaction itself.
 
 use crate::entry::{Partitions, State, TransactionMetadata};
-use crate::waiting_requests::{EndTxnParams, Request};
+use crate::requests::{EndTxnParams, Request};
 use crate::{TransactionShardState, TransactionalId, TxnReply};
 use coordinator_core::{
     CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, TransactionOutcome,

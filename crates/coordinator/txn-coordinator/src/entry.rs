@@ -1,7 +1,7 @@
 //! The state of one transactional ID: its producer and its current transaction.
 
-use crate::waiting_requests::WaitingTxnRequest;
-use crate::{TransactionalId, TxnMarkerWrite};
+use crate::record::TransactionalId;
+use crate::requests::WaitingTxnRequest;
 use coordinator_core::{ProducerIdAndEpoch, TransactionOutcome};
 use protocol::messages::transaction_log_value::{PartitionsSchema, TransactionLogValue};
 use std::borrow::Cow;
@@ -80,6 +80,22 @@ impl State {
 
 /// Partitions by topic.
 pub type Partitions = BTreeMap<Box<str>, BTreeSet<i32>>;
+
+/// Transaction markers to write. The result for each partition must be reported to
+/// [`TransactionShardState::on_markers_written`](crate::TransactionShardState::on_markers_written).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TxnMarkerWrite {
+    /// The transactional id.
+    pub id: TransactionalId,
+    /// Producer id and epoch that the markers carry.
+    pub transaction: ProducerIdAndEpoch,
+    /// Whether the transaction commits or aborts.
+    pub outcome: TransactionOutcome,
+    /// The `transaction.version` level that this transaction uses.
+    pub version: i16,
+    /// Topics and partitions.
+    pub partitions: Partitions,
+}
 
 /// The metadata of one transactional ID.
 #[derive(Clone, Debug)]

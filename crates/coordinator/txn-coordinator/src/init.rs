@@ -2,7 +2,7 @@
 //! KIP-360).
 
 use crate::entry::{State, TransactionMetadata, is_epoch_exhausted};
-use crate::waiting_requests::{InitProducerIdParams, Request};
+use crate::requests::{InitProducerIdParams, Request};
 use crate::{TransactionShardState, TransactionalId, TxnReply};
 use coordinator_core::{CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch};
 use types::{ApiError, ErrorCode, ProducerEpoch, Timestamp};

@@ -28,14 +28,13 @@ mod init;
 mod list;
 mod partitions;
 mod record;
+mod requests;
 mod waiting_requests;
 
-pub use entry::{Partitions, State, TransactionMetadata};
+pub use entry::{Partitions, State, TransactionMetadata, TxnMarkerWrite};
 pub use list::ListTransactionsFilter;
-pub use record::Record;
-pub use waiting_requests::AddPartitionsParams;
-pub use waiting_requests::EndTxnParams;
-pub use waiting_requests::InitProducerIdParams;
+pub use record::{Record, TransactionalId};
+pub use requests::{AddPartitionsParams, EndTxnParams, InitProducerIdParams};
 
 use coordinator_core::{
     CurrentTime, Effects, ProducerIdAndEpoch, RecordOrigin, StateMachine, TransactionOutcome,
@@ -43,9 +42,6 @@ use coordinator_core::{
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{ErrorCode, ProducerId};
-
-/// A `transactional.id`, which identifies a producer across process restarts.
-pub type TransactionalId = Arc<str>;
 
 /// The settings of a coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,22 +89,6 @@ pub enum Timer {
     Id(TransactionalId),
     /// The periodic check for expired transactional IDs.
     Expiry,
-}
-
-/// Transaction markers to write. The result for each partition must be reported to
-/// [`TransactionShardState::on_markers_written`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TxnMarkerWrite {
-    /// The transactional id.
-    pub id: TransactionalId,
-    /// Producer id and epoch that the markers carry.
-    pub transaction: ProducerIdAndEpoch,
-    /// Whether the transaction commits or aborts.
-    pub outcome: TransactionOutcome,
-    /// The `transaction.version` level that this transaction uses.
-    pub version: i16,
-    /// Topics and partitions.
-    pub partitions: Partitions,
 }
 
 /// Counts of transaction outcomes since the last call to `take_counters`.

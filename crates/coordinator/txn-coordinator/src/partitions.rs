@@ -1,7 +1,7 @@
 //! Handles AddPartitionsToTxn and AddOffsetsToTxn, which add partitions to a transaction.
 
 use crate::entry::{State, TransactionMetadata};
-use crate::waiting_requests::{AddPartitionsParams, Request};
+use crate::requests::{AddPartitionsParams, Request};
 use crate::{TransactionShardState, TransactionalId, TxnReply};
 use coordinator_core::{CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch};
 use types::{ApiError, ErrorCode};

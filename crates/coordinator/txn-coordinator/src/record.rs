@@ -2,14 +2,17 @@
 //!
 //! Keys and values start with an int16 version. A null value is a tombstone.
 
-use crate::TransactionalId;
 use protocol::messages::transaction_log_key::TransactionLogKey;
 use protocol::messages::transaction_log_value::TransactionLogValue;
 use protocol::wire::{Decode, DecodeError, Encode, Reader, Writer};
 use std::borrow::Cow;
+use std::sync::Arc;
 
 /// The only key version.
 const KEY_VERSION: i16 = 0;
+
+/// A `transactional.id`, which identifies a producer across process restarts.
+pub type TransactionalId = Arc<str>;
 
 /// The persisted state of a transactional ID.
 #[derive(Clone, Debug, PartialEq)]

@@ -2,33 +2,16 @@
 //! and clients retry after 20 to 100 ms. Thalweg instead makes them wait until the markers are written, which takes a
 //! few milliseconds.
 
+use crate::requests::{Request, WaitingTxnRequest};
 use crate::{Timer, TransactionShardState, TransactionalId, TxnReply};
-use coordinator_core::{
-    CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, TransactionOutcome,
-};
-use types::{ApiError, ErrorCode, MonotonicTime, ProducerId};
+use coordinator_core::{CurrentTime, Effects, PendingRequestId};
+use types::{ApiError, ErrorCode};
 
 /// Maximum time in ms that a request waits for transaction markers to be written. The limit is needed because markers
 /// cannot be written while a partition has no leader.
 const WAIT_MS_MAX: i64 = 1_000;
 /// Maximum number of waiting requests per transactional ID. Further requests are rejected immediately.
 const MAX_WAITING_REQUESTS: usize = 32;
-
-/// A request that is waiting for the previous transaction's markers to be written.
-#[derive(Clone, Debug)]
-pub(crate) struct WaitingTxnRequest {
-    pub(crate) request_id: PendingRequestId,
-    pub(crate) deadline: MonotonicTime,
-    request: Request,
-}
-
-/// The types of request that can wait for the previous transaction's markers to be written.
-#[derive(Clone, Debug)]
-pub(crate) enum Request {
-    Init(InitProducerIdParams),
-    Add(AddPartitionsParams),
-    End(EndTxnParams),
-}
 
 impl TransactionShardState {
     /// Parks a request until the transaction of `id` completes.
@@ -102,47 +85,4 @@ fn concurrent_txn_error() -> Result<TxnReply, ApiError> {
         ErrorCode::ConcurrentTransactions,
         "the previous transaction has not completed in all of its partitions yet",
     ))
-}
-
-/// A request to add partitions to a transaction, or to verify them.
-#[derive(Clone, Debug)]
-pub struct AddPartitionsParams {
-    /// The transactional ID.
-    pub id: TransactionalId,
-    /// The producer ID and epoch.
-    pub producer: ProducerIdAndEpoch,
-    /// Topics and partitions.
-    pub partitions: Vec<(Box<str>, i32)>,
-    /// Whether to only verify that the client has already added the partitions to its transaction.
-    pub verify_only: bool,
-    /// The `transaction.version` that the client uses.
-    pub client_version: i16,
-}
-
-/// An InitProducerId request for a transactional ID.
-#[derive(Clone, Debug)]
-pub struct InitProducerIdParams {
-    /// The transactional ID.
-    pub id: TransactionalId,
-    /// The transaction timeout in ms.
-    pub timeout_ms: i32,
-    /// The client's current producer ID and epoch, if it is recovering from an error.
-    pub current_producer: Option<ProducerIdAndEpoch>,
-    /// An unused producer ID, supplied after [`TxnReply::NeedsProducerId`].
-    pub new_producer_id: Option<ProducerId>,
-}
-
-/// An EndTxn request.
-#[derive(Clone, Debug)]
-pub struct EndTxnParams {
-    /// The transactional ID.
-    pub id: TransactionalId,
-    /// The producer ID and epoch.
-    pub producer: ProducerIdAndEpoch,
-    /// Whether to commit or abort.
-    pub outcome: TransactionOutcome,
-    /// The `transaction.version` that the client uses.
-    pub client_version: i16,
-    /// An unused producer ID, supplied after [`TxnReply::NeedsProducerId`].
-    pub new_producer_id: Option<ProducerId>,
 }

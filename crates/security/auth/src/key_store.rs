@@ -4,13 +4,14 @@
 //! files named `.jks`.
 
 mod elliptic_curve;
+mod entries;
 mod jks;
 mod pem;
 mod pkcs12;
 
-use crate::distinguished_name::is_issuer_of;
+pub use entries::{KeyEntry, KeyStore};
+
 use crate::secret::Secret;
-use std::fmt;
 use types::ConfigError;
 
 /// The configured store type.
@@ -34,32 +35,6 @@ impl StoreKind {
             _ => Err(format!("unknown store type {name}: expected PEM, PKCS12 or JKS").into()),
         }
     }
-}
-
-/// A private key with its certificates.
-#[derive(Clone, PartialEq, Eq)]
-pub struct KeyEntry {
-    /// The private key in PKCS #8, or in another encoding that PEM files allow.
-    pub key: Vec<u8>,
-    /// The certificate chain, starting with the key's own certificate.
-    pub chain: Vec<Vec<u8>>,
-}
-
-impl fmt::Debug for KeyEntry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KeyEntry")
-            .field("certificates", &self.chain.len())
-            .finish_non_exhaustive()
-    }
-}
-
-/// The content of a store.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeyStore {
-    /// The key entries, in file order.
-    pub keys: Vec<KeyEntry>,
-    /// Certificates without a key.
-    pub certificates: Vec<Vec<u8>>,
 }
 
 impl KeyStore {
@@ -116,21 +91,6 @@ impl KeyStore {
         };
         Err(reason.into())
     }
-}
-
-/// Builds the certificate chain from `leaf`, using the issuers found in `others`.
-fn build_chain(leaf: Vec<u8>, others: &[Vec<u8>]) -> Vec<Vec<u8>> {
-    let mut chain = vec![leaf];
-    while let Some(issuer) = find_issuer(&chain[chain.len() - 1], others)
-        && !chain.contains(issuer)
-    {
-        chain.push(issuer.clone());
-    }
-    chain
-}
-
-fn find_issuer<'o>(certificate: &[u8], others: &'o [Vec<u8>]) -> Option<&'o Vec<u8>> {
-    others.iter().find(|other| is_issuer_of(other, certificate))
 }
 
 #[cfg(test)]

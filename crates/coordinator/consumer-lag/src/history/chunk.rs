@@ -5,13 +5,14 @@
 //! the time series of either the topic total or one partition. Record lag is stored before time lag. Consecutive equal
 //! samples, such as those of fully consumed partitions, take almost no space.
 
-use super::{LagHistoryRecord, MINUTE_MS};
 use crate::level;
 use crate::trend::LagMeasurement;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::Timestamp;
 
+/// Milliseconds per minute.
+pub const MINUTE_MS: i64 = 60_000;
 /// Format version, the first byte of a value. Chunks with another version are skipped.
 const FORMAT_VERSION: u8 = 0;
 /// Maximum number of samples that an encoded chunk may declare. The limit exists because chunks read from the log are
@@ -19,6 +20,15 @@ const FORMAT_VERSION: u8 = 0;
 const MAX_SAMPLES_PER_CHUNK: usize = 1 << 20;
 /// The unit in which time lag is stored, in milliseconds. It is coarse enough that a sample fits in two bytes.
 const TIME_LAG_UNIT_MS: u64 = 100;
+
+/// A record of the lag history topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LagHistoryRecord {
+    /// The record key, which identifies the group and the slot (the chunk's position in the group's circular history).
+    pub key: Vec<u8>,
+    /// The encoded chunk, or `None` (a tombstone) if the group was deleted.
+    pub value: Option<Vec<u8>>,
+}
 
 /// The resolution and period of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

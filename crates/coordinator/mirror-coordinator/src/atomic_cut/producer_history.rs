@@ -3,10 +3,17 @@
 //! A round is a *boundary* for a producer if each of its committed transactions has either all or none of its markers
 //! below that round. Two fragments are in different units if a boundary or a producer epoch separates them.
 
-use super::PartitionHistory;
 use crate::timeline::{OngoingTransaction, Timeline};
 use protocol::messages::sync_mirror_replicas_response::TransactionFragment;
 use std::collections::BTreeMap;
+
+/// One partition's high watermark in each round, and all its fragments that overlap that range.
+#[derive(Clone, Copy)]
+pub(crate) struct PartitionHistory<'a> {
+    /// One offset for each round of the timeline, in ascending order.
+    pub(crate) ends: &'a [i64],
+    pub(crate) fragments: &'a [TransactionFragment],
+}
 
 /// A fragment, and the first round that shows each of its parts. That is the number of rounds if none does.
 #[derive(Clone, Copy)]

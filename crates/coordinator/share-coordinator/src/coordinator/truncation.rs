@@ -5,7 +5,7 @@
 //! leader epoch history when it reads the state, and the coordinator drops the state from the offset at which the next
 //! epoch starts. After a clean election there is no such state, because groups consume only committed records.
 
-use super::{SharePartitionState, ShareStateSummary};
+use super::partition_state::{SharePartitionState, ShareStateSummary};
 use crate::StateBatch;
 use crate::delivery_state::{ACKNOWLEDGED, ARCHIVED};
 use types::{LeaderEpoch, Offset};

@@ -1,6 +1,6 @@
 //! JKS, the default key store of Java 8 and older. No maintained crate reads it.
 
-use super::{KeyEntry, KeyStore};
+use super::entries::{KeyEntry, KeyStore};
 use crate::encrypted_key;
 use crate::secret::Secret;
 use types::ConfigError;

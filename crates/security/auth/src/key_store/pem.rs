@@ -1,6 +1,6 @@
 //! PEM stores (RFC 7468): a key with its certificate chain, or certificates only.
 
-use super::{KeyEntry, KeyStore};
+use super::entries::{KeyEntry, KeyStore};
 use crate::encrypted_key;
 use crate::secret::Secret;
 use base64::Engine;

@@ -1,6 +1,7 @@
 //! PKCS #12 stores (RFC 7292), as keytool and openssl write them.
 
-use super::{KeyEntry, KeyStore, build_chain};
+use super::entries::{KeyEntry, KeyStore};
+use crate::distinguished_name::is_issuer_of;
 use crate::encrypted_key::WRONG_PASSWORD_MESSAGE;
 use crate::secret::Secret;
 use p12_keystore::Pkcs12Archive;
@@ -109,4 +110,19 @@ fn read_archive(
     }
 
     Ok(archive)
+}
+
+/// Builds the certificate chain from `leaf`, using the issuers found in `others`.
+fn build_chain(leaf: Vec<u8>, others: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    let mut chain = vec![leaf];
+    while let Some(issuer) = find_issuer(&chain[chain.len() - 1], others)
+        && !chain.contains(issuer)
+    {
+        chain.push(issuer.clone());
+    }
+    chain
+}
+
+fn find_issuer<'o>(certificate: &[u8], others: &'o [Vec<u8>]) -> Option<&'o Vec<u8>> {
+    others.iter().find(|other| is_issuer_of(other, certificate))
 }
