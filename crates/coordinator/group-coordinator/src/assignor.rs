@@ -102,14 +102,12 @@ impl AssignorKind {
     ///
     /// Returns an [`AssignError`] if a member subscribes to a topic with an unknown partition count.
     pub fn assign(self, group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignError> {
-        if let Some(id) = group
-            .members
-            .values()
-            .flat_map(|member| member.topics)
-            .find(|id| !group.partition_counts.contains_key(*id))
-        {
-            return Err(AssignError::UnknownTopic(*id));
+        for topic in group.members.values().flat_map(|member| member.topics) {
+            if !group.partition_counts.contains_key(topic) {
+                return Err(AssignError::UnknownTopic(*topic));
+            }
         }
+
         Ok(match self {
             Self::Range => range::assign(group),
             Self::Uniform if group.is_homogeneous => uniform::assign(group),

@@ -10,7 +10,7 @@ use protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
 use std::borrow::Cow;
-use types::{ErrorCode, Uuid};
+use types::{ApiError, ErrorCode, Uuid};
 
 impl GroupShardState {
     /// Handles one group of an OffsetFetch request. A null topic list means all topics.
@@ -26,20 +26,11 @@ impl GroupShardState {
         effects: &mut Effects<GroupShardState>,
     ) {
         let group = &*request.group_id;
-        let checked = match self.groups.get(group) {
-            Some(Group::Consumer(known, _)) => {
-                known.check_fetch(group, request.member_id.as_deref(), request.member_epoch)
-            }
-            Some(Group::Streams(known, _)) => {
-                known.check_fetch(group, request.member_id.as_deref(), request.member_epoch)
-            }
-            Some(Group::Share(..)) => Err(not_consumer_group_error(group)),
-            Some(Group::Classic(_)) | None => Ok(()),
-        };
-        if let Err(error) = checked {
+        if let Err(error) = self.check_fetch(request) {
             effects.reply(cx.request_id, Err(error));
             return;
         }
+
         let topics = match &request.topics {
             Some(topics) => topics
                 .iter()
@@ -47,6 +38,7 @@ impl GroupShardState {
                 .collect(),
             None => self.fetch_all_offsets(group, require_stable),
         };
+
         let mut response = OffsetFetchResponseGroup {
             group_id: Cow::Owned(group.to_owned()),
             topics,
@@ -59,43 +51,67 @@ impl GroupShardState {
         effects.reply(cx.request_id, Ok(Reply::OffsetFetch(response)));
     }
 
+    /// Checks that the sender may fetch the group's offsets.
+    fn check_fetch(&self, request: &OffsetFetchRequestGroup<'_>) -> Result<(), ApiError> {
+        let group_id = &*request.group_id;
+        let member_id = request.member_id.as_deref();
+
+        match self.groups.get(group_id) {
+            Some(Group::Consumer(group, _)) => {
+                group.check_fetch(group_id, member_id, request.member_epoch)
+            }
+            Some(Group::Streams(group, _)) => {
+                group.check_fetch(group_id, member_id, request.member_epoch)
+            }
+            Some(Group::Share(..)) => Err(not_consumer_group_error(group_id)),
+            Some(Group::Classic(_)) | None => Ok(()),
+        }
+    }
+
     fn mark_mirrored_offsets(&self, response: &mut OffsetFetchResponseGroup<'_>) {
         response.unknown_tags.push(MIRRORED_OFFSET_TAG, Vec::new());
 
         for topic in &mut response.topics {
             for partition in &mut topic.partitions {
                 let index = partition.partition_index;
-                let known = self.offsets.get(&response.group_id, &topic.name, index);
+                let committed = self.offsets.get(&response.group_id, &topic.name, index);
 
-                if known.is_some_and(|known| known.is_mirrored) {
+                if committed.is_some_and(|committed| committed.is_mirrored) {
                     partition.unknown_tags.push(MIRRORED_OFFSET_TAG, Vec::new());
                 }
             }
         }
     }
 
+    /// Returns the group's committed offsets for the requested partitions of one topic.
     fn fetch_topic(
         &self,
         group: &str,
         topic: &OffsetFetchRequestTopics<'_>,
         require_stable: bool,
     ) -> OffsetFetchResponseTopics<'static> {
-        let partitions = topic.partition_indexes.iter().map(|partition| {
-            let is_its = |known: &&CommittedOffset| {
-                known.topic_id == topic.topic_id
-                    || known.topic_id == Uuid::ZERO
-                    || topic.topic_id == Uuid::ZERO
-            };
-            let known = self
+        // Older request versions identify a topic by its name alone.
+        let accepts_any_topic_id = topic.topic_id == Uuid::ZERO;
+
+        let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
+        for &partition in &topic.partition_indexes {
+            let committed = self
                 .offsets
-                .get(group, &topic.name, *partition)
-                .filter(is_its);
-            self.fetch_partition_offset(group, &topic.name, *partition, known, require_stable)
-        });
+                .get(group, &topic.name, partition)
+                .filter(|committed| accepts_any_topic_id || committed.applies_to(topic.topic_id));
+            partitions.push(self.fetch_partition_offset(
+                group,
+                &topic.name,
+                partition,
+                committed,
+                require_stable,
+            ));
+        }
+
         OffsetFetchResponseTopics {
             name: Cow::Owned(topic.name.to_string()),
             topic_id: topic.topic_id,
-            partitions: partitions.collect(),
+            partitions,
             ..OffsetFetchResponseTopics::default()
         }
     }
@@ -110,53 +126,51 @@ impl GroupShardState {
     ) -> Vec<OffsetFetchResponseTopics<'static>> {
         let mut topics: Vec<OffsetFetchResponseTopics<'static>> = Vec::new();
         for (topic, partition) in self.offsets.group_partitions(group) {
-            let known = self.offsets.get(group, topic, partition);
-            if known.is_none() && !require_stable {
+            let committed = self.offsets.get(group, topic, partition);
+            if committed.is_none() && !require_stable {
                 continue;
             }
+
             let fetched =
-                self.fetch_partition_offset(group, topic, partition, known, require_stable);
-            match topics.last_mut().filter(|last| last.name == *topic) {
-                Some(last) => last.partitions.push(fetched),
-                None => topics.push(OffsetFetchResponseTopics {
+                self.fetch_partition_offset(group, topic, partition, committed, require_stable);
+            match topics.last_mut() {
+                Some(last) if last.name == *topic => last.partitions.push(fetched),
+                _ => topics.push(OffsetFetchResponseTopics {
                     name: Cow::Owned(topic.to_owned()),
                     partitions: vec![fetched],
                     ..OffsetFetchResponseTopics::default()
                 }),
             }
         }
+
         topics
     }
 
+    /// Builds the response for one partition. With `require_stable`, an open transaction hides the committed offset.
     fn fetch_partition_offset(
         &self,
         group: &str,
         topic: &str,
         partition: i32,
-        known: Option<&CommittedOffset>,
+        committed: Option<&CommittedOffset>,
         require_stable: bool,
     ) -> OffsetFetchResponsePartitions<'static> {
-        let none = OffsetFetchResponsePartitions {
+        let mut response = OffsetFetchResponsePartitions {
             partition_index: partition,
             committed_offset: -1,
             committed_leader_epoch: -1,
             metadata: Some(Cow::Borrowed("")),
             ..OffsetFetchResponsePartitions::default()
         };
+
         if require_stable && self.offsets.is_unstable(group, topic, partition) {
-            return OffsetFetchResponsePartitions {
-                error_code: ErrorCode::UnstableOffsetCommit.code(),
-                ..none
-            };
+            response.error_code = ErrorCode::UnstableOffsetCommit.code();
+        } else if let Some(committed) = committed {
+            response.committed_offset = committed.offset;
+            response.committed_leader_epoch = committed.leader_epoch;
+            response.metadata = Some(Cow::Owned(committed.metadata.to_string()));
         }
-        match known {
-            Some(known) => OffsetFetchResponsePartitions {
-                committed_offset: known.offset,
-                committed_leader_epoch: known.leader_epoch,
-                metadata: Some(Cow::Owned(known.metadata.to_string())),
-                ..none
-            },
-            None => none,
-        }
+
+        response
     }
 }

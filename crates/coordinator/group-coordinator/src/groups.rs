@@ -70,6 +70,36 @@ impl Group {
             Group::Share(group, _) => group.members().len(),
         }
     }
+
+    /// Returns Kafka's name for the group type, such as `classic`.
+    pub(crate) fn type_name(&self) -> &'static str {
+        match self {
+            Group::Classic(_) => "classic",
+            Group::Consumer(..) => "consumer",
+            Group::Streams(..) => streams::GROUP_TYPE,
+            Group::Share(..) => share::GROUP_TYPE,
+        }
+    }
+
+    /// Returns Kafka's name for the group's state, such as `Stable`.
+    pub(crate) fn state_name(&self) -> &'static str {
+        match self {
+            Group::Classic(group) => group.state().name(),
+            Group::Consumer(group, _) => group.state().name(),
+            Group::Streams(group, _) => group.state().name(),
+            Group::Share(group, _) => group.state().name(),
+        }
+    }
+
+    /// Returns the protocol type, which is empty for a group that only holds offsets.
+    pub(crate) fn protocol_type(&self) -> &str {
+        match self {
+            Group::Classic(group) => group.protocol_type().unwrap_or_default(),
+            Group::Consumer(..) => classic::CONSUMER_PROTOCOL_TYPE,
+            Group::Streams(..) => streams::GROUP_TYPE,
+            Group::Share(..) => share::GROUP_TYPE,
+        }
+    }
 }
 
 /// A response from the group coordinator.
@@ -202,20 +232,20 @@ impl GroupShardState {
     /// streams group, in that order.
     #[must_use]
     pub fn assignment_intervals_ms(&self, group: &str) -> [i32; 3] {
-        let consumer = self
+        let consumer_override_ms = self
             .config_overrides
             .for_group(group)
             .assignment_interval_ms;
-        [
-            self.settings
-                .consumer
-                .assignment_interval
-                .effective_value(consumer),
-            self.share_configs.for_group(group).assignment_interval_ms,
-            self.streams_configs
-                .group_config(group)
-                .assignment_interval_ms,
-        ]
+        let consumer_bounds = self.settings.consumer.assignment_interval;
+
+        let consumer_ms = consumer_bounds.effective_value(consumer_override_ms);
+        let share_ms = self.share_configs.for_group(group).assignment_interval_ms;
+        let streams_ms = self
+            .streams_configs
+            .group_config(group)
+            .assignment_interval_ms;
+
+        [consumer_ms, share_ms, streams_ms]
     }
 
     /// Applies a metadata update: deletes the offsets of deleted topics, and marks groups that use a changed topic for
@@ -227,73 +257,96 @@ impl GroupShardState {
         topics: &[Uuid],
         effects: &mut Effects<GroupShardState>,
     ) {
-        let name =
-            |image: &MetadataImage, id: &Uuid| Some(Arc::clone(image.topics().by_id(*id)?.name()));
-        let changed = topics
-            .iter()
-            .flat_map(|id| name(&self.image, id).into_iter().chain(name(&image, id)));
-        let changed: BTreeSet<String> = changed.map(|name| name.to_string()).collect();
-        let deleted: Vec<(Uuid, Arc<str>)> = topics
-            .iter()
-            .filter(|id| image.topics().by_id(**id).is_none())
-            .filter_map(|id| Some((*id, name(&self.image, id)?)))
-            .collect();
+        let mut changes = MetadataChanges {
+            topics: BTreeSet::new(),
+            racks_changed: !broker_racks(&self.image).eq(broker_racks(&image)),
+            streams_configs_changed: false,
+        };
+        let mut deleted_topics = Vec::new();
+        for topic_id in topics {
+            let old_topic = self.image.topics().by_id(*topic_id);
+            let new_topic = image.topics().by_id(*topic_id);
+            for topic in [old_topic, new_topic].into_iter().flatten() {
+                changes.topics.insert(topic.name().to_string());
+            }
 
-        let created = topics
-            .iter()
-            .filter(|id| self.image.topics().by_id(**id).is_none());
-        for topic in created.filter_map(|id| image.topics().by_id(*id)) {
-            self.last_new_topic_offset = image.provenance().offset.0;
-            self.delete_offsets_of_predecessors(topic, effects);
+            match (old_topic, new_topic) {
+                (Some(deleted), None) => {
+                    deleted_topics.push((*topic_id, Arc::clone(deleted.name())))
+                }
+                (None, Some(created)) => {
+                    self.last_new_topic_offset = image.provenance().offset.0;
+                    self.delete_offsets_of_predecessors(created, effects);
+                }
+                (Some(_), Some(_)) | (None, None) => {}
+            }
         }
 
-        self.config_overrides = GroupConfigOverrides::from_image(&image, self.settings.node_id);
         let streams_configs = streams::StreamsGroupConfigs::from_metadata(&image, &self.settings);
-        let has_other_configs = streams_configs != self.streams_configs;
+        changes.streams_configs_changed = streams_configs != self.streams_configs;
+
         self.streams_configs = streams_configs;
+        self.config_overrides = GroupConfigOverrides::from_image(&image, self.settings.node_id);
         self.share_configs = share::ShareGroupConfigs::from_image(&image, &self.settings);
-        let has_other_racks = !broker_racks(&self.image).eq(broker_racks(&image));
         self.image = image;
-        if !deleted.is_empty() {
-            let ids: Vec<Uuid> = deleted.iter().map(|(id, _)| *id).collect();
-            self.remove_share_topics(&ids, effects);
+
+        self.remove_deleted_topics(&deleted_topics, effects);
+        self.invalidate_cached_metadata(&changes);
+    }
+
+    /// Removes the share state and the committed offsets of deleted topics, given by ID and name.
+    fn remove_deleted_topics(
+        &mut self,
+        topics: &[(Uuid, Arc<str>)],
+        effects: &mut Effects<GroupShardState>,
+    ) {
+        if topics.is_empty() {
+            return;
         }
-        for (id, name) in deleted {
-            for record in self.offsets.topic_tombstones(id, &name) {
+
+        let topic_ids: Vec<Uuid> = topics.iter().map(|(id, _)| *id).collect();
+        self.remove_share_topics(&topic_ids, effects);
+
+        for (id, name) in topics {
+            for record in self.offsets.topic_tombstones(*id, name) {
                 effects.append(record);
                 effects.allow_batch_split();
             }
         }
-        if changed.is_empty() && !has_other_configs && !has_other_racks {
+    }
+
+    /// Discards the topic hashes and resolved topologies that `changes` may have made stale.
+    fn invalidate_cached_metadata(&mut self, changes: &MetadataChanges) {
+        let affects_all_topologies = changes.streams_configs_changed || changes.racks_changed;
+        if changes.topics.is_empty() && !affects_all_topologies {
             return;
         }
-        if has_other_racks {
+
+        if changes.racks_changed {
             self.topic_hashes = TopicHashCache::default();
         }
-        changed
-            .iter()
-            .for_each(|name| self.topic_hashes.invalidate(name));
+        for name in &changes.topics {
+            self.topic_hashes.invalidate(name);
+        }
+
         for group in self.groups.values_mut() {
             match group {
-                Group::Consumer(group, sessions)
-                    if has_other_racks || group.is_subscribed_to_any(&changed) =>
-                {
-                    sessions.invalidate_metadata_hash();
+                Group::Consumer(group, runtime) => {
+                    if changes.racks_changed || group.is_subscribed_to_any(&changes.topics) {
+                        runtime.invalidate_metadata_hash();
+                    }
                 }
-                Group::Streams(group, live)
-                    if has_other_configs
-                        || has_other_racks
-                        || group.topology_depends_on_any(&changed) =>
-                {
-                    live.invalidate_topology();
+                Group::Streams(group, runtime) => {
+                    if affects_all_topologies || group.topology_depends_on_any(&changes.topics) {
+                        runtime.invalidate_topology();
+                    }
                 }
-                Group::Share(group, live)
-                    if has_other_racks || group.is_subscribed_to_any(&changed) =>
-                {
-                    live.invalidate_metadata_hash();
+                Group::Share(group, runtime) => {
+                    if changes.racks_changed || group.is_subscribed_to_any(&changes.topics) {
+                        runtime.invalidate_metadata_hash();
+                    }
                 }
-                Group::Classic(_) | Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {
-                }
+                Group::Classic(_) => {}
             }
         }
     }
@@ -335,21 +388,20 @@ impl GroupShardState {
         now: CurrentTime,
         effects: &'a mut Effects<GroupShardState>,
     ) -> Option<(&'a mut ClassicGroup, OperationContext<'a>)> {
-        match get_id_and_group_mut(&mut self.groups, id)? {
-            (id, Group::Classic(group)) => {
-                let step = OperationContext {
-                    id,
-                    now,
-                    settings: &self.settings,
-                    rng: &mut self.rng,
-                    history: &mut self.rebalance_history,
-                    counters: &mut self.counters,
-                    effects,
-                };
-                Some((group, step))
-            }
-            (_, Group::Consumer(..) | Group::Streams(..) | Group::Share(..)) => None,
-        }
+        let (id, Group::Classic(group)) = get_id_and_group_mut(&mut self.groups, id)? else {
+            return None;
+        };
+
+        let operation = OperationContext {
+            id,
+            now,
+            settings: &self.settings,
+            rng: &mut self.rng,
+            history: &mut self.rebalance_history,
+            counters: &mut self.counters,
+            effects,
+        };
+        Some((group, operation))
     }
 
     /// Returns a consumer group and the context for operating on it.
@@ -363,11 +415,12 @@ impl GroupShardState {
         &'a mut ConsumerRuntimeState,
         consumer::OperationContext<'a>,
     )> {
-        let (id, Group::Consumer(group, sessions)) = get_id_and_group_mut(&mut self.groups, id)?
+        let (id, Group::Consumer(group, runtime)) = get_id_and_group_mut(&mut self.groups, id)?
         else {
             return None;
         };
-        let step = consumer::OperationContext {
+
+        let operation = consumer::OperationContext {
             config: consumer::ConsumerGroupConfig {
                 settings: &self.settings,
                 overrides: self.config_overrides.for_group(&id),
@@ -381,7 +434,7 @@ impl GroupShardState {
             event_counters: &mut self.counters,
             effects,
         };
-        Some((group, sessions, step))
+        Some((group, runtime, operation))
     }
 
     /// Returns a streams group and the context for operating on it.
@@ -395,10 +448,12 @@ impl GroupShardState {
         &'a mut StreamsRuntimeState,
         streams::OperationContext<'a>,
     )> {
-        let (id, Group::Streams(group, live)) = get_id_and_group_mut(&mut self.groups, id)? else {
+        let (id, Group::Streams(group, runtime)) = get_id_and_group_mut(&mut self.groups, id)?
+        else {
             return None;
         };
-        let step = streams::OperationContext {
+
+        let operation = streams::OperationContext {
             config: self.streams_configs.group_config(&id),
             id,
             now,
@@ -408,7 +463,7 @@ impl GroupShardState {
             event_counters: &mut self.counters,
             effects,
         };
-        Some((group, live, step))
+        Some((group, runtime, operation))
     }
 
     /// Returns a share group and the context for operating on it.
@@ -422,10 +477,11 @@ impl GroupShardState {
         &'a mut share::ShareRuntimeState,
         share::OperationContext<'a>,
     )> {
-        let (id, Group::Share(group, live)) = get_id_and_group_mut(&mut self.groups, id)? else {
+        let (id, Group::Share(group, runtime)) = get_id_and_group_mut(&mut self.groups, id)? else {
             return None;
         };
-        let step = share::OperationContext {
+
+        let operation = share::OperationContext {
             config: self.share_configs.for_group(&id),
             id,
             now,
@@ -435,15 +491,33 @@ impl GroupShardState {
             event_counters: &mut self.counters,
             effects,
         };
-        Some((group, live, step))
+        Some((group, runtime, operation))
     }
 
     /// Returns `id` as a `GroupId`. Reuses the reference-counted string of an existing group, and otherwise allocates a
     /// new one.
     pub(crate) fn intern_group_id(&self, id: &str) -> GroupId {
-        self.groups
-            .get_key_value(id)
-            .map_or_else(|| Arc::from(id), |(known, _)| Arc::clone(known))
+        match self.groups.get_key_value(id) {
+            Some((interned, _)) => Arc::clone(interned),
+            None => Arc::from(id),
+        }
+    }
+
+    /// Returns `ids` without repetitions of existing groups, which bounds the size of a describe response.
+    pub(crate) fn ids_to_describe<'a>(&self, ids: &[&'a str]) -> Vec<&'a str> {
+        let mut seen = BTreeSet::new();
+        let mut distinct = Vec::new();
+        for &id in ids {
+            if self.groups.contains_key(id) {
+                let is_first_mention = seen.insert(id);
+                if !is_first_mention {
+                    continue;
+                }
+            }
+            distinct.push(id);
+        }
+
+        distinct
     }
 
     pub(crate) fn remove(&mut self, id: &str) {
@@ -471,17 +545,27 @@ impl GroupShardState {
         }
     }
 
+    /// Creates a simple classic group to hold committed offsets, unless a group with this ID exists.
     fn ensure_classic_group(&mut self, id: &str, origin: RecordOrigin) {
-        let is_read = matches!(origin, RecordOrigin::Replayed { .. });
-        if is_read && self.last_replayed_group.as_deref() == Some(id) {
+        let is_replayed = matches!(origin, RecordOrigin::Replayed { .. });
+        if is_replayed && self.last_replayed_group.as_deref() == Some(id) {
             return;
         }
-        self.last_replayed_group = is_read.then(|| id.into());
+
+        self.last_replayed_group = if is_replayed { Some(id.into()) } else { None };
         if !self.groups.contains_key(id) {
             self.groups
                 .insert(Arc::from(id), Group::Classic(ClassicGroup::new_simple()));
         }
     }
+}
+
+/// What a metadata update changed.
+struct MetadataChanges {
+    /// The names of the topics that were created, deleted, or got other partitions or replicas.
+    topics: BTreeSet<String>,
+    racks_changed: bool,
+    streams_configs_changed: bool,
 }
 
 /// Returns the brokers that have a rack, each with its rack. Racks are part of a topic's metadata hash.
@@ -497,10 +581,14 @@ fn get_id_and_group_mut<'a>(
     groups: &'a mut BTreeMap<GroupId, Group>,
     id: &str,
 ) -> Option<(GroupId, &'a mut Group)> {
-    let (known, group) = groups
+    let (first_id, group) = groups
         .range_mut::<str, _>((Bound::Included(id), Bound::Unbounded))
         .next()?;
-    (**known == *id).then(|| (Arc::clone(known), group))
+    if **first_id != *id {
+        return None;
+    }
+
+    Some((Arc::clone(first_id), group))
 }
 
 impl StateMachine for GroupShardState {
@@ -515,8 +603,10 @@ impl StateMachine for GroupShardState {
                 if value.is_some() {
                     self.ensure_classic_group(&key.group, origin);
                 }
-                return self.offsets.apply(key, value.as_ref(), origin);
+                self.offsets.apply(key, value.as_ref(), origin);
+                return;
             }
+
             Record::Classic(key, Some(value)) => {
                 let id = self.intern_group_id(&key.group);
                 self.groups
@@ -527,6 +617,7 @@ impl StateMachine for GroupShardState {
                     self.remove(&key.group);
                 }
             }
+
             Record::Consumer(..)
             | Record::ConsumerPartitions(..)
             | Record::ConsumerMember(..)
@@ -534,12 +625,14 @@ impl StateMachine for GroupShardState {
             | Record::ConsumerTargetMember(..)
             | Record::ConsumerCurrent(..)
             | Record::ConsumerRegex(..) => self.apply_group_record::<ConsumerGroup>(record),
+
             Record::Streams(..)
             | Record::StreamsMember(..)
             | Record::StreamsTarget(..)
             | Record::StreamsTargetMember(..)
             | Record::StreamsCurrent(..)
             | Record::StreamsTopology(..) => self.apply_group_record::<StreamsGroup>(record),
+
             Record::Share(..)
             | Record::ShareMember(..)
             | Record::ShareTarget(..)
@@ -547,6 +640,7 @@ impl StateMachine for GroupShardState {
             | Record::ShareCurrent(..)
             | Record::ShareStates(..) => self.apply_group_record::<ShareGroup>(record),
         }
+
         self.last_replayed_group = None;
     }
 
@@ -560,18 +654,23 @@ impl StateMachine for GroupShardState {
 
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
         for id in ids {
-            if let Some((group, mut step)) = self.classic_context(&id, now, effects) {
-                classic::on_loaded(group, &mut step);
-            } else if let Some((group, sessions, mut step)) =
+            if let Some((group, mut operation)) = self.classic_context(&id, now, effects) {
+                classic::on_loaded(group, &mut operation);
+            } else if let Some((group, runtime, mut operation)) =
                 self.consumer_context(&id, now, effects)
             {
-                consumer::on_loaded(group, sessions, &mut step);
-            } else if let Some((group, live, mut step)) = self.streams_context(&id, now, effects) {
-                streams::on_loaded(group, live, &mut step);
-            } else if let Some((group, live, mut step)) = self.share_context(&id, now, effects) {
-                share::on_loaded(group, live, &mut step);
+                consumer::on_loaded(group, runtime, &mut operation);
+            } else if let Some((group, runtime, mut operation)) =
+                self.streams_context(&id, now, effects)
+            {
+                streams::on_loaded(group, runtime, &mut operation);
+            } else if let Some((group, runtime, mut operation)) =
+                self.share_context(&id, now, effects)
+            {
+                share::on_loaded(group, runtime, &mut operation);
             }
         }
+
         self.schedule_offset_expiration(now, effects);
     }
 
@@ -582,8 +681,8 @@ impl StateMachine for GroupShardState {
                 Some(Group::Streams(..)) => streams::on_timer(self, id, now, effects),
                 Some(Group::Share(..)) => share::on_timer(self, id, now, effects),
                 Some(Group::Classic(_)) | None => {
-                    if let Some((group, mut step)) = self.classic_context(id, now, effects) {
-                        classic::on_timer(group, &mut step);
+                    if let Some((group, mut operation)) = self.classic_context(id, now, effects) {
+                        classic::on_timer(group, &mut operation);
                     }
                 }
             },

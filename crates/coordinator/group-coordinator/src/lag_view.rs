@@ -1,13 +1,13 @@
 //! A group's topics and committed offsets, from which its lag is computed.
 
 use crate::groups::classic::ClassicGroup;
-use crate::groups::offsets::{CommittedOffset, TopicOffsets};
+use crate::groups::offsets::CommittedOffset;
 use crate::groups::{Group, GroupShardState};
 use crate::rebalance_history::PartitionOwners;
 use metadata::TopicImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use types::{CollectMap, Uuid};
+use types::Uuid;
 
 /// A group's state, topics and committed offsets, as needed to compute its lag.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,53 +44,34 @@ impl GroupShardState {
     #[must_use]
     pub fn lag_view(&self, id: &str) -> Option<GroupLagView> {
         let group = self.groups.get(id)?;
-        let committed = self.offsets.for_group(id);
-        let mut names: BTreeSet<&str> = committed
-            .into_iter()
-            .flat_map(TopicOffsets::keys)
-            .map(|name| &**name)
-            .collect();
-        let (group_type, state, protocol, protocol_type) = match group {
-            Group::Classic(group) => {
-                names.extend(group.subscribed_topics());
-                let (protocol, kind) = (
-                    group.protocol().unwrap_or_default(),
-                    group.protocol_type().unwrap_or_default(),
-                );
-                ("classic", group.state().name(), protocol, kind)
+        let offsets = self.offsets.for_group(id);
+
+        let mut topic_names = group.consumed_topics();
+        for (name, _) in offsets.into_iter().flatten() {
+            topic_names.insert(name);
+        }
+
+        let mut topics = Vec::new();
+        for name in topic_names {
+            if let Some(topic) = self.image.topics().by_name(name) {
+                let topic_offsets = offsets.and_then(|offsets| offsets.get(name));
+                topics.push(consumed_topic(topic, topic_offsets));
             }
-            Group::Consumer(group, _) => {
-                names.extend(group.subscribed_topics());
-                (
-                    "consumer",
-                    group.state().name(),
-                    group.preferred_assignor().unwrap_or_default(),
-                    "consumer",
-                )
-            }
-            Group::Streams(group, _) => {
-                names.extend(group.input_topics());
-                ("streams", group.state().name(), "", "streams")
-            }
-            Group::Share(group, _) => {
-                names.extend(group.subscribed_or_state_topics());
-                ("share", group.state().name(), "", "share")
-            }
+        }
+
+        let protocol = match group {
+            Group::Classic(group) => group.protocol(),
+            Group::Consumer(group, _) => group.preferred_assignor(),
+            Group::Streams(..) | Group::Share(..) => None,
         };
-        let topic = |name: &str| {
-            let topic = self.image.topics().by_name(name)?;
-            Some(read_topic(
-                topic,
-                committed.and_then(|topics| topics.get(name)),
-            ))
-        };
+
         Some(GroupLagView {
-            group_type,
-            state,
-            protocol: protocol.to_owned(),
-            protocol_type: protocol_type.to_owned(),
+            group_type: group.type_name(),
+            state: group.state_name(),
+            protocol: protocol.unwrap_or_default().to_owned(),
+            protocol_type: group.protocol_type().to_owned(),
             members: group.member_count(),
-            topics: names.into_iter().filter_map(topic).collect(),
+            topics,
         })
     }
 
@@ -106,25 +87,35 @@ impl GroupShardState {
     }
 }
 
-fn read_topic(
+/// Returns a topic's partitions and those of `offsets` that apply to it.
+fn consumed_topic(
     topic: &TopicImage,
-    committed: Option<&BTreeMap<i32, CommittedOffset>>,
+    offsets: Option<&BTreeMap<i32, CommittedOffset>>,
 ) -> ConsumedTopic {
-    // An offset for a deleted topic does not apply to a new topic with the same name.
-    let is_its = |committed: &CommittedOffset| {
-        committed.topic_id == Uuid::ZERO || committed.topic_id == topic.id()
-    };
-    let committed = committed
-        .into_iter()
-        .flatten()
-        .filter(|(_, committed)| is_its(committed));
+    let mut committed = BTreeMap::new();
+    for (partition, offset) in offsets.into_iter().flatten() {
+        if offset.applies_to(topic.id()) {
+            committed.insert(*partition, offset.offset);
+        }
+    }
+
     ConsumedTopic {
         id: topic.id(),
         name: Arc::clone(topic.name()),
         partitions: topic.partitions_from(0).map(|(index, _)| index).collect(),
-        committed: committed
-            .map(|(index, committed)| (*index, committed.offset))
-            .collect_map(),
+        committed,
+    }
+}
+
+impl Group {
+    /// Returns the topics that the group subscribes to. For a share group, includes those for which it has state.
+    fn consumed_topics(&self) -> BTreeSet<&str> {
+        match self {
+            Group::Classic(group) => group.subscribed_topics().collect(),
+            Group::Consumer(group, _) => group.subscribed_topics(),
+            Group::Streams(group, _) => group.input_topics().collect(),
+            Group::Share(group, _) => group.subscribed_or_state_topics(),
+        }
     }
 }
 

@@ -11,6 +11,7 @@
 
 pub mod assignor;
 mod fetch;
+mod group_configs;
 mod group_id;
 mod groups;
 mod lag_view;
@@ -21,6 +22,7 @@ pub mod record;
 pub mod settings;
 #[cfg(test)]
 mod testing;
+mod text;
 
 pub use group_id::GroupId;
 pub use groups::classic::ClassicGroup;
@@ -106,8 +108,8 @@ impl GroupShardState {
     /// Restricts the topics that the group's regex subscriptions can match. As in Kafka, a topic matches only if the
     /// client that sent the heartbeat is authorized to describe it.
     pub fn set_topic_filter(&mut self, group: &str, filter: TopicAuthorizer) {
-        if let Some(Group::Consumer(_, sessions)) = self.groups.get_mut(group) {
-            sessions.set_topic_filter(filter);
+        if let Some(Group::Consumer(_, runtime)) = self.groups.get_mut(group) {
+            runtime.set_topic_filter(filter);
         }
     }
 }

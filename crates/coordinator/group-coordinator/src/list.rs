@@ -1,8 +1,8 @@
 //! Handles ListGroups, DescribeGroups and DeleteGroups for the groups of one `__consumer_offsets` partition.
 
-use crate::groups::classic::{CONSUMER_PROTOCOL_TYPE, State};
+use crate::groups::classic::State;
 use crate::groups::offsets::Offsets;
-use crate::groups::{Group, GroupShardState, Reply, RequestContext, share, streams};
+use crate::groups::{Group, GroupShardState, Reply, RequestContext};
 use crate::{ClassicGroup, error_from_code};
 use coordinator_core::Effects;
 use protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG;
@@ -11,7 +11,6 @@ use protocol::messages::describe_groups_response::{DescribedGroup, DescribedGrou
 use protocol::messages::list_groups_response::ListedGroup;
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 use types::{ApiError, ErrorCode};
 
 /// First DescribeGroups version that returns GROUP_ID_NOT_FOUND for a missing group. Earlier versions only report the
@@ -27,6 +26,17 @@ pub struct ListGroupsFilter {
     pub types: Vec<String>,
 }
 
+impl ListGroupsFilter {
+    fn matches(&self, group: &Group) -> bool {
+        is_allowed(&self.states, group.state_name()) && is_allowed(&self.types, group.type_name())
+    }
+}
+
+/// Returns whether `name` is in a lowercase filter list. An empty list allows every name.
+fn is_allowed(allowed: &[String], name: &str) -> bool {
+    allowed.is_empty() || allowed.contains(&name.to_ascii_lowercase())
+}
+
 impl GroupShardState {
     /// Handles a ListGroups request for the groups of this `__consumer_offsets` partition.
     pub fn list(
@@ -35,44 +45,21 @@ impl GroupShardState {
         filter: &ListGroupsFilter,
         effects: &mut Effects<GroupShardState>,
     ) {
-        let listed = self.groups.iter().map(|(id, group)| match group {
-            Group::Classic(group) => ListedGroup {
+        let mut listed = Vec::new();
+        for (id, group) in &self.groups {
+            if !filter.matches(group) {
+                continue;
+            }
+
+            listed.push(ListedGroup {
                 group_id: Cow::Owned(id.to_string()),
-                protocol_type: Cow::Owned(group.protocol_type().unwrap_or_default().to_owned()),
-                group_state: Cow::Borrowed(group.state().name()),
-                group_type: Cow::Borrowed("classic"),
+                protocol_type: Cow::Owned(group.protocol_type().to_owned()),
+                group_state: Cow::Borrowed(group.state_name()),
+                group_type: Cow::Borrowed(group.type_name()),
                 ..ListedGroup::default()
-            },
-            Group::Consumer(group, _) => ListedGroup {
-                group_id: Cow::Owned(id.to_string()),
-                protocol_type: Cow::Borrowed(CONSUMER_PROTOCOL_TYPE),
-                group_state: Cow::Borrowed(group.state().name()),
-                group_type: Cow::Borrowed("consumer"),
-                ..ListedGroup::default()
-            },
-            Group::Streams(group, _) => ListedGroup {
-                group_id: Cow::Owned(id.to_string()),
-                protocol_type: Cow::Borrowed(streams::GROUP_TYPE),
-                group_state: Cow::Borrowed(group.state().name()),
-                group_type: Cow::Borrowed(streams::GROUP_TYPE),
-                ..ListedGroup::default()
-            },
-            Group::Share(group, _) => ListedGroup {
-                group_id: Cow::Owned(id.to_string()),
-                protocol_type: Cow::Borrowed(share::GROUP_TYPE),
-                group_state: Cow::Borrowed(group.state().name()),
-                group_type: Cow::Borrowed(share::GROUP_TYPE),
-                ..ListedGroup::default()
-            },
-        });
-        let matches_filter = |list: &[String], name: &str| {
-            list.is_empty() || list.contains(&name.to_ascii_lowercase())
-        };
-        let listed = listed.filter(|group| {
-            matches_filter(&filter.states, &group.group_state)
-                && matches_filter(&filter.types, &group.group_type)
-        });
-        let listed = listed.collect();
+            });
+        }
+
         effects.reply(cx.request_id, Ok(Reply::List(listed)));
     }
 
@@ -86,12 +73,9 @@ impl GroupShardState {
         with_history: bool,
         effects: &mut Effects<GroupShardState>,
     ) {
-        let mut seen = BTreeSet::new();
-        let ids = ids
-            .iter()
-            .filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
-        let described = ids.map(|id| {
-            let reason = match self.groups.get(*id) {
+        let mut described_groups = Vec::new();
+        for id in self.ids_to_describe(ids) {
+            let described = match self.groups.get(id) {
                 Some(Group::Classic(group)) => {
                     let mut described = describe_classic(id, group);
                     if with_history {
@@ -100,26 +84,19 @@ impl GroupShardState {
                             self.rebalance_history.rebalances_json(id),
                         );
                     }
-                    return described;
+                    described
                 }
-                Some(Group::Consumer(..) | Group::Streams(..) | Group::Share(..)) => {
-                    format!("Group {id} is not a classic group.")
-                }
-                None => format!("Group {id} not found."),
+                Some(Group::Consumer(..) | Group::Streams(..) | Group::Share(..)) => describe_dead(
+                    id,
+                    cx.version,
+                    format!("Group {id} is not a classic group."),
+                ),
+                None => describe_dead(id, cx.version, format!("Group {id} not found.")),
             };
-            let mut described = DescribedGroup {
-                group_id: Cow::Owned((*id).to_owned()),
-                group_state: Cow::Borrowed("Dead"),
-                ..DescribedGroup::default()
-            };
-            if cx.version >= DESCRIBE_NOT_FOUND_MIN_VERSION {
-                described.error_code = ErrorCode::GroupIdNotFound.code();
-                described.error_message = Some(Cow::Owned(reason));
-            }
-            described
-        });
-        let described = described.collect();
-        effects.reply(cx.request_id, Ok(Reply::Describe(described)));
+            described_groups.push(described);
+        }
+
+        effects.reply(cx.request_id, Ok(Reply::Describe(described_groups)));
     }
 
     /// Handles a DeleteGroups request for the groups of this `__consumer_offsets` partition.
@@ -129,59 +106,56 @@ impl GroupShardState {
         ids: &[&str],
         effects: &mut Effects<GroupShardState>,
     ) {
-        let results = ids.iter().map(|id| {
-            let deleted = self.try_delete_group(id, effects);
+        let mut results = Vec::with_capacity(ids.len());
+        for &id in ids {
+            let code = match self.try_delete_group(id, effects) {
+                Ok(()) => ErrorCode::None,
+                Err(error) => error.code,
+            };
             effects.allow_batch_split();
-            DeletableGroupResult {
-                group_id: Cow::Owned((*id).to_owned()),
-                error_code: deleted.map_or_else(|error| error.code.code(), |()| 0),
+
+            results.push(DeletableGroupResult {
+                group_id: Cow::Owned(id.to_owned()),
+                error_code: code.code(),
                 ..DeletableGroupResult::default()
-            }
-        });
-        let results = results.collect();
+            });
+        }
+
         effects.reply(cx.request_id, Ok(Reply::Delete(results)));
     }
 
+    /// Deletes an empty group and its committed offsets.
     fn try_delete_group(
         &mut self,
         id: &str,
         effects: &mut Effects<GroupShardState>,
     ) -> Result<(), ApiError> {
-        match self.groups.get(id) {
-            Some(Group::Classic(group)) => {
+        let Some(group) = self.groups.get(id) else {
+            return Err(error_from_code(ErrorCode::GroupIdNotFound));
+        };
+
+        let tombstones = match group {
+            Group::Classic(group) => {
                 group.check_delete()?;
-                self.counters.offset_deletions += delete_offsets(&self.offsets, id, effects);
-                effects.append(ClassicGroup::tombstone(id));
-                Ok(())
+                vec![ClassicGroup::tombstone(id)]
             }
-            Some(Group::Consumer(group, _)) if group.is_empty() => {
-                self.counters.offset_deletions += delete_offsets(&self.offsets, id, effects);
-                group
-                    .tombstones(id)
-                    .into_iter()
-                    .for_each(|record| effects.append(record));
-                Ok(())
+            Group::Consumer(group, _) if group.is_empty() => group.tombstones(id),
+            Group::Streams(group, _) if group.is_empty() => group.tombstones(id),
+            Group::Share(group, _) if group.is_empty() => group.tombstones(id),
+            Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {
+                return Err(error_from_code(ErrorCode::NonEmptyGroup));
             }
-            Some(Group::Streams(group, _)) if group.is_empty() => {
-                self.counters.offset_deletions += delete_offsets(&self.offsets, id, effects);
-                group
-                    .tombstones(id)
-                    .into_iter()
-                    .for_each(|record| effects.append(record));
-                Ok(())
-            }
-            Some(Group::Share(group, _)) if group.is_empty() => {
-                group
-                    .tombstones(id)
-                    .into_iter()
-                    .for_each(|record| effects.append(record));
-                Ok(())
-            }
-            Some(Group::Consumer(..) | Group::Streams(..) | Group::Share(..)) => {
-                Err(error_from_code(ErrorCode::NonEmptyGroup))
-            }
-            None => Err(error_from_code(ErrorCode::GroupIdNotFound)),
+        };
+
+        // The share coordinator stores the offsets of a share group.
+        if !matches!(group, Group::Share(..)) {
+            self.counters.offset_deletions += delete_offsets(&self.offsets, id, effects);
         }
+        for record in tombstones {
+            effects.append(record);
+        }
+
+        Ok(())
     }
 }
 
@@ -189,37 +163,60 @@ impl GroupShardState {
 fn delete_offsets(offsets: &Offsets, id: &str, effects: &mut Effects<GroupShardState>) -> u64 {
     let records = offsets.group_tombstones(id);
     let count = records.len() as u64;
-    records
-        .into_iter()
-        .for_each(|record| effects.append(record));
+    for record in records {
+        effects.append(record);
+    }
+
     count
+}
+
+/// Describes an ID that names no classic group. Newer versions also get an error with `reason`.
+fn describe_dead(id: &str, version: i16, reason: String) -> DescribedGroup<'static> {
+    let mut described = DescribedGroup {
+        group_id: Cow::Owned(id.to_owned()),
+        group_state: Cow::Borrowed("Dead"),
+        ..DescribedGroup::default()
+    };
+
+    if version >= DESCRIBE_NOT_FOUND_MIN_VERSION {
+        described.error_code = ErrorCode::GroupIdNotFound.code();
+        described.error_message = Some(Cow::Owned(reason));
+    }
+
+    described
 }
 
 fn describe_classic(id: &str, group: &ClassicGroup) -> DescribedGroup<'static> {
     // Member metadata and assignments are only meaningful while the group is stable.
-    let settled = (group.state() == State::Stable).then(|| group.protocol().unwrap_or_default());
-    let members = group
-        .members()
-        .iter()
-        .map(|(member_id, member)| DescribedGroupMember {
+    let is_stable = group.state() == State::Stable;
+    let protocol = if is_stable {
+        group.protocol().unwrap_or_default()
+    } else {
+        ""
+    };
+
+    let mut members = Vec::new();
+    for (member_id, member) in group.members() {
+        let mut described = DescribedGroupMember {
             member_id: Cow::Owned(member_id.clone()),
             group_instance_id: member.instance_id.clone().map(Cow::Owned),
             client_id: Cow::Owned(member.client_id.clone()),
             client_host: Cow::Owned(member.client_host.clone()),
-            member_metadata: Cow::Owned(
-                settled.map_or_else(Vec::new, |protocol| member.metadata(protocol).to_vec()),
-            ),
-            member_assignment: Cow::Owned(
-                settled.map_or_else(Vec::new, |_| member.assignment.clone()),
-            ),
             ..DescribedGroupMember::default()
-        });
+        };
+        if is_stable {
+            described.member_metadata = Cow::Owned(member.metadata(protocol).to_vec());
+            described.member_assignment = Cow::Owned(member.assignment.clone());
+        }
+        members.push(described);
+    }
+
     DescribedGroup {
         group_id: Cow::Owned(id.to_owned()),
         group_state: Cow::Borrowed(group.state().name()),
         protocol_type: Cow::Owned(group.protocol_type().unwrap_or_default().to_owned()),
-        protocol_data: Cow::Owned(settled.unwrap_or_default().to_owned()),
-        members: members.collect(),
+        protocol_data: Cow::Owned(protocol.to_owned()),
+        members,
         ..DescribedGroup::default()
     }
 }

@@ -7,7 +7,7 @@
 use crate::group_id::GroupId;
 use coordinator_core::CurrentTime;
 use serde_json::json;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use types::Timestamp;
 
@@ -100,10 +100,19 @@ struct GroupRebalanceHistory {
 impl GroupRebalanceHistory {
     /// Removes the oldest rebalance and returns its size in bytes.
     fn evict_oldest(&mut self, order: &mut BTreeMap<u64, GroupId>) -> usize {
-        self.rebalances.pop_front().map_or(0, |oldest| {
-            order.remove(&oldest.sequence);
-            oldest.bytes
-        })
+        let Some(oldest) = self.rebalances.pop_front() else {
+            return 0;
+        };
+
+        order.remove(&oldest.sequence);
+        oldest.bytes
+    }
+
+    /// Returns the rebalance that is in progress, if any.
+    fn in_progress_mut(&mut self) -> Option<&mut Rebalance> {
+        self.rebalances
+            .back_mut()
+            .filter(|last| last.ended_at.is_none())
     }
 }
 
@@ -156,15 +165,13 @@ impl RebalanceHistories {
             description.push_str("..");
             description.shrink_to_fit();
         }
+
         let history = self.groups.entry(GroupId::clone(group)).or_default();
-        if history
-            .rebalances
-            .back()
-            .is_none_or(|last| last.ended_at.is_some())
-        {
+        if history.in_progress_mut().is_none() {
             if history.rebalances.len() == MAX_REBALANCES {
                 self.bytes -= history.evict_oldest(&mut self.groups_by_sequence);
             }
+
             history
                 .rebalances
                 .push_back(Rebalance::start(now, self.next_sequence));
@@ -173,6 +180,7 @@ impl RebalanceHistories {
             self.next_sequence += 1;
             self.bytes += REBALANCE_BYTES;
         }
+
         if let Some(last) = history.rebalances.back_mut() {
             if last.events.len() < EVENTS_MAX {
                 self.bytes += last.add_bytes(EVENT_BYTES + description.len());
@@ -184,6 +192,7 @@ impl RebalanceHistories {
                 last.events_dropped += 1;
             }
         }
+
         self.evict_to_limit();
     }
 
@@ -198,27 +207,29 @@ impl RebalanceHistories {
         members: usize,
     ) {
         self.record_event(group, now, description);
-        let last = self
-            .groups
-            .get_mut(group)
-            .and_then(|history| history.rebalances.back_mut());
-        if let Some(last) = last.filter(|last| last.events.len() + last.events_dropped == 1) {
+
+        let Some(last) = self.in_progress_mut(group) else {
+            return;
+        };
+        let is_only_event = last.events.len() + last.events_dropped == 1;
+        if is_only_event {
             last.is_rebalance = false;
             self.finish_rebalance(group, now, generation, members);
         }
     }
 
+    /// Returns the group's rebalance that is in progress, if any.
+    fn in_progress_mut(&mut self, group: &str) -> Option<&mut Rebalance> {
+        self.groups.get_mut(group)?.in_progress_mut()
+    }
+
     /// Evicts the oldest rebalances until the histories of all groups together fit within the memory limit.
     fn evict_to_limit(&mut self) {
         while self.bytes > SHARD_BYTES_MAX && self.groups_by_sequence.len() > 1 {
-            let Some(group) = self
-                .groups_by_sequence
-                .first_entry()
-                .map(|oldest| GroupId::clone(oldest.get()))
-            else {
+            let Some((_, oldest_group)) = self.groups_by_sequence.first_key_value() else {
                 return;
             };
-            let Some(history) = self.groups.get_mut(&group) else {
+            let Some(history) = self.groups.get_mut(oldest_group) else {
                 return;
             };
             self.bytes -= history.evict_oldest(&mut self.groups_by_sequence);
@@ -232,34 +243,21 @@ impl RebalanceHistories {
         if owners.len() > OWNED_MAX {
             owners.clear();
         }
-        let before = std::mem::replace(&mut history.owners, owners);
-        let Some(running) = history
-            .rebalances
-            .back_mut()
-            .filter(|last| last.ended_at.is_none())
-        else {
+
+        let old_owners = std::mem::replace(&mut history.owners, owners);
+        let Some(rebalance) = history.rebalances.back_mut() else {
             return;
         };
-        let partitions = before.keys().chain(
-            history
-                .owners
-                .keys()
-                .filter(|key| !before.contains_key(*key)),
-        );
-        let mut moves: Vec<PartitionMove> = partitions
-            .map(|key| PartitionMove {
-                topic: Arc::clone(&key.0),
-                partition: key.1,
-                from: before.get(key).cloned(),
-                to: history.owners.get(key).cloned(),
-            })
-            .filter(|one| one.from != one.to)
-            .collect();
-        moves.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-        running.moves_dropped += moves.len().saturating_sub(MAX_PARTITION_MOVES);
+        if rebalance.ended_at.is_some() {
+            return;
+        }
+
+        let mut moves = partition_moves(&old_owners, &history.owners);
+        rebalance.moves_dropped += moves.len().saturating_sub(MAX_PARTITION_MOVES);
         moves.truncate(MAX_PARTITION_MOVES);
-        self.bytes += running.add_bytes(moves.len() * BYTES_PER_PARTITION_MOVE);
-        running.moves = moves;
+
+        self.bytes += rebalance.add_bytes(moves.len() * BYTES_PER_PARTITION_MOVE);
+        rebalance.moves = moves;
         self.evict_to_limit();
     }
 
@@ -277,12 +275,13 @@ impl RebalanceHistories {
         let Some(history) = self.groups.get_mut(group) else {
             return;
         };
+
         let new: Arc<str> = new.into();
-        history
-            .owners
-            .values_mut()
-            .filter(|owner| ***owner == *old)
-            .for_each(|owner| *owner = Arc::clone(&new));
+        for owner in history.owners.values_mut() {
+            if **owner == *old {
+                *owner = Arc::clone(&new);
+            }
+        }
     }
 
     /// Closes the current rebalance entry, because the group is stable or empty.
@@ -293,19 +292,15 @@ impl RebalanceHistories {
         generation: i32,
         members: usize,
     ) {
-        let last = self
-            .groups
-            .get_mut(group)
-            .and_then(|history| history.rebalances.back_mut());
-        if let Some(last) = last.filter(|last| last.ended_at.is_none()) {
-            last.ended_at = Some(now.wall);
-            last.duration_ms = Some(
-                u64::try_from(now.monotonic.since(last.started_at_monotonic).as_millis())
-                    .unwrap_or(u64::MAX),
-            );
-            last.generation = generation;
-            last.members = members;
-        }
+        let Some(rebalance) = self.in_progress_mut(group) else {
+            return;
+        };
+
+        let duration = now.monotonic.since(rebalance.started_at_monotonic);
+        rebalance.ended_at = Some(now.wall);
+        rebalance.duration_ms = Some(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
+        rebalance.generation = generation;
+        rebalance.members = members;
     }
 
     /// Removes the history of a deleted group.
@@ -338,21 +333,44 @@ impl RebalanceHistories {
     }
 }
 
+/// Returns the partitions whose owner differs between two assignments, sorted by topic and partition.
+fn partition_moves(old: &PartitionOwners, new: &PartitionOwners) -> Vec<PartitionMove> {
+    let partitions: BTreeSet<_> = old.keys().chain(new.keys()).collect();
+
+    let mut moves = Vec::new();
+    for key @ (topic, partition) in partitions {
+        let from = old.get(key);
+        let to = new.get(key);
+        if from != to {
+            moves.push(PartitionMove {
+                topic: Arc::clone(topic),
+                partition: *partition,
+                from: from.cloned(),
+                to: to.cloned(),
+            });
+        }
+    }
+
+    moves
+}
+
+fn move_json(moved: &PartitionMove) -> serde_json::Value {
+    json!({
+        "topic": &*moved.topic,
+        "partition": moved.partition,
+        "from": moved.from.as_deref(),
+        "to": moved.to.as_deref(),
+    })
+}
+
 fn rebalance_json(rebalance: &Rebalance) -> serde_json::Value {
     let events: Vec<_> = rebalance
         .events
         .iter()
         .map(|event| json!({"at_ms": event.timestamp.0, "description": event.description}))
         .collect();
-    let moves: Vec<_> = rebalance
-        .moves
-        .iter()
-        .map(|one| {
-            json!({
-                "topic": &*one.topic, "partition": one.partition, "from": one.from.as_deref(), "to": one.to.as_deref(),
-            })
-        })
-        .collect();
+    let moves: Vec<_> = rebalance.moves.iter().map(move_json).collect();
+
     json!({
         "started_ms": rebalance.started_at.0, "ended_ms": rebalance.ended_at.map(|at| at.0), "took_ms": rebalance.duration_ms,
         "is_rebalance": rebalance.is_rebalance, "generation": rebalance.generation, "members": rebalance.members,

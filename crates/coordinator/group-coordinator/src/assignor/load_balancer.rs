@@ -40,18 +40,18 @@ impl MemberLoadBalancer {
     pub(super) fn new(members: &[usize], loads: &MemberLoads) -> Option<Self> {
         let mut sorted_members = members.to_vec();
         sorted_members.sort_unstable_by_key(|member| (loads[*member], *member));
-        let (low, high) = (
-            load_to_i64(loads[*sorted_members.first()?]),
-            load_to_i64(loads[*sorted_members.last()?]),
-        );
+
+        let lowest_load = load_to_i64(loads[*sorted_members.first()?]);
+        let highest_load = load_to_i64(loads[*sorted_members.last()?]);
+
         Some(Self {
             low_end: 0,
             low_next: 0,
-            low_level: low - 1,
+            low_level: lowest_load - 1,
             high_start: sorted_members.len(),
             high_end: sorted_members.len(),
             high_next: sorted_members.len(),
-            high_level: high + 1,
+            high_level: highest_load + 1,
             sorted_members,
         })
     }
@@ -65,17 +65,17 @@ impl MemberLoadBalancer {
     /// Returns the index of the member with the fewest partitions, which should receive the next one. The balancer then
     /// counts the member as having one more partition.
     pub(super) fn next_low(&mut self, loads: &MemberLoads) -> usize {
-        if self.low_next >= self.low_end {
+        let is_round_over = self.low_next >= self.low_end;
+        if is_round_over {
             self.low_level += 1;
-            while self
-                .sorted_members
-                .get(self.low_end)
-                .is_some_and(|member| load_to_i64(loads[*member]) == self.low_level)
+            while self.low_end < self.sorted_members.len()
+                && self.load_at(self.low_end, loads) == self.low_level
             {
                 self.low_end += 1;
             }
             self.low_next = 0;
         }
+
         let member = self.sorted_members[self.low_next];
         self.low_next += 1;
         member
@@ -84,25 +84,35 @@ impl MemberLoadBalancer {
     /// Returns the index of the member with the most partitions, which should give up the next one. The balancer then
     /// counts the member as having one partition fewer. Members excluded by `exclude_last_most_loaded` are skipped.
     pub(super) fn next_high(&mut self, loads: &MemberLoads) -> Option<usize> {
-        if self.high_next <= self.high_start {
-            let is_empty = self.high_end <= self.high_start;
-            match self.high_start.checked_sub(1) {
-                // All of the most loaded members have been excluded, because none of them has a partition to give up.
-                // Continue with the next most loaded member, even if its load is much lower.
-                Some(below) if is_empty => {
-                    self.high_level = load_to_i64(loads[self.sorted_members[below]])
-                }
-                _ => self.high_level -= 1,
-            }
-            while self.high_start > 0
-                && load_to_i64(loads[self.sorted_members[self.high_start - 1]]) == self.high_level
-            {
-                self.high_start -= 1;
-            }
-            self.high_next = self.high_end;
+        let is_round_over = self.high_next <= self.high_start;
+        if is_round_over {
+            self.start_high_round(loads);
         }
+
         self.high_next = self.high_next.checked_sub(1)?;
         Some(self.sorted_members[self.high_next])
+    }
+
+    /// Lowers `high_level`, and extends the high range to the members that have that load.
+    fn start_high_round(&mut self, loads: &MemberLoads) {
+        let is_range_empty = self.high_end <= self.high_start;
+        if is_range_empty && self.high_start > 0 {
+            // All of the most loaded members have been excluded, because none of them has a partition to give up.
+            // Continue with the next most loaded member, even if its load is much lower.
+            self.high_level = self.load_at(self.high_start - 1, loads);
+        } else {
+            self.high_level -= 1;
+        }
+
+        while self.high_start > 0 && self.load_at(self.high_start - 1, loads) == self.high_level {
+            self.high_start -= 1;
+        }
+        self.high_next = self.high_end;
+    }
+
+    /// Returns the load of the member at `position` in `sorted_members`.
+    fn load_at(&self, position: usize, loads: &MemberLoads) -> i64 {
+        load_to_i64(loads[self.sorted_members[position]])
     }
 
     /// Excludes the member just returned by [`MemberLoadBalancer::next_high`], because it has no partition to give up.

@@ -3,87 +3,107 @@
 
 use super::{GroupAssignment, GroupSpec, TopicPartitions};
 use std::collections::{BTreeMap, BTreeSet};
-use types::{CollectMap, Uuid};
+use types::Uuid;
 
 /// An unassigned partition.
 type UnassignedPartition = (Uuid, i32);
 
+/// The member index of each partition's owner, by topic ID and partition index.
+type OwnersByTopic = BTreeMap<Uuid, Vec<Option<usize>>>;
+
+/// Lets each member keep partitions up to its quota, and fills the quotas with the remaining partitions.
 pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
-    let holders = current_owners(group);
-    if holders.is_empty() {
+    let owners = current_owners(group);
+    if owners.is_empty() {
         return GroupAssignment::new();
     }
-    let mut free: Vec<UnassignedPartition> = Vec::new();
-    for (topic, holders) in &holders {
-        let unheld = (0_i32..)
-            .zip(holders)
-            .filter(|(_, holder)| holder.is_none());
-        free.extend(unheld.map(|(partition, _)| (*topic, partition)));
-    }
-    let count = group.members.len();
-    let total: usize = holders.values().map(Vec::len).sum();
-    let (least, mut extra) = (total / count, total % count);
-    let mut members: Vec<TopicPartitions> = Vec::with_capacity(count);
-    let mut unfilled: Vec<(usize, usize)> = Vec::new();
+
+    let member_count = group.members.len();
+    let partition_count: usize = owners.values().map(Vec::len).sum();
+    let min_quota = partition_count / member_count;
+    let mut extras_left = partition_count % member_count;
+
+    let mut free = unowned_partitions(&owners);
+    let mut retained_by_member = Vec::with_capacity(member_count);
     for (index, member) in group.members.values().enumerate() {
-        let may_have_extra = extra > 0;
-        let quota = least + usize::from(may_have_extra);
-        let (retained, left) =
-            retain_partitions(index, member.assigned, quota, &holders, &mut free);
-        members.push(retained);
+        let quota = if extras_left > 0 {
+            min_quota + 1
+        } else {
+            min_quota
+        };
+        let (retained, mut missing) =
+            retain_partitions(index, member.assigned, quota, &owners, &mut free);
+
         // If the partitions do not divide evenly, some members get one extra partition. Prefer to give it to members
         // that already own enough partitions to fill the larger quota. Any other member leaves the extra partition to a
         // later member, provided that enough members remain to take all the extras.
-        let skips_extra = left > 0 && may_have_extra && count - index > extra;
-        let left = left - usize::from(skips_extra);
-        extra -= usize::from(may_have_extra && !skips_extra);
-        if left > 0 {
-            unfilled.push((index, left));
+        if extras_left > 0 {
+            let later_members_can_take_extras = member_count - index > extras_left;
+            if missing > 0 && later_members_can_take_extras {
+                missing -= 1;
+            } else {
+                extras_left -= 1;
+            }
         }
+        retained_by_member.push((retained, missing));
     }
+
     let mut free = free.into_iter();
-    for (index, left) in unfilled {
-        for (topic, partition) in free.by_ref().take(left) {
-            members[index].entry(topic).or_default().insert(partition);
+    let mut assignment = GroupAssignment::new();
+    for (id, (mut assigned, missing)) in group.members.keys().zip(retained_by_member) {
+        for (topic, partition) in free.by_ref().take(missing) {
+            assigned.entry(topic).or_default().insert(partition);
+        }
+        assignment.insert((*id).to_owned(), assigned);
+    }
+
+    assignment
+}
+
+fn unowned_partitions(owners: &OwnersByTopic) -> Vec<UnassignedPartition> {
+    let mut unowned = Vec::new();
+    for (topic, topic_owners) in owners {
+        for (partition, owner) in (0_i32..).zip(topic_owners) {
+            if owner.is_none() {
+                unowned.push((*topic, partition));
+            }
         }
     }
-    group
-        .members
-        .keys()
-        .map(|id| (*id).to_owned())
-        .zip(members)
-        .collect()
+
+    unowned
 }
 
 /// Returns, for each topic, the member index of each partition's current owner. If two members hold the same partition,
 /// the first is the owner. This can happen after an upgrade from a classic group, whose leader may have assigned the
 /// partition twice.
-fn current_owners(group: &GroupSpec<'_>) -> BTreeMap<Uuid, Vec<Option<usize>>> {
-    let topics = group
-        .members
-        .values()
-        .next()
-        .into_iter()
-        .flat_map(|member| member.topics);
-    let mut holders: BTreeMap<Uuid, Vec<Option<usize>>> = topics
-        .map(|topic| (*topic, vec![None; group.partition_count(*topic)]))
-        .collect_map();
+fn current_owners(group: &GroupSpec<'_>) -> OwnersByTopic {
+    let mut owners = OwnersByTopic::new();
+
+    // All members have the same subscription.
+    if let Some(first_member) = group.members.values().next() {
+        for topic in first_member.topics {
+            owners.insert(*topic, vec![None; group.partition_count(*topic)]);
+        }
+    }
+
     for (index, member) in group.members.values().enumerate() {
         for (topic, partitions) in member.assigned {
-            let Some(of_topic) = holders.get_mut(topic) else {
+            let Some(topic_owners) = owners.get_mut(topic) else {
                 continue;
             };
+
             for partition in partitions {
-                let holder = usize::try_from(*partition)
-                    .ok()
-                    .and_then(|at| of_topic.get_mut(at));
-                if let Some(holder @ None) = holder {
-                    *holder = Some(index);
+                if let Ok(partition) = usize::try_from(*partition)
+                    && let Some(owner) = topic_owners.get_mut(partition)
+                    && owner.is_none()
+                {
+                    *owner = Some(index);
                 }
             }
         }
     }
-    holders
+
+    owners
 }
 
 /// Lets a member keep up to `quota` of its current partitions, and adds the rest to `free`. Returns the kept partitions
@@ -92,27 +112,39 @@ fn retain_partitions(
     index: usize,
     assigned: &TopicPartitions,
     mut quota: usize,
-    holders: &BTreeMap<Uuid, Vec<Option<usize>>>,
+    owners: &OwnersByTopic,
     free: &mut Vec<UnassignedPartition>,
 ) -> (TopicPartitions, usize) {
     let mut retained = TopicPartitions::new();
     for (topic, partitions) in assigned {
-        let Some(holders) = holders.get(topic) else {
+        let Some(topic_owners) = owners.get(topic) else {
             continue;
         };
-        let is_owned = |partition: &i32| {
-            usize::try_from(*partition)
-                .ok()
-                .and_then(|at| holders.get(at))
-                .is_some_and(|holder| *holder == Some(index))
-        };
-        let mut owned = partitions.iter().copied().filter(is_owned);
-        let retained_ids: BTreeSet<i32> = owned.by_ref().take(quota).collect();
-        quota -= retained_ids.len();
-        free.extend(owned.map(|partition| (*topic, partition)));
-        if !retained_ids.is_empty() {
-            retained.insert(*topic, retained_ids);
+
+        let mut kept = BTreeSet::new();
+        for &partition in partitions {
+            if owner_of(topic_owners, partition) != Some(index) {
+                continue;
+            }
+
+            if quota > 0 {
+                kept.insert(partition);
+                quota -= 1;
+            } else {
+                free.push((*topic, partition));
+            }
+        }
+
+        if !kept.is_empty() {
+            retained.insert(*topic, kept);
         }
     }
+
     (retained, quota)
+}
+
+/// Returns the member index of a partition's owner, or `None` if the partition has none or does not exist.
+fn owner_of(topic_owners: &[Option<usize>], partition: i32) -> Option<usize> {
+    let partition = usize::try_from(partition).ok()?;
+    *topic_owners.get(partition)?
 }

@@ -34,14 +34,15 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
     if builder.topics.is_empty() {
         return GroupAssignment::new();
     }
+
     builder.retain_current(group);
     builder
         .topics
         .sort_unstable_by(cmp_partitions_per_subscriber);
-    builder
-        .topics
-        .iter_mut()
-        .for_each(|topic| assign_unassigned(topic, &mut builder.member_loads));
+    for topic in &mut builder.topics {
+        assign_unassigned(topic, &mut builder.member_loads);
+    }
+
     builder.balance();
     builder.finish()
 }
@@ -51,11 +52,11 @@ impl<'a> AssignmentBuilder<'a> {
     fn new(group: &GroupSpec<'a>) -> Self {
         let mut subscribers: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
         for (index, member) in group.members.values().enumerate() {
-            member
-                .topics
-                .iter()
-                .for_each(|topic| subscribers.entry(*topic).or_default().push(index));
+            for topic in member.topics {
+                subscribers.entry(*topic).or_default().push(index);
+            }
         }
+
         let topics = subscribers
             .into_iter()
             .map(|(id, subscribers)| TopicAssignmentState {
@@ -63,6 +64,7 @@ impl<'a> AssignmentBuilder<'a> {
                 subscribers,
                 owners: vec![None; group.partition_count(id)],
             });
+
         Self {
             ids: group.members.keys().copied().collect(),
             member_loads: vec![0; group.members.len()],
@@ -75,21 +77,21 @@ impl<'a> AssignmentBuilder<'a> {
     /// assigned the partition twice.
     fn retain_current(&mut self, group: &GroupSpec<'_>) {
         for (index, member) in group.members.values().enumerate() {
-            for (topic, partitions) in member
-                .assigned
-                .iter()
-                .filter(|(topic, _)| member.topics.contains(*topic))
-            {
-                let Ok(at) = self.topics.binary_search_by(|known| known.id.cmp(topic)) else {
+            for (topic_id, partitions) in member.assigned {
+                if !member.topics.contains(topic_id) {
+                    continue;
+                }
+                let Ok(topic_index) = self.topics.binary_search_by_key(topic_id, |topic| topic.id)
+                else {
                     continue;
                 };
+
+                let owners = &mut self.topics[topic_index].owners;
                 for partition in partitions {
-                    let owner = usize::try_from(*partition)
-                        .ok()
-                        .and_then(|partition_index| {
-                            self.topics[at].owners.get_mut(partition_index)
-                        });
-                    if let Some(owner @ None) = owner {
+                    if let Ok(partition) = usize::try_from(*partition)
+                        && let Some(owner) = owners.get_mut(partition)
+                        && owner.is_none()
+                    {
                         *owner = Some(index);
                         self.member_loads[index] += 1;
                     }
@@ -100,13 +102,13 @@ impl<'a> AssignmentBuilder<'a> {
 
     fn balance(&mut self) {
         for _ in 0..MAX_BALANCE_PASSES {
-            let shared = self
-                .topics
-                .iter_mut()
-                .filter(|topic| topic.subscribers.len() > 1);
-            let moved: usize = shared
-                .map(|topic| balance_topic(topic, &mut self.member_loads))
-                .sum();
+            let mut moved = 0;
+            for topic in &mut self.topics {
+                if topic.subscribers.len() > 1 {
+                    moved += balance_topic(topic, &mut self.member_loads);
+                }
+            }
+
             if moved == 0 {
                 return;
             }
@@ -126,6 +128,7 @@ impl<'a> AssignmentBuilder<'a> {
                 }
             }
         }
+
         self.ids
             .into_iter()
             .map(str::to_owned)
@@ -136,11 +139,11 @@ impl<'a> AssignmentBuilder<'a> {
 
 fn cmp_partitions_per_subscriber(a: &TopicAssignmentState, b: &TopicAssignmentState) -> Ordering {
     // Compare partitions per subscriber by cross-multiplying, to avoid a division.
-    let (of_a, of_b) = (
-        a.owners.len() * b.subscribers.len(),
-        b.owners.len() * a.subscribers.len(),
-    );
-    of_b.cmp(&of_a)
+    let a_weight = a.owners.len() * b.subscribers.len();
+    let b_weight = b.owners.len() * a.subscribers.len();
+
+    b_weight
+        .cmp(&a_weight)
         .then(a.subscribers.len().cmp(&b.subscribers.len()))
         .then(java_uuid_sort_key(a.id).cmp(&java_uuid_sort_key(b.id)))
 }
@@ -153,11 +156,12 @@ fn java_uuid_sort_key(id: Uuid) -> (i64, i64) {
 
 /// Assigns a topic's unassigned partitions to its least loaded subscribers.
 fn assign_unassigned(topic: &mut TopicAssignmentState, loads: &mut [usize]) {
-    let Some(mut levels) = MemberLoadBalancer::new(&topic.subscribers, loads) else {
+    let Some(mut balancer) = MemberLoadBalancer::new(&topic.subscribers, loads) else {
         return;
     };
+
     for owner in topic.owners.iter_mut().filter(|owner| owner.is_none()) {
-        let to = levels.next_low(loads);
+        let to = balancer.next_low(loads);
         *owner = Some(to);
         loads[to] += 1;
     }
@@ -166,33 +170,37 @@ fn assign_unassigned(topic: &mut TopicAssignmentState, loads: &mut [usize]) {
 /// Moves a topic's partitions from its most loaded to its least loaded subscribers while that improves the balance.
 /// Returns the number moved.
 fn balance_topic(topic: &mut TopicAssignmentState, loads: &mut [usize]) -> usize {
-    let of_subscribers = || topic.subscribers.iter().map(|member| loads[*member]);
-    let (Some(low), Some(high)) = (of_subscribers().min(), of_subscribers().max()) else {
-        return 0;
-    };
-    if high - low <= 1 {
+    let subscriber_loads = topic.subscribers.iter().map(|member| loads[*member]);
+    let lowest_load = subscriber_loads.clone().min().unwrap_or(0);
+    let highest_load = subscriber_loads.max().unwrap_or(0);
+    if highest_load - lowest_load <= 1 {
         return 0;
     }
-    let Some(mut levels) = MemberLoadBalancer::new(&topic.subscribers, loads) else {
+
+    let Some(mut balancer) = MemberLoadBalancer::new(&topic.subscribers, loads) else {
         return 0;
     };
+
     let mut owned: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for (partition, owner) in topic.owners.iter().enumerate() {
-        owner
-            .iter()
-            .for_each(|owner| owned.entry(*owner).or_default().push(partition));
+        if let Some(owner) = owner {
+            owned.entry(*owner).or_default().push(partition);
+        }
     }
+
     let mut moved = 0;
-    while let Some((from, partition)) = next_partition_to_move(&mut levels, &mut owned, loads) {
-        let to = levels.next_low(loads);
-        if levels.is_balanced() {
+    while let Some((from, partition)) = next_partition_to_move(&mut balancer, &mut owned, loads) {
+        let to = balancer.next_low(loads);
+        if balancer.is_balanced() {
             break;
         }
+
         topic.owners[partition] = Some(to);
         loads[from] -= 1;
         loads[to] += 1;
         moved += 1;
     }
+
     moved
 }
 
@@ -200,15 +208,15 @@ fn balance_topic(topic: &mut TopicAssignmentState, loads: &mut [usize]) -> usize
 /// it has not already changed owner during this balancing pass. The function finds the most loaded subscriber that has
 /// such a partition, and picks the last one that this subscriber owns.
 fn next_partition_to_move(
-    levels: &mut MemberLoadBalancer,
+    balancer: &mut MemberLoadBalancer,
     owned: &mut BTreeMap<usize, Vec<usize>>,
     loads: &[usize],
 ) -> Option<(usize, usize)> {
-    while let Some(from) = levels.next_high(loads) {
+    while let Some(from) = balancer.next_high(loads) {
         if let Some(partition) = owned.get_mut(&from).and_then(Vec::pop) {
             return Some((from, partition));
         }
-        levels.exclude_last_most_loaded();
+        balancer.exclude_last_most_loaded();
     }
     None
 }

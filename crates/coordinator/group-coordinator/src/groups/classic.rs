@@ -189,12 +189,13 @@ impl ClassicGroup {
 
     /// Restores a group from its log record.
     pub(crate) fn from_record(value: &GroupMetadataValue<'_>) -> Self {
+        let state = if value.members.is_empty() {
+            State::Empty
+        } else {
+            State::Stable
+        };
         let mut group = Self {
-            state: if value.members.is_empty() {
-                State::Empty
-            } else {
-                State::Stable
-            },
+            state,
             state_timestamp: value.current_state_timestamp,
             generation: value.generation,
             protocol_type: Some(value.protocol_type.to_string()).filter(|name| !name.is_empty()),
@@ -202,12 +203,14 @@ impl ClassicGroup {
             leader: value.leader.as_deref().map(str::to_owned),
             ..Self::new_simple()
         };
+
         for member in &value.members {
             group.insert_member(
                 member.member_id.to_string(),
                 Member::from_record(member, value.protocol.as_deref()),
             );
         }
+
         group.subscribed = group.compute_subscribed_topics();
         group
     }
@@ -220,29 +223,30 @@ impl ClassicGroup {
         if self.leader.is_none() {
             self.leader = Some(id.clone());
         }
+
         self.supported.add(&member);
-        if let Some(before) = self.members.insert(id, member) {
-            self.supported.remove(&before);
+        let replaced = self.members.insert(id, member);
+        if let Some(replaced) = replaced {
+            self.supported.remove(&replaced);
         }
     }
 
     /// Removes a member. If it was the leader, another member becomes leader.
     fn remove_member(&mut self, id: &str) -> Option<Member> {
         let member = self.members.remove(id);
-        member
-            .iter()
-            .for_each(|member| self.supported.remove(member));
-        if let Some(instance) = member
-            .as_ref()
-            .and_then(|member| member.instance_id.as_ref())
-        {
-            self.static_members.remove(instance);
+        if let Some(member) = &member {
+            self.supported.remove(member);
+            if let Some(instance) = &member.instance_id {
+                self.static_members.remove(instance);
+            }
         }
-        if self.leader.as_deref() == Some(id) {
+
+        if self.is_leader(id) {
             self.leader = self.members.keys().next().cloned();
         }
         self.pending_joins.remove(id);
         self.pending_syncs.remove(id);
+
         member
     }
 
@@ -297,31 +301,32 @@ impl ClassicGroup {
     fn select_protocol(&self) -> Option<String> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
-            let vote = member
-                .protocols
-                .iter()
-                .map(|(name, _)| name.as_str())
-                .find(|name| self.is_candidate(name));
-            *votes.entry(vote?).or_default() += 1;
+            let mut preferences = member.protocols.iter().map(|(name, _)| name.as_str());
+            let vote = preferences.find(|name| self.is_candidate(name))?;
+            *votes.entry(vote).or_default() += 1;
         }
-        let most = votes.values().max().copied()?;
-        votes
-            .into_iter()
-            .find(|(_, count)| *count == most)
-            .map(|(name, _)| name.to_owned())
+
+        let most_votes = votes.values().max().copied()?;
+        let (winner, _) = votes.into_iter().find(|(_, count)| *count == most_votes)?;
+        Some(winner.to_owned())
     }
 
     fn compute_subscribed_topics(&self) -> Option<BTreeSet<String>> {
-        if self.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL_TYPE) {
+        if !self.uses_consumer_protocol() {
             return None;
         }
-        let Some(protocol) = &self.protocol else {
-            return self.members.is_empty().then(BTreeSet::new);
-        };
+        if self.members.is_empty() {
+            return Some(BTreeSet::new());
+        }
+
+        let protocol = self.protocol.as_ref()?;
         let mut topics = BTreeSet::new();
         for member in self.members.values() {
-            topics.extend(consumer_protocol::subscribed_topics(member.metadata(protocol)).ok()?);
+            let member_topics =
+                consumer_protocol::subscribed_topics(member.metadata(protocol)).ok()?;
+            topics.extend(member_topics);
         }
+
         Some(topics)
     }
 
@@ -333,24 +338,24 @@ impl ClassicGroup {
     /// Returns the owner of each partition, if the members are consumers and their assignments can be parsed.
     pub(crate) fn partition_owners(&self) -> PartitionOwners {
         let mut owners = PartitionOwners::new();
-        for (id, member) in self
-            .members
-            .iter()
-            .filter(|_| self.uses_consumer_protocol())
-        {
+        if !self.uses_consumer_protocol() {
+            return owners;
+        }
+
+        for (id, member) in &self.members {
             let id: Arc<str> = id.as_str().into();
             let Ok(assigned) = consumer_protocol::assigned_partitions(&member.assignment) else {
                 return PartitionOwners::new();
             };
+
             for (topic, partitions) in assigned {
                 let topic: Arc<str> = topic.into();
-                owners.extend(
-                    partitions
-                        .into_iter()
-                        .map(|partition| ((Arc::clone(&topic), partition), Arc::clone(&id))),
-                );
+                for partition in partitions {
+                    owners.insert((Arc::clone(&topic), partition), Arc::clone(&id));
+                }
             }
         }
+
         owners
     }
 
@@ -359,12 +364,13 @@ impl ClassicGroup {
         if let Some(instance) = instance {
             match self.static_members.get(instance) {
                 None => return Err(error_from_code(ErrorCode::UnknownMemberId)),
-                Some(known) if known != id => {
+                Some(holder_id) if holder_id != id => {
                     return Err(error_from_code(ErrorCode::FencedInstanceId));
                 }
                 Some(_) => {}
             }
         }
+
         if self.members.contains_key(id) {
             Ok(())
         } else {
@@ -374,36 +380,35 @@ impl ClassicGroup {
 
     /// Returns the group's metadata record.
     pub(crate) fn metadata_record(&self, id: &str) -> Record {
-        let members = self.members.iter().map(|(id, member)| MemberMetadata {
-            member_id: Cow::Owned(id.clone()),
-            group_instance_id: member.instance_id.clone().map(Cow::Owned),
-            client_id: Cow::Owned(member.client_id.clone()),
-            client_host: Cow::Owned(member.client_host.clone()),
-            rebalance_timeout: member.rebalance_timeout_ms,
-            session_timeout: member.session_timeout_ms,
-            subscription: Cow::Owned(
-                self.protocol
-                    .as_deref()
-                    .map_or_else(Vec::new, |name| member.metadata(name).to_vec()),
-            ),
-            assignment: Cow::Owned(member.assignment.clone()),
-            ..MemberMetadata::default()
-        });
+        let mut members = Vec::with_capacity(self.members.len());
+        for (member_id, member) in &self.members {
+            let subscription = match &self.protocol {
+                Some(protocol) => member.metadata(protocol).to_vec(),
+                None => Vec::new(),
+            };
+            members.push(MemberMetadata {
+                member_id: Cow::Owned(member_id.clone()),
+                group_instance_id: member.instance_id.clone().map(Cow::Owned),
+                client_id: Cow::Owned(member.client_id.clone()),
+                client_host: Cow::Owned(member.client_host.clone()),
+                rebalance_timeout: member.rebalance_timeout_ms,
+                session_timeout: member.session_timeout_ms,
+                subscription: Cow::Owned(subscription),
+                assignment: Cow::Owned(member.assignment.clone()),
+                ..MemberMetadata::default()
+            });
+        }
+
         let value = GroupMetadataValue {
             protocol_type: Cow::Owned(self.protocol_type.clone().unwrap_or_default()),
             generation: self.generation,
             protocol: self.protocol.clone().map(Cow::Owned),
             leader: self.leader.clone().map(Cow::Owned),
             current_state_timestamp: self.state_timestamp,
-            members: members.collect(),
+            members,
             ..GroupMetadataValue::default()
         };
-        Record::Classic(
-            GroupMetadataKey {
-                group: Cow::Owned(id.to_owned()),
-            },
-            Some(value),
-        )
+        Record::Classic(metadata_key(id), Some(value))
     }
 
     /// Returns whether the group's metadata record is within the maximum record size.
@@ -419,22 +424,18 @@ impl ClassicGroup {
             current_state_timestamp: self.state_timestamp,
             ..GroupMetadataValue::default()
         };
-        Record::Classic(
-            GroupMetadataKey {
-                group: Cow::Owned(id.to_owned()),
-            },
-            Some(value),
-        )
+        Record::Classic(metadata_key(id), Some(value))
     }
 
     /// Returns the tombstone that deletes the group.
     pub(crate) fn tombstone(id: &str) -> Record {
-        Record::Classic(
-            GroupMetadataKey {
-                group: Cow::Owned(id.to_owned()),
-            },
-            None,
-        )
+        Record::Classic(metadata_key(id), None)
+    }
+}
+
+fn metadata_key(id: &str) -> GroupMetadataKey<'static> {
+    GroupMetadataKey {
+        group: Cow::Owned(id.to_owned()),
     }
 }
 
@@ -486,11 +487,10 @@ impl ClassicGroup {
     /// subscribed to every topic.
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.subscribed
-            .as_ref()
-            .map_or(self.uses_consumer_protocol(), |topics| {
-                topics.contains(topic)
-            })
+        match &self.subscribed {
+            Some(topics) => topics.contains(topic),
+            None => self.uses_consumer_protocol(),
+        }
     }
 
     /// Returns the time at which the retention period starts for an offset committed at `commit_timestamp`. Returns
@@ -506,7 +506,7 @@ impl ClassicGroup {
             State::Stable if self.uses_consumer_protocol() && self.subscribed.is_some() => {
                 Some(commit_timestamp)
             }
-            _ => None,
+            State::Stable | State::PreparingRebalance | State::CompletingRebalance => None,
         }
     }
 
@@ -517,7 +517,7 @@ impl ClassicGroup {
     /// Returns UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, ILLEGAL_GENERATION or REBALANCE_IN_PROGRESS, as Kafka does.
     pub(crate) fn check_commit(
         &mut self,
-        step: &mut OperationContext<'_>,
+        operation: &mut OperationContext<'_>,
         member_id: &str,
         instance: Option<&str>,
         generation: i32,
@@ -525,15 +525,17 @@ impl ClassicGroup {
         if generation < 0 && self.state == State::Empty {
             return Ok(());
         }
-        if generation >= 0 || !member_id.is_empty() || instance.is_some() {
-            self.validate_offset_committer(member_id, instance, generation)?;
-        } else if self.state != State::Empty {
+
+        let is_anonymous = generation < 0 && member_id.is_empty() && instance.is_none();
+        if is_anonymous {
             return Err(error_from_code(ErrorCode::UnknownMemberId));
         }
+        self.validate_offset_committer(member_id, instance, generation)?;
+
         match self.state {
             State::CompletingRebalance => Err(error_from_code(ErrorCode::RebalanceInProgress)),
             State::Stable | State::PreparingRebalance => {
-                self.renew_session(step, member_id);
+                self.renew_session(operation, member_id);
                 Ok(())
             }
             State::Empty => Ok(()),
@@ -554,6 +556,7 @@ impl ClassicGroup {
         if generation < 0 && self.state == State::Empty {
             return Ok(());
         }
+
         self.check_member(member_id, instance)?;
         if generation == self.generation {
             Ok(())

@@ -65,6 +65,8 @@ use types::Uuid;
 pub(crate) const LEAVE_EPOCH: i32 = -1;
 /// The member epoch that signals a static member leaving temporarily.
 pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
+/// The owner epoch of a partition that no member owns.
+const NO_OWNER_EPOCH: i32 = -1;
 
 /// A group of the consumer protocol.
 #[derive(Clone, Debug, PartialEq)]
@@ -178,11 +180,11 @@ impl ConsumerGroup {
         } else if self
             .members
             .values()
-            .any(|member| !member.is_reconciled_to(self.target_epoch))
+            .all(|member| member.is_reconciled_to(self.target_epoch))
         {
-            State::Reconciling
-        } else {
             State::Stable
+        } else {
+            State::Reconciling
         }
     }
 
@@ -195,37 +197,28 @@ impl ConsumerGroup {
     /// Returns whether any member subscribes to `topic`.
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.members
-            .values()
-            .any(|member| member.topics.contains(topic))
-            || self
-                .resolved_regexes
-                .values()
-                .any(|resolved| resolved.topics.contains(topic))
+        self.subscriptions().any(|topics| topics.contains(topic))
     }
 
     /// Returns whether any member subscribes to one of `topics`.
     pub(crate) fn is_subscribed_to_any(&self, topics: &BTreeSet<String>) -> bool {
-        self.members
-            .values()
-            .any(|member| !member.topics.is_disjoint(topics))
-            || self
-                .resolved_regexes
-                .values()
-                .any(|resolved| !resolved.topics.is_disjoint(topics))
+        self.subscriptions()
+            .any(|subscribed| !subscribed.is_disjoint(topics))
     }
 
     /// Returns the topics that members subscribe to by name or by regular expression.
     pub(crate) fn subscribed_topics(&self) -> BTreeSet<&str> {
-        let by_name = self.members.values().flat_map(|member| &member.topics);
-        by_name
-            .chain(
-                self.resolved_regexes
-                    .values()
-                    .flat_map(|resolved| &resolved.topics),
-            )
-            .map(String::as_str)
-            .collect()
+        self.subscriptions().flatten().map(String::as_str).collect()
+    }
+
+    /// Returns each member's topic names, followed by the topics that each regular expression matches.
+    fn subscriptions(&self) -> impl Iterator<Item = &BTreeSet<String>> {
+        let by_name = self.members.values().map(|member| &member.topics);
+        let by_regex = self
+            .resolved_regexes
+            .values()
+            .map(|resolved| &resolved.topics);
+        by_name.chain(by_regex)
     }
 
     /// Returns the topics that a member subscribes to by name or by regular expression.
@@ -253,22 +246,29 @@ impl ConsumerGroup {
 
     /// Returns the epoch of a partition's owner, or -1 if it has none.
     fn owner_epoch(&self, topic: Uuid, partition: i32) -> i32 {
-        self.owners.get(&(topic, partition)).copied().unwrap_or(-1)
+        self.owners
+            .get(&(topic, partition))
+            .copied()
+            .unwrap_or(NO_OWNER_EPOCH)
+    }
+
+    /// Returns whether a member owns the partition or is still revoking it.
+    fn has_owner(&self, topic: Uuid, partition: i32) -> bool {
+        self.owner_epoch(topic, partition) != NO_OWNER_EPOCH
     }
 
     /// Returns the assignor that most members request, or `None` if no member requests one. Ties are broken by name.
     pub(crate) fn preferred_assignor(&self) -> Option<&str> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
-        let names = self
-            .members
-            .values()
-            .filter_map(|member| member.assignor.as_deref());
-        names.for_each(|name| *votes.entry(name).or_default() += 1);
-        let most = votes.values().max().copied()?;
-        votes
-            .into_iter()
-            .find(|(_, count)| *count == most)
-            .map(|(name, _)| name)
+        for member in self.members.values() {
+            if let Some(name) = &member.assignor {
+                *votes.entry(name).or_default() += 1;
+            }
+        }
+
+        let most_votes = votes.values().max().copied()?;
+        let (winner, _) = votes.into_iter().find(|(_, count)| *count == most_votes)?;
+        Some(winner)
     }
 
     fn regex_subscriber_count(&self, regex: &str) -> usize {
@@ -291,37 +291,39 @@ impl ConsumerGroup {
 
     /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
-        let members = self.members.keys();
-        let mut all: Vec<Record> = members
-            .clone()
-            .map(|member| records::current_assignment_tombstone(id, member))
-            .collect();
-        all.extend(
-            members
-                .clone()
-                .map(|member| records::target_assignment_tombstone(id, member)),
-        );
-        all.push(records::target_epoch_tombstone(id));
-        all.extend(members.map(|member| records::member_tombstone(id, member)));
-        all.extend(
-            self.resolved_regexes
-                .keys()
-                .map(|regex| records::regex_tombstone(id, regex)),
-        );
-        all.push(records::partition_metadata_tombstone(id));
-        all.push(records::group_epoch_tombstone(id));
-        all
+        let mut tombstones = Vec::new();
+        for member in self.members.keys() {
+            tombstones.push(records::current_assignment_tombstone(id, member));
+        }
+
+        for member in self.members.keys() {
+            tombstones.push(records::target_assignment_tombstone(id, member));
+        }
+        tombstones.push(records::target_epoch_tombstone(id));
+
+        for member in self.members.keys() {
+            tombstones.push(records::member_tombstone(id, member));
+        }
+        for regex in self.resolved_regexes.keys() {
+            tombstones.push(records::regex_tombstone(id, regex));
+        }
+
+        tombstones.push(records::partition_metadata_tombstone(id));
+        tombstones.push(records::group_epoch_tombstone(id));
+        tombstones
     }
 }
 
 /// Mutators used when applying records.
 impl ConsumerGroup {
     pub(crate) fn set_epoch(&mut self, epoch: i32, metadata_hash: i64) {
-        (self.epoch, self.metadata_hash) = (epoch, metadata_hash);
+        self.epoch = epoch;
+        self.metadata_hash = metadata_hash;
     }
 
     pub(crate) fn set_target_epoch(&mut self, epoch: i32, timestamp: i64) {
-        (self.target_epoch, self.target_timestamp) = (epoch, timestamp);
+        self.target_epoch = epoch;
+        self.target_timestamp = timestamp;
     }
 
     pub(crate) fn set_target(&mut self, member: &str, target: Option<TopicPartitions>) {
@@ -346,6 +348,7 @@ impl ConsumerGroup {
     pub(crate) fn update_member(&mut self, id: &str, change: impl FnOnce(&mut Member)) {
         let mut member = self.take_member(id).unwrap_or_default();
         change(&mut member);
+
         if let Some(instance) = &member.instance_id {
             self.static_members.insert(instance.clone(), id.to_owned());
         }
@@ -355,6 +358,7 @@ impl ConsumerGroup {
         for (topic, partition) in member.all_partitions() {
             self.owners.insert((topic, partition), member.epoch);
         }
+
         self.members.insert(id.to_owned(), member);
     }
 
@@ -362,9 +366,11 @@ impl ConsumerGroup {
         drop(self.take_member(id));
     }
 
+    /// Removes a member and its entries in the indexes of partition owners, instance IDs and regex subscribers.
     fn take_member(&mut self, id: &str) -> Option<Member> {
         let member = self.members.remove(id)?;
         self.release_partitions(&member);
+
         if let Some(instance) = &member.instance_id
             && self
                 .static_members
@@ -373,6 +379,7 @@ impl ConsumerGroup {
         {
             self.static_members.remove(instance);
         }
+
         if let Some(regex) = member.subscribed_regex()
             && let Some(count) = self.regex_subscribers.get_mut(regex)
         {
@@ -381,6 +388,7 @@ impl ConsumerGroup {
                 self.regex_subscribers.remove(regex);
             }
         }
+
         Some(member)
     }
 

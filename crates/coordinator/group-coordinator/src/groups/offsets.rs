@@ -38,6 +38,14 @@ pub struct CommittedOffset {
     sequence: u64,
 }
 
+impl CommittedOffset {
+    /// Returns whether the offset applies to the topic with this ID. An offset for a deleted topic does not apply to a
+    /// new topic with the same name.
+    pub(crate) fn applies_to(&self, topic_id: Uuid) -> bool {
+        self.topic_id == Uuid::ZERO || self.topic_id == topic_id
+    }
+}
+
 /// Committed offsets by topic and partition.
 pub type TopicOffsets = BTreeMap<Box<str>, BTreeMap<i32, CommittedOffset>>;
 
@@ -56,22 +64,24 @@ pub struct Offsets {
 impl PartialEq for Offsets {
     /// Compares all fields except the commit sequence numbers, which are not part of the persisted state.
     fn eq(&self, other: &Self) -> bool {
-        let plain = |offsets: &Self| {
-            let mut by_group = offsets.by_group.clone();
-            by_group
-                .values_mut()
-                .flat_map(BTreeMap::values_mut)
-                .flat_map(BTreeMap::values_mut)
-                .for_each(|committed| {
-                    committed.sequence = 0;
-                });
-            by_group
-        };
-        plain(self) == plain(other)
+        self.without_sequences() == other.without_sequences()
     }
 }
 
 impl Offsets {
+    /// Returns a copy of the committed offsets with all sequence numbers set to zero.
+    fn without_sequences(&self) -> BTreeMap<Box<str>, TopicOffsets> {
+        let mut by_group = self.by_group.clone();
+        for partitions in by_group.values_mut().flat_map(BTreeMap::values_mut) {
+            for committed in partitions.values_mut() {
+                committed.sequence = 0;
+            }
+        }
+
+        by_group
+    }
+
+    /// Applies an offset commit record or its tombstone. A transactional offset is pending until its transaction ends.
     pub(crate) fn apply(
         &mut self,
         key: &OffsetCommitKey<'_>,
@@ -82,6 +92,7 @@ impl Offsets {
         let Some(value) = value else {
             return self.remove(&key.group, &key.topic, key.partition);
         };
+
         let committed = CommittedOffset {
             offset: value.offset,
             leader_epoch: value.leader_epoch,
@@ -92,6 +103,7 @@ impl Offsets {
             is_mirrored: value.unknown_tags.get(MIRRORED_OFFSET_TAG).is_some(),
             sequence: self.applied,
         };
+
         match origin.transaction() {
             Some((producer, _)) => {
                 let offset_key = ((&*key.group).into(), (&*key.topic).into(), key.partition);
@@ -107,10 +119,10 @@ impl Offsets {
     fn put(&mut self, group: &str, topic: &str, partition: i32, committed: CommittedOffset) {
         // Look up the existing entry first to avoid allocating new map keys, because a group commits the same
         // partitions repeatedly.
-        if let Some(known) = self.by_group.get_mut(group) {
-            match known.get_mut(topic) {
+        if let Some(topics) = self.by_group.get_mut(group) {
+            match topics.get_mut(topic) {
                 Some(partitions) => drop(partitions.insert(partition, committed)),
-                None => drop(known.insert(topic.into(), BTreeMap::from([(partition, committed)]))),
+                None => drop(topics.insert(topic.into(), BTreeMap::from([(partition, committed)]))),
             }
         } else {
             let topics = BTreeMap::from([(topic.into(), BTreeMap::from([(partition, committed)]))]);
@@ -120,9 +132,10 @@ impl Offsets {
 
     fn remove(&mut self, group: &str, topic: &str, partition: i32) {
         for pending in self.pending.values_mut() {
-            pending.retain(|(g, t, p), _| !(**g == *group && **t == *topic && *p == partition));
+            pending.retain(|key, _| !is_key_of(key, group, topic, partition));
         }
         self.pending.retain(|_, pending| !pending.is_empty());
+
         let Entry::Occupied(mut topics) = self.by_group.entry(group.into()) else {
             return;
         };
@@ -144,9 +157,11 @@ impl Offsets {
         if outcome == TransactionOutcome::Abort {
             return;
         }
+
         for ((group, topic, partition), committed) in pending {
-            let known = self.get(&group, &topic, partition);
-            if known.is_none_or(|known| known.sequence < committed.sequence) {
+            let current = self.get(&group, &topic, partition);
+            let is_latest = current.is_none_or(|current| current.sequence < committed.sequence);
+            if is_latest {
                 self.put(&group, &topic, partition, committed);
             }
         }
@@ -176,17 +191,13 @@ impl Offsets {
     /// Returns whether an open transaction has a pending offset for this partition (KIP-447).
     #[must_use]
     pub fn is_unstable(&self, group: &str, topic: &str, partition: i32) -> bool {
-        self.pending.values().any(|pending| {
-            pending
-                .keys()
-                .any(|(g, t, p)| **g == *group && **t == *topic && *p == partition)
-        })
+        let mut pending_keys = self.pending.values().flat_map(BTreeMap::keys);
+        pending_keys.any(|key| is_key_of(key, group, topic, partition))
     }
 
     pub(crate) fn has_open_transaction(&self, group: &str) -> bool {
-        self.pending
-            .values()
-            .any(|pending| pending.keys().any(|(g, ..)| **g == *group))
+        let mut pending_keys = self.pending.values().flat_map(BTreeMap::keys);
+        pending_keys.any(|(pending_group, ..)| **pending_group == *group)
     }
 
     /// Returns the partitions for which a group has offsets, including those in open transactions.
@@ -195,12 +206,13 @@ impl Offsets {
         for (topic, partitions) in self.by_group.get(group).into_iter().flatten() {
             topic_partitions.extend(partitions.keys().map(|partition| (&**topic, *partition)));
         }
-        let pending = self
-            .pending
-            .values()
-            .flat_map(BTreeMap::keys)
-            .filter(|(g, ..)| **g == *group);
-        topic_partitions.extend(pending.map(|(_, topic, partition)| (&**topic, *partition)));
+
+        for (pending_group, topic, partition) in self.pending.values().flat_map(BTreeMap::keys) {
+            if **pending_group == *group {
+                topic_partitions.insert((&**topic, *partition));
+            }
+        }
+
         topic_partitions
     }
 
@@ -272,6 +284,11 @@ impl Offsets {
 
         records
     }
+}
+
+fn is_key_of(key: &GroupTopicPartition, group: &str, topic: &str, partition: i32) -> bool {
+    let (key_group, key_topic, key_partition) = key;
+    **key_group == *group && **key_topic == *topic && *key_partition == partition
 }
 
 /// Returns the tombstone that deletes an offset.

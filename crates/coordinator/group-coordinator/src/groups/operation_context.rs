@@ -55,9 +55,8 @@ impl<C> OperationContext<'_, C> {
     /// caught up. Such a timestamp occurs if this node's clock was set back or the previous coordinator's clock was
     /// ahead.
     pub(crate) fn age_ms(&self, timestamp: i64) -> i64 {
-        Some(self.now.wall.0.saturating_sub(timestamp))
-            .filter(|age| *age >= 0)
-            .unwrap_or(i64::MAX)
+        let age_ms = self.now.wall.0.saturating_sub(timestamp);
+        if age_ms < 0 { i64::MAX } else { age_ms }
     }
 
     pub(crate) fn set_timer(&mut self, at: MonotonicTime) {

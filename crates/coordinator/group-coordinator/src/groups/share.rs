@@ -150,15 +150,12 @@ impl ShareGroup {
     /// Returns the topics that a member subscribes to, plus those for which the share coordinator holds state for this
     /// group.
     pub(crate) fn subscribed_or_state_topics(&self) -> BTreeSet<&str> {
-        let with_states = self
-            .states
-            .iter()
-            .flat_map(|states| states.initialized.values())
-            .map(|(name, _)| name.as_str());
-        self.subscribed_topics()
-            .into_iter()
-            .chain(with_states)
-            .collect()
+        let mut topics = self.subscribed_topics();
+        if let Some(states) = &self.states {
+            topics.extend(states.initialized.values().map(|(name, _)| name.as_str()));
+        }
+
+        topics
     }
 
     fn subscribed_topics(&self) -> BTreeSet<&str> {
@@ -171,27 +168,29 @@ impl ShareGroup {
 
     /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
-        let members = self.members.keys();
-        let mut all: Vec<Record> = members
-            .clone()
-            .map(|member| records::current_assignment_tombstone(id, member))
-            .collect();
-        all.extend(
-            members
-                .clone()
-                .map(|member| records::target_assignment_tombstone(id, member)),
-        );
-        all.push(records::target_epoch_tombstone(id));
-        all.extend(members.map(|member| records::member_tombstone(id, member)));
-        all.push(records::state_metadata_tombstone(id));
-        all.push(records::group_epoch_tombstone(id));
-        all
+        let mut tombstones = Vec::new();
+        for member in self.members.keys() {
+            tombstones.push(records::current_assignment_tombstone(id, member));
+        }
+
+        for member in self.members.keys() {
+            tombstones.push(records::target_assignment_tombstone(id, member));
+        }
+        tombstones.push(records::target_epoch_tombstone(id));
+
+        for member in self.members.keys() {
+            tombstones.push(records::member_tombstone(id, member));
+        }
+
+        tombstones.push(records::state_metadata_tombstone(id));
+        tombstones.push(records::group_epoch_tombstone(id));
+        tombstones
     }
 }
 
 /// Returns the error for a group that does not exist or is not a share group.
-fn not_found_error(found: Option<&Group>, id: &str) -> ApiError {
-    let reason = match found {
+fn not_found_error(group: Option<&Group>, id: &str) -> ApiError {
+    let reason = match group {
         Some(_) => format!("Group {id} is not a share group."),
         None => format!("Group {id} not found."),
     };

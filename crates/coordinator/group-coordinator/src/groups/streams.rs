@@ -159,24 +159,26 @@ impl StreamsGroup {
     /// Returns the group's state.
     #[must_use]
     pub fn state(&self) -> State {
-        if self.members.is_empty() {
-            State::Empty
-        } else if self
+        let validated_epoch = self.metadata.validated_topology_epoch;
+        let is_topology_valid = self
             .topology
             .as_ref()
-            .is_none_or(|known| known.epoch != self.metadata.validated_topology_epoch)
-        {
+            .is_some_and(|topology| topology.epoch == validated_epoch);
+
+        if self.members.is_empty() {
+            State::Empty
+        } else if !is_topology_valid {
             State::NotReady
         } else if self.epoch() > self.target_epoch {
             State::Assigning
         } else if self
             .members
             .values()
-            .any(|member| !member.has_reconciled_to(self.target_epoch))
+            .all(|member| member.has_reconciled_to(self.target_epoch))
         {
-            State::Reconciling
-        } else {
             State::Stable
+        } else {
+            State::Reconciling
         }
     }
 
@@ -190,6 +192,11 @@ impl StreamsGroup {
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         !self.is_empty() && self.subtopologies_reading(topic).next().is_some()
+    }
+
+    /// Returns the epoch of the group's topology, or 0 if it has none.
+    fn topology_epoch(&self) -> i32 {
+        self.topology.as_ref().map_or(0, |topology| topology.epoch)
     }
 
     /// Returns the topology's input topics.
@@ -230,21 +237,23 @@ impl StreamsGroup {
 
     /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
-        let members = self.members.keys();
-        let mut all: Vec<Record> = members
-            .clone()
-            .map(|member| records::current_assignment_tombstone(id, member))
-            .collect();
-        all.extend(
-            members
-                .clone()
-                .map(|member| records::target_assignment_tombstone(id, member)),
-        );
-        all.push(records::target_epoch_tombstone(id));
-        all.extend(members.map(|member| records::member_tombstone(id, member)));
-        all.push(records::group_epoch_tombstone(id));
-        all.push(records::topology_tombstone(id));
-        all
+        let mut tombstones = Vec::new();
+        for member in self.members.keys() {
+            tombstones.push(records::current_assignment_tombstone(id, member));
+        }
+
+        for member in self.members.keys() {
+            tombstones.push(records::target_assignment_tombstone(id, member));
+        }
+        tombstones.push(records::target_epoch_tombstone(id));
+
+        for member in self.members.keys() {
+            tombstones.push(records::member_tombstone(id, member));
+        }
+
+        tombstones.push(records::group_epoch_tombstone(id));
+        tombstones.push(records::topology_tombstone(id));
+        tombstones
     }
 }
 

@@ -71,48 +71,26 @@ impl ClassicGroup {
             protocol_type: Some(CONSUMER_PROTOCOL_TYPE.to_owned()),
             ..Self::new_simple()
         };
-        for (id, member) in consumers
-            .members()
-            .iter()
-            .filter(|(id, _)| !leaving.contains(*id))
-        {
-            let Some(classic) = &member.classic else {
+
+        for (id, member) in consumers.members() {
+            if leaving.contains(id) {
                 continue;
-            };
-            let protocols = classic.supported_protocols.iter();
-            let member = Member {
-                instance_id: member.instance_id.clone(),
-                client_id: member.client_id.clone(),
-                client_host: member.client_host.clone(),
-                rebalance_timeout_ms: member.rebalance_timeout_ms,
-                session_timeout_ms: classic.session_timeout_ms,
-                protocols: protocols
-                    .map(|one| (one.name.to_string(), one.metadata.to_vec()))
-                    .collect(),
-                assignment: Vec::new(),
-                awaiting_join: None,
-                awaiting_sync: None,
-                is_new: false,
-                deadline: None,
-            };
-            group.insert_member(id.clone(), member);
+            }
+            if let Some(member) = Member::from_consumer_member(member) {
+                group.insert_member(id.clone(), member);
+            }
         }
+
         group.protocol = group.select_protocol();
         group.subscribed = group.compute_subscribed_topics();
+
         let protocol = group.protocol.clone().unwrap_or_default();
         for (id, member) in &mut group.members {
             let version = consumer_protocol::version(member.metadata(&protocol))?;
-            let mut has: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
-            let partitions = consumers
-                .members()
-                .get(id)
-                .map(consumer::Member::all_partitions)
-                .unwrap_or_default();
-            partitions
-                .into_iter()
-                .for_each(|(topic, partition)| has.entry(topic).or_default().push(partition));
-            member.assignment = assignment_bytes(has.into_iter(), image, version)?;
+            let owned = partitions_by_topic(&consumers.members()[id]);
+            member.assignment = assignment_bytes(owned.into_iter(), image, version)?;
         }
+
         Ok(group)
     }
 
@@ -120,29 +98,67 @@ impl ClassicGroup {
     /// reason.
     pub(crate) fn start_sessions(
         &mut self,
-        step: &mut OperationContext<'_>,
+        operation: &mut OperationContext<'_>,
         rebalance: Option<String>,
     ) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in &ids {
-            self.renew_session(step, id);
+            self.renew_session(operation, id);
         }
         if let Some(reason) = rebalance {
-            prepare_rebalance(self, step, reason);
+            prepare_rebalance(self, operation, reason);
         }
     }
 
     /// Tells members with a pending JoinGroup or SyncGroup to rejoin, because the group is becoming a consumer group.
     pub(crate) fn tell_members_to_rejoin(&mut self, effects: &mut Effects<crate::GroupShardState>) {
         for (id, member) in &mut self.members {
-            if let Some(ticket) = member.awaiting_join.take() {
-                effects.reply(ticket, Ok(join_error(ErrorCode::RebalanceInProgress, id)));
+            if let Some(request_id) = member.awaiting_join.take() {
+                effects.reply(
+                    request_id,
+                    Ok(join_error(ErrorCode::RebalanceInProgress, id)),
+                );
             }
-            if let Some(ticket) = member.awaiting_sync.take() {
-                effects.reply(ticket, Ok(sync_error(ErrorCode::RebalanceInProgress)));
+            if let Some(request_id) = member.awaiting_sync.take() {
+                effects.reply(request_id, Ok(sync_error(ErrorCode::RebalanceInProgress)));
             }
         }
     }
+}
+
+impl Member {
+    /// Converts a consumer group member, without its assignment. Returns `None` unless it uses the classic protocol.
+    fn from_consumer_member(member: &consumer::Member) -> Option<Self> {
+        let classic = member.classic.as_ref()?;
+        let protocols = classic
+            .supported_protocols
+            .iter()
+            .map(|protocol| (protocol.name.to_string(), protocol.metadata.to_vec()));
+
+        Some(Self {
+            instance_id: member.instance_id.clone(),
+            client_id: member.client_id.clone(),
+            client_host: member.client_host.clone(),
+            rebalance_timeout_ms: member.rebalance_timeout_ms,
+            session_timeout_ms: classic.session_timeout_ms,
+            protocols: protocols.collect(),
+            assignment: Vec::new(),
+            awaiting_join: None,
+            awaiting_sync: None,
+            is_new: false,
+            deadline: None,
+        })
+    }
+}
+
+/// Returns the partitions that are assigned to a member or pending revocation.
+fn partitions_by_topic(member: &consumer::Member) -> BTreeMap<Uuid, Vec<i32>> {
+    let mut topics: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
+    for (topic, partition) in member.all_partitions() {
+        topics.entry(topic).or_default().push(partition);
+    }
+
+    topics
 }
 
 /// Encodes partitions as a classic consumer assignment, omitting deleted topics.

@@ -37,20 +37,24 @@ pub struct Member {
 
 impl Member {
     pub(super) fn from_record(member: &MemberMetadata<'_>, protocol: Option<&str>) -> Self {
+        // Version 0 of the record has no rebalance timeout.
+        let rebalance_timeout_ms = if member.rebalance_timeout == -1 {
+            member.session_timeout
+        } else {
+            member.rebalance_timeout
+        };
+        let protocols = match protocol {
+            Some(name) => vec![(name.to_owned(), member.subscription.to_vec())],
+            None => Vec::new(),
+        };
+
         Self {
             instance_id: member.group_instance_id.as_deref().map(str::to_owned),
             client_id: member.client_id.to_string(),
             client_host: member.client_host.to_string(),
-            rebalance_timeout_ms: if member.rebalance_timeout == -1 {
-                member.session_timeout
-            } else {
-                member.rebalance_timeout
-            },
+            rebalance_timeout_ms,
             session_timeout_ms: member.session_timeout,
-            protocols: protocol
-                .map(|name| (name.to_owned(), member.subscription.to_vec()))
-                .into_iter()
-                .collect(),
+            protocols,
             assignment: member.assignment.to_vec(),
             awaiting_join: None,
             awaiting_sync: None,

@@ -14,84 +14,76 @@ const MIN_JOIN_RECHECK_MS: i32 = 1_000;
 /// Starts a rebalance, or tries to complete the join phase if one is in progress.
 pub(super) fn prepare_rebalance_or_complete_join(
     group: &mut ClassicGroup,
-    step: &mut OperationContext<'_>,
+    operation: &mut OperationContext<'_>,
     reason: String,
 ) {
     if group.state == State::PreparingRebalance {
-        step.record_event(reason);
-        try_complete_join(group, step);
+        operation.record_event(reason);
+        try_complete_join(group, operation);
     } else {
-        prepare_rebalance(group, step, reason);
+        prepare_rebalance(group, operation, reason);
     }
 }
 
 /// Starts a rebalance.
 pub(super) fn prepare_rebalance(
     group: &mut ClassicGroup,
-    step: &mut OperationContext<'_>,
+    operation: &mut OperationContext<'_>,
     reason: String,
 ) {
-    step.record_event(reason);
+    operation.record_event(reason);
+
     if group.state == State::CompletingRebalance {
         // Members waiting for this generation's assignment will not get one and must rejoin.
-        let ids: Vec<String> = group.members.keys().cloned().collect();
-        for id in ids {
-            if let Some(member) = group.members.get_mut(&id) {
-                member.assignment.clear();
-            }
-            if group.respond_to_sync(step, &id, sync_error(ErrorCode::RebalanceInProgress)) {
-                // Renew the member's session, because its deadline may have passed while its SyncGroup request was
-                // pending.
-                group.renew_session(step, &id);
-            }
+        for member in group.members.values_mut() {
+            member.assignment.clear();
         }
+        group.fail_pending_syncs(operation, ErrorCode::RebalanceInProgress);
     }
     group.pending_syncs.clear();
     group.sync_deadline = None;
+
     let was_empty = group.state == State::Empty;
-    group.transition(State::PreparingRebalance, step.now);
+    group.transition(State::PreparingRebalance, operation.now);
+
     if was_empty {
-        let delay_ms = step.settings.classic_initial_rebalance_delay_ms;
+        let delay_ms = operation.settings.classic_initial_rebalance_delay_ms;
         let remaining_ms = (group.rebalance_timeout_ms().saturating_sub(delay_ms)).max(0);
-        wait_for_joins(
-            group,
-            step,
+        let wait = JoinWait::Initial {
             delay_ms,
-            JoinWait::Initial {
-                delay_ms,
-                remaining_ms,
-            },
-        );
+            remaining_ms,
+        };
+        wait_for_joins(group, operation, delay_ms, wait);
         if delay_ms <= 0 {
-            try_complete_initial_delay(group, step, delay_ms, remaining_ms);
+            try_complete_initial_delay(group, operation, delay_ms, remaining_ms);
         }
     } else if group.has_all_joined() {
-        complete_join(group, step);
+        complete_join(group, operation);
     } else {
         let timeout_ms = group.rebalance_timeout_ms();
-        wait_for_joins(group, step, timeout_ms, JoinWait::Rebalance);
+        wait_for_joins(group, operation, timeout_ms, JoinWait::Rebalance);
     }
 }
 
 fn wait_for_joins(
     group: &mut ClassicGroup,
-    step: &mut OperationContext<'_>,
+    operation: &mut OperationContext<'_>,
     ms: i32,
     wait: JoinWait,
 ) {
-    let at = step.deadline_after_ms(ms);
+    let at = operation.deadline_after_ms(ms);
     group.join_deadline = Some((at, wait));
-    step.schedule_timer(at);
+    operation.schedule_timer(at);
 }
 
 /// Completes the join phase if all members have joined. Does nothing if the group was empty before this rebalance,
 /// because such a group waits for the initial rebalance delay instead.
-pub(super) fn try_complete_join(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
+pub(super) fn try_complete_join(group: &mut ClassicGroup, operation: &mut OperationContext<'_>) {
     if group.state == State::PreparingRebalance
         && group.previous != State::Empty
         && group.has_all_joined()
     {
-        complete_join(group, step);
+        complete_join(group, operation);
     }
 }
 
@@ -99,98 +91,102 @@ pub(super) fn try_complete_join(group: &mut ClassicGroup, step: &mut OperationCo
 /// timeout (KIP-134).
 pub(super) fn try_complete_initial_delay(
     group: &mut ClassicGroup,
-    step: &mut OperationContext<'_>,
+    operation: &mut OperationContext<'_>,
     delay_ms: i32,
     remaining_ms: i32,
 ) {
-    if group.new_member_added && remaining_ms != 0 {
-        group.new_member_added = false;
-        let next_ms = step
-            .settings
-            .classic_initial_rebalance_delay_ms
-            .min(remaining_ms);
-        let left_ms = (remaining_ms - delay_ms).max(0);
-        wait_for_joins(
-            group,
-            step,
-            next_ms,
-            JoinWait::Initial {
-                delay_ms: next_ms,
-                remaining_ms: left_ms,
-            },
-        );
-    } else {
-        complete_join(group, step);
+    let should_extend = group.new_member_added && remaining_ms != 0;
+    if !should_extend {
+        return complete_join(group, operation);
     }
+
+    group.new_member_added = false;
+    let next_delay_ms = remaining_ms.min(operation.settings.classic_initial_rebalance_delay_ms);
+    let wait = JoinWait::Initial {
+        delay_ms: next_delay_ms,
+        remaining_ms: (remaining_ms - delay_ms).max(0),
+    };
+    wait_for_joins(group, operation, next_delay_ms, wait);
 }
 
 /// Completes the join phase: removes dynamic members that did not rejoin, starts the next generation and responds to
 /// all pending joins.
-pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
+pub(super) fn complete_join(group: &mut ClassicGroup, operation: &mut OperationContext<'_>) {
     group.join_deadline = None;
     group.new_member_added = false;
+    remove_late_dynamic_members(group, operation);
+
+    if !group.members.is_empty() {
+        let has_leader = elect_leader(group, operation);
+        if !has_leader {
+            // The only remaining members are static members that have not rejoined. Keep waiting until they rejoin or
+            // their sessions expire.
+            let timeout_ms = group.rebalance_timeout_ms().max(MIN_JOIN_RECHECK_MS);
+            wait_for_joins(group, operation, timeout_ms, JoinWait::Rebalance);
+            return;
+        }
+    }
+
+    group.generation = group.generation.wrapping_add(1).max(0);
+    group.pending_syncs.clear();
+    group.protocol = group.select_protocol();
+    group.subscribed = group.compute_subscribed_topics();
+
+    if group.members.is_empty() {
+        group.transition(State::Empty, operation.now);
+        group.leader = None;
+        let record = group.metadata_record(&operation.id);
+        operation.effects.append_applied(record);
+        operation
+            .history
+            .record_assignment(&operation.id, PartitionOwners::new());
+        operation
+            .history
+            .finish_rebalance(&operation.id, operation.now, group.generation, 0);
+        return;
+    }
+
+    group.transition(State::CompletingRebalance, operation.now);
+    send_join_responses(group, operation);
+}
+
+/// Removes the dynamic members that have not rejoined.
+fn remove_late_dynamic_members(group: &mut ClassicGroup, operation: &mut OperationContext<'_>) {
     let late: Vec<String> = group
         .members
         .iter()
         .filter(|(_, member)| member.awaiting_join.is_none() && member.instance_id.is_none())
         .map(|(id, _)| id.clone())
         .collect();
+
     for id in late {
         group.remove_member(&id);
-        step.record_event(format!("{id} was removed: it did not rejoin in time"));
+        operation.record_event(format!("{id} was removed: it did not rejoin in time"));
     }
-    if !group.members.is_empty() && !elect_leader(group, step) {
-        // The only remaining members are static members that have not rejoined. Keep waiting until they rejoin or their
-        // sessions expire.
-        let timeout_ms = group.rebalance_timeout_ms().max(MIN_JOIN_RECHECK_MS);
-        wait_for_joins(group, step, timeout_ms, JoinWait::Rebalance);
-        return;
-    }
-    group.generation = group.generation.wrapping_add(1).max(0);
-    group.pending_syncs.clear();
-    group.protocol = group.select_protocol();
-    group.subscribed = group.compute_subscribed_topics();
-    if group.members.is_empty() {
-        group.transition(State::Empty, step.now);
-        group.leader = None;
-        let record = group.metadata_record(&step.id);
-        step.effects.append_applied(record);
-        step.history
-            .record_assignment(&step.id, PartitionOwners::new());
-        step.history
-            .finish_rebalance(&step.id, step.now, group.generation, 0);
-        return;
-    }
-    group.transition(State::CompletingRebalance, step.now);
-    send_join_responses(group, step);
 }
 
 /// Ensures that the group leader is a member that has rejoined, electing a new leader if necessary. Returns false if no
 /// member has rejoined.
-fn elect_leader(group: &mut ClassicGroup, step: &mut OperationContext<'_>) -> bool {
-    let has_joined = |id: &str| {
-        group
-            .members
-            .get(id)
-            .is_some_and(|member| member.awaiting_join.is_some())
-    };
-    if group.leader.as_deref().is_some_and(has_joined) {
+fn elect_leader(group: &mut ClassicGroup, operation: &mut OperationContext<'_>) -> bool {
+    let leader = group.leader.as_ref().and_then(|id| group.members.get(id));
+    if leader.is_some_and(|leader| leader.awaiting_join.is_some()) {
         return true;
     }
-    let joined = group
-        .members
-        .iter()
-        .find(|(_, member)| member.awaiting_join.is_some())
-        .map(|(id, _)| id.clone());
-    let Some(joined) = joined else { return false };
-    step.record_event(format!(
+
+    let mut members = group.members.iter();
+    let Some((joined, _)) = members.find(|(_, member)| member.awaiting_join.is_some()) else {
+        return false;
+    };
+
+    operation.record_event(format!(
         "{joined} is the new leader: the previous leader did not rejoin"
     ));
-    group.leader = Some(joined);
+    group.leader = Some(joined.clone());
     true
 }
 
-fn send_join_responses(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
+/// Responds to every member's JoinGroup request, and starts waiting for their SyncGroup requests.
+fn send_join_responses(group: &mut ClassicGroup, operation: &mut OperationContext<'_>) {
     let ids: Vec<String> = group.members.keys().cloned().collect();
     for id in ids {
         let members = if group.is_leader(&id) {
@@ -199,36 +195,42 @@ fn send_join_responses(group: &mut ClassicGroup, step: &mut OperationContext<'_>
             Vec::new()
         };
         let response = group.join_response(&id, members);
-        group.respond_to_join(step, &id, Reply::Join(response));
-        group.renew_session(step, &id);
+        group.respond_to_join(operation, &id, Reply::Join(response));
+
+        group.renew_session(operation, &id);
         if let Some(member) = group.members.get_mut(&id) {
             member.is_new = false;
         }
         group.pending_syncs.insert(id);
     }
-    let until = step.deadline_after_ms(group.rebalance_timeout_ms());
+
+    let until = operation.deadline_after_ms(group.rebalance_timeout_ms());
     group.sync_deadline = Some(until);
-    step.schedule_timer(until);
+    operation.schedule_timer(until);
 }
 
 /// Removes a member that left or timed out, and fails its pending requests with UNKNOWN_MEMBER_ID.
-pub(super) fn remove_member(group: &mut ClassicGroup, step: &mut OperationContext<'_>, id: &str) {
-    group.respond_to_join(step, id, join_error(ErrorCode::UnknownMemberId, ""));
-    group.respond_to_sync(step, id, sync_error(ErrorCode::UnknownMemberId));
+pub(super) fn remove_member(
+    group: &mut ClassicGroup,
+    operation: &mut OperationContext<'_>,
+    id: &str,
+) {
+    group.respond_to_join(operation, id, join_error(ErrorCode::UnknownMemberId, ""));
+    group.respond_to_sync(operation, id, sync_error(ErrorCode::UnknownMemberId));
     group.remove_member(id);
 }
 
 /// Starts a rebalance after members were removed, or tries to complete the current join phase.
 pub(super) fn rebalance_after_removal(
     group: &mut ClassicGroup,
-    step: &mut OperationContext<'_>,
+    operation: &mut OperationContext<'_>,
     reason: String,
 ) {
     match group.state {
-        State::Stable | State::CompletingRebalance => prepare_rebalance(group, step, reason),
+        State::Stable | State::CompletingRebalance => prepare_rebalance(group, operation, reason),
         State::PreparingRebalance => {
-            step.record_event(reason);
-            try_complete_join(group, step);
+            operation.record_event(reason);
+            try_complete_join(group, operation);
         }
         State::Empty => {}
     }

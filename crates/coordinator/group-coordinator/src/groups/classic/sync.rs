@@ -17,47 +17,54 @@ use types::{ApiError, CollectMap, ErrorCode};
 
 /// Handles a SyncGroup request. The response is sent immediately or when the leader's assignment arrives.
 pub(crate) fn sync(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &SyncGroupRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) {
-    let Some((group, mut step)) = groups.classic_context(&request.group_id, cx.now, effects) else {
-        return consumer::classic::sync(groups, cx, request, effects);
+    let Some((group, mut operation)) = shard.classic_context(&request.group_id, cx.now, effects)
+    else {
+        return consumer::classic::sync(shard, cx, request, effects);
     };
+
     if let Err(error) = validate_sync_request(group, request) {
-        step.effects
+        operation
+            .effects
             .reply(cx.request_id, Ok(sync_error(error.code)));
         return;
     }
+
     let member_id = &*request.member_id;
     match group.state {
-        State::Empty => step
-            .effects
-            .reply(cx.request_id, Ok(sync_error(ErrorCode::UnknownMemberId))),
-        State::PreparingRebalance => step.effects.reply(
-            cx.request_id,
-            Ok(sync_error(ErrorCode::RebalanceInProgress)),
-        ),
+        State::Empty => {
+            let reply = sync_error(ErrorCode::UnknownMemberId);
+            operation.effects.reply(cx.request_id, Ok(reply));
+        }
+        State::PreparingRebalance => {
+            let reply = sync_error(ErrorCode::RebalanceInProgress);
+            operation.effects.reply(cx.request_id, Ok(reply));
+        }
         State::CompletingRebalance => {
-            let older = group
-                .members
-                .get_mut(member_id)
-                .and_then(|member| member.awaiting_sync.replace(cx.request_id));
-            if let Some(older) = older {
-                step.effects
-                    .reply(older, Ok(sync_error(ErrorCode::RebalanceInProgress)));
+            // This request replaces any earlier one that is still pending.
+            group.respond_to_sync(
+                &mut operation,
+                member_id,
+                sync_error(ErrorCode::RebalanceInProgress),
+            );
+            if let Some(member) = group.members.get_mut(member_id) {
+                member.awaiting_sync = Some(cx.request_id);
             }
+
             group.mark_synced(member_id);
             if group.is_leader(member_id) {
-                apply_assignment(group, &mut step, request);
+                apply_assignment(group, &mut operation, request);
             }
         }
         State::Stable => {
             group.mark_synced(member_id);
-            group.renew_session(&mut step, member_id);
+            group.renew_session(&mut operation, member_id);
             let reply = group.sync_response(member_id);
-            step.effects.reply(cx.request_id, Ok(reply));
+            operation.effects.reply(cx.request_id, Ok(reply));
         }
     }
 }
@@ -69,111 +76,125 @@ fn validate_sync_request(
     if group.is_empty() {
         return Err(error_from_code(ErrorCode::UnknownMemberId));
     }
+
     group.check_member(&request.member_id, request.group_instance_id.as_deref())?;
     if request.generation_id != group.generation {
         return Err(error_from_code(ErrorCode::IllegalGeneration));
     }
-    let differs = |theirs: Option<&str>, ours: Option<&str>| matches!((theirs, ours), (Some(a), Some(b)) if a != b);
-    if differs(
-        request.protocol_type.as_deref(),
-        group.protocol_type.as_deref(),
-    ) || differs(request.protocol_name.as_deref(), group.protocol.as_deref())
-    {
+
+    let type_conflicts = conflicts(request.protocol_type.as_deref(), group.protocol_type());
+    let name_conflicts = conflicts(request.protocol_name.as_deref(), group.protocol());
+    if type_conflicts || name_conflicts {
         return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     }
+
     Ok(())
+}
+
+/// Returns whether both names are present and differ.
+fn conflicts(requested: Option<&str>, selected: Option<&str>) -> bool {
+    match (requested, selected) {
+        (Some(requested), Some(selected)) => requested != selected,
+        (None, _) | (_, None) => false,
+    }
 }
 
 /// Persists the leader's assignment and distributes it to all members. The responses are sent when the record is
 /// committed.
 fn apply_assignment(
     group: &mut ClassicGroup,
-    step: &mut OperationContext<'_>,
+    operation: &mut OperationContext<'_>,
     request: &SyncGroupRequest<'_>,
 ) {
     let mut assigned: BTreeMap<&str, &[u8]> = request
         .assignments
         .iter()
-        .map(|one| (&*one.member_id, &*one.assignment))
+        .map(|entry| (&*entry.member_id, &*entry.assignment))
         .collect_map();
     for (id, member) in &mut group.members {
         member.assignment = assigned.remove(id.as_str()).unwrap_or_default().to_vec();
     }
-    let record = group.metadata_record(&step.id);
+
+    let record = group.metadata_record(&operation.id);
     if record.encoded_len() > RECORD_BYTES_MAX {
-        return reject_assignment(group, step);
+        return reject_assignment(group, operation);
     }
-    step.effects.append_applied(record);
-    group.transition(State::Stable, step.now);
-    step.counters.classic_rebalances += 1;
+
+    operation.effects.append_applied(record);
+    group.transition(State::Stable, operation.now);
+    operation.counters.classic_rebalances += 1;
+
     let ids: Vec<String> = group.members.keys().cloned().collect();
     for id in &ids {
         let reply = group.sync_response(id);
-        if group.respond_to_sync(step, id, reply) {
-            group.renew_session(step, id);
+        let was_waiting = group.respond_to_sync(operation, id, reply);
+        if was_waiting {
+            group.renew_session(operation, id);
         }
     }
-    step.history
-        .record_assignment(&step.id, group.partition_owners());
-    step.history
-        .finish_rebalance(&step.id, step.now, group.generation, ids.len());
+
+    operation
+        .history
+        .record_assignment(&operation.id, group.partition_owners());
+    operation
+        .history
+        .finish_rebalance(&operation.id, operation.now, group.generation, ids.len());
 }
 
 /// Rejects an assignment that is too large to persist. As in Kafka, waiting members get an error and the group
 /// rebalances.
-fn reject_assignment(group: &mut ClassicGroup, step: &mut OperationContext<'_>) {
-    let ids: Vec<String> = group.members.keys().cloned().collect();
-    for id in ids {
-        if group.respond_to_sync(step, &id, sync_error(ErrorCode::UnknownServerError)) {
-            group.renew_session(step, &id);
-        }
-    }
-    step.counters.oversized_assignments += 1;
+fn reject_assignment(group: &mut ClassicGroup, operation: &mut OperationContext<'_>) {
+    group.fail_pending_syncs(operation, ErrorCode::UnknownServerError);
+    operation.counters.oversized_assignments += 1;
     let reason = "the member metadata and assignment are too large to fit in a record";
-    prepare_rebalance(group, step, reason.to_owned());
+    prepare_rebalance(group, operation, reason.to_owned());
 }
 
 /// Handles a Heartbeat request.
 pub(crate) fn heartbeat(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &HeartbeatRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) {
-    let outcome = match groups.classic_context(&request.group_id, cx.now, effects) {
-        Some((group, mut step)) => handle_heartbeat(group, &mut step, request),
-        None => consumer::classic::heartbeat(groups, cx, request, effects),
+    let outcome = match shard.classic_context(&request.group_id, cx.now, effects) {
+        Some((group, mut operation)) => handle_heartbeat(group, &mut operation, request),
+        None => consumer::classic::heartbeat(shard, cx, request, effects),
     };
-    let error_code = outcome.map_or_else(|error| error.code.code(), |()| 0);
-    effects.reply(
-        cx.request_id,
-        Ok(Reply::Heartbeat(HeartbeatResponse {
-            error_code,
-            ..HeartbeatResponse::default()
-        })),
-    );
+
+    let code = match outcome {
+        Ok(()) => ErrorCode::None,
+        Err(error) => error.code,
+    };
+    let response = HeartbeatResponse {
+        error_code: code.code(),
+        ..HeartbeatResponse::default()
+    };
+    effects.reply(cx.request_id, Ok(Reply::Heartbeat(response)));
 }
 
+/// Renews the member's session. Returns REBALANCE_IN_PROGRESS if the member must rejoin.
 fn handle_heartbeat(
     group: &mut ClassicGroup,
-    step: &mut OperationContext<'_>,
+    operation: &mut OperationContext<'_>,
     request: &HeartbeatRequest<'_>,
 ) -> Result<(), ApiError> {
     group.check_member(&request.member_id, request.group_instance_id.as_deref())?;
     if request.generation_id != group.generation {
         return Err(error_from_code(ErrorCode::IllegalGeneration));
     }
+
     match group.state {
-        State::Empty => return Err(error_from_code(ErrorCode::UnknownMemberId)),
-        // A member may heartbeat while it waits for the assignment.
-        State::PreparingRebalance | State::CompletingRebalance | State::Stable => {
-            group.renew_session(step, &request.member_id)
+        State::Empty => Err(error_from_code(ErrorCode::UnknownMemberId)),
+        State::PreparingRebalance => {
+            group.renew_session(operation, &request.member_id);
+            Err(error_from_code(ErrorCode::RebalanceInProgress))
         }
-    }
-    if group.state == State::PreparingRebalance {
-        Err(error_from_code(ErrorCode::RebalanceInProgress))
-    } else {
-        Ok(())
+        // A member may heartbeat while it waits for the assignment.
+        State::CompletingRebalance | State::Stable => {
+            group.renew_session(operation, &request.member_id);
+            Ok(())
+        }
     }
 }
 
@@ -191,20 +212,39 @@ impl ClassicGroup {
         })
     }
 
+    /// Fails every pending SyncGroup request with `code`.
+    pub(super) fn fail_pending_syncs(
+        &mut self,
+        operation: &mut OperationContext<'_>,
+        code: ErrorCode,
+    ) {
+        let ids: Vec<String> = self.members.keys().cloned().collect();
+        for id in ids {
+            let was_waiting = self.respond_to_sync(operation, &id, sync_error(code));
+            if was_waiting {
+                // Renew the member's session, because its deadline may have passed while its SyncGroup request was
+                // pending.
+                self.renew_session(operation, &id);
+            }
+        }
+    }
+
+    /// Sends `reply` to the member's pending SyncGroup request. Returns whether there was one.
     pub(super) fn respond_to_sync(
         &mut self,
-        step: &mut OperationContext<'_>,
+        operation: &mut OperationContext<'_>,
         id: &str,
         reply: Reply,
     ) -> bool {
-        let ticket = self
-            .members
-            .get_mut(id)
-            .and_then(|member| member.awaiting_sync.take());
-        ticket.is_some_and(|ticket| {
-            step.effects.reply(ticket, Ok(reply));
-            true
-        })
+        let Some(member) = self.members.get_mut(id) else {
+            return false;
+        };
+        let Some(request_id) = member.awaiting_sync.take() else {
+            return false;
+        };
+
+        operation.effects.reply(request_id, Ok(reply));
+        true
     }
 
     /// Records that the member has sent SyncGroup. Clears the sync deadline once all members have.
@@ -216,17 +256,18 @@ impl ClassicGroup {
     }
 
     /// Renews a member's session.
-    pub(super) fn renew_session(&mut self, step: &mut OperationContext<'_>, id: &str) {
+    pub(super) fn renew_session(&mut self, operation: &mut OperationContext<'_>, id: &str) {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
-        let at = step.deadline_after_ms(member.session_timeout_ms);
+
+        let deadline = operation.deadline_after_ms(member.session_timeout_ms);
+        let old_deadline = member.deadline.replace(deadline);
+
         // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group
         // rechecks its deadlines and schedules the next timer.
-        let is_set = member.deadline.is_some_and(|known| known <= at);
-        member.deadline = Some(at);
-        if !is_set {
-            step.schedule_timer(at);
+        if old_deadline.is_none_or(|old_deadline| old_deadline > deadline) {
+            operation.schedule_timer(deadline);
         }
     }
 }

@@ -5,14 +5,18 @@
 //! must revoke partitions or can take new ones receives REBALANCE_IN_PROGRESS and rejoins.
 
 use super::heartbeat::{reconcile, replace_static_member, update_subscription};
-use super::{ConsumerGroup, Member, MemberState, convert, leave, target, validate};
+use super::{
+    ConsumerGroup, ConsumerRuntimeState, Member, MemberState, OperationContext, convert, leave,
+    target, validate,
+};
 use crate::assignor::TopicPartitions;
 use crate::group_id::GroupId;
 use crate::groups::classic::{CONSUMER_PROTOCOL_TYPE, join_error, sync_error};
 use crate::groups::{Group, GroupShardState, Reply, RequestContext, classic};
-use crate::membership::unknown_member;
+use crate::membership::{UNCHANGED_TIMEOUT_MS, leave_reason, unknown_member};
 use crate::record::RECORD_BYTES_MAX;
 use crate::settings::MigrationPolicy;
+use crate::text::owned_cow;
 use crate::{Settings, error_from_code};
 use coordinator_core::Effects;
 use metadata::MetadataImage;
@@ -30,17 +34,18 @@ use types::{ApiError, ErrorCode, Uuid};
 
 /// Handles a JoinGroup request for a non-empty consumer group.
 pub(crate) fn join(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     id: &GroupId,
     cx: RequestContext<'_>,
     request: &JoinGroupRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) {
     let member_id = match &*request.member_id {
-        "" => Uuid::random(&mut groups.rng).to_string(),
-        known => known.to_owned(),
+        "" => Uuid::random(&mut shard.rng).to_string(),
+        requested => requested.to_owned(),
     };
-    let reply = match try_join(groups, id, cx, request, &member_id, effects) {
+
+    let reply = match try_join(shard, id, cx, request, &member_id, effects) {
         Ok(response) => Reply::Join(response),
         Err(error) if error.code == ErrorCode::MemberIdRequired => {
             join_error(error.code, &member_id)
@@ -74,47 +79,51 @@ fn validate_join<'a>(
     if settings.consumer.migration == MigrationPolicy::Disabled {
         return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     }
+
     let instance = request.group_instance_id.as_deref();
     validate::check_group_size(group, settings.consumer.size_max, member_id, instance)?;
+
     let protocols = classic::copy_protocols(&request.protocols);
     // Limit the metadata to a fraction of the maximum record size, because the member's record stores the metadata
     // twice: as received, and as parsed topic names.
-    if protocols
+    let metadata_bytes: usize = protocols
         .iter()
         .map(|(name, metadata)| name.len() + metadata.len())
-        .sum::<usize>()
-        > RECORD_BYTES_MAX / 4
-    {
+        .sum();
+    if metadata_bytes > RECORD_BYTES_MAX / 4 {
         return Err(error_from_code(ErrorCode::UnknownServerError));
     }
     if !supports_protocols(group, &request.protocol_type, &protocols) {
         return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     }
-    let is_nameless = request.member_id.is_empty();
-    if is_nameless && instance.is_none() && version >= classic::MEMBER_ID_REQUIRED_MIN_VERSION {
+
+    let is_new_member = request.member_id.is_empty();
+    if is_new_member && instance.is_none() && version >= classic::MEMBER_ID_REQUIRED_MIN_VERSION {
         return Err(error_from_code(ErrorCode::MemberIdRequired));
     }
-    let replaced_member_id = match instance {
-        Some(instance) if is_nameless => group
-            .static_member(instance)
-            .map(|(known, _)| known.to_owned()),
-        Some(instance) => {
-            validate::check_static_member(group, member_id, instance).map(|_| None)?
+
+    let mut replaced_member_id = None;
+    let mut is_downgrade = false;
+    if let Some(instance) = instance {
+        if !is_new_member {
+            validate::check_static_member(group, member_id, instance)?;
         }
-        None => None,
-    };
-    let of_instance = instance
-        .and_then(|instance| group.static_member(instance))
-        .map(|(known, _)| known);
-    let is_downgrade = of_instance.is_some_and(|id| {
-        convert::is_downgrade(group, convert::DepartingMembers::Replaced(id), settings)
-    });
+        if let Some((holder_id, _)) = group.static_member(instance) {
+            if is_new_member {
+                replaced_member_id = Some(holder_id.to_owned());
+            }
+            let departing = convert::DepartingMembers::Replaced(holder_id);
+            is_downgrade = convert::is_downgrade(group, departing, settings);
+        }
+    }
+
     let metadata = request
         .protocols
         .first()
         .map_or(&[][..], |protocol| &protocol.metadata);
     let subscription = consumer_protocol::subscription(metadata)
         .map_err(|_| error_from_code(ErrorCode::InconsistentGroupProtocol))?;
+
     Ok(ValidatedJoin {
         protocols,
         subscription,
@@ -123,71 +132,39 @@ fn validate_join<'a>(
     })
 }
 
+/// Validates and applies a join, and downgrades the group if only classic-protocol members remain.
 fn try_join(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     id: &GroupId,
     cx: RequestContext<'_>,
     request: &JoinGroupRequest<'_>,
     member_id: &str,
     effects: &mut Effects<GroupShardState>,
 ) -> Result<JoinGroupResponse<'static>, ApiError> {
-    let Some(Group::Consumer(group, _)) = groups.groups.get(id) else {
+    let Some(Group::Consumer(group, _)) = shard.groups.get(id) else {
         return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     };
-    let joining = validate_join(group, &groups.settings, cx.version, request, member_id)?;
-    let Some((group, sessions, mut step)) = groups.consumer_context(id, cx.now, effects) else {
+    let joining = validate_join(group, &shard.settings, cx.version, request, member_id)?;
+
+    let Some((group, runtime, mut operation)) = shard.consumer_context(id, cx.now, effects) else {
         return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     };
-    if let Some(old) = &joining.replaced_member_id {
-        replace_static_member(group, sessions, &mut step, old, member_id);
-    }
-    let known = group.members().get(member_id).cloned();
-    let updated = updated_member(known.as_ref(), cx, request, &joining);
-    let is_same = known.as_ref() == Some(&updated);
-    let has_changed = update_subscription(
+    apply_join(
         group,
-        sessions,
-        &mut step,
+        runtime,
+        &mut operation,
+        cx,
+        request,
         member_id,
-        (!is_same).then_some(updated),
-    );
-    let owned = owned_partitions(&joining.subscription, step.image);
-    let is_stale = joining.is_downgrade && group.target_epoch() < group.epoch();
-    if !joining.is_downgrade {
-        target::update_target_assignment(group, &mut step)?;
-    }
-    if !is_stale {
-        reconcile(
-            group,
-            sessions,
-            &mut step,
-            member_id,
-            has_changed,
-            Some(&owned),
-        )?;
-    }
-    step.finish_rebalance_if_stable(group);
+        &joining,
+    )?;
     let generation = group.members()[member_id].epoch;
-    sessions.mark_joined(
-        &mut step,
-        member_id,
-        request.session_timeout_ms,
-        request.rebalance_timeout_ms,
-    );
+
     if joining.is_downgrade {
-        // Kafka rebalances the downgraded group only if the target assignment is stale. Thalweg also rebalances if any
-        // other member has not reached its target, because that member may still own partitions that are assigned to
-        // the joining member.
-        let mut others = group
-            .members()
-            .iter()
-            .filter(|(other, _)| *other != member_id);
-        let is_rebalancing = others.any(|(_, other)| !other.is_reconciled_to(group.target_epoch()));
-        let reason = (is_stale || is_rebalancing).then(|| {
-            format!("{member_id} replaced the last member that used the consumer protocol")
-        });
-        leave::downgrade(groups, id, cx.now, &BTreeSet::new(), reason, effects)?;
+        let reason = rebalance_reason_after_downgrade(group, member_id);
+        leave::downgrade(shard, id, cx.now, &BTreeSet::new(), reason, effects)?;
     }
+
     Ok(JoinGroupResponse {
         generation_id: generation,
         protocol_type: Some(Cow::Borrowed(CONSUMER_PROTOCOL_TYPE)),
@@ -200,50 +177,128 @@ fn try_join(
     })
 }
 
+/// Updates the joining member and moves it toward its target assignment.
+fn apply_join(
+    group: &mut ConsumerGroup,
+    runtime: &mut ConsumerRuntimeState,
+    operation: &mut OperationContext<'_>,
+    cx: RequestContext<'_>,
+    request: &JoinGroupRequest<'_>,
+    member_id: &str,
+    joining: &ValidatedJoin<'_>,
+) -> Result<(), ApiError> {
+    if let Some(old) = &joining.replaced_member_id {
+        replace_static_member(group, runtime, operation, old, member_id);
+    }
+
+    let current = group.members().get(member_id);
+    let updated = updated_member(current, cx, request, joining);
+    let changed = if current == Some(&updated) {
+        None
+    } else {
+        Some(updated)
+    };
+    let has_subscription_changed =
+        update_subscription(group, runtime, operation, member_id, changed);
+
+    // A group that is about to be downgraded gets no new target, so its target may be stale.
+    let has_stale_target = joining.is_downgrade && group.target_epoch() < group.epoch();
+    if !joining.is_downgrade {
+        target::update_target_assignment(group, operation)?;
+    }
+    if !has_stale_target {
+        let owned = owned_partitions(&joining.subscription, operation.image);
+        reconcile(
+            group,
+            runtime,
+            operation,
+            member_id,
+            has_subscription_changed,
+            Some(&owned),
+        )?;
+    }
+
+    operation.finish_rebalance_if_stable(group);
+    runtime.mark_joined(
+        operation,
+        member_id,
+        request.session_timeout_ms,
+        request.rebalance_timeout_ms,
+    );
+    Ok(())
+}
+
+/// Returns why the group must rebalance once the join of `member_id` has downgraded it, or `None` if it need not.
+fn rebalance_reason_after_downgrade(group: &ConsumerGroup, member_id: &str) -> Option<String> {
+    let has_stale_target = group.target_epoch() < group.epoch();
+
+    // Kafka rebalances the downgraded group only if the target assignment is stale. Thalweg also rebalances if any
+    // other member has not reached its target, because that member may still own partitions that are assigned to
+    // the joining member.
+    let mut others = group
+        .members()
+        .iter()
+        .filter(|(other, _)| *other != member_id);
+    let is_reconciling = others.any(|(_, other)| !other.is_reconciled_to(group.target_epoch()));
+    if !has_stale_target && !is_reconciling {
+        return None;
+    }
+
+    Some(format!(
+        "{member_id} replaced the last member that used the consumer protocol"
+    ))
+}
+
 /// Returns whether at least one of these protocols is supported by all classic members.
 fn supports_protocols(
     group: &ConsumerGroup,
     protocol_type: &str,
     protocols: &[(String, Vec<u8>)],
 ) -> bool {
+    if protocol_type != CONSUMER_PROTOCOL_TYPE {
+        return false;
+    }
+
     // Use sets to keep the comparison fast, because a member can list a million protocols.
-    let mut left: BTreeSet<&str> = protocols.iter().map(|(name, _)| name.as_str()).collect();
-    for classic in group
-        .members()
-        .values()
-        .filter_map(|member| member.classic.as_ref())
-    {
-        let known: BTreeSet<&str> = classic
+    let mut candidates: BTreeSet<&str> = protocols.iter().map(|(name, _)| name.as_str()).collect();
+    for member in group.members().values() {
+        let Some(classic) = &member.classic else {
+            continue;
+        };
+        let supported: BTreeSet<&str> = classic
             .supported_protocols
             .iter()
-            .map(|one| &*one.name)
+            .map(|protocol| &*protocol.name)
             .collect();
-        left.retain(|name| known.contains(name));
+        candidates.retain(|name| supported.contains(name));
     }
-    protocol_type == CONSUMER_PROTOCOL_TYPE && !left.is_empty()
+
+    !candidates.is_empty()
 }
 
 /// Returns the member updated with the fields of its JoinGroup request.
 fn updated_member(
-    known: Option<&Member>,
+    current: Option<&Member>,
     cx: RequestContext<'_>,
     request: &JoinGroupRequest<'_>,
     joining: &ValidatedJoin<'_>,
 ) -> Member {
     let subscription = &joining.subscription;
-    let known = known.cloned().unwrap_or_default();
-    let rack = subscription
-        .rack_id
-        .as_deref()
-        .filter(|rack| !rack.is_empty())
-        .map(str::to_owned);
+    let mut member = current.cloned().unwrap_or_default();
+
+    if let Some(instance) = &request.group_instance_id {
+        member.instance_id = Some(instance.to_string());
+    }
+    if let Some(rack) = &subscription.rack_id
+        && !rack.is_empty()
+    {
+        member.rack_id = Some(rack.to_string());
+    }
+    if request.rebalance_timeout_ms != UNCHANGED_TIMEOUT_MS {
+        member.rebalance_timeout_ms = request.rebalance_timeout_ms;
+    }
+
     Member {
-        instance_id: request
-            .group_instance_id
-            .as_deref()
-            .map(str::to_owned)
-            .or(known.instance_id),
-        rack_id: rack.or(known.rack_id),
         client_id: cx.client_id.to_owned(),
         client_host: cx.client_host.to_owned(),
         topics: subscription
@@ -252,15 +307,11 @@ fn updated_member(
             .map(ToString::to_string)
             .collect(),
         topic_regex: Some(String::new()),
-        rebalance_timeout_ms: match request.rebalance_timeout_ms {
-            -1 => known.rebalance_timeout_ms,
-            ms => ms,
-        },
         classic: Some(convert::classic_metadata(
             request.session_timeout_ms,
             joining.protocols.iter(),
         )),
-        ..known
+        ..member
     }
 }
 
@@ -270,9 +321,9 @@ fn owned_partitions(
 ) -> TopicPartitions {
     let mut owned = TopicPartitions::new();
     for topic in &subscription.owned_partitions {
-        if let Some(found) = image.topics().by_name(&topic.topic) {
+        if let Some(topic_image) = image.topics().by_name(&topic.topic) {
             owned
-                .entry(found.id())
+                .entry(topic_image.id())
                 .or_default()
                 .extend(topic.partitions.iter().copied());
         }
@@ -295,45 +346,42 @@ fn validate_classic_member<'a>(
             .get(member_id)
             .ok_or_else(|| unknown_member(id, member_id))?,
     };
+
     if member.classic.is_none() {
         return Err(error_from_code(ErrorCode::UnknownMemberId));
     }
     if member.epoch != generation {
         return Err(error_from_code(ErrorCode::IllegalGeneration));
     }
-    Ok(member)
-}
 
-fn session_timeout_ms(member: &Member) -> i32 {
-    member
-        .classic
-        .as_ref()
-        .map_or(0, |classic| classic.session_timeout_ms)
+    Ok(member)
 }
 
 /// Handles a SyncGroup request for a consumer group. Responds with the member's assignment at its current epoch.
 pub(crate) fn sync(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &SyncGroupRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) {
-    let synced = try_sync(groups, cx, request, effects);
+    let synced = try_sync(shard, cx, request, effects);
     let reply = synced.map_or_else(|error| sync_error(error.code), Reply::Sync);
     effects.reply(cx.request_id, Ok(reply));
 }
 
+/// Returns the member's assignment, or the error that makes it rejoin.
 fn try_sync(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &SyncGroupRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) -> Result<SyncGroupResponse<'static>, ApiError> {
-    let Some((group, sessions, mut step)) =
-        groups.consumer_context(&request.group_id, cx.now, effects)
+    let Some((group, runtime, mut operation)) =
+        shard.consumer_context(&request.group_id, cx.now, effects)
     else {
         return Err(error_from_code(ErrorCode::UnknownMemberId));
     };
+
     let member_id = &*request.member_id;
     let member = validate_classic_member(
         group,
@@ -342,49 +390,68 @@ fn try_sync(
         request.group_instance_id.as_deref(),
         request.generation_id,
     )?;
-    let first = member
+    let protocol = member
         .classic
         .as_ref()
         .and_then(|classic| classic.supported_protocols.first());
-    let differs = |requested: Option<&str>, known: Option<&str>| {
-        requested.is_some_and(|requested| Some(requested) != known)
-    };
-    if differs(
-        request.protocol_type.as_deref(),
-        Some(CONSUMER_PROTOCOL_TYPE),
-    ) || differs(
-        request.protocol_name.as_deref(),
-        first.map(|protocol| &*protocol.name),
-    ) {
-        return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
-    }
+    check_sync_protocol(request, protocol.map(|protocol| &*protocol.name))?;
+
     // If the member's epoch is behind the target assignment's epoch, tell the member to rejoin. The exception is a
     // member that is still revoking partitions. Such a member has only just joined, and a later heartbeat response will
     // tell it when to rejoin.
     if group.target_epoch() > member.epoch && member.state != MemberState::UnrevokedPartitions {
-        sessions.set_join_deadline(&mut step, member_id, member.rebalance_timeout_ms);
+        runtime.set_join_deadline(&mut operation, member_id, member.rebalance_timeout_ms);
         return Err(error_from_code(ErrorCode::RebalanceInProgress));
     }
-    let version = consumer_protocol::version(first.map_or(&[][..], |protocol| &protocol.metadata));
+
+    let subscription = protocol.map_or(&[][..], |protocol| &protocol.metadata);
+    let assignment = encode_assignment(member, subscription, operation.image)?;
+    runtime.mark_synced(
+        &mut operation,
+        member_id,
+        member.classic_session_timeout_ms(),
+    );
+
+    Ok(SyncGroupResponse {
+        protocol_type: request.protocol_type.as_deref().map(owned_cow),
+        protocol_name: request.protocol_name.as_deref().map(owned_cow),
+        assignment: Cow::Owned(assignment),
+        ..SyncGroupResponse::default()
+    })
+}
+
+/// Checks that the protocol type and name in a SyncGroup request, where present, are those of the member.
+fn check_sync_protocol(
+    request: &SyncGroupRequest<'_>,
+    member_protocol: Option<&str>,
+) -> Result<(), ApiError> {
+    let requested_type = request.protocol_type.as_deref();
+    let requested_name = request.protocol_name.as_deref();
+
+    let type_matches = requested_type.is_none() || requested_type == Some(CONSUMER_PROTOCOL_TYPE);
+    let name_matches = requested_name.is_none() || requested_name == member_protocol;
+    if type_matches && name_matches {
+        Ok(())
+    } else {
+        Err(error_from_code(ErrorCode::InconsistentGroupProtocol))
+    }
+}
+
+/// Encodes the member's assigned partitions in the embedded protocol version of its `subscription`.
+fn encode_assignment(
+    member: &Member,
+    subscription: &[u8],
+    image: &MetadataImage,
+) -> Result<Vec<u8>, ApiError> {
+    let version = consumer_protocol::version(subscription)
+        .map_err(|_| error_from_code(ErrorCode::UnknownServerError))?;
+
     let topics = member
         .assigned
         .iter()
         .map(|(topic, partitions)| (*topic, partitions.keys().copied().collect()));
-    let assignment = version
+    classic::assignment_bytes(topics, image, version)
         .map_err(|_| error_from_code(ErrorCode::UnknownServerError))
-        .and_then(|version| {
-            classic::assignment_bytes(topics, step.image, version)
-                .map_err(|_| error_from_code(ErrorCode::UnknownServerError))
-        })?;
-    sessions.mark_synced(&mut step, member_id, session_timeout_ms(member));
-    let to_owned_text =
-        |text: &Option<Cow<'_, str>>| text.as_deref().map(|text| Cow::Owned(text.to_owned()));
-    Ok(SyncGroupResponse {
-        protocol_type: to_owned_text(&request.protocol_type),
-        protocol_name: to_owned_text(&request.protocol_name),
-        assignment: Cow::Owned(assignment),
-        ..SyncGroupResponse::default()
-    })
 }
 
 /// Handles a classic-protocol Heartbeat request for a group that is not a classic group. This is expected when the
@@ -399,16 +466,17 @@ fn try_sync(
 /// - The member must revoke partitions.
 /// - The partitions that the member is waiting for have been released.
 pub(crate) fn heartbeat(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &HeartbeatRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) -> Result<(), ApiError> {
-    let Some((group, sessions, mut step)) =
-        groups.consumer_context(&request.group_id, cx.now, effects)
+    let Some((group, runtime, mut operation)) =
+        shard.consumer_context(&request.group_id, cx.now, effects)
     else {
         return Err(error_from_code(ErrorCode::UnknownMemberId));
     };
+
     let member_id = &*request.member_id;
     let member = validate_classic_member(
         group,
@@ -417,83 +485,93 @@ pub(crate) fn heartbeat(
         request.group_instance_id.as_deref(),
         request.generation_id,
     )?;
-    sessions.renew_session(&mut step, member_id, session_timeout_ms(member));
-    let must_join = member.epoch < group.target_epoch()
-        || member.state == MemberState::UnrevokedPartitions
-        || (member.state == MemberState::UnreleasedPartitions
-            && !has_unreleased_partitions(group, member_id, member));
-    if must_join {
-        sessions.set_join_deadline(&mut step, member_id, member.rebalance_timeout_ms);
+    runtime.renew_session(
+        &mut operation,
+        member_id,
+        member.classic_session_timeout_ms(),
+    );
+
+    let has_new_target = member.epoch < group.target_epoch();
+    let must_revoke = member.state == MemberState::UnrevokedPartitions;
+    let can_acquire = member.state == MemberState::UnreleasedPartitions
+        && !has_unreleased_partitions(group, member_id, member);
+    if has_new_target || must_revoke || can_acquire {
+        runtime.set_join_deadline(&mut operation, member_id, member.rebalance_timeout_ms);
         return Err(error_from_code(ErrorCode::RebalanceInProgress));
     }
+
     Ok(())
 }
 
 /// Returns whether another member still owns a partition in this member's target assignment.
 fn has_unreleased_partitions(group: &ConsumerGroup, id: &str, member: &Member) -> bool {
-    group
-        .target_assignment(id)
-        .into_iter()
-        .flatten()
-        .any(|(topic, partitions)| {
-            let has = |partition: &i32| {
-                member
-                    .assigned
-                    .get(topic)
-                    .is_some_and(|indexes| indexes.contains_key(partition))
-            };
-            partitions
-                .iter()
-                .any(|partition| !has(partition) && group.owner_epoch(*topic, *partition) != -1)
-        })
+    let Some(target) = group.target_assignment(id) else {
+        return false;
+    };
+
+    for (&topic, partitions) in target {
+        for &partition in partitions {
+            if !member.is_assigned(topic, partition) && group.has_owner(topic, partition) {
+                return true;
+            }
+        }
+    }
+
+    false
 }
 
 /// Removes the members listed in a LeaveGroup request, whichever protocol they use. Returns an error code for each.
 pub(crate) fn leave(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     id: &GroupId,
     cx: RequestContext<'_>,
     leaving: &[MemberIdentity<'_>],
     effects: &mut Effects<GroupShardState>,
 ) -> Vec<ErrorCode> {
-    let Some(Group::Consumer(group, _)) = groups.groups.get(id) else {
+    let Some(Group::Consumer(group, _)) = shard.groups.get(id) else {
         return vec![ErrorCode::UnknownMemberId; leaving.len()];
     };
-    let (mut removed, mut responses) = (BTreeSet::new(), Vec::new());
-    let codes = leaving.iter().map(|one| {
-        let found = match one.group_instance_id.as_deref() {
-            None => group
-                .members()
-                .get_key_value(&*one.member_id)
-                .map(|(id, _)| id.as_str()),
-            Some(instance) => group.static_member(instance).map(|(id, _)| id),
-        };
-        let Some(found) = found else {
-            return ErrorCode::UnknownMemberId;
-        };
-        // The member ID may be empty, because an operator can remove a static member by its instance ID alone.
-        if one.group_instance_id.is_some() && !one.member_id.is_empty() && found != one.member_id {
-            return ErrorCode::FencedInstanceId;
+
+    let mut removed = BTreeSet::new();
+    let mut descriptions = Vec::new();
+    let mut codes = Vec::with_capacity(leaving.len());
+    for identity in leaving {
+        match find_leaving_member(group, identity) {
+            Ok(member_id) => {
+                descriptions.push(format!("{member_id} ({})", leave_reason(identity)));
+                removed.insert(member_id.to_owned());
+                codes.push(ErrorCode::None);
+            }
+            Err(code) => codes.push(code),
         }
-        let message = one
-            .reason
-            .as_deref()
-            .filter(|reason| !reason.is_empty())
-            .unwrap_or("no reason given");
-        responses.push(format!("{found} ({message})"));
-        removed.insert(found.to_owned());
-        ErrorCode::None
-    });
-    let codes = codes.collect();
-    leave::remove_members(
-        groups,
-        id,
-        cx.now,
-        &removed,
-        format!("left: {}", responses.join(", ")),
-        effects,
-    );
+    }
+
+    let reason = format!("left: {}", descriptions.join(", "));
+    leave::remove_members(shard, id, cx.now, &removed, reason, effects);
     codes
+}
+
+/// Returns the ID of the member that an entry of a LeaveGroup request refers to.
+fn find_leaving_member<'a>(
+    group: &'a ConsumerGroup,
+    identity: &MemberIdentity<'_>,
+) -> Result<&'a str, ErrorCode> {
+    let Some(instance) = &identity.group_instance_id else {
+        return match group.members().get_key_value(&*identity.member_id) {
+            Some((member_id, _)) => Ok(member_id),
+            None => Err(ErrorCode::UnknownMemberId),
+        };
+    };
+
+    let (holder_id, _) = group
+        .static_member(instance)
+        .ok_or(ErrorCode::UnknownMemberId)?;
+    // The member ID may be empty, because an operator can remove a static member by its instance ID alone.
+    if !identity.member_id.is_empty() && holder_id != identity.member_id {
+        return Err(ErrorCode::FencedInstanceId);
+    }
+
+    Ok(holder_id)
 }
 
 #[cfg(test)]

@@ -30,48 +30,51 @@ pub(super) fn build_upgraded_group(
     image: &MetadataImage,
     hashes: &mut TopicHashCache,
 ) -> Result<ConsumerGroup, ApiError> {
-    let reject = |reason: &str| {
-        let reason =
-            format!("Cannot upgrade classic group {id} to consumer group because {reason}.");
-        Err(ApiError::new(ErrorCode::GroupIdNotFound, reason))
-    };
     if !settings.consumer.migration.allows_upgrade() {
-        return reject("online upgrade is disabled");
+        return Err(upgrade_error(id, "online upgrade is disabled"));
     }
     if !group.uses_consumer_protocol() {
-        return reject("the group does not use the consumer embedded protocol");
+        return Err(upgrade_error(
+            id,
+            "the group does not use the consumer embedded protocol",
+        ));
     }
     if group.members().len() > settings.consumer.size_max {
-        return reject("the group size exceeds the consumer group maximum size");
+        return Err(upgrade_error(
+            id,
+            "the group size exceeds the consumer group maximum size",
+        ));
     }
+
     let mut upgraded = ConsumerGroup::default();
     for (member_id, member) in group.members() {
-        match from_classic_member(group, member, image) {
-            Ok(member) => {
-                upgraded.set_target(member_id, Some(without_epochs(&member.assigned)));
-                upgraded.update_member(member_id, |new| *new = member);
-            }
-            Err(ConversionError::Bytes) => {
-                return reject("the embedded consumer protocol is malformed");
-            }
-            Err(ConversionError::UserData) => {
-                return reject(
-                    "an unsupported custom assignor is in use. Please refer to the documentation or switch to a default assignor before re-attempting the upgrade",
-                );
-            }
-        }
+        let member = from_classic_member(group, member, image)
+            .map_err(|error| upgrade_error(id, error.reason()))?;
+        upgraded.set_target(member_id, Some(without_epochs(&member.assigned)));
+        upgraded.update_member(member_id, |new| *new = member);
     }
+
     let hash = hashes.combined_hash(image, &upgraded.subscribed_topics());
     upgraded.set_epoch(group.generation(), hash);
     upgraded.set_target_epoch(group.generation(), 0);
-    if upgraded
-        .creation_records(id)
+
+    let records = upgraded.creation_records(id);
+    if records
         .iter()
         .any(|record| record.encoded_len() > RECORD_BYTES_MAX)
     {
-        return reject("a member's metadata is too large to fit in a record");
+        return Err(upgrade_error(
+            id,
+            "a member's metadata is too large to fit in a record",
+        ));
     }
+
     Ok(upgraded)
+}
+
+fn upgrade_error(id: &str, reason: &str) -> ApiError {
+    let message = format!("Cannot upgrade classic group {id} to consumer group because {reason}.");
+    ApiError::new(ErrorCode::GroupIdNotFound, message)
 }
 
 enum ConversionError {
@@ -79,6 +82,18 @@ enum ConversionError {
     /// The assignment contains user data from a custom client-side assignor. An upgrade to a consumer group would lose
     /// that data.
     UserData,
+}
+
+impl ConversionError {
+    fn reason(&self) -> &'static str {
+        match self {
+            Self::Bytes => "the embedded consumer protocol is malformed",
+            Self::UserData => {
+                "an unsupported custom assignor is in use. Please refer to the documentation or switch to a default \
+                 assignor before re-attempting the upgrade"
+            }
+        }
+    }
 }
 
 fn without_epochs(owned: &OwnedPartitions) -> TopicPartitions {
@@ -95,47 +110,25 @@ fn from_classic_member(
     member: &classic::Member,
     image: &MetadataImage,
 ) -> Result<Member, ConversionError> {
-    let mut assigned = OwnedPartitions::new();
-    if !member.assignment.is_empty() {
-        let assignment = consumer_protocol::assignment(&member.assignment)
-            .map_err(|_| ConversionError::Bytes)?;
-        if assignment
-            .user_data
-            .as_deref()
-            .is_some_and(|data| !data.is_empty())
-        {
-            return Err(ConversionError::UserData);
-        }
-        for topic in &assignment.assigned_partitions {
-            if let Some(found) = image.topics().by_name(&topic.topic) {
-                let partitions = topic
-                    .partitions
-                    .iter()
-                    .map(|partition| (*partition, group.generation()));
-                assigned.insert(found.id(), partitions.collect());
-            }
-        }
-    }
+    let assigned = decode_assignment(&member.assignment, group.generation(), image)?;
+
     // During its first rebalance, the group has not selected a protocol yet. Fall back to the member's first protocol,
     // which is safe because all of a member's protocols carry the same subscription.
-    let first = || {
-        member
-            .protocols
-            .first()
-            .map_or(&[][..], |(_, metadata)| metadata)
+    let metadata: &[u8] = match (group.protocol(), member.protocols.first()) {
+        (Some(protocol), _) => member.metadata(protocol),
+        (None, Some((_, metadata))) => metadata,
+        (None, None) => &[],
     };
-    let metadata = group
-        .protocol()
-        .map_or_else(first, |protocol| member.metadata(protocol));
     let subscription =
         consumer_protocol::subscription(metadata).map_err(|_| ConversionError::Bytes)?;
+    let rack_id = subscription
+        .rack_id
+        .as_deref()
+        .filter(|rack| !rack.is_empty());
+
     Ok(Member {
         instance_id: member.instance_id.clone(),
-        rack_id: subscription
-            .rack_id
-            .as_deref()
-            .filter(|rack| !rack.is_empty())
-            .map(str::to_owned),
+        rack_id: rack_id.map(str::to_owned),
         client_id: member.client_id.clone(),
         client_host: member.client_host.clone(),
         topics: subscription
@@ -154,6 +147,33 @@ fn from_classic_member(
         assigned,
         ..Member::default()
     })
+}
+
+/// Decodes a classic assignment into partitions that are owned since `epoch`. Omits topics that do not exist.
+fn decode_assignment(
+    bytes: &[u8],
+    epoch: i32,
+    image: &MetadataImage,
+) -> Result<OwnedPartitions, ConversionError> {
+    if bytes.is_empty() {
+        return Ok(OwnedPartitions::new());
+    }
+
+    let assignment = consumer_protocol::assignment(bytes).map_err(|_| ConversionError::Bytes)?;
+    let user_data = assignment.user_data.as_deref().unwrap_or_default();
+    if !user_data.is_empty() {
+        return Err(ConversionError::UserData);
+    }
+
+    let mut assigned = OwnedPartitions::new();
+    for topic in &assignment.assigned_partitions {
+        if let Some(topic_image) = image.topics().by_name(&topic.topic) {
+            let partitions = topic.partitions.iter().map(|partition| (*partition, epoch));
+            assigned.insert(topic_image.id(), partitions.collect());
+        }
+    }
+
+    Ok(assigned)
 }
 
 /// Builds the `ClassicMemberMetadata` that is stored for a classic-protocol member. It holds the member's session
@@ -187,35 +207,32 @@ pub(super) enum DepartingMembers<'a> {
 /// downgrade requires that all remaining members use the classic protocol.
 pub(super) fn is_downgrade(
     group: &ConsumerGroup,
-    going: DepartingMembers<'_>,
+    departing: DepartingMembers<'_>,
     settings: &Settings,
 ) -> bool {
-    let (others_are_classic, staying) = match going {
+    if !settings.consumer.migration.allows_downgrade() {
+        return false;
+    }
+
+    let members = group.members();
+    match departing {
         DepartingMembers::Removed(ids) => {
-            let mut staying = group.members().iter().filter(|(id, _)| !ids.contains(*id));
-            let count = staying.clone().count();
-            (
-                count > 0 && staying.all(|(_, member)| member.classic.is_some()),
-                count,
-            )
+            let mut remaining = members.iter().filter(|(id, _)| !ids.contains(*id));
+            let remaining_count = remaining.clone().count();
+            let all_are_classic = remaining.all(|(_, member)| member.classic.is_some());
+
+            all_are_classic && remaining_count > 0 && remaining_count <= settings.classic_size_max
         }
         DepartingMembers::Replaced(id) => {
-            let is_consumer = |member_id: &str| {
-                group
-                    .members()
-                    .get(member_id)
-                    .is_some_and(|member| member.classic.is_none())
-            };
-            let mut others = group.members().iter().filter(|(other, _)| *other != id);
-            (
-                is_consumer(id) && others.all(|(_, member)| member.classic.is_some()),
-                group.members().len(),
-            )
+            let replaces_consumer = members
+                .get(id)
+                .is_some_and(|member| member.classic.is_none());
+            let mut others = members.iter().filter(|(other_id, _)| *other_id != id);
+            let others_are_classic = others.all(|(_, member)| member.classic.is_some());
+
+            replaces_consumer && others_are_classic && members.len() <= settings.classic_size_max
         }
-    };
-    others_are_classic
-        && settings.consumer.migration.allows_downgrade()
-        && staying <= settings.classic_size_max
+    }
 }
 
 /// Builds a classic group from the remaining members.
@@ -230,49 +247,48 @@ pub(super) fn build_downgraded_group(
     image: &MetadataImage,
     now: coordinator_core::CurrentTime,
 ) -> Result<ClassicGroup, ApiError> {
-    let reject = |reason: &dyn std::fmt::Display| {
-        ApiError::new(
-            ErrorCode::GroupIdNotFound,
-            format!("Cannot downgrade the classic group {id}: {reason}."),
-        )
-    };
     let classic = ClassicGroup::from_consumer_group(group, leaving, image, now)
-        .map_err(|error| reject(&error))?;
+        .map_err(|error| downgrade_error(id, &error.to_string()))?;
+
     if classic.metadata_record(id).encoded_len() > RECORD_BYTES_MAX {
-        return Err(reject(
-            &"the members' metadata is too large to fit in a record",
+        return Err(downgrade_error(
+            id,
+            "the members' metadata is too large to fit in a record",
         ));
     }
+
     Ok(classic)
+}
+
+fn downgrade_error(id: &str, reason: &str) -> ApiError {
+    let message = format!("Cannot downgrade the classic group {id}: {reason}.");
+    ApiError::new(ErrorCode::GroupIdNotFound, message)
 }
 
 impl ConsumerGroup {
     /// Returns the records that create the group, in Kafka's order.
     pub(super) fn creation_records(&self, id: &str) -> Vec<Record> {
-        let mut all: Vec<Record> = self
-            .members()
-            .iter()
-            .map(|(member_id, member)| records::member_record(id, member_id, member))
-            .collect();
-        all.push(records::epoch_record(id, self.epoch(), self.metadata_hash));
-        let nothing = TopicPartitions::new();
-        all.extend(self.members().keys().map(|member_id| {
-            records::target_record(
-                id,
-                member_id,
-                self.target_assignment(member_id).unwrap_or(&nothing),
-            )
-        }));
-        all.push(records::target_epoch(
+        let mut creation = Vec::new();
+        for (member_id, member) in self.members() {
+            creation.push(records::member_record(id, member_id, member));
+        }
+        creation.push(records::epoch_record(id, self.epoch(), self.metadata_hash));
+
+        let no_partitions = TopicPartitions::new();
+        for member_id in self.members().keys() {
+            let target = self.target_assignment(member_id).unwrap_or(&no_partitions);
+            creation.push(records::target_record(id, member_id, target));
+        }
+        creation.push(records::target_epoch(
             id,
             self.target_epoch(),
             self.target_timestamp,
         ));
-        all.extend(
-            self.members().iter().map(|(member_id, member)| {
-                records::current_assignment_record(id, member_id, member)
-            }),
-        );
-        all
+
+        for (member_id, member) in self.members() {
+            creation.push(records::current_assignment_record(id, member_id, member));
+        }
+
+        creation
     }
 }

@@ -1,14 +1,15 @@
 //! Handles ConsumerGroupDescribe (KIP-848, KIP-1099).
 
-use super::{ConsumerGroup, Member, OwnedPartitions, target};
+use super::{ConsumerGroup, Member, target};
 use crate::groups::{Group, GroupShardState, Reply, RequestContext};
+use crate::text::owned_cow;
 use coordinator_core::Effects;
 use metadata::MetadataImage;
 use protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG;
 use protocol::messages::consumer_group_describe_response as m;
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use types::{CollectMap, ErrorCode, Uuid};
 
 /// Values of the `member_type` field in a ConsumerGroupDescribe response.
@@ -26,12 +27,9 @@ impl GroupShardState {
         with_history: bool,
         effects: &mut Effects<GroupShardState>,
     ) {
-        let mut seen = BTreeSet::new();
-        let ids = ids
-            .iter()
-            .filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
-        let described = ids.map(|id| {
-            let reason = match self.groups.get(*id) {
+        let mut described_groups = Vec::new();
+        for id in self.ids_to_describe(ids) {
+            let described = match self.groups.get(id) {
                 Some(Group::Consumer(group, _)) => {
                     let mut described = group.to_described_group(id, &self.image);
                     described.assignor_name =
@@ -42,27 +40,27 @@ impl GroupShardState {
                             self.rebalance_history.rebalances_json(id),
                         );
                     }
-                    return described;
+                    described
                 }
                 Some(Group::Classic(_) | Group::Streams(..) | Group::Share(..)) => {
-                    format!("Group {id} is not a consumer group.")
+                    describe_not_found(id, format!("Group {id} is not a consumer group."))
                 }
-                None => format!("Group {id} not found."),
+                None => describe_not_found(id, format!("Group {id} not found.")),
             };
-            m::DescribedGroup {
-                group_id: owned_cow(id),
-                error_code: ErrorCode::GroupIdNotFound.code(),
-                error_message: Some(Cow::Owned(reason)),
-                ..m::DescribedGroup::default()
-            }
-        });
-        let described = described.collect();
-        effects.reply(cx.request_id, Ok(Reply::ConsumerDescribe(described)));
+            described_groups.push(described);
+        }
+
+        effects.reply(cx.request_id, Ok(Reply::ConsumerDescribe(described_groups)));
     }
 }
 
-fn owned_cow(text: &str) -> Cow<'static, str> {
-    Cow::Owned(text.to_owned())
+fn describe_not_found(id: &str, reason: String) -> m::DescribedGroup<'static> {
+    m::DescribedGroup {
+        group_id: owned_cow(id),
+        error_code: ErrorCode::GroupIdNotFound.code(),
+        error_message: Some(Cow::Owned(reason)),
+        ..m::DescribedGroup::default()
+    }
 }
 
 impl ConsumerGroup {
@@ -74,6 +72,7 @@ impl ConsumerGroup {
                 .collect_map();
             describe_member(id, member, target, image)
         });
+
         m::DescribedGroup {
             group_id: owned_cow(id),
             group_state: Cow::Borrowed(self.state().name()),
@@ -91,26 +90,22 @@ fn describe_member(
     target: BTreeMap<Uuid, Vec<i32>>,
     image: &MetadataImage,
 ) -> m::Member<'static> {
-    let maybe = |text: &Option<String>| text.as_deref().map(owned_cow);
     // A partition pending revocation still belongs to the member.
-    let mut has: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
-    let mut add = |owned: &OwnedPartitions| {
-        owned.iter().for_each(|(topic, partitions)| {
-            has.entry(*topic).or_default().extend(partitions.keys())
-        });
-    };
-    add(&member.assigned);
-    add(&member.pending_revocation);
+    let mut owned: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
+    for (topic, partitions) in member.assigned.iter().chain(&member.pending_revocation) {
+        owned.entry(*topic).or_default().extend(partitions.keys());
+    }
+
     m::Member {
         member_id: owned_cow(id),
-        instance_id: maybe(&member.instance_id),
-        rack_id: maybe(&member.rack_id),
+        instance_id: member.instance_id.as_deref().map(owned_cow),
+        rack_id: member.rack_id.as_deref().map(owned_cow),
         member_epoch: member.epoch,
         client_id: owned_cow(&member.client_id),
         client_host: owned_cow(&member.client_host),
         subscribed_topic_names: member.topics.iter().map(|name| owned_cow(name)).collect(),
-        subscribed_topic_regex: maybe(&member.topic_regex),
-        assignment: to_response_assignment(has, image),
+        subscribed_topic_regex: member.topic_regex.as_deref().map(owned_cow),
+        assignment: to_response_assignment(owned, image),
         target_assignment: to_response_assignment(target, image),
         member_type: if member.classic.is_some() {
             MEMBER_TYPE_CLASSIC

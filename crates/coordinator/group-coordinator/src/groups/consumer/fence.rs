@@ -1,10 +1,11 @@
 //! In-memory member timers. A member is fenced if its session expires or it does not revoke partitions in time.
 
-use super::{ConsumerGroup, MemberState, OperationContext, leave, regex};
+use super::{ConsumerGroup, Member, MemberState, OperationContext, leave, regex};
 use crate::group_id::GroupId;
 use crate::groups::GroupShardState;
+use crate::membership::{ExpiredMembers, format_ids};
 use coordinator_core::{CurrentTime, Effects};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use types::MonotonicTime;
@@ -20,6 +21,28 @@ struct MemberDeadlines {
     join: Option<MonotonicTime>,
     /// Deadline for a classic-protocol member that has joined to send SyncGroup.
     sync: Option<MonotonicTime>,
+}
+
+impl MemberDeadlines {
+    /// Returns whether the member, now at `member_epoch`, has missed its deadline to revoke, rejoin or sync.
+    fn missed_rebalance_deadline(&self, member_epoch: i32, now: MonotonicTime) -> bool {
+        let missed_revocation = match self.revocation_deadline {
+            Some((deadline, epoch)) => deadline <= now && epoch == member_epoch,
+            None => false,
+        };
+        let missed_join = self.join.is_some_and(|deadline| deadline <= now);
+        let missed_sync = self.sync.is_some_and(|deadline| deadline <= now);
+
+        missed_revocation || missed_join || missed_sync
+    }
+
+    fn earliest(&self) -> Option<MonotonicTime> {
+        let revocation = self.revocation_deadline.map(|(deadline, _)| deadline);
+        [self.session_deadline, revocation, self.join, self.sync]
+            .into_iter()
+            .flatten()
+            .min()
+    }
 }
 
 /// A consumer group's state that is not persisted in records.
@@ -54,80 +77,84 @@ impl ConsumerRuntimeState {
     /// Renews a member's session.
     pub(super) fn renew_session(
         &mut self,
-        step: &mut OperationContext<'_>,
+        operation: &mut OperationContext<'_>,
         id: &str,
         timeout_ms: i32,
     ) {
-        let at = step.deadline_in_ms(timeout_ms);
+        let deadline = operation.deadline_in_ms(timeout_ms);
         let session = match self.members.get_mut(id) {
             Some(session) => session,
             None => self.members.entry(id.to_owned()).or_default(),
         };
+        let old_deadline = session.session_deadline.replace(deadline);
+
         // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group
         // rechecks its deadlines and schedules the next timer.
-        let is_set = session
-            .session_deadline
-            .replace(at)
-            .is_some_and(|known| known <= at);
-        if !is_set {
-            step.set_timer(at);
+        if old_deadline.is_none_or(|old_deadline| old_deadline > deadline) {
+            operation.set_timer(deadline);
         }
     }
 
-    /// Sets the deadline by which a member must revoke partitions. `within` holds the timeout in ms and the member's
-    /// epoch, or is `None` to clear the deadline. The deadline applies only while the member stays at that epoch.
-    pub(super) fn set_revoke_deadline(
+    /// Starts the member's rebalance timeout if it has partitions to revoke, and clears the timeout otherwise. The
+    /// deadline applies only while the member stays at its current epoch.
+    pub(super) fn update_revoke_deadline(
         &mut self,
-        step: &mut OperationContext<'_>,
+        operation: &mut OperationContext<'_>,
         id: &str,
-        within: Option<(i32, i32)>,
+        member: &Member,
     ) {
         let session = self.members.entry(id.to_owned()).or_default();
-        session.revocation_deadline = within.map(|(ms, epoch)| (step.deadline_in_ms(ms), epoch));
-        if let Some((at, _)) = session.revocation_deadline {
-            step.set_timer(at);
+
+        if member.state == MemberState::UnrevokedPartitions {
+            let deadline = operation.deadline_in_ms(member.rebalance_timeout_ms);
+            session.revocation_deadline = Some((deadline, member.epoch));
+            operation.set_timer(deadline);
+        } else {
+            session.revocation_deadline = None;
         }
     }
 
     /// Gives a classic-protocol member `within_ms` to rejoin. An existing deadline is kept.
     pub(super) fn set_join_deadline(
         &mut self,
-        step: &mut OperationContext<'_>,
+        operation: &mut OperationContext<'_>,
         id: &str,
         within_ms: i32,
     ) {
         let session = self.members.entry(id.to_owned()).or_default();
         if session.join.is_none() {
-            let at = step.deadline_in_ms(within_ms);
+            let at = operation.deadline_in_ms(within_ms);
             session.join = Some(at);
-            step.set_timer(at);
+            operation.set_timer(at);
         }
     }
 
     /// Records that a classic-protocol member has joined, and starts its SyncGroup deadline.
     pub(super) fn mark_joined(
         &mut self,
-        step: &mut OperationContext<'_>,
+        operation: &mut OperationContext<'_>,
         id: &str,
         session_ms: i32,
         within_ms: i32,
     ) {
-        self.renew_session(step, id, session_ms);
-        let at = step.deadline_in_ms(within_ms);
+        self.renew_session(operation, id, session_ms);
+
+        let deadline = operation.deadline_in_ms(within_ms);
         if let Some(session) = self.members.get_mut(id) {
-            (session.join, session.sync) = (None, Some(at));
+            session.join = None;
+            session.sync = Some(deadline);
         }
-        step.set_timer(at);
+        operation.set_timer(deadline);
     }
 
     /// Records that a classic-protocol member has received its assignment.
     pub(super) fn mark_synced(
         &mut self,
-        step: &mut OperationContext<'_>,
+        operation: &mut OperationContext<'_>,
         id: &str,
         session_ms: i32,
     ) {
-        self.renew_session(step, id, session_ms);
+        self.renew_session(operation, id, session_ms);
         if let Some(session) = self.members.get_mut(id) {
             session.sync = None;
         }
@@ -143,108 +170,98 @@ impl ConsumerRuntimeState {
     }
 
     /// Returns the members whose session has expired, and those that missed a rebalance deadline.
-    fn expired_members(
-        &self,
-        group: &ConsumerGroup,
-        now: MonotonicTime,
-    ) -> (BTreeSet<String>, BTreeSet<String>) {
-        let (mut timed_out, mut late) = (BTreeSet::new(), BTreeSet::new());
-        for (id, session) in &self.members {
+    fn expired_members(&self, group: &ConsumerGroup, now: MonotonicTime) -> ExpiredMembers {
+        let mut expired = ExpiredMembers::default();
+        for (id, deadlines) in &self.members {
             let Some(member) = group.members().get(id) else {
                 continue;
             };
-            if session.session_deadline.is_some_and(|at| at <= now) {
-                timed_out.insert(id.clone());
-            } else if session
-                .revocation_deadline
-                .is_some_and(|(at, epoch)| at <= now && member.epoch == epoch)
-                || session
-                    .join
-                    .into_iter()
-                    .chain(session.sync)
-                    .any(|at| at <= now)
+
+            if deadlines
+                .session_deadline
+                .is_some_and(|deadline| deadline <= now)
             {
-                late.insert(id.clone());
+                expired.session.insert(id.clone());
+            } else if deadlines.missed_rebalance_deadline(member.epoch, now) {
+                expired.rebalance.insert(id.clone());
             }
         }
-        (timed_out, late)
+
+        expired
+    }
+
+    /// Clears the revocation deadlines that have passed, so that they do not set the timer again.
+    fn clear_past_revocation_deadlines(&mut self, now: MonotonicTime) {
+        for deadlines in self.members.values_mut() {
+            deadlines
+                .revocation_deadline
+                .take_if(|(deadline, _)| *deadline <= now);
+        }
     }
 
     fn next_deadline(&self) -> Option<MonotonicTime> {
-        let all = self.members.values();
-        let deadlines = |session: &MemberDeadlines| {
-            [
-                session.session_deadline,
-                session.revocation_deadline.map(|(at, _)| at),
-                session.join,
-                session.sync,
-            ]
-        };
-        all.flat_map(deadlines).flatten().min()
+        self.members
+            .values()
+            .filter_map(MemberDeadlines::earliest)
+            .min()
     }
 }
 
 /// Restarts member timers after the group is loaded.
 pub(crate) fn on_loaded(
     group: &ConsumerGroup,
-    sessions: &mut ConsumerRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut ConsumerRuntimeState,
+    operation: &mut OperationContext<'_>,
 ) {
-    let timeout_ms = step.session_timeout_ms();
+    let timeout_ms = operation.session_timeout_ms();
     for (id, member) in group.members() {
-        sessions.renew_session(step, id, timeout_ms);
+        runtime.renew_session(operation, id, timeout_ms);
         if member.state == MemberState::UnrevokedPartitions {
-            sessions.set_revoke_deadline(
-                step,
-                id,
-                Some((member.rebalance_timeout_ms, member.epoch)),
-            );
+            runtime.update_revoke_deadline(operation, id, member);
         }
     }
+
     if !group.is_empty() {
-        step.rebalance_history
-            .record_assignment(&step.id, group.partition_owners(step.image));
+        operation
+            .rebalance_history
+            .record_assignment(&operation.id, group.partition_owners(operation.image));
     }
 }
 
 /// Processes expired deadlines and schedules the next timer.
 pub(crate) fn on_timer(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     id: &GroupId,
     now: CurrentTime,
     effects: &mut Effects<GroupShardState>,
 ) {
-    let Some((group, sessions, mut step)) = groups.consumer_context(id, now, effects) else {
+    let Some((group, runtime, mut operation)) = shard.consumer_context(id, now, effects) else {
         return;
     };
-    if std::mem::take(&mut sessions.needs_regex_resolution) {
-        regex::resolve_all(group, sessions, &mut step);
+    if runtime.needs_regex_resolution {
+        runtime.needs_regex_resolution = false;
+        regex::resolve_all(group, runtime, &mut operation);
     }
-    let (timed_out, late) = sessions.expired_members(group, now.monotonic);
-    let names = |ids: &BTreeSet<String>| {
-        ids.iter()
-            .map(String::as_str)
-            .collect::<Vec<_>>()
-            .join(", ")
-    };
+
+    let expired = runtime.expired_members(group, now.monotonic);
     let reason = format!(
         "removed members whose sessions timed out: {}",
-        names(&timed_out)
+        format_ids(&expired.session)
     );
-    leave::remove_members(groups, id, now, &timed_out, reason, effects);
+    leave::remove_members(shard, id, now, &expired.session, reason, effects);
+
     let reason = format!(
         "removed members that exceeded the rebalance timeout: {}",
-        names(&late)
+        format_ids(&expired.rebalance)
     );
-    leave::remove_members(groups, id, now, &late, reason, effects);
-    if let Some((_, sessions, mut step)) = groups.consumer_context(id, now, effects) {
-        for session in sessions.members.values_mut() {
-            session.revocation_deadline = session
-                .revocation_deadline
-                .filter(|(at, _)| *at > now.monotonic);
-        }
-        if let Some(at) = sessions.next_deadline() {
-            step.set_timer(at);
-        }
+    leave::remove_members(shard, id, now, &expired.rebalance, reason, effects);
+
+    // Removing members may have downgraded the group to a classic group.
+    let Some((_, runtime, mut operation)) = shard.consumer_context(id, now, effects) else {
+        return;
+    };
+    runtime.clear_past_revocation_deadlines(now.monotonic);
+    if let Some(deadline) = runtime.next_deadline() {
+        operation.set_timer(deadline);
     }
 }

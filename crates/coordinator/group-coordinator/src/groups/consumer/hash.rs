@@ -25,9 +25,10 @@ impl TopicHashCache {
     }
 
     fn topic_hash(&mut self, image: &MetadataImage, name: &str) -> Option<u64> {
-        if let Some(known) = self.0.get(name) {
-            return Some(*known);
+        if let Some(cached) = self.0.get(name) {
+            return Some(*cached);
         }
+
         let hash = topic_hash(image, name)?;
         if self.0.len() == MAX_CACHED_HASHES {
             self.0.clear();
@@ -40,10 +41,13 @@ impl TopicHashCache {
     pub(crate) fn combined_hash(&mut self, image: &MetadataImage, topics: &BTreeSet<&str>) -> i64 {
         // The topics must be hashed in Java's string order, which compares UTF-16 code units. Rust's order is the same
         // here, because topic names are ASCII.
-        let hashes = topics
-            .iter()
-            .filter_map(|name| self.topic_hash(image, name));
-        let hashes: Vec<u8> = hashes.flat_map(u64::to_le_bytes).collect();
+        let mut hashes: Vec<u8> = Vec::new();
+        for name in topics {
+            if let Some(hash) = self.topic_hash(image, name) {
+                hashes.extend(hash.to_le_bytes());
+            }
+        }
+
         if hashes.is_empty() {
             0
         } else {
@@ -52,35 +56,34 @@ impl TopicHashCache {
     }
 }
 
+/// Hashes a topic's ID, name, partitions and replica racks. Returns `None` if the topic does not exist.
 fn topic_hash(image: &MetadataImage, name: &str) -> Option<u64> {
     let topic = image.topics().by_name(name)?;
+    let mut bytes = vec![HASH_MAGIC_BYTE];
+
     let id = topic.id().to_bytes();
     let (high, low) = id.split_at(8);
-    let mut bytes = vec![HASH_MAGIC_BYTE];
     // Encode the topic ID as two little-endian longs, with the most significant long first.
     bytes.extend(high.iter().rev());
     bytes.extend(low.iter().rev());
     put_string(&mut bytes, topic.name());
-    put_i32(
-        &mut bytes,
-        i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
-    );
+    put_length(&mut bytes, topic.partition_count());
+
     for (index, partition) in topic.partitions_from(0) {
         put_i32(&mut bytes, index);
+
         let racks = partition
             .replicas
             .iter()
             .filter_map(|node| image.broker(*node)?.record.rack.as_deref());
         let mut racks: Vec<&str> = racks.collect();
-        racks.sort_unstable_by(|one, other| one.encode_utf16().cmp(other.encode_utf16()));
+        racks.sort_unstable_by(|a, b| a.encode_utf16().cmp(b.encode_utf16()));
         for rack in racks {
-            put_i32(
-                &mut bytes,
-                i32::try_from(rack.encode_utf16().count()).unwrap_or(i32::MAX),
-            );
+            put_length(&mut bytes, rack.encode_utf16().count());
             put_string(&mut bytes, rack);
         }
     }
+
     Some(XxHash3_64::oneshot(&bytes))
 }
 
@@ -88,12 +91,13 @@ fn put_i32(bytes: &mut Vec<u8>, number: i32) {
     bytes.extend(number.to_le_bytes());
 }
 
+fn put_length(bytes: &mut Vec<u8>, length: usize) {
+    put_i32(bytes, i32::try_from(length).unwrap_or(i32::MAX));
+}
+
 fn put_string(bytes: &mut Vec<u8>, text: &str) {
     bytes.extend(text.encode_utf16().flat_map(u16::to_le_bytes));
-    put_i32(
-        bytes,
-        i32::try_from(text.encode_utf16().count()).unwrap_or(i32::MAX),
-    );
+    put_length(bytes, text.encode_utf16().count());
 }
 
 #[cfg(test)]

@@ -4,17 +4,18 @@
 use super::reconcile::Reconciliation;
 use super::validate::{self, ValidatedHeartbeat};
 use super::{
-    ConsumerGroup, ConsumerRuntimeState, LEAVE_EPOCH, Member, MemberState, OperationContext,
-    STATIC_LEAVE_EPOCH, convert, leave, records, regex, target,
+    ConsumerGroup, ConsumerRuntimeState, LEAVE_EPOCH, Member, OperationContext, STATIC_LEAVE_EPOCH,
+    convert, leave, records, regex, target,
 };
 use crate::assignor::TopicPartitions;
 use crate::group_id::GroupId;
 use crate::groups::{Group, GroupShardState, Reply, RequestContext};
+use crate::membership::{JOIN_EPOCH, UNCHANGED_TIMEOUT_MS};
 use crate::{ClassicGroup, Record};
 use coordinator_core::{CurrentTime, Effects};
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use protocol::messages::consumer_group_heartbeat_response::{
-    Assignment, ConsumerGroupHeartbeatResponse, TopicPartitions as ToldPartitions,
+    Assignment, ConsumerGroupHeartbeatResponse, TopicPartitions as ResponsePartitions,
 };
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -22,18 +23,23 @@ use types::{ApiError, ErrorCode, Uuid};
 
 /// Handles a ConsumerGroupHeartbeat request.
 pub(crate) fn heartbeat(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &ConsumerGroupHeartbeatRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) {
-    let result = validate::validate_request_fields(request, cx.version, &groups.settings.consumer)
-        .and_then(|()| match request.member_epoch {
-            LEAVE_EPOCH | STATIC_LEAVE_EPOCH => {
-                leave::handle_leave_heartbeat(groups, cx, request, effects)
-            }
-            _ => handle_heartbeat(groups, cx, request, effects),
-        });
+    if let Err(error) =
+        validate::validate_request_fields(request, cx.version, &shard.settings.consumer)
+    {
+        return effects.reply(cx.request_id, Err(error));
+    }
+
+    let result = match request.member_epoch {
+        LEAVE_EPOCH | STATIC_LEAVE_EPOCH => {
+            leave::handle_leave_heartbeat(shard, cx, request, effects)
+        }
+        _ => handle_heartbeat(shard, cx, request, effects),
+    };
     effects.reply(cx.request_id, result.map(Reply::ConsumerHeartbeat));
 }
 
@@ -46,13 +52,15 @@ enum PreviousGroup {
     Classic(Box<ConsumerGroup>),
 }
 
+/// Returns what a new consumer group with this ID would replace. Only a joining member may create the group.
 fn previous_group(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     id: &str,
     is_joining: bool,
 ) -> Result<PreviousGroup, ApiError> {
     let not_found = |reason: String| Err(ApiError::new(ErrorCode::GroupIdNotFound, reason));
-    match groups.groups.get(id) {
+
+    match shard.groups.get(id) {
         Some(Group::Classic(group)) if is_joining && group.is_empty() => {
             Ok(PreviousGroup::EmptyClassic)
         }
@@ -60,9 +68,9 @@ fn previous_group(
             let upgraded = convert::build_upgraded_group(
                 id,
                 group,
-                &groups.settings,
-                &groups.image,
-                &mut groups.topic_hashes,
+                &shard.settings,
+                &shard.image,
+                &mut shard.topic_hashes,
             )?;
             Ok(PreviousGroup::Classic(Box::new(upgraded)))
         }
@@ -72,123 +80,151 @@ fn previous_group(
     }
 }
 
+/// Handles a heartbeat from a member that joins or stays. Creates the group only once the heartbeat is validated.
 fn handle_heartbeat(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &ConsumerGroupHeartbeatRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) -> Result<ConsumerGroupHeartbeatResponse<'static>, ApiError> {
-    let (id, size_max) = (&*request.group_id, groups.settings.consumer.size_max);
+    let id = &*request.group_id;
+    let size_max = shard.settings.consumer.size_max;
     let member_id = match &*request.member_id {
-        "" => Cow::Owned(Uuid::random(&mut groups.rng).to_string()),
-        known => Cow::Borrowed(known),
+        "" => Cow::Owned(Uuid::random(&mut shard.rng).to_string()),
+        requested => Cow::Borrowed(requested),
     };
-    if let Some((group, sessions, mut step)) = groups.consumer_context(id, cx.now, effects) {
+
+    if let Some((group, runtime, mut operation)) = shard.consumer_context(id, cx.now, effects) {
         let admitted = validate::validate_membership(group, id, request, size_max, &member_id)?;
         return apply_heartbeat(
-            group, sessions, &mut step, cx, request, &member_id, admitted,
+            group,
+            runtime,
+            &mut operation,
+            cx,
+            request,
+            &member_id,
+            admitted,
         );
     }
-    let before = previous_group(groups, id, request.member_epoch == 0)?;
+
+    let previous = previous_group(shard, id, request.member_epoch == JOIN_EPOCH)?;
     let empty_group = ConsumerGroup::default();
-    let group = match &before {
+    let group = match &previous {
         PreviousGroup::Classic(upgraded) => upgraded,
         PreviousGroup::EmptyClassic | PreviousGroup::Absent => &empty_group,
     };
     let admitted = validate::validate_membership(group, id, request, size_max, &member_id)?;
-    create_group(groups, &groups.intern_group_id(id), cx.now, before, effects);
-    let Some((group, sessions, mut step)) = groups.consumer_context(id, cx.now, effects) else {
+
+    create_group(shard, &shard.intern_group_id(id), cx.now, previous, effects);
+    let Some((group, runtime, mut operation)) = shard.consumer_context(id, cx.now, effects) else {
         return Err(ApiError::new(
             ErrorCode::UnknownServerError,
             "the group was not found immediately after it was created",
         ));
     };
     apply_heartbeat(
-        group, sessions, &mut step, cx, request, &member_id, admitted,
+        group,
+        runtime,
+        &mut operation,
+        cx,
+        request,
+        &member_id,
+        admitted,
     )
 }
 
 /// Creates the consumer group, replacing any previous group with this ID.
 fn create_group(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     id: &GroupId,
     now: CurrentTime,
-    before: PreviousGroup,
+    previous: PreviousGroup,
     effects: &mut Effects<GroupShardState>,
 ) {
-    let (group, creation) = match before {
+    let (group, upgrade_records) = match previous {
         PreviousGroup::Absent | PreviousGroup::EmptyClassic => {
             (ConsumerGroup::default(), Vec::new())
         }
         PreviousGroup::Classic(upgraded) => {
-            let creation = upgraded.creation_records(id);
-            (*upgraded, creation)
+            let records = upgraded.creation_records(id);
+            (*upgraded, records)
         }
     };
-    if let Some(Group::Classic(mut classic)) = groups.groups.insert(
-        GroupId::clone(id),
-        Group::Consumer(group, ConsumerRuntimeState::default()),
-    ) {
+
+    let group = Group::Consumer(group, ConsumerRuntimeState::default());
+    let replaced = shard.groups.insert(GroupId::clone(id), group);
+    if let Some(Group::Classic(mut classic)) = replaced {
         classic.tell_members_to_rejoin(effects);
         effects.append_applied(ClassicGroup::tombstone(id));
     }
-    if creation.is_empty() {
+
+    let is_upgrade = !upgrade_records.is_empty();
+    if !is_upgrade {
         return;
     }
-    creation
-        .into_iter()
-        .for_each(|record| effects.append_applied(record));
-    let Some((group, sessions, mut step)) = groups.consumer_context(id, now, effects) else {
+    for record in upgrade_records {
+        effects.append_applied(record);
+    }
+
+    let Some((group, runtime, mut operation)) = shard.consumer_context(id, now, effects) else {
         return;
     };
-    step.record_rebalance_event(
+    operation.record_rebalance_event(
         "upgraded the classic group to a consumer group: a member joined with the consumer protocol".to_owned(),
     );
-    for (id, member) in group.members() {
-        let session_ms = member
-            .classic
-            .as_ref()
-            .map_or(0, |classic| classic.session_timeout_ms);
-        sessions.renew_session(&mut step, id, session_ms);
+    for (member_id, member) in group.members() {
+        runtime.renew_session(
+            &mut operation,
+            member_id,
+            member.classic_session_timeout_ms(),
+        );
     }
 }
 
 /// Applies a validated heartbeat.
 fn apply_heartbeat(
     group: &mut ConsumerGroup,
-    sessions: &mut ConsumerRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut ConsumerRuntimeState,
+    operation: &mut OperationContext<'_>,
     cx: RequestContext<'_>,
     request: &ConsumerGroupHeartbeatRequest<'_>,
     id: &str,
     admitted: ValidatedHeartbeat,
 ) -> Result<ConsumerGroupHeartbeatResponse<'static>, ApiError> {
     if let Some(old) = admitted.replaced_member_id {
-        replace_static_member(group, sessions, step, &old, id);
+        replace_static_member(group, runtime, operation, &old, id);
     }
+
     let updated = updated_member(group.members.get(id), cx, request);
-    let has_subscription_changed = update_subscription(group, sessions, step, id, updated);
-    target::update_target_assignment(group, step)?;
+    let has_subscription_changed = update_subscription(group, runtime, operation, id, updated);
+    target::update_target_assignment(group, operation)?;
+
     let owned = validate::reported_owned_partitions(request);
     let has_other_partitions = reconcile(
         group,
-        sessions,
-        step,
+        runtime,
+        operation,
         id,
         has_subscription_changed,
         owned.as_ref(),
     )?;
-    sessions.renew_session(step, id, step.session_timeout_ms());
-    step.finish_rebalance_if_stable(group);
+
+    runtime.renew_session(operation, id, operation.session_timeout_ms());
+    operation.finish_rebalance_if_stable(group);
+
     let member = &group.members[id];
-    let is_full = request.rebalance_timeout_ms != -1
-        && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())
+    let has_subscription =
+        request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
+    let is_full_request = has_subscription
+        && request.rebalance_timeout_ms != UNCHANGED_TIMEOUT_MS
         && request.topic_partitions.is_some();
-    let send_assignment = request.member_epoch == 0 || is_full || has_other_partitions;
+    let send_assignment =
+        request.member_epoch == JOIN_EPOCH || is_full_request || has_other_partitions;
+
     Ok(ConsumerGroupHeartbeatResponse {
         member_id: Some(Cow::Owned(id.to_owned())),
         member_epoch: member.epoch,
-        heartbeat_interval_ms: step.heartbeat_interval_ms(),
+        heartbeat_interval_ms: operation.heartbeat_interval_ms(),
         assignment: send_assignment.then(|| to_response_assignment(member)),
         ..ConsumerGroupHeartbeatResponse::default()
     })
@@ -198,10 +234,10 @@ fn to_response_assignment(member: &Member) -> Assignment {
     let topics = member
         .assigned
         .iter()
-        .map(|(topic, partitions)| ToldPartitions {
+        .map(|(topic, partitions)| ResponsePartitions {
             topic_id: *topic,
             partitions: partitions.keys().copied().collect(),
-            ..ToldPartitions::default()
+            ..ResponsePartitions::default()
         });
     Assignment {
         topic_partitions: topics.collect(),
@@ -212,8 +248,8 @@ fn to_response_assignment(member: &Member) -> Assignment {
 /// Replaces a static member's ID. The member keeps its assignment.
 pub(super) fn replace_static_member(
     group: &mut ConsumerGroup,
-    sessions: &mut ConsumerRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut ConsumerRuntimeState,
+    operation: &mut OperationContext<'_>,
     old: &str,
     new: &str,
 ) {
@@ -225,171 +261,210 @@ pub(super) fn replace_static_member(
         previous_epoch: 0,
         ..member.clone()
     };
-    let had = group
+    let target = group
         .target_assignments
         .get(old)
         .cloned()
         .unwrap_or_default();
+
     let instance = member.instance_id.as_deref().unwrap_or_default();
-    step.record_rebalance_event(format!(
+    operation.record_rebalance_event(format!(
         "static member {instance} rejoined as {new}; {old} is fenced"
     ));
-    step.rebalance_history.replace_member_id(&step.id, old, new);
-    let group_id = GroupId::clone(&step.id);
+    operation
+        .rebalance_history
+        .replace_member_id(&operation.id, old, new);
+
+    let group_id = GroupId::clone(&operation.id);
     let records: [Record; 6] = [
         records::current_assignment_tombstone(&group_id, old),
         records::target_assignment_tombstone(&group_id, old),
         records::member_tombstone(&group_id, old),
         records::member_record(&group_id, new, &member),
-        records::target_record(&group_id, new, &had),
+        records::target_record(&group_id, new, &target),
         records::current_assignment_record(&group_id, new, &member),
     ];
-    records
-        .into_iter()
-        .for_each(|record| step.apply_and_append(group, record));
-    sessions.remove_member(old);
+    for record in records {
+        operation.apply_and_append(group, record);
+    }
+    runtime.remove_member(old);
 }
 
 /// Returns the member updated with the request's fields, or `None` if nothing changed.
 fn updated_member(
-    known: Option<&Member>,
+    current: Option<&Member>,
     cx: RequestContext<'_>,
     request: &ConsumerGroupHeartbeatRequest<'_>,
 ) -> Option<Member> {
-    let owned_text = |text: &Option<Cow<'_, str>>| text.as_deref().map(str::to_owned);
-    let names = || {
-        request
-            .subscribed_topic_names
-            .iter()
-            .flatten()
-            .map(ToString::to_string)
-            .collect()
-    };
-    let Some(known) = known else {
-        return Some(Member {
-            instance_id: owned_text(&request.instance_id),
-            rack_id: owned_text(&request.rack_id),
-            client_id: cx.client_id.to_owned(),
-            client_host: cx.client_host.to_owned(),
-            topics: names(),
-            topic_regex: Some(owned_text(&request.subscribed_topic_regex).unwrap_or_default()),
-            rebalance_timeout_ms: request.rebalance_timeout_ms,
-            assignor: owned_text(&request.server_assignor),
-            ..Member::default()
-        });
-    };
     // Avoid copying the member if the heartbeat changes nothing, which is true of nearly every heartbeat.
-    let is_same = |value: &Option<Cow<'_, str>>, known: &Option<String>| {
-        value.is_none() || value.as_deref() == known.as_deref()
-    };
-    let has_same_names = request.subscribed_topic_names.as_ref().is_none_or(|names| {
-        let names: BTreeSet<&str> = names.iter().map(AsRef::as_ref).collect();
-        names.len() == known.topics.len() && names.iter().all(|name| known.topics.contains(*name))
-    });
-    let is_unchanged = has_same_names
-        && is_same(&request.instance_id, &known.instance_id)
-        && is_same(&request.rack_id, &known.rack_id)
-        && is_same(&request.subscribed_topic_regex, &known.topic_regex)
-        && is_same(&request.server_assignor, &known.assignor)
-        && (request.rebalance_timeout_ms == -1
-            || request.rebalance_timeout_ms == known.rebalance_timeout_ms)
-        && (cx.client_id, cx.client_host) == (known.client_id.as_str(), known.client_host.as_str())
-        && known.classic.is_none();
-    if is_unchanged {
+    if current.is_some_and(|member| is_unchanged_by(member, cx, request)) {
         return None;
     }
-    let or = |value: &Option<Cow<'_, str>>, known: &Option<String>| {
-        owned_text(value).or_else(|| known.clone())
-    };
-    Some(Member {
-        instance_id: or(&request.instance_id, &known.instance_id),
-        rack_id: or(&request.rack_id, &known.rack_id),
-        client_id: cx.client_id.to_owned(),
-        client_host: cx.client_host.to_owned(),
-        topics: if request.subscribed_topic_names.is_some() {
-            names()
-        } else {
-            known.topics.clone()
-        },
-        topic_regex: or(&request.subscribed_topic_regex, &known.topic_regex),
-        rebalance_timeout_ms: match request.rebalance_timeout_ms {
-            -1 => known.rebalance_timeout_ms,
-            ms => ms,
-        },
-        assignor: or(&request.server_assignor, &known.assignor),
-        classic: None,
-        ..known.clone()
-    })
+
+    let mut member = current.cloned().unwrap_or_default();
+    cx.client_id.clone_into(&mut member.client_id);
+    cx.client_host.clone_into(&mut member.client_host);
+    member.classic = None;
+
+    // A null field keeps its value.
+    if let Some(instance) = &request.instance_id {
+        member.instance_id = Some(instance.to_string());
+    }
+    if let Some(rack) = &request.rack_id {
+        member.rack_id = Some(rack.to_string());
+    }
+    if let Some(names) = &request.subscribed_topic_names {
+        member.topics = names.iter().map(ToString::to_string).collect();
+    }
+    if let Some(regex) = &request.subscribed_topic_regex {
+        member.topic_regex = Some(regex.to_string());
+    }
+    if let Some(assignor) = &request.server_assignor {
+        member.assignor = Some(assignor.to_string());
+    }
+    if request.rebalance_timeout_ms != UNCHANGED_TIMEOUT_MS {
+        member.rebalance_timeout_ms = request.rebalance_timeout_ms;
+    }
+
+    Some(member)
+}
+
+/// Returns whether the heartbeat leaves all of the member's metadata as it is.
+fn is_unchanged_by(
+    member: &Member,
+    cx: RequestContext<'_>,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+) -> bool {
+    if let Some(names) = &request.subscribed_topic_names {
+        let names: BTreeSet<&str> = names.iter().map(AsRef::as_ref).collect();
+        if !names.iter().eq(&member.topics) {
+            return false;
+        }
+    }
+
+    let has_same_client = cx.client_id == member.client_id && cx.client_host == member.client_host;
+    let keeps_timeout = request.rebalance_timeout_ms == UNCHANGED_TIMEOUT_MS
+        || request.rebalance_timeout_ms == member.rebalance_timeout_ms;
+
+    has_same_client
+        && keeps_timeout
+        && member.classic.is_none()
+        && keeps_value(
+            request.instance_id.as_deref(),
+            member.instance_id.as_deref(),
+        )
+        && keeps_value(request.rack_id.as_deref(), member.rack_id.as_deref())
+        && keeps_value(
+            request.subscribed_topic_regex.as_deref(),
+            member.topic_regex.as_deref(),
+        )
+        && keeps_value(
+            request.server_assignor.as_deref(),
+            member.assignor.as_deref(),
+        )
+}
+
+/// Returns whether a nullable request field is null or repeats the current value.
+fn keeps_value(requested: Option<&str>, current: Option<&str>) -> bool {
+    requested.is_none() || requested == current
 }
 
 /// Persists a member's updated metadata and tracks its regex subscription. Bumps the group epoch if the group's
 /// subscriptions or assignor changed. Returns whether the member's subscription changed.
 pub(super) fn update_subscription(
     group: &mut ConsumerGroup,
-    sessions: &mut ConsumerRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut ConsumerRuntimeState,
+    operation: &mut OperationContext<'_>,
     id: &str,
     updated: Option<Member>,
 ) -> bool {
-    let (mut has_changed, mut must_assign) = (false, false);
-    let mut is_new_regex = false;
-    if let Some(updated) = updated {
-        let known = group.members.get(id).cloned();
-        let old = known.clone().unwrap_or_default();
-        let assignor = target::assignor_name(group, &step.config.settings.consumer).to_owned();
-        record_member_event(step, id, known.as_ref(), &updated);
-        let record = records::member_record(&step.id, id, &updated);
-        step.apply_and_append(group, record);
-        let follows = regex::update_regex(
-            group,
-            step,
-            old.subscribed_regex(),
-            updated.subscribed_regex(),
-        );
-        is_new_regex = follows == regex::RegexUpdate::NeedsResolution;
-        let has_other_names = old.topics != updated.topics;
-        has_changed = has_other_names || follows != regex::RegexUpdate::Unchanged;
-        must_assign = has_other_names
-            || follows == regex::RegexUpdate::Resolved
-            // If a classic-protocol member replaces a member that had a regex subscription, bump the group epoch now. A
-            // regex change normally bumps the epoch later, when the new regex is resolved, but a classic-protocol
-            // member has no regex to resolve.
-            || (updated.classic.is_some() && follows != regex::RegexUpdate::Unchanged)
-            || target::assignor_name(group, &step.config.settings.consumer) != assignor;
+    let change = match updated {
+        Some(updated) => persist_member(group, operation, id, &updated),
+        None => MemberChange::default(),
+    };
+
+    if change.requires_assignment || !runtime.is_hash_current {
+        operation.refresh_metadata(group, runtime, change.requires_assignment);
     }
-    if must_assign || !sessions.is_hash_current {
-        step.refresh_metadata(group, sessions, must_assign);
+    regex::schedule_refresh(group, runtime, operation, change.has_new_regex);
+
+    change.has_subscription_changed
+}
+
+/// The consequences of a change to a member's metadata.
+#[derive(Default)]
+struct MemberChange {
+    has_subscription_changed: bool,
+    /// Whether the group epoch must be bumped now.
+    requires_assignment: bool,
+    /// Whether the member is the first to subscribe to its regex.
+    has_new_regex: bool,
+}
+
+/// Writes a member's updated metadata, and returns what follows from the change.
+fn persist_member(
+    group: &mut ConsumerGroup,
+    operation: &mut OperationContext<'_>,
+    id: &str,
+    updated: &Member,
+) -> MemberChange {
+    let current = group.members.get(id);
+    record_member_event(operation, id, current, updated);
+    let old = current.cloned().unwrap_or_default();
+    let old_assignor = target::assignor_name(group, &operation.config.settings.consumer).to_owned();
+
+    let record = records::member_record(&operation.id, id, updated);
+    operation.apply_and_append(group, record);
+    let regex_update = regex::update_regex(
+        group,
+        operation,
+        old.subscribed_regex(),
+        updated.subscribed_regex(),
+    );
+
+    let names_changed = old.topics != updated.topics;
+    let regex_changed = regex_update != regex::RegexUpdate::Unchanged;
+    let regex_topics_changed = regex_update == regex::RegexUpdate::Resolved;
+    let assignor_changed =
+        target::assignor_name(group, &operation.config.settings.consumer) != old_assignor;
+    // If a classic-protocol member replaces a member that had a regex subscription, bump the group epoch now. A
+    // regex change normally bumps the epoch later, when the new regex is resolved, but a classic-protocol
+    // member has no regex to resolve.
+    let classic_dropped_regex = updated.classic.is_some() && regex_changed;
+
+    MemberChange {
+        has_subscription_changed: names_changed || regex_changed,
+        requires_assignment: names_changed
+            || regex_topics_changed
+            || classic_dropped_regex
+            || assignor_changed,
+        has_new_regex: regex_update == regex::RegexUpdate::NeedsResolution,
     }
-    regex::schedule_refresh(group, sessions, step, is_new_regex);
-    has_changed
 }
 
 /// Adds an event to the rebalance history if the member is new, changed its subscription or requested a different
 /// assignor.
 fn record_member_event(
-    step: &mut OperationContext<'_>,
+    operation: &mut OperationContext<'_>,
     id: &str,
-    known: Option<&Member>,
+    current: Option<&Member>,
     updated: &Member,
 ) {
-    let instance = updated
-        .instance_id
-        .as_deref()
-        .map(|instance| format!(" (instance {instance})"))
-        .unwrap_or_default();
-    match known {
-        None => step.record_rebalance_event(format!("{id}{instance} joined as a new member")),
-        Some(known)
-            if known.topics != updated.topics
-                || known.subscribed_regex() != updated.subscribed_regex() =>
-        {
-            step.record_rebalance_event(format!("{id}{instance} changed its subscription"));
-        }
-        Some(known) if known.assignor != updated.assignor => {
-            let name = updated.assignor.as_deref().unwrap_or_default();
-            step.record_rebalance_event(format!("{id}{instance} requested assignor {name}"));
-        }
-        Some(_) => {}
+    let instance = match &updated.instance_id {
+        Some(instance) => format!(" (instance {instance})"),
+        None => String::new(),
+    };
+    let Some(current) = current else {
+        return operation.record_rebalance_event(format!("{id}{instance} joined as a new member"));
+    };
+
+    let has_subscription_changed = current.topics != updated.topics
+        || current.subscribed_regex() != updated.subscribed_regex();
+    if has_subscription_changed {
+        operation.record_rebalance_event(format!("{id}{instance} changed its subscription"));
+    } else if current.assignor != updated.assignor {
+        let name = updated.assignor.as_deref().unwrap_or_default();
+        operation.record_rebalance_event(format!("{id}{instance} requested assignor {name}"));
     }
 }
 
@@ -400,8 +475,8 @@ fn record_member_event(
 /// See [`Reconciliation::reconcile_once`].
 pub(super) fn reconcile(
     group: &mut ConsumerGroup,
-    sessions: &mut ConsumerRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut ConsumerRuntimeState,
+    operation: &mut OperationContext<'_>,
     id: &str,
     has_subscription_changed: bool,
     owned: Option<&TopicPartitions>,
@@ -410,30 +485,28 @@ pub(super) fn reconcile(
     if !has_subscription_changed && member.is_reconciled_to(group.target_epoch) {
         return Ok(false);
     }
-    let nothing = TopicPartitions::new();
-    let subscribed = group.topic_ids_of(member, step.image);
-    let next = Reconciliation {
+
+    let no_partitions = TopicPartitions::new();
+    let subscribed = group.topic_ids_of(member, operation.image);
+    let reconciliation = Reconciliation {
         group,
         target_epoch: group.target_epoch,
-        target: group.target_assignments.get(id).unwrap_or(&nothing),
+        target: group.target_assignments.get(id).unwrap_or(&no_partitions),
         subscribed: &subscribed,
         has_subscription_changed,
         owned,
     };
-    let next = next.reconcile_once(member)?;
+    let next = reconciliation.reconcile_once(member)?;
     if next == *member {
         return Ok(false);
     }
+
     let has_other_partitions = next.assigned != member.assigned;
-    let record = records::current_assignment_record(&step.id, id, &next);
-    step.apply_and_append(group, record);
+    let record = records::current_assignment_record(&operation.id, id, &next);
+    operation.apply_and_append(group, record);
     if next.classic.is_none() {
-        let must_revoke = next.state == MemberState::UnrevokedPartitions;
-        sessions.set_revoke_deadline(
-            step,
-            id,
-            must_revoke.then_some((next.rebalance_timeout_ms, next.epoch)),
-        );
+        runtime.update_revoke_deadline(operation, id, &next);
     }
+
     Ok(has_other_partitions)
 }

@@ -1,38 +1,38 @@
 //! Removes members that leave, leave temporarily or are fenced.
-use crate::membership::unknown_member;
 
 use super::validate::check_static_member;
 use super::{
-    ConsumerGroup, ConsumerRuntimeState, Member, OperationContext, OwnedPartitions,
-    STATIC_LEAVE_EPOCH, convert, records,
+    ConsumerGroup, ConsumerRuntimeState, OperationContext, STATIC_LEAVE_EPOCH, convert, records,
 };
 use crate::group_id::GroupId;
 use crate::groups::{Group, GroupShardState, RequestContext};
+use crate::membership::unknown_member;
 use coordinator_core::{CurrentTime, Effects};
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use types::{ApiError, CollectMap, ErrorCode};
+use types::{ApiError, ErrorCode};
 
 /// Handles a heartbeat whose member epoch signals that the member is leaving the group (-1), or is leaving temporarily
 /// (-2).
 pub(super) fn handle_leave_heartbeat(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &ConsumerGroupHeartbeatRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) -> Result<ConsumerGroupHeartbeatResponse<'static>, ApiError> {
-    let id = groups.intern_group_id(&request.group_id);
+    let id = shard.intern_group_id(&request.group_id);
     let not_found = |reason: String| Err(ApiError::new(ErrorCode::GroupIdNotFound, reason));
-    let group = match groups.groups.get(&id) {
+    let group = match shard.groups.get(&id) {
         Some(Group::Consumer(group, _)) => group,
         Some(Group::Classic(_) | Group::Streams(..) | Group::Share(..)) => {
             return not_found(format!("Group {id} is not a consumer group."));
         }
         None => return not_found(format!("Group {id} not found.")),
     };
+
     let member_id = &*request.member_id;
     match request.instance_id.as_deref() {
         Some(instance) => drop(check_static_member(group, member_id, instance)?),
@@ -41,21 +41,18 @@ pub(super) fn handle_leave_heartbeat(
         }
         None => {}
     }
-    if request.instance_id.is_some() && request.member_epoch == STATIC_LEAVE_EPOCH {
-        if let Some((group, _, mut step)) = groups.consumer_context(&id, cx.now, effects) {
-            leave_temporarily(group, &mut step, member_id);
+
+    let is_temporary = request.instance_id.is_some() && request.member_epoch == STATIC_LEAVE_EPOCH;
+    if is_temporary {
+        if let Some((group, _, mut operation)) = shard.consumer_context(&id, cx.now, effects) {
+            leave_temporarily(group, &mut operation, member_id);
         }
     } else {
         let leaving = BTreeSet::from([member_id.to_owned()]);
-        remove_members(
-            groups,
-            &id,
-            cx.now,
-            &leaving,
-            format!("left: {member_id}"),
-            effects,
-        );
+        let reason = format!("left: {member_id}");
+        remove_members(shard, &id, cx.now, &leaving, reason, effects);
     }
+
     Ok(ConsumerGroupHeartbeatResponse {
         member_id: Some(Cow::Owned(member_id.to_owned())),
         member_epoch: request.member_epoch,
@@ -68,73 +65,65 @@ pub(super) fn handle_leave_heartbeat(
 ///
 /// The epoch at which each partition was assigned to the member is reset to 0. When the member returns, it is therefore
 /// treated as having always owned these partitions.
-fn leave_temporarily(group: &mut ConsumerGroup, step: &mut OperationContext<'_>, id: &str) {
-    let member = group.members[id].clone();
-    let since_0 = |owned: &OwnedPartitions| {
-        let topics = owned.iter().map(|(topic, partitions)| {
-            (
-                *topic,
-                partitions
-                    .keys()
-                    .map(|partition| (*partition, 0))
-                    .collect_map(),
-            )
-        });
-        topics.collect()
-    };
-    let absent_member = Member {
-        epoch: STATIC_LEAVE_EPOCH,
-        assigned: since_0(&member.assigned),
-        pending_revocation: OwnedPartitions::new(),
-        ..member
-    };
+fn leave_temporarily(group: &mut ConsumerGroup, operation: &mut OperationContext<'_>, id: &str) {
+    let mut absent_member = group.members[id].clone();
+    absent_member.epoch = STATIC_LEAVE_EPOCH;
+    absent_member.pending_revocation.clear();
+    for assignment_epoch in absent_member
+        .assigned
+        .values_mut()
+        .flat_map(BTreeMap::values_mut)
+    {
+        *assignment_epoch = 0;
+    }
+
     let instance = absent_member.instance_id.as_deref().unwrap_or_default();
-    step.record_rebalance_event(format!(
+    operation.record_rebalance_event(format!(
         "static member {instance} ({id}) left temporarily; its partitions stay assigned to it"
     ));
-    let record = records::current_assignment_record(&step.id, id, &absent_member);
-    step.apply_and_append(group, record);
+
+    let record = records::current_assignment_record(&operation.id, id, &absent_member);
+    operation.apply_and_append(group, record);
 }
 
 /// Removes members, releases their partitions and bumps the group epoch. If only classic-protocol members remain, the
 /// group is downgraded.
 pub(super) fn remove_members(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     id: &GroupId,
     now: CurrentTime,
     leaving: &BTreeSet<String>,
     reason: String,
     effects: &mut Effects<GroupShardState>,
 ) {
-    let settings = Arc::clone(&groups.settings);
-    let Some((group, _, mut step)) = groups.consumer_context(id, now, effects) else {
+    let settings = Arc::clone(&shard.settings);
+    let Some((group, _, mut operation)) = shard.consumer_context(id, now, effects) else {
         return;
     };
     if leaving.is_empty() {
         return;
     }
-    step.record_rebalance_event(reason);
-    if convert::is_downgrade(
-        group,
-        convert::DepartingMembers::Removed(leaving),
-        &settings,
-    ) {
+    operation.record_rebalance_event(reason);
+
+    let departing = convert::DepartingMembers::Removed(leaving);
+    if convert::is_downgrade(group, departing, &settings) {
         let reason =
             "downgraded to a classic group: only classic protocol members remain".to_owned();
-        match downgrade(groups, id, now, leaving, Some(reason), effects) {
+        match downgrade(shard, id, now, leaving, Some(reason), effects) {
             Ok(()) => return,
             // The downgrade failed because a member's subscription cannot be parsed. The group stays a consumer group,
             // and the departing members are still removed.
-            Err(error) => groups
+            Err(error) => shard
                 .rebalance_history
                 .record_event(id, now, error.to_string()),
         }
     }
-    let Some((group, sessions, mut step)) = groups.consumer_context(id, now, effects) else {
+
+    let Some((group, runtime, mut operation)) = shard.consumer_context(id, now, effects) else {
         return;
     };
-    fence_members(group, sessions, &mut step, leaving);
-    step.finish_rebalance_if_stable(group);
+    fence_members(group, runtime, &mut operation, leaving);
+    operation.finish_rebalance_if_stable(group);
 }
 
 /// Downgrades the group to a classic group of the remaining members. Starts a rebalance if `rebalance` gives a reason.
@@ -143,35 +132,37 @@ pub(super) fn remove_members(
 ///
 /// Fails without changing anything if the members' metadata cannot be parsed or does not fit in one record.
 pub(super) fn downgrade(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     id: &GroupId,
     now: CurrentTime,
     leaving: &BTreeSet<String>,
     rebalance: Option<String>,
     effects: &mut Effects<GroupShardState>,
 ) -> Result<(), ApiError> {
-    let Some(Group::Consumer(group, _)) = groups.groups.get(id) else {
+    let Some(Group::Consumer(group, _)) = shard.groups.get(id) else {
         return Ok(());
     };
-    let classic = convert::build_downgraded_group(id, group, leaving, &groups.image, now)?;
-    group
-        .tombstones(id)
-        .into_iter()
-        .for_each(|record| effects.append_applied(record));
+    let classic = convert::build_downgraded_group(id, group, leaving, &shard.image, now)?;
+
+    for record in group.tombstones(id) {
+        effects.append_applied(record);
+    }
     effects.append_applied(classic.metadata_record(id));
-    groups
+    shard
         .groups
         .insert(GroupId::clone(id), Group::Classic(classic));
-    if let Some((group, mut step)) = groups.classic_context(id, now, effects) {
-        group.start_sessions(&mut step, rebalance);
+
+    if let Some((group, mut operation)) = shard.classic_context(id, now, effects) {
+        group.start_sessions(&mut operation, rebalance);
     }
     Ok(())
 }
 
+/// Deletes the members and the regexes that only they subscribed to, and bumps the group epoch.
 fn fence_members(
     group: &mut ConsumerGroup,
-    sessions: &mut ConsumerRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut ConsumerRuntimeState,
+    operation: &mut OperationContext<'_>,
     leaving: &BTreeSet<String>,
 ) {
     let mut regexes = BTreeSet::new();
@@ -180,28 +171,31 @@ fn fence_members(
             continue;
         };
         regexes.extend(member.subscribed_regex().map(str::to_owned));
-        let group_id = GroupId::clone(&step.id);
+
+        let group_id = GroupId::clone(&operation.id);
         for record in [
             records::current_assignment_tombstone(&group_id, id),
             records::target_assignment_tombstone(&group_id, id),
             records::member_tombstone(&group_id, id),
         ] {
-            step.apply_and_append(group, record);
+            operation.apply_and_append(group, record);
         }
-        sessions.remove_member(id);
+        runtime.remove_member(id);
     }
+
     for regex in regexes {
         if group.regex_subscriber_count(&regex) == 0 {
-            let record = records::regex_tombstone(&step.id, &regex);
-            step.apply_and_append(group, record);
+            let record = records::regex_tombstone(&operation.id, &regex);
+            operation.apply_and_append(group, record);
         }
     }
-    let hash = step.metadata_hash(group);
-    step.bump_consumer_epoch(group, hash);
+
+    let hash = operation.metadata_hash(group);
+    operation.bump_consumer_epoch(group, hash);
     if group.is_empty() {
         // Reset the assignment timestamp to 0, so that the next member to join gets an assignment without waiting for
         // `group.consumer.assignment.interval.ms`.
-        let record = records::target_epoch(&step.id, group.epoch, 0);
-        step.apply_and_append(group, record);
+        let record = records::target_epoch(&operation.id, group.epoch, 0);
+        operation.apply_and_append(group, record);
     }
 }

@@ -6,7 +6,7 @@ use protocol::messages::consumer_group_member_metadata_value::{
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{CollectMap, Uuid};
+use types::Uuid;
 
 /// A member's partitions, by topic ID and partition index. The value is the epoch at which the partition was assigned
 /// to the member.
@@ -122,6 +122,18 @@ impl Member {
             .collect()
     }
 
+    /// Returns whether the partition is assigned to the member, and not pending revocation.
+    pub(super) fn is_assigned(&self, topic: Uuid, partition: i32) -> bool {
+        contains_partition(&self.assigned, topic, partition)
+    }
+
+    /// Returns the session timeout of a classic-protocol member, or 0 for any other member.
+    pub(super) fn classic_session_timeout_ms(&self) -> i32 {
+        self.classic
+            .as_ref()
+            .map_or(0, |classic| classic.session_timeout_ms)
+    }
+
     /// Returns the epoch at which the member was assigned a partition that it owns or is revoking.
     pub(crate) fn assignment_epoch(&self, topic: Uuid, partition: i32) -> Option<i32> {
         let lookup = |owned: &OwnedPartitions| owned.get(&topic)?.get(&partition).copied();
@@ -193,6 +205,12 @@ impl Member {
     }
 }
 
+pub(super) fn contains_partition(owned: &OwnedPartitions, topic: Uuid, partition: i32) -> bool {
+    owned
+        .get(&topic)
+        .is_some_and(|partitions| partitions.contains_key(&partition))
+}
+
 /// Converts the partitions in a member's current assignment record to `OwnedPartitions`. Before version 4.4, Kafka did
 /// not record the epoch at which each partition was assigned. For such records, the member epoch is used instead, or 0
 /// for a static member that has left temporarily.
@@ -200,21 +218,21 @@ fn owned_partitions_from_record(
     listed: &[current::TopicPartitions],
     epoch: i32,
 ) -> OwnedPartitions {
-    let topics = listed.iter().map(|topic| {
-        let epochs = topic
-            .assignment_epochs
-            .as_deref()
-            .filter(|epochs| epochs.len() == topic.partitions.len());
-        let partitions = topic.partitions.iter().enumerate();
-        let since = |at: usize| epochs.map_or(epoch.max(0), |epochs| epochs[at]);
-        (
-            topic.topic_id,
-            partitions
-                .map(|(at, partition)| (*partition, since(at)))
-                .collect_map(),
-        )
-    });
-    topics.collect()
+    let mut owned = OwnedPartitions::new();
+    for topic in listed {
+        let partitions = topic.partitions.iter().copied();
+        let with_epochs = match &topic.assignment_epochs {
+            Some(epochs) if epochs.len() == topic.partitions.len() => {
+                partitions.zip(epochs.iter().copied()).collect()
+            }
+            _ => partitions
+                .map(|partition| (partition, epoch.max(0)))
+                .collect(),
+        };
+        owned.insert(topic.topic_id, with_epochs);
+    }
+
+    owned
 }
 
 fn owned_partitions_to_record(owned: &OwnedPartitions) -> Vec<current::TopicPartitions> {

@@ -34,6 +34,7 @@ impl ConsumerGroup {
         if epoch < 0 && self.is_empty() {
             return Ok(CommitCheck::AllPartitions);
         }
+
         let member = self
             .members()
             .get(member_id)
@@ -42,15 +43,16 @@ impl ConsumerGroup {
             let reason = "OffsetCommit version 9 or above must be used by members using the consumer group protocol";
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
         }
+
         match epoch.cmp(&member.epoch) {
             std::cmp::Ordering::Equal => Ok(CommitCheck::AllPartitions),
             std::cmp::Ordering::Less => Ok(CommitCheck::OwnedSinceEpoch { member, epoch }),
             std::cmp::Ordering::Greater => {
-                let known = member.epoch;
-                Err(stale_epoch_error(
-                    member,
-                    format!("The commit's epoch {epoch} is newer than the member epoch {known}."),
-                ))
+                let reason = format!(
+                    "The commit's epoch {epoch} is newer than the member epoch {}.",
+                    member.epoch
+                );
+                Err(stale_epoch_error(member, reason))
             }
         }
     }
@@ -67,24 +69,25 @@ impl ConsumerGroup {
         member_id: Option<&str>,
         epoch: i32,
     ) -> Result<(), ApiError> {
-        let member_id = match member_id {
-            None if epoch < 0 => return Ok(()),
-            member_id => member_id.unwrap_or_default(),
-        };
+        if member_id.is_none() && epoch < 0 {
+            return Ok(());
+        }
+
+        let member_id = member_id.unwrap_or_default();
         let member = self
             .members()
             .get(member_id)
             .ok_or_else(|| unknown_member(id, member_id))?;
+
         if epoch == member.epoch {
             return Ok(());
         }
-        Err(stale_epoch_error(
-            member,
-            format!(
-                "The fetch's epoch {epoch} does not match the member epoch {}.",
-                member.epoch
-            ),
-        ))
+
+        let reason = format!(
+            "The fetch's epoch {epoch} does not match the member epoch {}.",
+            member.epoch
+        );
+        Err(stale_epoch_error(member, reason))
     }
 }
 
@@ -98,19 +101,15 @@ impl CommitCheck<'_> {
         let CommitCheck::OwnedSinceEpoch { member, epoch } = *self else {
             return Ok(());
         };
-        match member.assignment_epoch(topic, partition) {
-            Some(since) if epoch >= since => Ok(()),
-            Some(since) => Err(stale_epoch_error(
-                member,
-                format!(
-                    "The commit's epoch {epoch} is older than the partition's assignment epoch {since}."
-                ),
-            )),
-            None => Err(stale_epoch_error(
-                member,
-                format!("Partition {topic}-{partition} is not assigned to the member."),
-            )),
-        }
+
+        let reason = match member.assignment_epoch(topic, partition) {
+            Some(since) if epoch >= since => return Ok(()),
+            Some(since) => format!(
+                "The commit's epoch {epoch} is older than the partition's assignment epoch {since}."
+            ),
+            None => format!("Partition {topic}-{partition} is not assigned to the member."),
+        };
+        Err(stale_epoch_error(member, reason))
     }
 }
 

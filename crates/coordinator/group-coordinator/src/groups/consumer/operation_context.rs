@@ -2,12 +2,9 @@
 
 use super::{ConsumerGroup, ConsumerRuntimeState, State, records};
 use crate::Settings;
+use crate::group_configs::{GROUP_RESOURCE, dynamic_broker_config};
 use metadata::MetadataImage;
 use std::collections::BTreeMap;
-
-/// The config resource types for brokers and groups, as stored in the cluster metadata.
-const BROKER_RESOURCE: i8 = 4;
-const GROUP_RESOURCE: i8 = 32;
 
 /// A group's timeout and interval overrides, in ms.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,19 +26,15 @@ pub(crate) struct GroupConfigOverrides {
 
 impl GroupConfigOverrides {
     pub(crate) fn from_image(image: &MetadataImage, node_id: i32) -> Self {
-        let interval = |broker: &str| {
-            let mut set = image.configs(BROKER_RESOURCE, broker);
-            let (_, value) =
-                set.find(|(name, _)| *name == "group.consumer.assignment.interval.ms")?;
-            value.trim().parse().ok()
-        };
-        // A per-broker config takes precedence over the cluster-wide default.
-        let assignment_interval_ms = interval(&node_id.to_string()).or_else(|| interval(""));
+        let assignment_interval_ms =
+            dynamic_broker_config(image, node_id, "group.consumer.assignment.interval.ms");
         let defaults = ConfigOverrides {
             assignment_interval_ms,
             ..ConfigOverrides::default()
         };
-        let by_group = image.config_resources(GROUP_RESOURCE).map(|group| {
+
+        let mut by_group = BTreeMap::new();
+        for group in image.config_resources(GROUP_RESOURCE) {
             let mut overrides = defaults;
             for (name, value) in image.configs(GROUP_RESOURCE, group) {
                 match name {
@@ -57,12 +50,10 @@ impl GroupConfigOverrides {
                     _ => {}
                 }
             }
-            (group.into(), overrides)
-        });
-        Self {
-            by_group: by_group.collect(),
-            defaults,
+            by_group.insert(group.into(), overrides);
         }
+
+        Self { by_group, defaults }
     }
 
     pub(crate) fn for_group(&self, group: &str) -> ConfigOverrides {
@@ -122,23 +113,23 @@ impl OperationContext<'_> {
         self.event_counters.consumer_rebalances += 1;
     }
 
-    /// Recomputes the hash of the subscribed topics' metadata, and bumps the group epoch if the hash changed. If `must`
-    /// is `true`, the epoch is bumped even if the hash is unchanged.
+    /// Recomputes the hash of the subscribed topics' metadata, and bumps the group epoch if the hash changed. With
+    /// `must_bump_epoch`, the epoch is bumped even if the hash is unchanged.
     pub(super) fn refresh_metadata(
         &mut self,
         group: &mut ConsumerGroup,
-        sessions: &mut ConsumerRuntimeState,
-        must: bool,
+        runtime: &mut ConsumerRuntimeState,
+        must_bump_epoch: bool,
     ) {
         let hash = self.metadata_hash(group);
-        let has_changed = hash != group.metadata_hash;
-        if has_changed && !must {
+        if must_bump_epoch {
+            self.bump_consumer_epoch(group, hash);
+        } else if hash != group.metadata_hash {
             self.record_rebalance_event("the subscribed topics changed".to_owned());
-        }
-        if has_changed || must {
             self.bump_consumer_epoch(group, hash);
         }
-        sessions.is_hash_current = true;
+        runtime.is_hash_current = true;
+
         if group.has_partition_metadata {
             // Kafka before 4.1 stored topic metadata in a partition metadata record. Delete that record, because the
             // metadata hash replaces it.

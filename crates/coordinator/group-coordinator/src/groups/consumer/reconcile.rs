@@ -17,6 +17,7 @@
 //! - A partition is assigned only when no other member owns it or is still revoking it.
 //! - A member acquires no partitions while it has partitions to revoke.
 
+use super::member::contains_partition;
 use super::{ConsumerGroup, Member, MemberState, OwnedPartitions};
 use crate::assignor::TopicPartitions;
 use std::collections::BTreeSet;
@@ -74,104 +75,113 @@ impl Reconciliation<'_> {
     /// partitions, it is assumed to still own all of them.
     fn still_owns_any(&self, partitions: &OwnedPartitions) -> bool {
         let Some(owned) = self.owned else { return true };
-        owned.iter().any(|(topic, owned)| {
-            partitions
-                .get(topic)
-                .is_some_and(|partitions| owned.iter().any(|one| partitions.contains_key(one)))
-        })
+
+        for (&topic, owned_partitions) in owned {
+            if owned_partitions
+                .iter()
+                .any(|&partition| contains_partition(partitions, topic, partition))
+            {
+                return true;
+            }
+        }
+
+        false
     }
 
     /// Revokes the partitions of topics that the member no longer subscribes to, without changing its epoch.
     fn revoke_unsubscribed(&self, member: &Member) -> Member {
         let mut next = member.clone();
         let mut revoking = member.pending_revocation.clone();
-        next.assigned.retain(|topic, partitions| {
-            let stays = self.subscribed.contains(topic);
-            if !stays {
-                revoking
-                    .entry(*topic)
-                    .or_default()
-                    .extend(partitions.iter());
+        for (topic, partitions) in &member.assigned {
+            if !self.subscribed.contains(topic) {
+                next.assigned.remove(topic);
+                revoking.entry(*topic).or_default().extend(partitions);
             }
-            stays
-        });
+        }
         if next.assigned == member.assigned {
             return next;
         }
+
         next.advance_epoch(member.epoch);
         if !revoking.is_empty() && self.still_owns_any(&revoking) {
             next.state = MemberState::UnrevokedPartitions;
             next.pending_revocation = revoking;
         }
+
         next
     }
 
-    fn advance_to_target(&self, member: &Member, epoch: i32) -> Member {
-        let none = BTreeSet::new();
-        let (mut assigned, mut revoking, mut free) = Default::default();
-        let mut waits = false;
-        let topics: BTreeSet<Uuid> = self
-            .target
-            .keys()
-            .chain(member.assigned.keys())
-            .copied()
-            .collect();
-        for topic in topics {
-            let is_read = self.subscribed.contains(&topic);
-            let target = if is_read {
-                self.target.get(&topic).unwrap_or(&none)
-            } else {
-                &none
-            };
-            for (partition, since) in member.assigned.get(&topic).into_iter().flatten() {
-                let into = if target.contains(partition) {
-                    &mut assigned
+    /// Moves the member toward its target. A member that must first revoke partitions goes to `revoking_epoch`, and any
+    /// other member to the target epoch.
+    fn advance_to_target(&self, member: &Member, revoking_epoch: i32) -> Member {
+        let mut kept = OwnedPartitions::new();
+        let mut revoking = OwnedPartitions::new();
+        for (&topic, partitions) in &member.assigned {
+            for (&partition, &since) in partitions {
+                if self.is_in_target(topic, partition) {
+                    insert_partition(&mut kept, topic, partition, since);
                 } else {
-                    &mut revoking
-                };
-                insert_partition(into, topic, *partition, *since);
-            }
-            for partition in target {
-                if assigned
-                    .get(&topic)
-                    .is_some_and(|has| has.contains_key(partition))
-                {
-                    continue;
-                }
-                // If the member is still revoking a partition that is back in its target, it can keep that partition
-                // immediately, because no other member can have acquired it yet.
-                let is_its = member
-                    .pending_revocation
-                    .get(&topic)
-                    .is_some_and(|revoking| revoking.contains_key(partition));
-                if self.group.owner_epoch(topic, *partition) == -1 || is_its {
-                    insert_partition(&mut free, topic, *partition, self.target_epoch);
-                } else {
-                    waits = true;
+                    insert_partition(&mut revoking, topic, partition, since);
                 }
             }
         }
+
         let mut next = Member {
-            assigned,
+            assigned: kept,
             pending_revocation: OwnedPartitions::new(),
             ..member.clone()
         };
         if !revoking.is_empty() && self.still_owns_any(&revoking) {
             next.state = MemberState::UnrevokedPartitions;
             next.pending_revocation = revoking;
-            next.advance_epoch(epoch);
-            return next;
-        }
-        for (topic, partitions) in free {
-            next.assigned.entry(topic).or_default().extend(partitions);
-        }
-        next.state = if waits {
-            MemberState::UnreleasedPartitions
+            next.advance_epoch(revoking_epoch);
         } else {
-            MemberState::Stable
-        };
-        next.advance_epoch(self.target_epoch);
+            next.state = self.acquire_released_partitions(member, &mut next.assigned);
+            next.advance_epoch(self.target_epoch);
+        }
+
         next
+    }
+
+    /// Returns whether the partition is in the target assignment and the member still subscribes to its topic.
+    fn is_in_target(&self, topic: Uuid, partition: i32) -> bool {
+        self.subscribed.contains(&topic)
+            && self
+                .target
+                .get(&topic)
+                .is_some_and(|target| target.contains(&partition))
+    }
+
+    /// Adds to `assigned` the member's new target partitions that no other member owns. Returns the member's next
+    /// state, which is `Stable` if it got all of them.
+    fn acquire_released_partitions(
+        &self,
+        member: &Member,
+        assigned: &mut OwnedPartitions,
+    ) -> MemberState {
+        let mut state = MemberState::Stable;
+        for (&topic, partitions) in self.target {
+            if !self.subscribed.contains(&topic) {
+                continue;
+            }
+
+            for &partition in partitions {
+                if member.is_assigned(topic, partition) {
+                    continue;
+                }
+
+                // If the member is still revoking a partition that is back in its target, it can keep that partition
+                // immediately, because no other member can have acquired it yet.
+                let is_revoking = contains_partition(&member.pending_revocation, topic, partition);
+                if is_revoking || !self.group.has_owner(topic, partition) {
+                    insert_partition(assigned, topic, partition, self.target_epoch);
+                } else {
+                    state = MemberState::UnreleasedPartitions;
+                }
+            }
+        }
+
+        state
     }
 }
 

@@ -4,6 +4,7 @@ use super::{ConsumerGroup, ConsumerRuntimeState, Member, ResolvedRegex};
 use crate::assignor::TopicPartitions;
 use crate::groups::Group;
 use crate::groups::operation_context::ReplayableGroup;
+use crate::membership::NO_TARGET_EPOCH;
 use crate::record::{Record, keys};
 use protocol::messages as m;
 use std::borrow::Cow;
@@ -135,34 +136,37 @@ impl ReplayableGroup for ConsumerGroup {
             Record::ConsumerPartitions(_, value) => {
                 self.set_has_partition_metadata(value.is_some())
             }
+
             Record::ConsumerMember(key, Some(value)) => {
                 self.update_member(&key.member_id, |member| member.apply_metadata(value));
             }
             Record::ConsumerMember(key, None) => self.remove_member(&key.member_id),
+
             Record::ConsumerTarget(_, Some(value)) => {
                 self.set_target_epoch(value.assignment_epoch, value.assignment_timestamp);
             }
-            Record::ConsumerTarget(_, None) => self.set_target_epoch(-1, 0),
-            Record::ConsumerTargetMember(key, value) => {
-                let target = value.as_ref().map(|value| {
-                    let topics = value.topic_partitions.iter();
-                    topics
-                        .map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect()))
-                        .collect_map()
-                });
-                self.set_target(&key.member_id, target);
+            Record::ConsumerTarget(_, None) => self.set_target_epoch(NO_TARGET_EPOCH, 0),
+            Record::ConsumerTargetMember(key, Some(value)) => {
+                let topics = value.topic_partitions.iter();
+                let target = topics
+                    .map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect()))
+                    .collect_map();
+                self.set_target(&key.member_id, Some(target));
             }
+            Record::ConsumerTargetMember(key, None) => self.set_target(&key.member_id, None),
+
             Record::ConsumerCurrent(key, Some(value)) => {
                 self.update_member(&key.member_id, |member| member.apply_current(value));
             }
             Record::ConsumerCurrent(key, None) if self.members.contains_key(&*key.member_id) => {
                 self.update_member(&key.member_id, |member| {
-                    (member.epoch, member.previous_epoch) =
-                        (super::LEAVE_EPOCH, super::LEAVE_EPOCH);
+                    member.epoch = super::LEAVE_EPOCH;
+                    member.previous_epoch = super::LEAVE_EPOCH;
                     member.assigned.clear();
                     member.pending_revocation.clear();
                 });
             }
+
             Record::ConsumerRegex(key, value) => {
                 let resolved = value.as_ref().map(|value| ResolvedRegex {
                     topics: value.topics.iter().map(ToString::to_string).collect(),
@@ -171,6 +175,7 @@ impl ReplayableGroup for ConsumerGroup {
                 });
                 self.set_regex(&key.regular_expression, resolved);
             }
+
             // Ignore all other records. Such a record either belongs to another group type, or is the tombstone that
             // deletes the whole group, which the caller handles.
             _ => {}

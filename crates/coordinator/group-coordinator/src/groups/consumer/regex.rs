@@ -67,48 +67,53 @@ fn compile(regex: &str) -> Result<Regex, ApiError> {
 ///
 /// Returns a short description of the syntax error.
 pub fn compile_anchored(regex: &str) -> Result<Regex, String> {
-    let build = |regex: &str| {
-        RegexBuilder::new(regex)
-            .size_limit(MAX_COMPILED_BYTES)
-            .build()
-            .map_err(|error| {
-                // Keep only the last line of the `regex` crate's error text, which holds the message. The earlier lines
-                // show the position of the error.
-                let reason = error.to_string();
-                reason
-                    .lines()
-                    .last()
-                    .map_or("", |line| {
-                        line.trim_start_matches("error: ").trim_end_matches('.')
-                    })
-                    .to_owned()
-            })
-    };
     let translated = re2::translate(regex)?;
+
     // First compile the pattern without the `^(?:...)$` anchors, to check that it is valid by itself. An invalid
     // pattern such as `a)|(b` would become valid once it is wrapped in the anchors.
-    build(&translated)?;
+    build_regex(&translated)?;
+
     // Anchor the pattern, because Kafka requires a regex to match the whole topic name.
-    build(&format!("^(?:{translated})$"))
+    build_regex(&format!("^(?:{translated})$"))
+}
+
+/// Compiles a pattern in the `regex` crate's syntax. The error is a short description without a final period.
+fn build_regex(pattern: &str) -> Result<Regex, String> {
+    let built = RegexBuilder::new(pattern)
+        .size_limit(MAX_COMPILED_BYTES)
+        .build();
+
+    built.map_err(|error| {
+        // Keep only the last line of the `regex` crate's error text, which holds the message. The earlier lines
+        // show the position of the error.
+        let text = error.to_string();
+        let message = text.lines().last().unwrap_or_default();
+        message
+            .trim_start_matches("error: ")
+            .trim_end_matches('.')
+            .to_owned()
+    })
 }
 
 /// Updates the group after a member's regex subscription changed from `old` to `new`. Call this after the member's
 /// record has been applied. If no member subscribes to the old regex anymore, its record is deleted.
 pub(super) fn update_regex(
     group: &mut ConsumerGroup,
-    step: &mut OperationContext<'_>,
+    operation: &mut OperationContext<'_>,
     old: Option<&str>,
     new: Option<&str>,
 ) -> RegexUpdate {
     if old == new {
         return RegexUpdate::Unchanged;
     }
+
     if let Some(old) = old
         && group.regex_subscriber_count(old) == 0
     {
-        let record = records::regex_tombstone(&step.id, old);
-        step.apply_and_append(group, record);
+        let record = records::regex_tombstone(&operation.id, old);
+        operation.apply_and_append(group, record);
     }
+
     match new {
         Some(new) if group.regex_subscriber_count(new) == 1 => RegexUpdate::NeedsResolution,
         Some(new) if group.resolved_regexes.contains_key(new) => RegexUpdate::Resolved,
@@ -123,87 +128,85 @@ pub(super) fn update_regex(
 /// against every regex during a heartbeat. Deferring the work also produces the records in the same order as in Kafka.
 pub(super) fn schedule_refresh(
     group: &ConsumerGroup,
-    sessions: &mut ConsumerRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut ConsumerRuntimeState,
+    operation: &mut OperationContext<'_>,
     is_new: bool,
 ) {
-    if group.regex_subscribers.is_empty() || sessions.needs_regex_resolution {
+    if group.regex_subscribers.is_empty() || runtime.needs_regex_resolution {
         return;
     }
-    let last = group
-        .resolved_regexes
-        .values()
-        .map(|resolved| resolved.timestamp)
-        .max();
-    let age_ms = last.map_or(i64::MAX, |last| step.age_ms(last));
+
+    let resolved = &group.resolved_regexes;
+    let age_ms = match resolved.values().map(|regex| regex.timestamp).max() {
+        Some(last_resolved_at) => operation.age_ms(last_resolved_at),
+        None => i64::MAX,
+    };
     if age_ms <= MIN_REFRESH_INTERVAL_MS {
         return;
     }
-    let version = group
-        .resolved_regexes
+
+    let oldest_version = resolved
         .values()
-        .map(|resolved| resolved.version)
+        .map(|regex| regex.version)
         .min()
         .unwrap_or(0);
-    let is_missing = || {
-        group
-            .regex_subscribers
-            .keys()
-            .any(|regex| !group.resolved_regexes.contains_key(regex))
-    };
-    if is_new
-        || version < step.config.last_new_topic_offset
-        || age_ms > step.config.settings.consumer.regex_refresh_ms
-        || is_missing()
-    {
-        sessions.needs_regex_resolution = true;
-        step.set_timer(step.now.monotonic);
+    let has_new_topics = oldest_version < operation.config.last_new_topic_offset;
+    let is_expired = age_ms > operation.config.settings.consumer.regex_refresh_ms;
+    let has_unresolved = group
+        .regex_subscribers
+        .keys()
+        .any(|regex| !resolved.contains_key(regex));
+    if is_new || has_new_topics || is_expired || has_unresolved {
+        runtime.needs_regex_resolution = true;
+        operation.set_timer(operation.now.monotonic);
     }
 }
 
 /// Resolves all regexes of the group, and bumps the group epoch if the matching topics or their metadata changed.
 pub(super) fn resolve_all(
     group: &mut ConsumerGroup,
-    sessions: &mut ConsumerRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut ConsumerRuntimeState,
+    operation: &mut OperationContext<'_>,
 ) {
     let regexes: Vec<String> = group.regex_subscribers.keys().cloned().collect();
-    let mut others = Vec::new();
+    let mut changed_regexes = Vec::new();
     for regex in &regexes {
         // A log written by Kafka may contain a regex that Thalweg cannot compile. Such a regex must not prevent the
         // group's other regexes from being resolved.
-        let mut resolved = resolve(regex, step.image, step.now)
-            .unwrap_or_else(|_| empty_resolution(step.image, step.now));
-        if let Some(TopicAuthorizer(may_know)) = &sessions.topic_filter {
-            resolved.topics.retain(|topic| may_know(topic));
+        let mut resolved = resolve(regex, operation.image, operation.now)
+            .unwrap_or_else(|_| empty_resolution(operation.image, operation.now));
+        if let Some(TopicAuthorizer(may_describe)) = &runtime.topic_filter {
+            resolved.topics.retain(|topic| may_describe(topic));
         }
-        if group
-            .resolved_regexes
-            .get(regex)
-            .map_or(!resolved.topics.is_empty(), |known| {
-                known.topics != resolved.topics
-            })
-        {
-            others.push(regex.as_str());
+
+        let has_changed = match group.resolved_regexes.get(regex) {
+            Some(previous) => previous.topics != resolved.topics,
+            None => !resolved.topics.is_empty(),
+        };
+        if has_changed {
+            changed_regexes.push(regex.as_str());
         }
+
         // As in Kafka, write the record even if the matching topics are unchanged. The record stores the resolution
         // time, without which every heartbeat would trigger another resolution.
-        let record = records::regex_record(&step.id, regex, &resolved);
-        step.apply_and_append(group, record);
+        let record = records::regex_record(&operation.id, regex, &resolved);
+        operation.apply_and_append(group, record);
     }
-    let hash = step.metadata_hash(group);
-    if !others.is_empty() {
-        step.record_rebalance_event(format!(
+
+    let hash = operation.metadata_hash(group);
+    if !changed_regexes.is_empty() {
+        operation.record_rebalance_event(format!(
             "the topics matching these regular expressions changed: {}",
-            others.join(", ")
+            changed_regexes.join(", ")
         ));
     } else if hash != group.metadata_hash && !regexes.is_empty() {
-        step.record_rebalance_event("the subscribed topics changed".to_owned());
+        operation.record_rebalance_event("the subscribed topics changed".to_owned());
     } else {
         return;
     }
-    step.bump_consumer_epoch(group, hash);
-    sessions.is_hash_current = true;
+
+    operation.bump_consumer_epoch(group, hash);
+    runtime.is_hash_current = true;
 }
 
 fn empty_resolution(image: &MetadataImage, now: CurrentTime) -> ResolvedRegex {

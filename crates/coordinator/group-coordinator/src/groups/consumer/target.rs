@@ -5,7 +5,7 @@ use crate::assignor::{AssignorKind, GroupSpec, MemberSpec, TopicPartitions};
 use crate::settings::ConsumerSettings;
 use metadata::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{ApiError, CollectMap, ErrorCode, Uuid};
+use types::{ApiError, ErrorCode, Uuid};
 
 /// Computes the target assignment for the current group epoch.
 ///
@@ -17,32 +17,34 @@ use types::{ApiError, CollectMap, ErrorCode, Uuid};
 /// Returns UNKNOWN_SERVER_ERROR if the assignor fails.
 pub(super) fn update_target_assignment(
     group: &mut ConsumerGroup,
-    step: &mut OperationContext<'_>,
+    operation: &mut OperationContext<'_>,
 ) -> Result<(), ApiError> {
-    if group.target_epoch >= group.epoch || !is_time(group, step) {
+    if group.target_epoch >= group.epoch || !has_assignment_interval_elapsed(group, operation) {
         return Ok(());
     }
-    let targets = assign(
-        group,
-        step.image,
-        select_assignor(group, &step.config.settings.consumer),
-    )?;
+
+    let assignor = select_assignor(group, &operation.config.settings.consumer);
+    let targets = assign(group, operation.image, assignor)?;
     for (id, target) in targets {
         if group.target_assignments.get(&id) != Some(&target) {
-            let record = records::target_record(&step.id, &id, &target);
-            step.apply_and_append(group, record);
+            let record = records::target_record(&operation.id, &id, &target);
+            operation.apply_and_append(group, record);
         }
     }
-    let record = records::target_epoch(&step.id, group.epoch, step.now.wall.0);
-    step.apply_and_append(group, record);
+
+    let record = records::target_epoch(&operation.id, group.epoch, operation.now.wall.0);
+    operation.apply_and_append(group, record);
     Ok(())
 }
 
 /// Returns whether the assignment interval has elapsed since the target assignment was computed. Always returns `true`
 /// if the target has no timestamp, which is the case after the group has been empty.
-fn is_time(group: &ConsumerGroup, step: &OperationContext<'_>) -> bool {
-    let interval_ms = i64::from(step.assignment_interval_ms());
-    group.target_timestamp == 0 || step.age_ms(group.target_timestamp) >= interval_ms
+fn has_assignment_interval_elapsed(
+    group: &ConsumerGroup,
+    operation: &OperationContext<'_>,
+) -> bool {
+    let interval_ms = i64::from(operation.assignment_interval_ms());
+    group.target_timestamp == 0 || operation.age_ms(group.target_timestamp) >= interval_ms
 }
 
 /// Returns the name of the group's assignor: the one that most members request or, if no member requests one, the first
@@ -51,28 +53,31 @@ pub(super) fn assignor_name<'a>(
     group: &'a ConsumerGroup,
     settings: &'a ConsumerSettings,
 ) -> &'a str {
-    let first = || {
-        settings
-            .assignors
-            .first()
-            .map_or(AssignorKind::Uniform.name(), String::as_str)
-    };
-    group.preferred_assignor().unwrap_or_else(first)
+    if let Some(preferred) = group.preferred_assignor() {
+        return preferred;
+    }
+
+    match settings.assignors.first() {
+        Some(name) => name,
+        None => AssignorKind::Uniform.name(),
+    }
 }
 
 /// Returns the group's assignor. A log written by Kafka may name a custom assignor, which Thalweg does not have. In
 /// that case, the first configured built-in assignor is used.
 fn select_assignor(group: &ConsumerGroup, settings: &ConsumerSettings) -> AssignorKind {
-    let by_name = AssignorKind::from_name(assignor_name(group, settings));
-    let known = || {
-        settings
-            .assignors
-            .iter()
-            .find_map(|name| AssignorKind::from_name(name))
-    };
-    by_name.or_else(known).unwrap_or(AssignorKind::Uniform)
+    if let Some(assignor) = AssignorKind::from_name(assignor_name(group, settings)) {
+        return assignor;
+    }
+
+    settings
+        .assignors
+        .iter()
+        .find_map(|name| AssignorKind::from_name(name))
+        .unwrap_or(AssignorKind::Uniform)
 }
 
+/// Runs the assignor, and returns a target for every member.
 fn assign(
     group: &ConsumerGroup,
     image: &MetadataImage,
@@ -85,18 +90,22 @@ fn assign(
             .entry((&member.topics, member.subscribed_regex()))
             .or_insert_with(|| group.topic_ids_of(member, image));
     }
-    let all: BTreeSet<Uuid> = topics.values().flatten().copied().collect();
-    let count = |id: Uuid| i32::try_from(image.topics().by_id(id)?.partition_count()).ok();
-    let partition_counts = all
-        .into_iter()
-        .filter_map(|id| Some((id, count(id)?)))
-        .collect_map();
-    let nothing = TopicPartitions::new();
+
+    let mut partition_counts = BTreeMap::new();
+    for topic_id in topics.values().flatten() {
+        if let Some(topic) = image.topics().by_id(*topic_id)
+            && let Ok(count) = i32::try_from(topic.partition_count())
+        {
+            partition_counts.insert(*topic_id, count);
+        }
+    }
+
+    let no_partitions = TopicPartitions::new();
     let members = group.members.iter().map(|(id, member)| {
         let spec = MemberSpec {
             instance_id: member.instance_id.as_deref(),
             topics: &topics[&(&member.topics, member.subscribed_regex())],
-            assigned: group.target_assignments.get(id).unwrap_or(&nothing),
+            assigned: group.target_assignments.get(id).unwrap_or(&no_partitions),
         };
         (id.as_str(), spec)
     });
@@ -105,6 +114,7 @@ fn assign(
         partition_counts,
         is_homogeneous: is_homogeneous(group),
     };
+
     let mut assigned = assignor.assign(&spec).map_err(|error| {
         let reason = format!(
             "Failed to compute a new target assignment for epoch {}: {error}",
@@ -122,20 +132,16 @@ fn assign(
 /// Returns whether subscriptions are homogeneous as Kafka defines it: all members use the same topic names, or all use
 /// the same regex and no names.
 fn is_homogeneous(group: &ConsumerGroup) -> bool {
-    let count = group.members.len();
-    match group.regex_subscribers.values().next() {
-        None => {
-            let mut subscriptions = group.members.values().map(|member| &member.topics);
-            subscriptions
-                .next()
-                .is_none_or(|first| subscriptions.all(|topics| topics == first))
-        }
-        Some(subscribers) => {
-            *subscribers == count
-                && group
-                    .members
-                    .values()
-                    .all(|member| member.topics.is_empty())
-        }
-    }
+    let Some(regex_subscriber_count) = group.regex_subscribers.values().next() else {
+        let mut subscriptions = group.members.values().map(|member| &member.topics);
+        let first = subscriptions.next();
+        return subscriptions.all(|topics| Some(topics) == first);
+    };
+
+    let all_use_same_regex = *regex_subscriber_count == group.members.len();
+    all_use_same_regex
+        && group
+            .members
+            .values()
+            .all(|member| member.topics.is_empty())
 }

@@ -2,7 +2,10 @@
 
 use super::{ConsumerGroup, LEAVE_EPOCH, Member, MemberState, STATIC_LEAVE_EPOCH, regex};
 use crate::assignor::TopicPartitions;
-use crate::membership::{self, check_instance, unknown_member, unreleased_instance_error};
+use crate::membership::{
+    self, JOIN_EPOCH, UNCHANGED_TIMEOUT_MS, check_instance, invalid_request_error, is_blank,
+    unknown_member, unreleased_instance_error,
+};
 use crate::settings::ConsumerSettings;
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use types::{ApiError, ErrorCode};
@@ -23,64 +26,70 @@ pub(super) fn validate_request_fields(
     version: i16,
     settings: &ConsumerSettings,
 ) -> Result<(), ApiError> {
-    let invalid = |reason: &'static str| Err(ApiError::new(ErrorCode::InvalidRequest, reason));
-    let is_empty = |text: &Option<std::borrow::Cow<'_, str>>| {
-        text.as_deref().is_some_and(|text| text.trim().is_empty())
-    };
     let epoch = request.member_epoch;
-    if (version >= CLIENT_MEMBER_ID_MIN_VERSION || epoch > 0 || epoch == LEAVE_EPOCH)
-        && request.member_id.trim().is_empty()
-    {
-        return invalid("MemberId can't be empty.");
+    let needs_member_id =
+        version >= CLIENT_MEMBER_ID_MIN_VERSION || epoch > 0 || epoch == LEAVE_EPOCH;
+    if needs_member_id && request.member_id.trim().is_empty() {
+        return Err(invalid_request_error("MemberId can't be empty."));
     }
     if request.group_id.trim().is_empty() {
-        return invalid("GroupId can't be empty.");
+        return Err(invalid_request_error("GroupId can't be empty."));
     }
-    if is_empty(&request.instance_id) {
-        return invalid("InstanceId can't be empty.");
+    if is_blank(request.instance_id.as_deref()) {
+        return Err(invalid_request_error("InstanceId can't be empty."));
     }
-    if is_empty(&request.rack_id) {
-        return invalid("RackId can't be empty.");
+    if is_blank(request.rack_id.as_deref()) {
+        return Err(invalid_request_error("RackId can't be empty."));
     }
     if !membership::names_fit_in_record(request.subscribed_topic_names.as_ref()) {
-        return invalid(
+        return Err(invalid_request_error(
             "SubscribedTopicNames is too large to fit in a record; use SubscribedTopicRegex instead.",
-        );
+        ));
     }
-    match epoch {
-        0 if request.rebalance_timeout_ms == -1 => {
-            return invalid("RebalanceTimeoutMs must be provided in first request.");
-        }
-        0 if request
-            .topic_partitions
-            .as_ref()
-            .is_none_or(|owned| !owned.is_empty()) =>
-        {
-            return invalid("TopicPartitions must be empty when (re-)joining.");
-        }
-        // An empty subscription is valid: the member belongs to the group without consuming.
-        0 if request.subscribed_topic_names.is_none()
-            && request.subscribed_topic_regex.is_none() =>
-        {
-            return invalid(
-                "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
-            );
-        }
-        STATIC_LEAVE_EPOCH if request.instance_id.is_none() => {
-            return invalid("InstanceId can't be null.");
-        }
-        ..STATIC_LEAVE_EPOCH => return invalid("MemberEpoch is invalid."),
-        _ => {}
+
+    if epoch == JOIN_EPOCH {
+        validate_join_fields(request)?;
+    } else if epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none() {
+        return Err(invalid_request_error("InstanceId can't be null."));
+    } else if epoch < STATIC_LEAVE_EPOCH {
+        return Err(invalid_request_error("MemberEpoch is invalid."));
     }
-    match request.server_assignor.as_deref() {
-        Some(name) if !settings.assignors.iter().any(|known| known == name) => {
-            let all = settings.assignors.join(", ");
-            let reason =
-                format!("ServerAssignor {name} is not supported. Supported assignors: {all}.");
-            Err(ApiError::new(ErrorCode::UnsupportedAssignor, reason))
-        }
-        _ => Ok(()),
+
+    if let Some(name) = request.server_assignor.as_deref()
+        && !settings.assignors.iter().any(|assignor| assignor == name)
+    {
+        let supported = settings.assignors.join(", ");
+        let reason =
+            format!("ServerAssignor {name} is not supported. Supported assignors: {supported}.");
+        return Err(ApiError::new(ErrorCode::UnsupportedAssignor, reason));
     }
+
+    Ok(())
+}
+
+/// Validates the fields that a member must send when it joins or rejoins.
+fn validate_join_fields(request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
+    if request.rebalance_timeout_ms == UNCHANGED_TIMEOUT_MS {
+        return Err(invalid_request_error(
+            "RebalanceTimeoutMs must be provided in first request.",
+        ));
+    }
+
+    let reports_no_partitions = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
+    if !reports_no_partitions {
+        return Err(invalid_request_error(
+            "TopicPartitions must be empty when (re-)joining.",
+        ));
+    }
+
+    // An empty subscription is valid: the member belongs to the group without consuming.
+    if request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none() {
+        return Err(invalid_request_error(
+            "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
+        ));
+    }
+
+    Ok(())
 }
 
 /// Returns the partitions that the member reports as owned, or `None` if the field is null.
@@ -106,57 +115,68 @@ pub(super) fn validate_membership(
     size_max: usize,
     member_id: &str,
 ) -> Result<ValidatedHeartbeat, ApiError> {
-    check_group_size(
-        group,
-        size_max,
-        &request.member_id,
-        request.instance_id.as_deref(),
-    )?;
+    let instance = request.instance_id.as_deref();
+    check_group_size(group, size_max, &request.member_id, instance)?;
+
     let owned = reported_owned_partitions(request);
-    let is_joining = request.member_epoch == 0;
-    let known = group.members().get(member_id);
-    let mut admitted = ValidatedHeartbeat {
-        replaced_member_id: None,
-    };
-    match (request.instance_id.as_deref(), known) {
+    let is_joining = request.member_epoch == JOIN_EPOCH;
+    let mut replaced_member_id = None;
+    match (instance, group.members().get(member_id)) {
         (Some(instance), _) if is_joining => {
-            admitted = validate_static_join(group, member_id, instance)?
+            replaced_member_id = validate_static_join(group, member_id, instance)?;
         }
         (Some(instance), _) => {
-            check_epoch(
-                check_static_member(group, member_id, instance)?,
-                request.member_epoch,
-                owned.as_ref(),
-            )?;
+            let member = check_static_member(group, member_id, instance)?;
+            check_epoch(member, request.member_epoch, owned.as_ref())?;
         }
         (None, Some(member)) => check_epoch(member, request.member_epoch, owned.as_ref())?,
         (None, None) if is_joining => {}
         (None, None) => return Err(unknown_member(id, member_id)),
     }
-    let before = admitted
-        .replaced_member_id
-        .as_deref()
-        .map_or(known, |replaced| group.members().get(replaced));
-    if let Some(member) = before
-        && member.state == MemberState::Unknown
-        && owned.as_ref().is_none_or(|owned| !owned.is_empty())
-    {
-        let reason = "The consumer group member is in a unknown state. The member must abandon all its partitions and rejoin.";
-        return Err(ApiError::new(ErrorCode::FencedMemberEpoch, reason));
+
+    // A member that replaces a static member takes over its state.
+    let stored_id = replaced_member_id.as_deref().unwrap_or(member_id);
+    let stored = group.members().get(stored_id);
+    if let Some(member) = stored {
+        check_state(member, owned.as_ref())?;
     }
+    check_new_regex(group, stored, request)?;
+
+    Ok(ValidatedHeartbeat { replaced_member_id })
+}
+
+/// Fences a member whose state was written by a newer version, unless it reports that it owns no partitions.
+fn check_state(member: &Member, owned: Option<&TopicPartitions>) -> Result<(), ApiError> {
+    let owns_nothing = owned.is_some_and(TopicPartitions::is_empty);
+    if member.state != MemberState::Unknown || owns_nothing {
+        return Ok(());
+    }
+
+    let reason = "The consumer group member is in a unknown state. The member must abandon all its partitions and \
+                  rejoin.";
+    Err(ApiError::new(ErrorCode::FencedMemberEpoch, reason))
+}
+
+/// Validates the regex in a request, unless the member or any other already subscribes to it.
+fn check_new_regex(
+    group: &ConsumerGroup,
+    member: Option<&Member>,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+) -> Result<(), ApiError> {
     let requested = request
         .subscribed_topic_regex
         .as_deref()
-        .filter(|regex| !regex.is_empty());
-    let is_known = |regex: &str| {
-        before.and_then(Member::subscribed_regex) == Some(regex)
-            || group.regex_subscriber_count(regex) > 0
-    };
-    match requested {
-        Some(regex) if !is_known(regex) => regex::validate_regex(regex)?,
-        _ => {}
+        .unwrap_or_default();
+    if requested.is_empty() {
+        return Ok(());
     }
-    Ok(admitted)
+
+    let is_unchanged = member.and_then(Member::subscribed_regex) == Some(requested);
+    if is_unchanged || group.regex_subscriber_count(requested) > 0 {
+        return Ok(());
+    }
+
+    regex::validate_regex(requested)
 }
 
 /// Checks the group size limit. Existing members and returning static members are exempt.
@@ -166,38 +186,38 @@ pub(super) fn check_group_size(
     member_id: &str,
     instance: Option<&str>,
 ) -> Result<(), ApiError> {
-    let is_in = || {
-        instance.is_some_and(|instance| group.static_members.contains_key(instance))
-            || group.members().contains_key(member_id)
-    };
-    if group.members().len() < size_max || is_in() {
+    if group.members().len() < size_max {
         return Ok(());
     }
+
+    let is_returning = instance.is_some_and(|instance| group.static_members.contains_key(instance));
+    if is_returning || group.members().contains_key(member_id) {
+        return Ok(());
+    }
+
     let reason =
         format!("The consumer group has reached its maximum capacity of {size_max} members.");
     Err(ApiError::new(ErrorCode::GroupMaxSizeReached, reason))
 }
 
 /// Validates the join of a static member. The joining member must either have a new instance ID or replace a member
-/// that left temporarily.
+/// that left temporarily. Returns the ID of the member that it replaces.
 fn validate_static_join(
     group: &ConsumerGroup,
     member_id: &str,
     instance: &str,
-) -> Result<ValidatedHeartbeat, ApiError> {
-    let Some((known, member)) = group.static_member(instance) else {
-        return Ok(ValidatedHeartbeat {
-            replaced_member_id: None,
-        });
+) -> Result<Option<String>, ApiError> {
+    let Some((holder_id, member)) = group.static_member(instance) else {
+        return Ok(None);
     };
+
     // An instance ID can be reused only if the member that currently has it has left temporarily. The exception is a
     // classic-protocol member, which cannot signal a temporary leave and is simply fenced by the new member.
     if member.epoch != STATIC_LEAVE_EPOCH && member.classic.is_none() {
-        return Err(unreleased_instance_error(member_id, instance, known));
+        return Err(unreleased_instance_error(member_id, instance, holder_id));
     }
-    Ok(ValidatedHeartbeat {
-        replaced_member_id: Some(known.to_owned()),
-    })
+
+    Ok(Some(holder_id.to_owned()))
 }
 
 /// Returns the member with this instance ID, checking that it has the given member ID.
@@ -214,21 +234,23 @@ fn check_epoch(
     epoch: i32,
     owned: Option<&TopicPartitions>,
 ) -> Result<(), ApiError> {
-    let has_only_its = || {
-        owned.is_some_and(|owned| {
-            owned.iter().all(|(topic, partitions)| {
-                member
-                    .assigned
-                    .get(topic)
-                    .is_some_and(|assigned| partitions.iter().all(|one| assigned.contains_key(one)))
-            })
-        })
-    };
     membership::check_epoch(
         "consumer",
         epoch,
         member.epoch,
         member.previous_epoch,
-        has_only_its,
+        || owned.is_some_and(|owned| is_all_assigned(member, owned)),
     )
+}
+
+/// Returns whether every topic and partition in `owned` is assigned to the member.
+fn is_all_assigned(member: &Member, owned: &TopicPartitions) -> bool {
+    owned
+        .iter()
+        .all(|(topic, partitions)| match member.assigned.get(topic) {
+            Some(assigned) => partitions
+                .iter()
+                .all(|partition| assigned.contains_key(partition)),
+            None => false,
+        })
 }

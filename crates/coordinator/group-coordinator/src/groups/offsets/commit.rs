@@ -1,6 +1,6 @@
 //! Handles OffsetCommit, OffsetDelete and offset expiration.
 
-use super::tombstone;
+use super::{CommittedOffset, tombstone};
 use crate::group_id::GroupId;
 use crate::groups::share::not_consumer_group_error;
 use crate::groups::{Group, GroupShardState, Reply, RequestContext, Timer};
@@ -17,7 +17,7 @@ use protocol::messages::offset_commit_response::{
     OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use protocol::messages::offset_commit_value::OffsetCommitValue;
-use protocol::messages::offset_delete_request::OffsetDeleteRequest;
+use protocol::messages::offset_delete_request::{OffsetDeleteRequest, OffsetDeleteRequestTopic};
 use protocol::messages::offset_delete_response::{
     OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
@@ -27,6 +27,8 @@ use types::{ApiError, ErrorCode};
 
 /// First OffsetCommit version that returns GROUP_ID_NOT_FOUND for an unknown group.
 const GROUP_ID_NOT_FOUND_MIN_VERSION: i16 = 9;
+/// The retention time of a commit, and the expiration time of its offsets, if the broker's retention period applies.
+const DEFAULT_RETENTION: i64 = -1;
 
 impl GroupShardState {
     /// Handles an OffsetCommit request. The caller has checked that the topics exist and resolved their names.
@@ -68,14 +70,15 @@ impl GroupShardState {
     /// offsets here.
     pub fn write_marker(
         &mut self,
-        ticket: PendingRequestId,
+        request_id: PendingRequestId,
         end: TransactionEnd,
         effects: &mut Effects<GroupShardState>,
     ) {
         effects.end_transaction(end);
-        effects.reply(ticket, Ok(Reply::Done));
+        effects.reply(request_id, Ok(Reply::Done));
     }
 
+    /// Appends the offsets of a commit and responds to it. If `checked` is an error, only responds with that error.
     fn append_offset_commits(
         &mut self,
         checked: Result<(), ApiError>,
@@ -88,55 +91,42 @@ impl GroupShardState {
             effects.reply(cx.request_id, Err(error));
             return;
         }
-        let expire_timestamp = match request.retention_time_ms {
-            -1 => -1,
-            retention_ms => cx.now.wall.plus_millis(retention_ms).0,
-        };
-        let mut committed = 0;
-        let topics = request.topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|partition| {
-                let code = match self.offset_record(
-                    &request.group_id,
-                    topic,
-                    partition,
-                    cx.now,
-                    expire_timestamp,
-                ) {
+
+        let mut response = OffsetCommitResponse::default();
+        for topic in &request.topics {
+            let mut partitions = Vec::with_capacity(topic.partitions.len());
+            for partition in &topic.partitions {
+                let code = match self.offset_record(request, topic, partition, cx.now) {
                     Ok(None) => ErrorCode::None,
                     Ok(Some(record)) => {
                         match transaction {
                             Some(transaction) => effects.append_in_transaction(record, transaction),
                             None => effects.append(record),
                         }
-                        committed += 1;
+                        self.counters.offset_commits += 1;
                         ErrorCode::None
                     }
                     Err(code) => code,
                 };
-                OffsetCommitResponsePartition {
+                partitions.push(OffsetCommitResponsePartition {
                     partition_index: partition.partition_index,
                     error_code: code.code(),
                     ..OffsetCommitResponsePartition::default()
-                }
-            });
-            OffsetCommitResponseTopic {
+                });
+            }
+
+            response.topics.push(OffsetCommitResponseTopic {
                 name: Cow::Owned(topic.name.to_string()),
                 topic_id: topic.topic_id,
-                partitions: partitions.collect(),
+                partitions,
                 ..OffsetCommitResponseTopic::default()
-            }
-        });
-        let topics = topics.collect();
-        self.counters.offset_commits += committed;
-        effects.reply(
-            cx.request_id,
-            Ok(Reply::OffsetCommit(OffsetCommitResponse {
-                topics,
-                ..OffsetCommitResponse::default()
-            })),
-        );
+            });
+        }
+
+        effects.reply(cx.request_id, Ok(Reply::OffsetCommit(response)));
     }
 
+    /// Validates the sender of an offset commit. Creates a simple group for a commit that needs no membership.
     fn check_commit(
         &mut self,
         id: &GroupId,
@@ -144,45 +134,41 @@ impl GroupShardState {
         request: &OffsetCommitRequest<'_>,
         effects: &mut Effects<GroupShardState>,
     ) -> Result<(), ApiError> {
+        let member = &*request.member_id;
+        let instance = request.group_instance_id.as_deref();
+        let generation = request.generation_id_or_member_epoch;
+
         if !self.groups.contains_key(id) {
             // Only a commit without a generation may create the group. Such a commit comes from an admin client or from
             // a consumer with manually assigned partitions.
-            if request.generation_id_or_member_epoch >= 0 {
-                let known = cx.version >= GROUP_ID_NOT_FOUND_MIN_VERSION;
-                return Err(error_from_code(if known {
+            if generation >= 0 {
+                let code = if cx.version >= GROUP_ID_NOT_FOUND_MIN_VERSION {
                     ErrorCode::GroupIdNotFound
                 } else {
                     ErrorCode::IllegalGeneration
-                }));
+                };
+                return Err(error_from_code(code));
             }
-            self.groups.insert(
-                GroupId::clone(id),
-                Group::Classic(ClassicGroup::new_simple()),
-            );
+
+            let group = Group::Classic(ClassicGroup::new_simple());
+            self.groups.insert(GroupId::clone(id), group);
         }
-        let (member, instance) = (&*request.member_id, request.group_instance_id.as_deref());
-        let generation = request.generation_id_or_member_epoch;
+
         match self.groups.get(id) {
             Some(Group::Consumer(group, _)) => {
-                return group
-                    .check_commit(id, member, generation, cx.version)
-                    .map(drop);
+                group.check_commit(id, member, generation, cx.version)?;
+                Ok(())
             }
             Some(Group::Streams(group, _)) => {
-                return group.check_commit(
-                    id,
-                    member,
-                    generation,
-                    cx.version,
-                    partitions_of(request),
-                );
+                group.check_commit(id, member, generation, cx.version, partitions_of(request))
             }
-            Some(Group::Share(..)) => return Err(not_consumer_group_error(id)),
-            Some(Group::Classic(_)) | None => {}
-        }
-        match self.classic_context(id, cx.now, effects) {
-            Some((group, mut step)) => group.check_commit(&mut step, member, instance, generation),
-            None => Err(error_from_code(ErrorCode::GroupIdNotFound)),
+            Some(Group::Share(..)) => Err(not_consumer_group_error(id)),
+            Some(Group::Classic(_)) | None => {
+                let Some((group, mut operation)) = self.classic_context(id, cx.now, effects) else {
+                    return Err(error_from_code(ErrorCode::GroupIdNotFound));
+                };
+                group.check_commit(&mut operation, member, instance, generation)
+            }
         }
     }
 
@@ -192,13 +178,12 @@ impl GroupShardState {
         &self,
         request: &OffsetCommitRequest<'_>,
     ) -> Result<(), ApiError> {
-        let (id, member, instance) = (
-            &*request.group_id,
-            &*request.member_id,
-            request.group_instance_id.as_deref(),
-        );
+        let id = &*request.group_id;
+        let member = &*request.member_id;
+        let instance = request.group_instance_id.as_deref();
         let generation = request.generation_id_or_member_epoch;
         let is_anonymous = generation < 0 && member.is_empty() && instance.is_none();
+
         match self.groups.get(id) {
             None if generation >= 0 => Err(error_from_code(ErrorCode::IllegalGeneration)),
             None => Ok(()),
@@ -226,17 +211,17 @@ impl GroupShardState {
         let Some(Group::Consumer(group, _)) = self.groups.get(id) else {
             return Ok(());
         };
+
         let epoch = request.generation_id_or_member_epoch;
         let check = group.check_commit(id, &request.member_id, epoch, i16::MAX)?;
         for topic in &request.topics {
-            for partition in topic
-                .partitions
-                .iter()
-                .filter(|partition| !self.is_metadata_too_large(partition))
-            {
-                check.check_partition(topic.topic_id, partition.partition_index)?;
+            for partition in &topic.partitions {
+                if !self.is_metadata_too_large(partition) {
+                    check.check_partition(topic.topic_id, partition.partition_index)?;
+                }
             }
         }
+
         Ok(())
     }
 
@@ -248,12 +233,12 @@ impl GroupShardState {
     /// Returns the record of one commit, or `None` if it is a mirror's copy and the group has its own offset.
     fn offset_record(
         &self,
-        group: &str,
+        request: &OffsetCommitRequest<'_>,
         topic: &OffsetCommitRequestTopic<'_>,
         partition: &OffsetCommitRequestPartition<'_>,
         now: CurrentTime,
-        expire_timestamp: i64,
     ) -> Result<Option<Record>, ErrorCode> {
+        let group = &*request.group_id;
         let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
         if self.is_metadata_too_large(partition) {
             return Err(ErrorCode::OffsetMetadataTooLarge);
@@ -262,8 +247,8 @@ impl GroupShardState {
         let mode = commit_mode(partition)?;
         if mode == OffsetCommitMode::Follow {
             let index = partition.partition_index;
-            let known = self.offsets.get(group, &topic.name, index);
-            if known.is_some_and(|known| !known.is_mirrored) {
+            let current = self.offsets.get(group, &topic.name, index);
+            if current.is_some_and(|current| !current.is_mirrored) {
                 return Ok(None);
             }
             // A later record would override the pending offset, which may still become the group's own.
@@ -272,6 +257,10 @@ impl GroupShardState {
             }
         }
 
+        let expire_timestamp = match request.retention_time_ms {
+            DEFAULT_RETENTION => DEFAULT_RETENTION,
+            retention_ms => now.wall.plus_millis(retention_ms).0,
+        };
         let key = OffsetCommitKey {
             group: Cow::Owned(group.to_owned()),
             topic: Cow::Owned(topic.name.to_string()),
@@ -284,7 +273,7 @@ impl GroupShardState {
             commit_timestamp: now.wall.0,
             expire_timestamp,
             // A commit with an explicit expiry time is stored in an older record version, which has no topic ID field.
-            topic_id: if expire_timestamp == -1 {
+            topic_id: if expire_timestamp == DEFAULT_RETENTION {
                 topic.topic_id
             } else {
                 types::Uuid::ZERO
@@ -315,37 +304,49 @@ impl GroupShardState {
             effects.reply(cx.request_id, Err(error));
             return;
         }
-        let mut deletions = 0;
-        let topics = request.topics.iter().map(|topic| {
-            let is_read = self.is_subscribed(&request.group_id, &topic.name);
-            let partitions = topic.partitions.iter().map(|partition| {
-                let index = partition.partition_index;
-                if is_read {
-                    return offset_delete_result(index, ErrorCode::GroupSubscribedToTopic);
-                }
-                let (group, topic) = (&*request.group_id, &*topic.name);
-                if self.offsets.get(group, topic, index).is_some()
-                    || self.offsets.is_unstable(group, topic, index)
-                {
-                    effects.append(tombstone(group, topic, index));
-                    deletions += 1;
-                }
-                offset_delete_result(index, ErrorCode::None)
-            });
-            OffsetDeleteResponseTopic {
-                name: Cow::Owned(topic.name.to_string()),
-                partitions: partitions.collect(),
+
+        let mut response = OffsetDeleteResponse::default();
+        for topic in &request.topics {
+            let result = self.delete_topic_offsets(&request.group_id, topic, effects);
+            response.topics.push(result);
+        }
+
+        effects.reply(cx.request_id, Ok(Reply::OffsetDelete(response)));
+    }
+
+    /// Deletes a group's offsets for the requested partitions of a topic, unless the group subscribes to the topic.
+    fn delete_topic_offsets(
+        &mut self,
+        group: &str,
+        topic: &OffsetDeleteRequestTopic<'_>,
+        effects: &mut Effects<GroupShardState>,
+    ) -> OffsetDeleteResponseTopic<'static> {
+        let is_subscribed = self.is_subscribed(group, &topic.name);
+
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for partition in &topic.partitions {
+            let index = partition.partition_index;
+            if is_subscribed {
+                partitions.push(offset_delete_result(
+                    index,
+                    ErrorCode::GroupSubscribedToTopic,
+                ));
+                continue;
             }
-        });
-        let topics = topics.collect();
-        self.counters.offset_deletions += deletions;
-        effects.reply(
-            cx.request_id,
-            Ok(Reply::OffsetDelete(OffsetDeleteResponse {
-                topics,
-                ..OffsetDeleteResponse::default()
-            })),
-        );
+
+            let has_offset = self.offsets.get(group, &topic.name, index).is_some()
+                || self.offsets.is_unstable(group, &topic.name, index);
+            if has_offset {
+                effects.append(tombstone(group, &topic.name, index));
+                self.counters.offset_deletions += 1;
+            }
+            partitions.push(offset_delete_result(index, ErrorCode::None));
+        }
+
+        OffsetDeleteResponseTopic {
+            name: Cow::Owned(topic.name.to_string()),
+            partitions,
+        }
     }
 
     fn is_subscribed(&self, group: &str, topic: &str) -> bool {
@@ -376,72 +377,80 @@ impl GroupShardState {
         now: CurrentTime,
         effects: &mut Effects<GroupShardState>,
     ) {
-        let mut expirations = 0;
         for (id, group) in &self.groups {
             let expired = self.expired_offset_tombstones(id, group, now);
-            let offset_count = self.offsets.for_group(id).map_or(0, |topics| {
-                topics
-                    .values()
-                    .map(|partitions| partitions.len())
-                    .sum::<usize>()
-            });
-            let is_done = expired.len() == offset_count && !self.offsets.has_open_transaction(id);
-            expirations += expired.len() as u64;
+            let topics = self.offsets.for_group(id).into_iter().flatten();
+            let offset_count: usize = topics.map(|(_, partitions)| partitions.len()).sum();
+            let has_offsets_left =
+                expired.len() != offset_count || self.offsets.has_open_transaction(id);
+
+            self.counters.offset_expirations += expired.len() as u64;
             for record in expired {
                 effects.append(record);
                 effects.allow_batch_split();
             }
-            match group {
-                Group::Classic(group) if is_done && group.is_empty() => {
-                    effects.append(ClassicGroup::tombstone(id))
-                }
-                Group::Consumer(group, _) if is_done && group.is_empty() => {
-                    group
-                        .tombstones(id)
-                        .into_iter()
-                        .for_each(|record| effects.append(record));
-                }
-                Group::Streams(group, _) if is_done && group.is_empty() => {
-                    group
-                        .tombstones(id)
-                        .into_iter()
-                        .for_each(|record| effects.append(record));
-                }
-                // As in Kafka, a share group never expires and must be deleted explicitly, because the group
-                // coordinator does not store its offsets.
-                Group::Classic(_) | Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {
+
+            if !has_offsets_left {
+                for record in expired_group_tombstones(id, group) {
+                    effects.append(record);
                 }
             }
             effects.allow_batch_split();
         }
-        self.counters.offset_expirations += expirations;
     }
 
+    /// Returns tombstones for the group's expired offsets. Offsets of subscribed topics do not expire, nor do those
+    /// that an open transaction is replacing.
     fn expired_offset_tombstones(&self, id: &str, group: &Group, now: CurrentTime) -> Vec<Record> {
-        let age_from = |commit_timestamp: i64| match group {
-            Group::Classic(group) => group.offset_retention_start(commit_timestamp),
-            Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => Some(commit_timestamp),
-        };
         let mut records = Vec::new();
         for (topic, partitions) in self.offsets.for_group(id).into_iter().flatten() {
             if self.is_subscribed(id, topic) {
                 continue;
             }
+
             for (partition, committed) in partitions {
-                let Some(from) = age_from(committed.commit_timestamp) else {
-                    continue;
-                };
-                let is_old = if committed.expire_timestamp == -1 {
-                    now.wall.0.saturating_sub(from) >= self.settings.offsets_retention_ms
-                } else {
-                    now.wall.0 >= committed.expire_timestamp
-                };
-                if is_old && !self.offsets.is_unstable(id, topic, *partition) {
+                if self.is_expired(group, committed, now)
+                    && !self.offsets.is_unstable(id, topic, *partition)
+                {
                     records.push(tombstone(id, topic, *partition));
                 }
             }
         }
+
         records
+    }
+
+    /// Returns whether an offset has passed its explicit expiration time or, without one, the retention period.
+    fn is_expired(&self, group: &Group, committed: &CommittedOffset, now: CurrentTime) -> bool {
+        let retention_start = match group {
+            Group::Classic(group) => group.offset_retention_start(committed.commit_timestamp),
+            Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {
+                Some(committed.commit_timestamp)
+            }
+        };
+        let Some(retention_start) = retention_start else {
+            return false;
+        };
+
+        if committed.expire_timestamp == DEFAULT_RETENTION {
+            now.wall.0.saturating_sub(retention_start) >= self.settings.offsets_retention_ms
+        } else {
+            now.wall.0 >= committed.expire_timestamp
+        }
+    }
+}
+
+/// Returns the tombstones that delete a group that has no offsets left, or nothing if the group must stay.
+fn expired_group_tombstones(id: &str, group: &Group) -> Vec<Record> {
+    match group {
+        Group::Classic(group) if group.is_empty() => vec![ClassicGroup::tombstone(id)],
+        Group::Consumer(group, _) if group.is_empty() => group.tombstones(id),
+        Group::Streams(group, _) if group.is_empty() => group.tombstones(id),
+        // As in Kafka, a share group never expires and must be deleted explicitly, because the group
+        // coordinator does not store its offsets.
+        Group::Classic(_) | Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {
+            Vec::new()
+        }
     }
 }
 

@@ -25,29 +25,39 @@ pub(super) fn assign(members: &[MemberSpec<'_>], assignable: &TopicPartitions) -
     let Some(first) = members.first() else {
         return assigned;
     };
-    let topic_partitions = |topic: &Uuid| {
-        let partitions = assignable.get(topic).into_iter().flatten();
-        partitions
-            .map(|partition| (*topic, *partition))
-            .collect::<Vec<_>>()
-    };
+
     if members.iter().all(|member| member.topics == first.topics) {
-        let all: Vec<(Uuid, i32)> = first.topics.iter().flat_map(topic_partitions).collect();
-        distribute_partitions(members, &all, &mut assigned);
+        let mut partitions = Vec::new();
+        for topic in first.topics {
+            partitions.extend(partitions_of(*topic, assignable));
+        }
+        distribute_partitions(members, &partitions, &mut assigned);
         return assigned;
     }
+
     let topics: BTreeSet<&Uuid> = members.iter().flat_map(|member| member.topics).collect();
     for topic in topics {
-        let readers: Vec<MemberSpec<'_>> = members
+        let subscribers: Vec<MemberSpec<'_>> = members
             .iter()
             .filter(|member| member.topics.contains(topic))
             .copied()
             .collect();
-        distribute_partitions(&readers, &topic_partitions(topic), &mut assigned);
+        distribute_partitions(
+            &subscribers,
+            &partitions_of(*topic, assignable),
+            &mut assigned,
+        );
     }
+
     assigned
 }
 
+fn partitions_of(topic: Uuid, assignable: &TopicPartitions) -> Vec<(Uuid, i32)> {
+    let partitions = assignable.get(&topic).into_iter().flatten();
+    partitions.map(|partition| (topic, *partition)).collect()
+}
+
+/// Spreads the partitions evenly over the members, and adds the result to `assigned`.
 fn distribute_partitions(
     members: &[MemberSpec<'_>],
     topic_partitions: &[(Uuid, i32)],
@@ -56,49 +66,87 @@ fn distribute_partitions(
     if topic_partitions.is_empty() {
         return;
     }
-    // `readers` is the number of members that share each partition, and `all` is the total number of (member,
-    // partition) pairs to assign.
-    let readers = members.len().div_ceil(topic_partitions.len());
-    let all = readers * topic_partitions.len();
-    let quota =
-        |at: usize| (all * (at + 1)).div_ceil(members.len()) - (all * at).div_ceil(members.len());
-    let mut left: Vec<usize> = (0..members.len()).map(quota).collect();
-    let mut owners: Vec<BTreeSet<usize>> = vec![BTreeSet::new(); topic_partitions.len()];
-    for (at, member) in members.iter().enumerate() {
-        for ((topic, partition), owners) in topic_partitions.iter().zip(&mut owners) {
-            let had = member
-                .previous_target
-                .get(topic)
-                .is_some_and(|partitions| partitions.contains(partition));
-            if had && left[at] > 0 && owners.len() < readers {
-                owners.insert(at);
-                left[at] -= 1;
+
+    let mut distribution = Distribution::new(members.len(), topic_partitions.len());
+    distribution.retain_previous(members, topic_partitions);
+    distribution.fill_round_robin();
+
+    for ((topic, partition), owners) in topic_partitions.iter().zip(distribution.owners) {
+        for owner in owners {
+            let target = assigned.entry(members[owner].id.to_owned()).or_default();
+            target.entry(*topic).or_default().insert(*partition);
+        }
+    }
+}
+
+/// A distribution of partitions in progress. Members and partitions are identified by their indexes.
+struct Distribution {
+    /// The number of members that share each partition.
+    members_per_partition: usize,
+    /// The number of further partitions that each member can take.
+    quotas: Vec<usize>,
+    /// The members of each partition.
+    owners: Vec<BTreeSet<usize>>,
+}
+
+impl Distribution {
+    /// Creates an empty distribution in which the members' quotas differ by at most one.
+    fn new(member_count: usize, partition_count: usize) -> Self {
+        let members_per_partition = member_count.div_ceil(partition_count);
+        let pair_count = members_per_partition * partition_count;
+
+        let mut quotas = Vec::with_capacity(member_count);
+        for index in 0..member_count {
+            let pairs_before = (pair_count * index).div_ceil(member_count);
+            let pairs_after = (pair_count * (index + 1)).div_ceil(member_count);
+            quotas.push(pairs_after - pairs_before);
+        }
+
+        Self {
+            members_per_partition,
+            quotas,
+            owners: vec![BTreeSet::new(); partition_count],
+        }
+    }
+
+    /// Lets each member keep its previous partitions, as far as its quota and the partitions' capacity allow.
+    fn retain_previous(&mut self, members: &[MemberSpec<'_>], topic_partitions: &[(Uuid, i32)]) {
+        for (index, member) in members.iter().enumerate() {
+            for ((topic, partition), owners) in topic_partitions.iter().zip(&mut self.owners) {
+                let was_assigned = member
+                    .previous_target
+                    .get(topic)
+                    .is_some_and(|partitions| partitions.contains(partition));
+                if was_assigned
+                    && self.quotas[index] > 0
+                    && owners.len() < self.members_per_partition
+                {
+                    owners.insert(index);
+                    self.quotas[index] -= 1;
+                }
             }
         }
     }
-    let mut next = 0;
-    for owners in &mut owners {
-        // Offer the partition to the members in round-robin order. Stop after a full round in which no member can take
-        // it.
-        let mut passed = 0;
-        while owners.len() < readers && passed < members.len() {
-            let at = next % members.len();
-            next += 1;
-            passed += 1;
-            if left[at] > 0 && owners.insert(at) {
-                left[at] -= 1;
-                passed = 0;
+
+    /// Gives each partition its missing members.
+    fn fill_round_robin(&mut self) {
+        let member_count = self.quotas.len();
+        let mut next_member = 0;
+
+        for owners in &mut self.owners {
+            // Offer the partition to the members in round-robin order. Stop after a full round in which no member can
+            // take it.
+            let mut declined = 0;
+            while owners.len() < self.members_per_partition && declined < member_count {
+                if self.quotas[next_member] > 0 && !owners.contains(&next_member) {
+                    owners.insert(next_member);
+                    self.quotas[next_member] -= 1;
+                    declined = 0;
+                } else {
+                    declined += 1;
+                }
+                next_member = (next_member + 1) % member_count;
             }
-        }
-    }
-    for ((topic, partition), owners) in topic_partitions.iter().zip(owners) {
-        for at in owners {
-            assigned
-                .entry(members[at].id.to_owned())
-                .or_default()
-                .entry(*topic)
-                .or_default()
-                .insert(*partition);
         }
     }
 }

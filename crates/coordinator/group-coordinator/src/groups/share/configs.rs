@@ -2,12 +2,10 @@
 //! broker's default if the group has no override.
 
 use crate::Settings;
+use crate::group_configs::{GROUP_RESOURCE, dynamic_broker_config};
+use crate::settings::ShareSettings;
 use metadata::MetadataImage;
 use std::collections::BTreeMap;
-
-/// The config resource types for brokers and groups, as stored in the cluster metadata.
-const BROKER_RESOURCE: i8 = 4;
-const GROUP_RESOURCE: i8 = 32;
 
 /// The effective settings of one share group. Durations are in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +18,25 @@ pub(crate) struct ShareGroupConfig {
     pub(super) initialize_retry_ms: i64,
 }
 
+impl ShareGroupConfig {
+    /// Applies one config of the group. Ignores configs that do not concern the group coordinator.
+    fn apply_override(&mut self, name: &str, value: &str, bounds: &ShareSettings) {
+        let number = value.trim().parse().ok();
+        match name {
+            "share.session.timeout.ms" => {
+                self.session_timeout_ms = bounds.session_timeout.effective_value(number);
+            }
+            "share.heartbeat.interval.ms" => {
+                self.heartbeat_interval_ms = bounds.heartbeat_interval.effective_value(number);
+            }
+            "share.assignment.interval.ms" => {
+                self.assignment_interval_ms = bounds.assignment_interval.effective_value(number);
+            }
+            _ => {}
+        }
+    }
+}
+
 /// The settings of all share groups. Every heartbeat reads them, so they are extracted from the cluster metadata once
 /// per metadata change.
 #[derive(Debug)]
@@ -30,48 +47,31 @@ pub(crate) struct ShareGroupConfigs {
 
 impl ShareGroupConfigs {
     pub(crate) fn from_image(image: &MetadataImage, settings: &Settings) -> Self {
-        let (share, node) = (&settings.share, settings.node_id.to_string());
-        // The assignment interval is the only dynamic broker config. A per-broker value takes precedence over the
-        // cluster-wide default.
-        let interval = |broker: &str| {
-            let mut set = image.configs(BROKER_RESOURCE, broker);
-            let (_, value) = set.find(|(name, _)| *name == "group.share.assignment.interval.ms")?;
-            value.trim().parse().ok()
-        };
+        let share = &settings.share;
+
+        // The assignment interval is the only dynamic broker config.
+        let interval_ms = dynamic_broker_config(
+            image,
+            settings.node_id,
+            "group.share.assignment.interval.ms",
+        );
         let defaults = ShareGroupConfig {
             session_timeout_ms: share.session_timeout.default_ms,
             heartbeat_interval_ms: share.heartbeat_interval.default_ms,
-            assignment_interval_ms: share
-                .assignment_interval
-                .effective_value(interval(&node).or_else(|| interval(""))),
+            assignment_interval_ms: share.assignment_interval.effective_value(interval_ms),
             initialize_retry_ms: share.initialize_retry_ms,
         };
-        let by_group = image.config_resources(GROUP_RESOURCE).map(|group| {
+
+        let mut by_group = BTreeMap::new();
+        for group in image.config_resources(GROUP_RESOURCE) {
             let mut group_config = defaults;
             for (name, value) in image.configs(GROUP_RESOURCE, group) {
-                let number = value.trim().parse().ok();
-                match name {
-                    "share.session.timeout.ms" => {
-                        group_config.session_timeout_ms =
-                            share.session_timeout.effective_value(number)
-                    }
-                    "share.heartbeat.interval.ms" => {
-                        group_config.heartbeat_interval_ms =
-                            share.heartbeat_interval.effective_value(number);
-                    }
-                    "share.assignment.interval.ms" => {
-                        group_config.assignment_interval_ms =
-                            share.assignment_interval.effective_value(number);
-                    }
-                    _ => {}
-                }
+                group_config.apply_override(name, value, share);
             }
-            (group.into(), group_config)
-        });
-        Self {
-            by_group: by_group.collect(),
-            defaults,
+            by_group.insert(group.into(), group_config);
         }
+
+        Self { by_group, defaults }
     }
 
     pub(crate) fn for_group(&self, group: &str) -> ShareGroupConfig {

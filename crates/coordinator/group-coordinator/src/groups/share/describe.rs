@@ -2,13 +2,13 @@
 
 use super::{ASSIGNOR_NAME, Member, ShareGroup, not_found_error};
 use crate::groups::{Group, GroupShardState, Reply, RequestContext};
+use crate::text::owned_cow;
 use coordinator_core::Effects;
 use metadata::MetadataImage;
 use protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG;
 use protocol::messages::share_group_describe_response as m;
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 impl GroupShardState {
     /// Handles a ShareGroupDescribe request for the groups in this `__consumer_offsets` partition. If `with_history` is
@@ -21,38 +21,34 @@ impl GroupShardState {
         with_history: bool,
         effects: &mut Effects<GroupShardState>,
     ) {
-        let mut seen = BTreeSet::new();
-        let ids = ids
-            .iter()
-            .filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
-        let described = ids.map(|id| match self.groups.get(*id) {
-            Some(Group::Share(group, _)) => {
-                let mut described = group.to_described_group(id, &self.image);
-                if with_history {
-                    described.unknown_tags = UnknownTags::single(
-                        REBALANCE_HISTORY_TAG,
-                        self.rebalance_history.rebalances_json(id),
-                    );
+        let described = self
+            .ids_to_describe(ids)
+            .into_iter()
+            .map(|id| match self.groups.get(id) {
+                Some(Group::Share(group, _)) => {
+                    let mut described = group.to_described_group(id, &self.image);
+                    if with_history {
+                        described.unknown_tags = UnknownTags::single(
+                            REBALANCE_HISTORY_TAG,
+                            self.rebalance_history.rebalances_json(id),
+                        );
+                    }
+                    described
                 }
-                described
-            }
-            found => {
-                let error = not_found_error(found, id);
-                m::DescribedGroup {
-                    group_id: owned_cow(id),
-                    error_code: error.code.code(),
-                    error_message: Some(error.message),
-                    ..m::DescribedGroup::default()
+                other => {
+                    let error = not_found_error(other, id);
+                    m::DescribedGroup {
+                        group_id: owned_cow(id),
+                        error_code: error.code.code(),
+                        error_message: Some(error.message),
+                        ..m::DescribedGroup::default()
+                    }
                 }
-            }
-        });
+            });
+
         let described = described.collect();
         effects.reply(cx.request_id, Ok(Reply::ShareDescribe(described)));
     }
-}
-
-fn owned_cow(text: &str) -> Cow<'static, str> {
-    Cow::Owned(text.to_owned())
 }
 
 impl ShareGroup {
@@ -84,6 +80,7 @@ fn describe_member(id: &str, member: &Member, image: &MetadataImage) -> m::Membe
             ..m::TopicPartitions::default()
         })
     });
+
     m::Member {
         member_id: owned_cow(id),
         rack_id: member.rack_id.as_deref().map(owned_cow),

@@ -15,21 +15,26 @@ use types::ApiError;
 
 /// Handles a heartbeat whose member epoch (-1) signals that the member is leaving the group.
 pub(super) fn handle_leave_heartbeat(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &ShareGroupHeartbeatRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) -> Result<HeartbeatOutcome, ApiError> {
-    let (id, member_id) = (&*request.group_id, &*request.member_id);
-    let error = not_found_error(groups.groups.get(id), id);
-    let (group, live, mut step) = groups.share_context(id, cx.now, effects).ok_or(error)?;
+    let id = &*request.group_id;
+    let member_id = &*request.member_id;
+
+    let Some((group, runtime, mut operation)) = shard.share_context(id, cx.now, effects) else {
+        return Err(not_found_error(shard.groups.get(id), id));
+    };
     if !group.members.contains_key(member_id) {
         return Err(unknown_member(id, member_id));
     }
+
     let leaving = BTreeSet::from([member_id.to_owned()]);
-    remove_members(group, live, &mut step, &leaving, || {
+    remove_members(group, runtime, &mut operation, &leaving, || {
         format!("left: {member_id}")
     });
+
     let response = ShareGroupHeartbeatResponse {
         member_id: Some(Cow::Owned(member_id.to_owned())),
         member_epoch: request.member_epoch,
@@ -44,33 +49,36 @@ pub(super) fn handle_leave_heartbeat(
 /// Removes members and bumps the group epoch.
 pub(super) fn remove_members(
     group: &mut ShareGroup,
-    live: &mut ShareRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut ShareRuntimeState,
+    operation: &mut OperationContext<'_>,
     leaving: &BTreeSet<String>,
     reason: impl FnOnce() -> String,
 ) {
     if leaving.is_empty() {
         return;
     }
-    step.record_rebalance_event(reason());
-    let group_id = GroupId::clone(&step.id);
+    operation.record_rebalance_event(reason());
+
+    let group_id = GroupId::clone(&operation.id);
     for id in leaving {
         for record in [
             records::current_assignment_tombstone(&group_id, id),
             records::target_assignment_tombstone(&group_id, id),
             records::member_tombstone(&group_id, id),
         ] {
-            step.apply_and_append(group, record);
+            operation.apply_and_append(group, record);
         }
-        live.remove_member(id);
+        runtime.remove_member(id);
     }
-    let hash = step.metadata_hash(group);
-    step.bump_share_epoch(group, hash);
+
+    let hash = operation.metadata_hash(group);
+    operation.bump_share_epoch(group, hash);
     if group.is_empty() {
         // Reset the assignment timestamp to 0, so that the next member to join gets an assignment without waiting for
         // `group.share.assignment.interval.ms`.
-        let record = records::target_epoch(&step.id, group.epoch, 0);
-        step.apply_and_append(group, record);
+        let record = records::target_epoch(&operation.id, group.epoch, 0);
+        operation.apply_and_append(group, record);
     }
-    step.finish_rebalance_if_assigned(group);
+
+    operation.finish_rebalance_if_assigned(group);
 }

@@ -3,6 +3,7 @@
 //! The offsets themselves are stored by the share coordinator. Each request therefore runs in two steps in the group
 //! coordinator, with a call to the share coordinator in between.
 
+use super::states::partitions_entry;
 use super::{
     InitializeStateRequest, OperationContext, PartitionsByTopicId, ShareGroup, ShareRuntimeState,
     StatePartitionMetadata, not_found_error, records,
@@ -10,8 +11,10 @@ use super::{
 use crate::group_id::GroupId;
 use crate::groups::{Group, GroupShardState, Reply, RequestContext};
 use coordinator_core::{CurrentTime, Effects};
-use metadata::TopicImage;
-use protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic;
+use metadata::{MetadataImage, TopicImage};
+use protocol::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
 use protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
 };
@@ -64,16 +67,14 @@ impl GroupShardState {
         id: &str,
         effects: &mut Effects<GroupShardState>,
     ) {
-        let partitions = match self.groups.get(id) {
-            Some(Group::Share(
-                ShareGroup {
-                    states: Some(states),
-                    ..
-                },
-                _,
-            )) => states.initialized.clone(),
-            _ => PartitionsByTopicId::new(),
+        let partitions = if let Some(Group::Share(group, _)) = self.groups.get(id)
+            && let Some(states) = &group.states
+        {
+            states.initialized.clone()
+        } else {
+            PartitionsByTopicId::new()
         };
+
         effects.reply(cx.request_id, Ok(Reply::SharePartitions(partitions)));
     }
 
@@ -86,26 +87,25 @@ impl GroupShardState {
         succeeded: bool,
         effects: &mut Effects<GroupShardState>,
     ) {
-        let Some((group, live, mut step)) = self.share_context(id, now, effects) else {
+        let Some((group, runtime, mut operation)) = self.share_context(id, now, effects) else {
             return;
         };
         let Some(mut states) = group.states.clone() else {
             return;
         };
-        let image = step.image;
-        let name = |id: Uuid| {
-            image
-                .topics()
-                .by_id(id)
-                .map_or_else(String::new, |topic| topic.name().to_string())
-        };
-        states.complete_initialization(topics, name, succeeded);
-        if !succeeded {
-            live.init_requested_at
+
+        states.remove_initializing(topics);
+        if succeeded {
+            states.add_initialized(topics, operation.image);
+        } else {
+            // Let the next heartbeat retry without waiting for the retry interval.
+            runtime
+                .init_requested_at
                 .retain(|topic, _| !topics.contains_key(topic));
         }
-        let record = records::state_metadata_record(&step.id, &states);
-        step.apply_and_append(group, record);
+
+        let record = records::state_metadata_record(&operation.id, &states);
+        operation.apply_and_append(group, record);
     }
 
     /// Sets the start offsets of an empty share group, creating the group if necessary.
@@ -120,22 +120,18 @@ impl GroupShardState {
         topics: &[AlterShareGroupOffsetsRequestTopic<'_>],
         effects: &mut Effects<GroupShardState>,
     ) {
-        let altered = match self.groups.get(id) {
-            Some(Group::Share(group, _)) if !group.is_empty() => Err(non_empty_group_error()),
-            Some(Group::Share(..)) => Ok(()),
-            None => {
-                let group = Group::Share(ShareGroup::default(), ShareRuntimeState::default());
-                self.groups.insert(GroupId::from(id), group);
-                Ok(())
+        if !self.groups.contains_key(id) {
+            let group = Group::Share(ShareGroup::default(), ShareRuntimeState::default());
+            self.groups.insert(GroupId::from(id), group);
+        }
+
+        let altered = match self.share_context(id, cx.now, effects) {
+            Some((group, ..)) if !group.is_empty() => Err(non_empty_group_error()),
+            Some((group, runtime, mut operation)) => {
+                Ok(alter_offsets(group, runtime, &mut operation, topics))
             }
-            found => Err(not_found_error(found, id)),
+            None => Err(not_found_error(self.groups.get(id), id)),
         };
-        let altered = altered.and_then(|()| {
-            let (group, live, mut step) = self
-                .share_context(id, cx.now, effects)
-                .ok_or_else(|| not_found_error(None, id))?;
-            Ok(alter_offsets(group, live, &mut step, topics))
-        });
         effects.reply(cx.request_id, altered.map(Reply::AlterShareOffsets));
     }
 
@@ -155,7 +151,7 @@ impl GroupShardState {
         let deleted = match self.share_context(id, cx.now, effects) {
             None => Err(error),
             Some((group, ..)) if !group.is_empty() => Err(non_empty_group_error()),
-            Some((group, _, mut step)) => Ok(delete_offsets(group, &mut step, topics)),
+            Some((group, _, mut operation)) => Ok(delete_offsets(group, &mut operation, topics)),
         };
         effects.reply(cx.request_id, deleted.map(Reply::ShareDeleted));
     }
@@ -168,42 +164,37 @@ impl GroupShardState {
         ids: &[&str],
         effects: &mut Effects<GroupShardState>,
     ) {
-        let mut doomed = Vec::new();
+        let mut deleting_groups = Vec::new();
         for id in ids {
-            let Some((group, _, mut step)) = self.share_context(id, cx.now, effects) else {
+            let Some((group, _, mut operation)) = self.share_context(id, cx.now, effects) else {
                 continue;
             };
-            let Some(states) = group.states.as_ref().filter(|_| group.is_empty()) else {
+            if !group.is_empty() {
                 continue;
-            };
-            let mut topics = states.initialized.clone();
-            for (topic, (name, partitions)) in &states.initializing {
-                topics
-                    .entry(*topic)
-                    .or_insert_with(|| (name.clone(), BTreeSet::new()))
-                    .1
-                    .extend(partitions);
             }
-            let known = states
-                .deleting
-                .keys()
-                .filter_map(|topic| Some((*topic, step.image.topics().by_id(*topic)?)));
-            topics.extend(known.map(|(id, topic)| (id, name_and_partitions(topic))));
+            let Some(states) = &group.states else {
+                continue;
+            };
+
+            let topics = partitions_to_delete(states, operation.image);
             let deleting = topics
                 .iter()
                 .map(|(topic, (name, _))| (*topic, name.clone()))
                 .collect_map();
-            let record = records::state_metadata_record(
-                &step.id,
-                &StatePartitionMetadata {
-                    deleting,
-                    ..StatePartitionMetadata::default()
-                },
-            );
-            step.apply_and_append(group, record);
-            doomed.push(((*id).to_owned(), topics));
+            let states = StatePartitionMetadata {
+                deleting,
+                ..StatePartitionMetadata::default()
+            };
+            let record = records::state_metadata_record(&operation.id, &states);
+            operation.apply_and_append(group, record);
+
+            deleting_groups.push(((*id).to_owned(), topics));
         }
-        effects.reply(cx.request_id, Ok(Reply::DeletingShareGroups(doomed)));
+
+        effects.reply(
+            cx.request_id,
+            Ok(Reply::DeletingShareGroups(deleting_groups)),
+        );
     }
 
     /// Records that the share coordinator has deleted the group's state for these topics.
@@ -214,15 +205,16 @@ impl GroupShardState {
         topics: &[Uuid],
         effects: &mut Effects<GroupShardState>,
     ) {
-        let Some((group, _, mut step)) = self.share_context(id, now, effects) else {
+        let Some((group, _, mut operation)) = self.share_context(id, now, effects) else {
             return;
         };
         let Some(mut states) = group.states.clone() else {
             return;
         };
+
         states.deleting.retain(|topic, _| !topics.contains(topic));
-        let record = records::state_metadata_record(&step.id, &states);
-        step.apply_and_append(group, record);
+        let record = records::state_metadata_record(&operation.id, &states);
+        operation.apply_and_append(group, record);
     }
 
     /// Removes deleted topics from each share group's list of partitions that have state in the share coordinator.
@@ -232,24 +224,20 @@ impl GroupShardState {
         effects: &mut Effects<GroupShardState>,
     ) {
         for (id, group) in &self.groups {
-            let Group::Share(
-                ShareGroup {
-                    states: Some(states),
-                    ..
-                },
-                _,
-            ) = group
-            else {
+            let Group::Share(group, _) = group else {
                 continue;
             };
-            let mut left = states.clone();
-            if topics
-                .iter()
-                .filter(|topic| left.remove_topic(**topic))
-                .count()
-                > 0
-            {
-                effects.append(records::state_metadata_record(id, &left));
+            let Some(states) = &group.states else {
+                continue;
+            };
+
+            let mut remaining = states.clone();
+            for topic in topics {
+                remaining.remove_topic(*topic);
+            }
+
+            if remaining != *states {
+                effects.append(records::state_metadata_record(id, &remaining));
                 effects.allow_batch_split();
             }
         }
@@ -260,10 +248,31 @@ fn non_empty_group_error() -> ApiError {
     ApiError::new(ErrorCode::NonEmptyGroup, "The group is not empty.")
 }
 
+/// Returns every partition that may have state in the share coordinator. For a topic whose deletion has already begun,
+/// these are all its partitions.
+fn partitions_to_delete(
+    states: &StatePartitionMetadata,
+    image: &MetadataImage,
+) -> PartitionsByTopicId {
+    let mut topics = states.initialized.clone();
+    for (topic, (name, partitions)) in &states.initializing {
+        partitions_entry(&mut topics, *topic, name).extend(partitions);
+    }
+
+    for topic_id in states.deleting.keys() {
+        if let Some(topic) = image.topics().by_id(*topic_id) {
+            topics.insert(*topic_id, name_and_partitions(topic));
+        }
+    }
+
+    topics
+}
+
+/// Marks the requested partitions that exist as initializing, and builds the request that resets their state.
 fn alter_offsets(
     group: &mut ShareGroup,
-    live: &mut ShareRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut ShareRuntimeState,
+    operation: &mut OperationContext<'_>,
     requested: &[AlterShareGroupOffsetsRequestTopic<'_>],
 ) -> AlterOffsetsResult {
     let mut states = group.states.clone().unwrap_or_default();
@@ -272,83 +281,92 @@ fn alter_offsets(
         topics: BTreeMap::new(),
         replaces_existing: true,
     };
-    let topics = requested.iter().map(|requested| {
-        let topic = step.image.topics().by_name(&requested.topic_name);
-        let partitions = requested.partitions.iter().map(|one| {
-            let index = one.partition_index;
-            let Some(topic) = topic.filter(|topic| topic.partition(index).is_some()) else {
-                return AlterShareGroupOffsetsResponsePartition {
-                    partition_index: index,
-                    error_code: ErrorCode::UnknownTopicOrPartition.code(),
-                    error_message: Some(unknown_partition().message),
-                    ..AlterShareGroupOffsetsResponsePartition::default()
-                };
-            };
-            let id = topic.id();
-            initialize
-                .topics
-                .entry(id)
-                .or_default()
-                .insert(index, one.start_offset);
-            let new = || (requested.topic_name.to_string(), BTreeSet::new());
-            states
-                .initializing
-                .entry(id)
-                .or_insert_with(new)
-                .1
-                .insert(index);
-            states.deleting.remove(&id);
-            live.init_requested_at.insert(id, step.now.monotonic);
-            AlterShareGroupOffsetsResponsePartition {
+
+    let mut topics = Vec::with_capacity(requested.len());
+    for requested_topic in requested {
+        let name = &*requested_topic.topic_name;
+        let topic = operation.image.topics().by_name(name);
+        let topic_id = topic.map_or(Uuid::ZERO, TopicImage::id);
+
+        let mut partitions = Vec::with_capacity(requested_topic.partitions.len());
+        for partition in &requested_topic.partitions {
+            let index = partition.partition_index;
+            let exists = topic.is_some_and(|topic| topic.partition(index).is_some());
+            if !exists {
+                partitions.push(unknown_partition_response(partition));
+                continue;
+            }
+
+            let start_offsets = initialize.topics.entry(topic_id).or_default();
+            start_offsets.insert(index, partition.start_offset);
+            states.start_initializing(topic_id, name, [index]);
+            runtime
+                .init_requested_at
+                .insert(topic_id, operation.now.monotonic);
+            partitions.push(AlterShareGroupOffsetsResponsePartition {
                 partition_index: index,
                 ..Default::default()
-            }
-        });
-        AlterShareGroupOffsetsResponseTopic {
-            topic_name: Cow::Owned(requested.topic_name.to_string()),
-            partitions: partitions.collect(),
-            topic_id: topic.map_or(Uuid::ZERO, TopicImage::id),
-            ..AlterShareGroupOffsetsResponseTopic::default()
+            });
         }
-    });
-    let topics = topics.collect();
-    let record = records::state_metadata_record(&step.id, &states);
-    step.apply_and_append(group, record);
+
+        topics.push(AlterShareGroupOffsetsResponseTopic {
+            topic_name: Cow::Owned(name.to_owned()),
+            partitions,
+            topic_id,
+            ..AlterShareGroupOffsetsResponseTopic::default()
+        });
+    }
+
+    let record = records::state_metadata_record(&operation.id, &states);
+    operation.apply_and_append(group, record);
     AlterOffsetsResult { topics, initialize }
 }
 
+fn unknown_partition_response(
+    partition: &AlterShareGroupOffsetsRequestPartition,
+) -> AlterShareGroupOffsetsResponsePartition<'static> {
+    AlterShareGroupOffsetsResponsePartition {
+        partition_index: partition.partition_index,
+        error_code: ErrorCode::UnknownTopicOrPartition.code(),
+        error_message: Some(unknown_partition().message),
+        ..AlterShareGroupOffsetsResponsePartition::default()
+    }
+}
+
+/// Marks the named topics as deleting, and returns the partitions whose state the share coordinator must delete.
 fn delete_offsets(
     group: &mut ShareGroup,
-    step: &mut OperationContext<'_>,
+    operation: &mut OperationContext<'_>,
     names: &[&str],
 ) -> ShareStateDeletion {
     let mut deleted = ShareStateDeletion::default();
     let Some(mut states) = group.states.clone() else {
         return deleted;
     };
+
     for name in names {
-        let Some(topic) = step.image.topics().by_name(name) else {
+        let Some(topic) = operation.image.topics().by_name(name) else {
             deleted
                 .unknown
                 .push(((*name).to_owned(), unknown_partition()));
             continue;
         };
-        if let Some(known) = states.initialized.remove(&topic.id()) {
-            states.deleting.insert(topic.id(), known.0.clone());
-            deleted.topics.insert(topic.id(), known);
+
+        if let Some((topic_name, partitions)) = states.initialized.remove(&topic.id()) {
+            states.deleting.insert(topic.id(), topic_name.clone());
+            deleted.topics.insert(topic.id(), (topic_name, partitions));
         } else if states.deleting.contains_key(&topic.id()) {
             deleted
                 .topics
                 .insert(topic.id(), name_and_partitions(topic));
         } else {
             let reason = "There is no offset information to delete.";
-            deleted.unknown.push((
-                (*name).to_owned(),
-                ApiError::new(ErrorCode::UnknownTopicOrPartition, reason),
-            ));
+            let error = ApiError::new(ErrorCode::UnknownTopicOrPartition, reason);
+            deleted.unknown.push(((*name).to_owned(), error));
         }
     }
-    let record = records::state_metadata_record(&step.id, &states);
-    step.apply_and_append(group, record);
+
+    let record = records::state_metadata_record(&operation.id, &states);
+    operation.apply_and_append(group, record);
     deleted
 }

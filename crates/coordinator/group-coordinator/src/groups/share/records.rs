@@ -4,6 +4,7 @@ use super::{Member, ShareGroup, ShareRuntimeState, StatePartitionMetadata};
 use crate::assignor::TopicPartitions;
 use crate::groups::Group;
 use crate::groups::operation_context::ReplayableGroup;
+use crate::membership::NO_TARGET_EPOCH;
 use crate::record::{Record, keys};
 use protocol::messages as m;
 use types::CollectMap;
@@ -121,8 +122,10 @@ impl ReplayableGroup for ShareGroup {
     fn apply(&mut self, record: &Record) {
         match record {
             Record::Share(_, Some(value)) => {
-                (self.epoch, self.metadata_hash) = (value.epoch, value.metadata_hash)
+                self.epoch = value.epoch;
+                self.metadata_hash = value.metadata_hash;
             }
+
             Record::ShareMember(key, Some(value)) => {
                 self.members
                     .entry(key.member_id.to_string())
@@ -130,11 +133,14 @@ impl ReplayableGroup for ShareGroup {
                     .apply_metadata(value);
             }
             Record::ShareMember(key, None) => drop(self.members.remove(&*key.member_id)),
-            Record::ShareTarget(_, value) => {
-                let epoch_and_time = value
-                    .as_ref()
-                    .map(|value| (value.assignment_epoch, value.assignment_timestamp));
-                (self.target_epoch, self.target_timestamp) = epoch_and_time.unwrap_or((-1, 0));
+
+            Record::ShareTarget(_, Some(value)) => {
+                self.target_epoch = value.assignment_epoch;
+                self.target_timestamp = value.assignment_timestamp;
+            }
+            Record::ShareTarget(_, None) => {
+                self.target_epoch = NO_TARGET_EPOCH;
+                self.target_timestamp = 0;
             }
             Record::ShareTargetMember(key, Some(value)) => {
                 let topics = value.topic_partitions.iter();
@@ -147,6 +153,7 @@ impl ReplayableGroup for ShareGroup {
             Record::ShareTargetMember(key, None) => {
                 self.target_assignments.remove(&*key.member_id);
             }
+
             Record::ShareCurrent(key, Some(value)) => {
                 self.members
                     .entry(key.member_id.to_string())
@@ -155,14 +162,16 @@ impl ReplayableGroup for ShareGroup {
             }
             Record::ShareCurrent(key, None) => {
                 if let Some(member) = self.members.get_mut(&*key.member_id) {
-                    (member.epoch, member.previous_epoch) =
-                        (super::LEAVE_EPOCH, super::LEAVE_EPOCH);
+                    member.epoch = super::LEAVE_EPOCH;
+                    member.previous_epoch = super::LEAVE_EPOCH;
                     member.assigned.clear();
                 }
             }
+
             Record::ShareStates(_, value) => {
                 self.states = value.as_ref().map(StatePartitionMetadata::from_record)
             }
+
             // The caller handles the tombstone that deletes the whole group. Any other record that gets here belongs to
             // another group type.
             _ => {}

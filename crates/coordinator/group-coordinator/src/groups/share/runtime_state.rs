@@ -3,6 +3,7 @@
 use super::{OperationContext, ShareGroup, leave};
 use crate::group_id::GroupId;
 use crate::groups::GroupShardState;
+use crate::membership::format_ids;
 use coordinator_core::{CurrentTime, Effects};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{MonotonicTime, Uuid};
@@ -22,19 +23,17 @@ pub struct ShareRuntimeState {
 
 impl ShareRuntimeState {
     /// Renews a member's session.
-    pub(super) fn renew_session(&mut self, step: &mut OperationContext<'_>, id: &str) {
-        let at = step
-            .now
-            .monotonic
-            .plus_millis(i64::from(step.config.session_timeout_ms));
-        let known = match self.members.get_mut(id) {
-            Some(known) => Some(std::mem::replace(known, at)),
-            None => self.members.insert(id.to_owned(), at),
+    pub(super) fn renew_session(&mut self, operation: &mut OperationContext<'_>, id: &str) {
+        let deadline = operation.deadline_in_ms(operation.config.session_timeout_ms);
+        let old_deadline = match self.members.get_mut(id) {
+            Some(stored) => Some(std::mem::replace(stored, deadline)),
+            None => self.members.insert(id.to_owned(), deadline),
         };
+
         // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group
         // rechecks its deadlines and schedules the next timer.
-        if known.is_none_or(|known| known > at) {
-            step.set_timer(at);
+        if old_deadline.is_none_or(|old_deadline| old_deadline > deadline) {
+            operation.set_timer(deadline);
         }
     }
 
@@ -51,38 +50,39 @@ impl ShareRuntimeState {
 /// Restarts session timers after the group is loaded.
 pub(crate) fn on_loaded(
     group: &ShareGroup,
-    live: &mut ShareRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut ShareRuntimeState,
+    operation: &mut OperationContext<'_>,
 ) {
-    group
-        .members()
-        .keys()
-        .for_each(|id| live.renew_session(step, id));
+    for id in group.members().keys() {
+        runtime.renew_session(operation, id);
+    }
 }
 
 /// Removes members whose session has expired and schedules the next timer.
 pub(crate) fn on_timer(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     id: &GroupId,
     now: CurrentTime,
     effects: &mut Effects<GroupShardState>,
 ) {
-    let Some((group, live, mut step)) = groups.share_context(id, now, effects) else {
+    let Some((group, runtime, mut operation)) = shard.share_context(id, now, effects) else {
         return;
     };
-    let expired = live
-        .members
-        .iter()
-        .filter(|(_, until)| **until <= now.monotonic);
-    let expired: BTreeSet<String> = expired.map(|(id, _)| id.clone()).collect();
-    leave::remove_members(group, live, &mut step, &expired, || {
-        let names: Vec<&str> = expired.iter().map(String::as_str).collect();
+
+    let mut expired = BTreeSet::new();
+    for (member_id, deadline) in &runtime.members {
+        if *deadline <= now.monotonic {
+            expired.insert(member_id.clone());
+        }
+    }
+    leave::remove_members(group, runtime, &mut operation, &expired, || {
         format!(
             "removed members whose sessions timed out: {}",
-            names.join(", ")
+            format_ids(&expired)
         )
     });
-    if let Some(at) = live.members.values().min() {
-        step.set_timer(*at);
+
+    if let Some(deadline) = runtime.members.values().min() {
+        operation.set_timer(*deadline);
     }
 }

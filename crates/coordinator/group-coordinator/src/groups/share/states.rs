@@ -3,12 +3,13 @@
 //! initializing before that request, and as initialized once the request succeeds.
 
 use super::{OperationContext, ShareGroup, records};
+use metadata::{MetadataImage, TopicImage};
 use protocol::messages::share_group_state_partition_metadata_value::{
     ShareGroupStatePartitionMetadataValue, TopicInfo, TopicPartitionsInfo,
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{CollectMap, MonotonicTime, Uuid};
+use types::{MonotonicTime, Uuid};
 
 /// Start offset for a partition that the group has never consumed. The partition leader determines where to start.
 const UNINITIALIZED_START_OFFSET: i64 = -1;
@@ -42,26 +43,15 @@ pub struct InitializeStateRequest {
 
 impl StatePartitionMetadata {
     pub(super) fn to_record_value(&self) -> ShareGroupStatePartitionMetadataValue<'static> {
-        let topics = |by_topic: &PartitionsByTopicId| {
-            let topics =
-                by_topic
-                    .iter()
-                    .map(|(topic_id, (name, partitions))| TopicPartitionsInfo {
-                        topic_id: *topic_id,
-                        topic_name: Cow::Owned(name.clone()),
-                        partitions: partitions.iter().copied().collect(),
-                        ..TopicPartitionsInfo::default()
-                    });
-            topics.collect()
-        };
         let deleting = self.deleting.iter().map(|(topic_id, name)| TopicInfo {
             topic_id: *topic_id,
             topic_name: Cow::Owned(name.clone()),
             ..TopicInfo::default()
         });
+
         ShareGroupStatePartitionMetadataValue {
-            initializing_topics: topics(&self.initializing),
-            initialized_topics: topics(&self.initialized),
+            initializing_topics: to_topic_infos(&self.initializing),
+            initialized_topics: to_topic_infos(&self.initialized),
             deleting_topics: deleting.collect(),
             ..ShareGroupStatePartitionMetadataValue::default()
         }
@@ -70,47 +60,37 @@ impl StatePartitionMetadata {
     pub(super) fn from_record(
         value: &ShareGroupStatePartitionMetadataValue<'_>,
     ) -> StatePartitionMetadata {
-        let partitions = |topics: &[TopicPartitionsInfo<'_>]| {
-            let topics = topics.iter();
-            let to_entry = |topic: &TopicPartitionsInfo<'_>| {
-                (
-                    topic.topic_id,
-                    (
-                        topic.topic_name.to_string(),
-                        topic.partitions.iter().copied().collect(),
-                    ),
-                )
-            };
-            topics.map(to_entry).collect()
-        };
         let deleting = value
             .deleting_topics
             .iter()
             .map(|topic| (topic.topic_id, topic.topic_name.to_string()));
+
         StatePartitionMetadata {
-            initializing: partitions(&value.initializing_topics),
-            initialized: partitions(&value.initialized_topics),
+            initializing: from_topic_infos(&value.initializing_topics),
+            initialized: from_topic_infos(&value.initialized_topics),
             deleting: deleting.collect(),
         }
     }
 
-    /// Removes a topic. Returns whether it was present.
-    pub(super) fn remove_topic(&mut self, topic: Uuid) -> bool {
-        let known = [
-            self.initializing.remove(&topic).is_some(),
-            self.initialized.remove(&topic).is_some(),
-        ];
-        self.deleting.remove(&topic).is_some() || known.contains(&true)
+    pub(super) fn remove_topic(&mut self, topic: Uuid) {
+        self.initializing.remove(&topic);
+        self.initialized.remove(&topic);
+        self.deleting.remove(&topic);
     }
 
-    /// Finishes the pending state initialization of the given partitions. If `succeeded` is true, the partitions are
-    /// marked as initialized. Otherwise, they are only removed from the set of initializing partitions.
-    pub(super) fn complete_initialization(
+    /// Marks partitions as initializing, which cancels a pending deletion of their topic's state.
+    pub(super) fn start_initializing(
         &mut self,
-        topics: &BTreeMap<Uuid, BTreeSet<i32>>,
-        name: impl Fn(Uuid) -> String,
-        succeeded: bool,
+        topic: Uuid,
+        name: &str,
+        partitions: impl IntoIterator<Item = i32>,
     ) {
+        partitions_entry(&mut self.initializing, topic, name).extend(partitions);
+        self.deleting.remove(&topic);
+    }
+
+    /// Removes the given partitions from those whose initialization is pending.
+    pub(super) fn remove_initializing(&mut self, topics: &BTreeMap<Uuid, BTreeSet<i32>>) {
         for (topic, partitions) in topics {
             if let Some((_, waiting)) = self.initializing.get_mut(topic) {
                 waiting.retain(|partition| !partitions.contains(partition));
@@ -118,35 +98,115 @@ impl StatePartitionMetadata {
                     self.initializing.remove(topic);
                 }
             }
-            if succeeded {
-                let (_, known) = self
-                    .initialized
-                    .entry(*topic)
-                    .or_insert_with(|| (name(*topic), BTreeSet::new()));
-                known.extend(partitions);
-            }
         }
     }
+
+    /// Marks the given partitions as initialized. A topic that no longer exists gets an empty name.
+    pub(super) fn add_initialized(
+        &mut self,
+        topics: &BTreeMap<Uuid, BTreeSet<i32>>,
+        image: &MetadataImage,
+    ) {
+        for (topic_id, partitions) in topics {
+            let name = image
+                .topics()
+                .by_id(*topic_id)
+                .map_or("", |topic| topic.name());
+            partitions_entry(&mut self.initialized, *topic_id, name).extend(partitions);
+        }
+    }
+
+    /// Returns the partitions of `topic` that are neither initialized nor initializing. With `retry_initializing`, it
+    /// also returns those that are initializing.
+    fn partitions_to_initialize(&self, topic: &TopicImage, retry_initializing: bool) -> Vec<i32> {
+        let mut missing = Vec::new();
+        for (index, _) in topic.partitions_from(0) {
+            let is_initialized = contains_partition(&self.initialized, topic.id(), index);
+            let is_pending =
+                !retry_initializing && contains_partition(&self.initializing, topic.id(), index);
+            if !is_initialized && !is_pending {
+                missing.push(index);
+            }
+        }
+
+        missing
+    }
+
+    /// Returns the start offset for a partition of `topic` that has no state yet.
+    fn start_offset(&self, topic: Uuid) -> i64 {
+        // If the group already has state for this topic, the missing partitions were added later. Start them at offset
+        // 0, because all of their records are new to the group.
+        match self.initialized.get(&topic) {
+            Some((_, partitions)) if !partitions.is_empty() => 0,
+            _ => UNINITIALIZED_START_OFFSET,
+        }
+    }
+}
+
+/// Returns the partitions of a topic, after adding the topic under `name` if it is absent.
+pub(super) fn partitions_entry<'a>(
+    topics: &'a mut PartitionsByTopicId,
+    topic: Uuid,
+    name: &str,
+) -> &'a mut BTreeSet<i32> {
+    let (_, partitions) = topics
+        .entry(topic)
+        .or_insert_with(|| (name.to_owned(), BTreeSet::new()));
+    partitions
+}
+
+fn contains_partition(topics: &PartitionsByTopicId, topic: Uuid, partition: i32) -> bool {
+    topics
+        .get(&topic)
+        .is_some_and(|(_, partitions)| partitions.contains(&partition))
+}
+
+fn to_topic_infos(topics: &PartitionsByTopicId) -> Vec<TopicPartitionsInfo<'static>> {
+    let infos = topics
+        .iter()
+        .map(|(topic_id, (name, partitions))| TopicPartitionsInfo {
+            topic_id: *topic_id,
+            topic_name: Cow::Owned(name.clone()),
+            partitions: partitions.iter().copied().collect(),
+            ..TopicPartitionsInfo::default()
+        });
+    infos.collect()
+}
+
+fn from_topic_infos(infos: &[TopicPartitionsInfo<'_>]) -> PartitionsByTopicId {
+    let mut topics = PartitionsByTopicId::new();
+    for info in infos {
+        let partitions = info.partitions.iter().copied().collect();
+        topics.insert(info.topic_id, (info.topic_name.to_string(), partitions));
+    }
+
+    topics
 }
 
 impl ShareGroup {
     /// Returns whether a subscribed topic has an initialized partition that is not in any member's target assignment.
     pub(super) fn has_unassigned_partitions(&self) -> bool {
-        let Some(states) = self.states.as_ref().filter(|_| !self.is_empty()) else {
+        let Some(states) = &self.states else {
             return false;
         };
-        let (subscribed, nothing) = (self.subscribed_topics(), BTreeSet::new());
-        states
-            .initialized
-            .iter()
-            .filter(|(_, (name, _))| subscribed.contains(name.as_str()))
-            .any(|(topic, indexes)| {
-                let targets = self
-                    .target_assignments
-                    .values()
-                    .map(|target| target.get(topic).unwrap_or(&nothing));
-                targets.flatten().copied().collect::<BTreeSet<i32>>() != indexes.1
-            })
+
+        let subscribed = self.subscribed_topics();
+        for (topic, (name, initialized)) in &states.initialized {
+            if !subscribed.contains(name.as_str()) {
+                continue;
+            }
+
+            let targets = self
+                .target_assignments
+                .values()
+                .filter_map(|target| target.get(topic));
+            let assigned: BTreeSet<i32> = targets.flatten().copied().collect();
+            if assigned != *initialized {
+                return true;
+            }
+        }
+
+        false
     }
 }
 
@@ -155,66 +215,42 @@ impl ShareGroup {
 pub(super) fn request_state_initialization(
     group: &mut ShareGroup,
     requested_at: &mut BTreeMap<Uuid, MonotonicTime>,
-    step: &mut OperationContext<'_>,
+    operation: &mut OperationContext<'_>,
 ) -> Option<InitializeStateRequest> {
-    let known = group.states.clone().unwrap_or_default();
-    let now = step.now.monotonic;
-    let mut next = known.clone();
+    let now = operation.now.monotonic;
+    let mut states = group.states.clone().unwrap_or_default();
     let mut topics: BTreeMap<Uuid, BTreeMap<i32, i64>> = BTreeMap::new();
+
     for name in group.subscribed_topics() {
-        let Some(topic) = step.image.topics().by_name(name) else {
+        let Some(topic) = operation.image.topics().by_name(name) else {
             continue;
         };
+
         let id = topic.id();
-        let is_requested = requested_at
-            .get(&id)
-            .is_some_and(|at| now < at.plus_millis(step.config.initialize_retry_ms));
-        let indexes = |by_topic: &PartitionsByTopicId| {
-            by_topic
-                .get(&id)
-                .map(|(_, partitions)| partitions.clone())
-                .unwrap_or_default()
+        let is_retry_due = match requested_at.get(&id) {
+            Some(last_request) => {
+                now >= last_request.plus_millis(operation.config.initialize_retry_ms)
+            }
+            None => true,
         };
-        let (initialized, initializing) =
-            (indexes(&known.initialized), indexes(&known.initializing));
-        let has = |partition: &i32| {
-            initialized.contains(partition) || (is_requested && initializing.contains(partition))
-        };
-        let missing: BTreeSet<i32> = topic
-            .partitions_from(0)
-            .map(|(index, _)| index)
-            .filter(|one| !has(one))
-            .collect();
+        let missing = states.partitions_to_initialize(topic, is_retry_due);
         if missing.is_empty() {
             continue;
         }
-        // If the group already has state for this topic, the missing partitions were added later. Start them at offset
-        // 0, because all of their records are new to the group.
-        let start = if initialized.is_empty() {
-            UNINITIALIZED_START_OFFSET
-        } else {
-            0
-        };
-        topics.insert(
-            id,
-            missing
-                .iter()
-                .map(|partition| (*partition, start))
-                .collect_map(),
-        );
-        next.initializing
-            .entry(id)
-            .or_insert_with(|| (name.to_owned(), BTreeSet::new()))
-            .1
-            .extend(missing);
-        next.deleting.remove(&id);
+
+        let start_offset = states.start_offset(id);
+        let start_offsets = missing.iter().map(|partition| (*partition, start_offset));
+        topics.insert(id, start_offsets.collect());
+        states.start_initializing(id, name, missing);
         requested_at.insert(id, now);
     }
+
     if topics.is_empty() {
         return None;
     }
-    let record = records::state_metadata_record(&step.id, &next);
-    step.apply_and_append(group, record);
+
+    let record = records::state_metadata_record(&operation.id, &states);
+    operation.apply_and_append(group, record);
     Some(InitializeStateRequest {
         state_epoch: group.epoch,
         topics,

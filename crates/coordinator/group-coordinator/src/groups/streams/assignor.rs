@@ -9,7 +9,6 @@ use super::tasks::{Task, TaskRole, Tasks};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use types::CollectMap;
 
 /// The assignor's view of a member.
 #[derive(Clone, Copy, Debug)]
@@ -24,12 +23,26 @@ pub(super) struct MemberSpec<'a> {
     pub(super) tags: &'a BTreeMap<&'a str, &'a str>,
 }
 
+impl MemberSpec<'_> {
+    fn has_local_state(&self, task: &Task) -> bool {
+        self.previous_tasks.active.contains(task)
+            || self.previous_tasks.has_passive(task)
+            || self.offsets.contains_key(task)
+    }
+}
+
 /// The tasks of a subtopology.
 #[derive(Clone, Debug)]
 pub(super) struct Subtopology {
     pub(super) id: Arc<str>,
     pub(super) tasks: i32,
     pub(super) has_state: bool,
+}
+
+impl Subtopology {
+    fn task_ids(&self) -> impl Iterator<Item = Task> {
+        (0..self.tasks).map(|partition| (Arc::clone(&self.id), partition))
+    }
 }
 
 /// Limits the number of tasks per member, so that every task can be assigned and the members' task counts differ by at
@@ -48,15 +61,24 @@ impl TaskQuota {
         }
     }
 
-    /// Returns whether a member that has `count` tasks may take one more. If that takes the member above `min_tasks`,
-    /// `members_with_extra_task` is decremented.
-    fn try_claim(&mut self, count: usize) -> bool {
-        let is_above = count == self.min_tasks && self.members_with_extra_task > 0;
-        if is_above {
+    /// Returns whether a member that has `count` tasks may take one more.
+    fn has_capacity(&self, count: usize) -> bool {
+        count < self.min_tasks || (count == self.min_tasks && self.members_with_extra_task > 0)
+    }
+
+    /// Records that a member that has `count` tasks takes one more, which may use up one of the extra tasks.
+    fn claim(&mut self, count: usize) {
+        if count == self.min_tasks && self.members_with_extra_task > 0 {
             self.members_with_extra_task -= 1;
         }
-        is_above || count < self.min_tasks
     }
+}
+
+/// The number of tasks and members of a process.
+#[derive(Clone, Copy, Default)]
+struct ProcessLoad {
+    tasks: usize,
+    members: usize,
 }
 
 struct TaskAssignmentPlan<'a> {
@@ -64,8 +86,7 @@ struct TaskAssignmentPlan<'a> {
     /// The tasks of each member, in the order of `members`.
     tasks: Vec<Tasks>,
     task_counts: Vec<usize>,
-    /// How many tasks and members each process has.
-    process_loads: BTreeMap<&'a str, (usize, usize)>,
+    process_loads: BTreeMap<&'a str, ProcessLoad>,
 }
 
 /// Computes the target tasks of every member.
@@ -77,21 +98,23 @@ pub(super) fn assign(
     if members.is_empty() {
         return BTreeMap::new();
     }
-    let mut plan = TaskAssignmentPlan::new(members);
-    let all = || {
-        subtopologies
-            .iter()
-            .flat_map(|sub| (0..sub.tasks).map(|partition| (Arc::clone(&sub.id), partition)))
-    };
-    plan.assign_active(all().collect());
-    let copied: Vec<Task> = subtopologies
+
+    let all_tasks: Vec<Task> = subtopologies
         .iter()
-        .filter(|sub| sub.has_state)
-        .flat_map(|sub| (0..sub.tasks).map(|p| (Arc::clone(&sub.id), p)))
+        .flat_map(Subtopology::task_ids)
         .collect();
+    let active_count = all_tasks.len();
+    let mut plan = TaskAssignmentPlan::new(members);
+    plan.assign_active(all_tasks.into_iter().collect());
+
     if standbys > 0 {
-        plan.assign_standbys(&copied, standbys, all().count());
+        let stateful = subtopologies
+            .iter()
+            .filter(|subtopology| subtopology.has_state);
+        let stateful_tasks: Vec<Task> = stateful.flat_map(Subtopology::task_ids).collect();
+        plan.assign_standbys(&stateful_tasks, standbys, active_count);
     }
+
     members
         .iter()
         .map(|member| member.id.to_owned())
@@ -101,10 +124,11 @@ pub(super) fn assign(
 
 impl<'a> TaskAssignmentPlan<'a> {
     fn new(members: &'a [MemberSpec<'a>]) -> Self {
-        let mut process_loads: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
-        members
-            .iter()
-            .for_each(|member| process_loads.entry(member.process).or_default().1 += 1);
+        let mut process_loads: BTreeMap<&str, ProcessLoad> = BTreeMap::new();
+        for member in members {
+            process_loads.entry(member.process).or_default().members += 1;
+        }
+
         Self {
             members,
             tasks: vec![Tasks::default(); members.len()],
@@ -113,24 +137,22 @@ impl<'a> TaskAssignmentPlan<'a> {
         }
     }
 
-    fn assign_task(&mut self, at: usize, role: TaskRole, task: Task) {
-        self.tasks[at].in_role_mut(role).insert(task);
-        self.task_counts[at] += 1;
-        self.process_loads
-            .entry(self.members[at].process)
-            .or_default()
-            .0 += 1;
+    fn assign_task(&mut self, index: usize, role: TaskRole, task: Task) {
+        self.tasks[index].in_role_mut(role).insert(task);
+        self.task_counts[index] += 1;
+
+        let process = self.members[index].process;
+        self.process_loads.entry(process).or_default().tasks += 1;
     }
 
     /// Returns the key by which members are ranked by load: first the member's own task count, then the number of tasks
     /// per member in its process.
-    fn load_sort_key(&self, at: usize) -> (usize, usize) {
-        let (tasks, members) = self
-            .process_loads
-            .get(self.members[at].process)
-            .copied()
-            .unwrap_or_default();
-        (self.task_counts[at], tasks * 1_000 / members.max(1))
+    fn load_sort_key(&self, index: usize) -> (usize, usize) {
+        let process = self.members[index].process;
+        let load = self.process_loads.get(process).copied().unwrap_or_default();
+        let tasks_per_thousand_members = load.tasks * 1_000 / load.members.max(1);
+
+        (self.task_counts[index], tasks_per_thousand_members)
     }
 
     /// Assigns active tasks in three passes. The first pass keeps tasks with their previous owners. The second moves
@@ -138,71 +160,100 @@ impl<'a> TaskAssignmentPlan<'a> {
     /// members.
     fn assign_active(&mut self, tasks: BTreeSet<Task>) {
         let mut quota = TaskQuota::new(tasks.len(), self.members.len());
-        let owners: BTreeMap<&Task, usize> = self
-            .members
-            .iter()
-            .enumerate()
-            .flat_map(|(at, member)| {
-                member
-                    .previous_tasks
-                    .active
-                    .iter()
-                    .map(move |task| (task, at))
-            })
-            .collect_map();
+
         // Sort by partition, so that tasks that consume the same partition stay together when some must move.
-        let mut left: Vec<Task> = tasks.into_iter().collect();
-        left.sort_by(|a, b| (a.1, &a.0).cmp(&(b.1, &b.0)));
-        left.retain(|task| match owners.get(task) {
-            Some(at) if quota.try_claim(self.task_counts[*at]) => {
-                self.assign_task(*at, TaskRole::Active, task.clone());
-                false
+        let mut unassigned: Vec<Task> = tasks.into_iter().collect();
+        unassigned.sort_by(
+            |(a_subtopology, a_partition), (b_subtopology, b_partition)| {
+                (a_partition, a_subtopology).cmp(&(b_partition, b_subtopology))
+            },
+        );
+
+        unassigned = self.assign_to_previous_owners(unassigned, &mut quota);
+        unassigned = self.assign_to_state_holders(unassigned, &mut quota);
+
+        unassigned.sort();
+        for task in unassigned {
+            let least_loaded =
+                (0..self.members.len()).min_by_key(|index| self.load_sort_key(*index));
+            if let Some(index) = least_loaded {
+                self.assign_task(index, TaskRole::Active, task);
             }
-            _ => true,
-        });
-        let mut copies: BTreeMap<&Task, Vec<usize>> = BTreeMap::new();
-        for (at, member) in self.members.iter().enumerate() {
-            let had = member
-                .previous_tasks
+        }
+    }
+
+    /// Gives each active task to its previous owner, if the quota allows. Returns the tasks that remain unassigned.
+    fn assign_to_previous_owners(&mut self, tasks: Vec<Task>, quota: &mut TaskQuota) -> Vec<Task> {
+        let mut owners: BTreeMap<&Task, usize> = BTreeMap::new();
+        for (index, member) in self.members.iter().enumerate() {
+            for task in &member.previous_tasks.active {
+                owners.insert(task, index);
+            }
+        }
+
+        let mut unassigned = Vec::new();
+        for task in tasks {
+            match owners.get(&task) {
+                Some(&owner) if quota.has_capacity(self.task_counts[owner]) => {
+                    quota.claim(self.task_counts[owner]);
+                    self.assign_task(owner, TaskRole::Active, task);
+                }
+                _ => unassigned.push(task),
+            }
+        }
+
+        unassigned
+    }
+
+    /// Gives each active task to the best of the members that have its local state, if the quota allows. Returns the
+    /// tasks that remain unassigned.
+    fn assign_to_state_holders(&mut self, tasks: Vec<Task>, quota: &mut TaskQuota) -> Vec<Task> {
+        let mut holders: BTreeMap<&Task, BTreeSet<usize>> = BTreeMap::new();
+        for (index, member) in self.members.iter().enumerate() {
+            let previous = member.previous_tasks;
+            for task in previous
                 .standby
                 .iter()
-                .chain(&member.previous_tasks.warmup);
-            let state: BTreeSet<&Task> = had.chain(member.offsets.keys()).collect();
-            state
-                .into_iter()
-                .for_each(|task| copies.entry(task).or_default().push(at));
-        }
-        left.retain(|task| {
-            let Some(holders) = copies.get(task) else {
-                return true;
-            };
-            // Prefer a member that has a standby of the task, because a standby is kept up to date. Rank other members
-            // that have local state by the changelog offset that they reported.
-            let rank = |at: &usize| {
-                let member = &self.members[*at];
-                let is_copy = member.previous_tasks.has_passive(task);
-                (
-                    !is_copy,
-                    Reverse(member.offsets.get(task).copied()),
-                    self.load_sort_key(*at),
-                )
-            };
-            let Some(best) = holders.iter().copied().min_by_key(rank) else {
-                return true;
-            };
-            let is_assigned = quota.try_claim(self.task_counts[best]);
-            if is_assigned {
-                self.assign_task(best, TaskRole::Active, task.clone());
-            }
-            !is_assigned
-        });
-        left.sort();
-        for task in left {
-            let least = (0..self.members.len()).min_by_key(|at| self.load_sort_key(*at));
-            if let Some(at) = least {
-                self.assign_task(at, TaskRole::Active, task);
+                .chain(&previous.warmup)
+                .chain(member.offsets.keys())
+            {
+                holders.entry(task).or_default().insert(index);
             }
         }
+
+        let mut unassigned = Vec::new();
+        for task in tasks {
+            let candidates = holders.get(&task).into_iter().flatten().copied();
+            match self.best_state_holder(&task, candidates) {
+                Some(best) if quota.has_capacity(self.task_counts[best]) => {
+                    quota.claim(self.task_counts[best]);
+                    self.assign_task(best, TaskRole::Active, task);
+                }
+                _ => unassigned.push(task),
+            }
+        }
+
+        unassigned
+    }
+
+    /// Returns the index of the candidate whose local state of the task is most recent. Ties go to the least loaded.
+    fn best_state_holder(
+        &self,
+        task: &Task,
+        candidates: impl Iterator<Item = usize>,
+    ) -> Option<usize> {
+        // Prefer a member that has a standby of the task, because a standby is kept up to date. Rank other members
+        // that have local state by the changelog offset that they reported.
+        candidates.min_by_key(|&index| {
+            let member = &self.members[index];
+            let has_standby = member.previous_tasks.has_passive(task);
+            let offset = member.offsets.get(task).copied();
+            (
+                Reverse(has_standby),
+                Reverse(offset),
+                self.load_sort_key(index),
+            )
+        })
     }
 
     /// Assigns each standby task to a process that does not already hold the task in any role. Among the eligible
@@ -220,48 +271,54 @@ impl<'a> TaskAssignmentPlan<'a> {
                 quota.members_with_extra_task = quota.members_with_extra_task.saturating_sub(1);
             }
         }
+
         for task in tasks {
-            let had = |member: &MemberSpec<'_>| {
-                member.previous_tasks.active.contains(task)
-                    || member.previous_tasks.has_passive(task)
-                    || member.offsets.contains_key(task)
-            };
             let mut holders: Vec<usize> = (0..self.members.len())
-                .filter(|at| self.tasks[*at].active.contains(task))
+                .filter(|index| self.tasks[*index].active.contains(task))
                 .collect();
             for _ in 0..replicas {
-                let processes: BTreeSet<&str> =
-                    holders.iter().map(|at| self.members[*at].process).collect();
-                let candidates = (0..self.members.len())
-                    .filter(|at| !processes.contains(self.members[*at].process));
-                let has_capacity = |at: usize| {
-                    self.task_counts[at]
-                        < quota.min_tasks + usize::from(quota.members_with_extra_task > 0)
+                let Some(best) = self.best_standby_member(task, &holders, &quota) else {
+                    break;
                 };
-                let best = candidates.min_by_key(|at| {
-                    let member = &self.members[*at];
-                    let shared = holders
-                        .iter()
-                        .map(|other| shared_tag_count(member, &self.members[*other]))
-                        .max();
-                    (
-                        shared,
-                        !(had(member) && has_capacity(*at)),
-                        self.load_sort_key(*at),
-                    )
-                });
-                let Some(best) = best else { break };
-                quota.try_claim(self.task_counts[best]);
+                quota.claim(self.task_counts[best]);
                 self.assign_task(best, TaskRole::Standby, task.clone());
                 holders.push(best);
             }
         }
     }
+
+    /// Returns the index of the preferred member for another standby of a task that `holders` already hold, or `None`
+    /// if every process holds the task.
+    fn best_standby_member(
+        &self,
+        task: &Task,
+        holders: &[usize],
+        quota: &TaskQuota,
+    ) -> Option<usize> {
+        let holding_processes: BTreeSet<&str> = holders
+            .iter()
+            .map(|holder| self.members[*holder].process)
+            .collect();
+        let candidates = (0..self.members.len())
+            .filter(|index| !holding_processes.contains(self.members[*index].process));
+
+        candidates.min_by_key(|&index| {
+            let member = &self.members[index];
+            let shared_tags = holders
+                .iter()
+                .map(|holder| shared_tag_count(member, &self.members[*holder]))
+                .max();
+            let is_sticky =
+                member.has_local_state(task) && quota.has_capacity(self.task_counts[index]);
+            (shared_tags, Reverse(is_sticky), self.load_sort_key(index))
+        })
+    }
 }
 
 /// Returns the number of tags that two members have in common.
-fn shared_tag_count(one: &MemberSpec<'_>, other: &MemberSpec<'_>) -> usize {
-    one.tags
+fn shared_tag_count(member: &MemberSpec<'_>, other: &MemberSpec<'_>) -> usize {
+    member
+        .tags
         .iter()
         .filter(|(name, value)| other.tags.get(*name) == Some(*value))
         .count()

@@ -2,13 +2,11 @@
 //! the broker's default if the group has no override.
 
 use crate::Settings;
+use crate::group_configs::{GROUP_RESOURCE, dynamic_broker_config};
+use crate::settings::StreamsSettings;
 use metadata::MetadataImage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// The config resource types for brokers and groups, as stored in the cluster metadata.
-const BROKER_RESOURCE: i8 = 4;
-const GROUP_RESOURCE: i8 = 32;
 
 /// The effective settings of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,61 +40,35 @@ fn split_list(list: &str) -> Vec<String> {
 
 impl StreamsGroupConfigs {
     pub(crate) fn from_metadata(image: &MetadataImage, settings: &Settings) -> Self {
-        let (streams, node) = (&settings.streams, settings.node_id.to_string());
-        // The assignment interval is the only dynamic broker config. A per-broker value takes precedence over the
-        // cluster-wide default.
-        let interval = |broker: &str| {
-            let mut set = image.configs(BROKER_RESOURCE, broker);
-            let (_, value) =
-                set.find(|(name, _)| *name == "group.streams.assignment.interval.ms")?;
-            value.trim().parse().ok()
-        };
-        let of_all = StreamsGroupConfig {
+        let streams = &settings.streams;
+
+        // The assignment interval is the only dynamic broker config.
+        let interval_ms = dynamic_broker_config(
+            image,
+            settings.node_id,
+            "group.streams.assignment.interval.ms",
+        );
+        let defaults = StreamsGroupConfig {
             session_timeout_ms: streams.session_timeout.default_ms,
             heartbeat_interval_ms: streams.heartbeat_interval.default_ms,
-            assignment_interval_ms: streams
-                .assignment_interval
-                .effective_value(interval(&node).or_else(|| interval(""))),
+            assignment_interval_ms: streams.assignment_interval.effective_value(interval_ms),
             initial_rebalance_delay_ms: streams.initial_rebalance_delay_ms,
             standby_replicas: streams.standby_replicas,
             rack_tags: streams.rack_tags.clone(),
         };
-        let by_group = image.config_resources(GROUP_RESOURCE).map(|group| {
-            let mut group_config = of_all.clone();
+
+        let mut by_group = BTreeMap::new();
+        for group in image.config_resources(GROUP_RESOURCE) {
+            let mut group_config = defaults.clone();
             for (name, value) in image.configs(GROUP_RESOURCE, group) {
-                let number = value.trim().parse::<i32>().ok();
-                let bounded =
-                    |bounds: &crate::settings::BoundedConfig| bounds.effective_value(number);
-                match name {
-                    "streams.session.timeout.ms" => {
-                        group_config.session_timeout_ms = bounded(&streams.session_timeout)
-                    }
-                    "streams.heartbeat.interval.ms" => {
-                        group_config.heartbeat_interval_ms = bounded(&streams.heartbeat_interval)
-                    }
-                    "streams.assignment.interval.ms" => {
-                        group_config.assignment_interval_ms = bounded(&streams.assignment_interval);
-                    }
-                    "streams.initial.rebalance.delay.ms" => {
-                        group_config.initial_rebalance_delay_ms =
-                            number.unwrap_or(group_config.initial_rebalance_delay_ms);
-                    }
-                    "streams.num.standby.replicas" => {
-                        let replicas = number.unwrap_or(group_config.standby_replicas);
-                        group_config.standby_replicas =
-                            replicas.clamp(0, streams.standby_replicas_max);
-                    }
-                    "streams.rack.aware.assignment.tags" => {
-                        group_config.rack_tags = split_list(value)
-                    }
-                    _ => {}
-                }
+                group_config.apply_override(name, value, streams);
             }
-            (group.into(), Arc::new(group_config))
-        });
+            by_group.insert(group.into(), Arc::new(group_config));
+        }
+
         Self {
-            by_group: by_group.collect(),
-            broker_defaults: Arc::new(of_all),
+            by_group,
+            broker_defaults: Arc::new(defaults),
         }
     }
 
@@ -106,12 +78,38 @@ impl StreamsGroupConfigs {
 }
 
 impl StreamsGroupConfig {
+    /// Applies one config of the group. Ignores configs that do not concern the group coordinator.
+    fn apply_override(&mut self, name: &str, value: &str, bounds: &StreamsSettings) {
+        let number = value.trim().parse::<i32>().ok();
+
+        match name {
+            "streams.session.timeout.ms" => {
+                self.session_timeout_ms = bounds.session_timeout.effective_value(number);
+            }
+            "streams.heartbeat.interval.ms" => {
+                self.heartbeat_interval_ms = bounds.heartbeat_interval.effective_value(number);
+            }
+            "streams.assignment.interval.ms" => {
+                self.assignment_interval_ms = bounds.assignment_interval.effective_value(number);
+            }
+            "streams.initial.rebalance.delay.ms" => {
+                self.initial_rebalance_delay_ms = number.unwrap_or(self.initial_rebalance_delay_ms);
+            }
+            "streams.num.standby.replicas" => {
+                let replicas = number.unwrap_or(self.standby_replicas);
+                self.standby_replicas = replicas.clamp(0, bounds.standby_replicas_max);
+            }
+            "streams.rack.aware.assignment.tags" => self.rack_tags = split_list(value),
+            _ => {}
+        }
+    }
+
     /// Returns the settings that affect the assignment, in the form stored in the group's record.
     pub(super) fn assignment_configs(&self) -> Vec<(&'static str, String)> {
-        let mut all = vec![("num.standby.replicas", self.standby_replicas.to_string())];
+        let mut configs = vec![("num.standby.replicas", self.standby_replicas.to_string())];
         if !self.rack_tags.is_empty() {
-            all.push(("rack.aware.assignment.tags", self.rack_tags.join(",")));
+            configs.push(("rack.aware.assignment.tags", self.rack_tags.join(",")));
         }
-        all
+        configs
     }
 }

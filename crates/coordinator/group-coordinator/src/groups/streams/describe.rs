@@ -6,6 +6,7 @@ use super::validate::not_found_error;
 use super::{Member, StreamsGroup, StreamsRuntimeState, Tasks};
 use crate::groups::{Group, GroupShardState, Reply, RequestContext};
 use crate::membership::unknown_member;
+use crate::text::{owned_cow, owned_cows};
 use coordinator_core::Effects;
 use protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG;
 use protocol::messages::streams_group_describe_response as m;
@@ -43,32 +44,31 @@ impl GroupShardState {
         options: DescribeOptions,
         effects: &mut Effects<GroupShardState>,
     ) {
-        let mut seen = BTreeSet::new();
-        let ids = ids
-            .iter()
-            .filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
-        let described = ids.map(|id| match self.groups.get(*id) {
-            Some(Group::Streams(group, live)) => {
-                let mut described =
-                    group.to_described_group(id, live, options.topology_description);
-                if options.include_rebalance_history {
-                    described.unknown_tags = UnknownTags::single(
-                        REBALANCE_HISTORY_TAG,
-                        self.rebalance_history.rebalances_json(id),
-                    );
+        let described = self
+            .ids_to_describe(ids)
+            .into_iter()
+            .map(|id| match self.groups.get(id) {
+                Some(Group::Streams(group, runtime)) => {
+                    let mut described = group.to_described_group(id, runtime, options);
+                    if options.include_rebalance_history {
+                        described.unknown_tags = UnknownTags::single(
+                            REBALANCE_HISTORY_TAG,
+                            self.rebalance_history.rebalances_json(id),
+                        );
+                    }
+                    described
                 }
-                described
-            }
-            found => {
-                let error = not_found_error(found, id);
-                m::DescribedGroup {
-                    group_id: owned_cow(id),
-                    error_code: error.code.code(),
-                    error_message: Some(error.message),
-                    ..m::DescribedGroup::default()
+                other => {
+                    let error = not_found_error(other, id);
+                    m::DescribedGroup {
+                        group_id: owned_cow(id),
+                        error_code: error.code.code(),
+                        error_message: Some(error.message),
+                        ..m::DescribedGroup::default()
+                    }
                 }
-            }
-        });
+            });
+
         let described = described.collect();
         effects.reply(cx.request_id, Ok(Reply::StreamsDescribe(described)));
     }
@@ -94,67 +94,64 @@ impl GroupShardState {
         request: &update::StreamsGroupTopologyDescriptionUpdateRequest<'_>,
     ) -> Result<(), ApiError> {
         let id = &*request.group_id;
-        let Some(Group::Streams(group, live)) = self.groups.get_mut(id) else {
+        let Some(Group::Streams(group, runtime)) = self.groups.get_mut(id) else {
             return Err(not_found_error(self.groups.get(id), id));
         };
         if !group.members.contains_key(&*request.member_id) {
             return Err(unknown_member(id, &request.member_id));
         }
-        let (known, request_epoch) = (
-            group.topology.as_ref().map_or(0, |topology| topology.epoch),
-            request.topology_epoch,
-        );
-        if known != request_epoch {
+
+        let group_epoch = group.topology_epoch();
+        let request_epoch = request.topology_epoch;
+        if request_epoch != group_epoch {
             let reason = format!(
-                "the description's topology epoch {request_epoch} does not match the group's topology epoch {known}"
+                "the description's topology epoch {request_epoch} does not match the group's topology epoch \
+                 {group_epoch}"
             );
             return Err(ApiError::new(
                 ErrorCode::StreamsInvalidTopologyEpoch,
                 reason,
             ));
         }
-        if request
-            .topology_description
-            .encoded_len(0)
-            .is_ok_and(|bytes| bytes <= DESCRIPTION_BYTES_MAX)
-        {
-            live.description = Some((
-                request_epoch,
-                Arc::new(request.topology_description.clone().into_owned()),
-            ));
-            return Ok(());
-        }
-        let reason = format!(
-            "the description exceeds {DESCRIPTION_BYTES_MAX} bytes; the group continues without it"
-        );
-        Err(ApiError::new(
-            ErrorCode::StreamsTopologyDescriptionUpdateFailed,
-            reason,
-        ))
-    }
-}
 
-fn owned_cow(text: &str) -> Cow<'static, str> {
-    Cow::Owned(text.to_owned())
+        let description = &request.topology_description;
+        let is_within_limit = description
+            .encoded_len(0)
+            .is_ok_and(|bytes| bytes <= DESCRIPTION_BYTES_MAX);
+        if !is_within_limit {
+            let reason = format!(
+                "the description exceeds {DESCRIPTION_BYTES_MAX} bytes; the group continues without it"
+            );
+            return Err(ApiError::new(
+                ErrorCode::StreamsTopologyDescriptionUpdateFailed,
+                reason,
+            ));
+        }
+
+        runtime.description = Some((request_epoch, Arc::new(description.clone().into_owned())));
+        Ok(())
+    }
 }
 
 impl StreamsGroup {
     fn to_described_group(
         &self,
         id: &str,
-        live: &StreamsRuntimeState,
-        with_description: bool,
+        runtime: &StreamsRuntimeState,
+        options: DescribeOptions,
     ) -> m::DescribedGroup<'static> {
+        let no_tasks = Tasks::default();
         let members = self.members.iter().map(|(id, member)| {
-            let nothing = Tasks::default();
-            describe_member(
-                id,
-                member,
-                self.target_assignments.get(id).unwrap_or(&nothing),
-                live.members.get(id),
-            )
+            let target = self.target_assignments.get(id).unwrap_or(&no_tasks);
+            describe_member(id, member, target, runtime.members.get(id))
         });
-        let description = live.description.as_ref().filter(|_| with_description);
+
+        let (topology_description, topology_description_status) = match &runtime.description {
+            _ if !options.topology_description => (None, DESCRIPTION_NOT_REQUESTED),
+            Some((_, description)) => (Some(describe_nodes(description)), DESCRIPTION_AVAILABLE),
+            None => (None, DESCRIPTION_NOT_STORED),
+        };
+
         m::DescribedGroup {
             group_id: owned_cow(id),
             group_state: Cow::Borrowed(self.state().name()),
@@ -163,14 +160,10 @@ impl StreamsGroup {
             topology: self
                 .topology
                 .as_ref()
-                .map(|topology| describe_topology(topology, live)),
+                .map(|topology| describe_topology(topology, runtime)),
             members: members.collect(),
-            topology_description: description.map(|(_, description)| describe_nodes(description)),
-            topology_description_status: match (with_description, &live.description) {
-                (false, _) => DESCRIPTION_NOT_REQUESTED,
-                (true, None) => DESCRIPTION_NOT_STORED,
-                (true, Some(_)) => DESCRIPTION_AVAILABLE,
-            },
+            topology_description,
+            topology_description_status,
             assignor_name: Some(Cow::Borrowed("sticky")),
             ..m::DescribedGroup::default()
         }
@@ -180,46 +173,59 @@ impl StreamsGroup {
 /// Describes the topology, with the partition counts of internal topics once they are known.
 fn describe_topology(
     topology: &v::StreamsGroupTopologyValue<'_>,
-    live: &StreamsRuntimeState,
+    runtime: &StreamsRuntimeState,
 ) -> m::Topology<'static> {
-    let count = |topic: &v::TopicInfo<'_>| {
-        let known = live
-            .configured_topology
-            .as_ref()
-            .and_then(|configured| configured.internal.get(&*topic.name));
-        known.copied().unwrap_or(topic.partitions)
-    };
-    let infos = |topics: &[v::TopicInfo<'_>]| {
-        let topics = topics.iter().map(|topic| m::TopicInfo {
-            name: owned_cow(&topic.name),
-            partitions: count(topic),
-            replication_factor: topic.replication_factor,
-            topic_configs: topic
-                .topic_configs
-                .iter()
-                .map(|config| m::KeyValue {
-                    key: owned_cow(&config.key),
-                    value: owned_cow(&config.value),
-                    ..m::KeyValue::default()
-                })
-                .collect(),
-            ..m::TopicInfo::default()
-        });
-        topics.collect()
-    };
-    let names = |names: &[Cow<'_, str>]| names.iter().map(|name| owned_cow(name)).collect();
     let subtopologies = topology.subtopologies.iter().map(|sub| m::Subtopology {
         subtopology_id: owned_cow(&sub.subtopology_id),
-        source_topics: names(&sub.source_topics),
-        repartition_sink_topics: names(&sub.repartition_sink_topics),
-        state_changelog_topics: infos(&sub.state_changelog_topics),
-        repartition_source_topics: infos(&sub.repartition_source_topics),
+        source_topics: owned_cows(&sub.source_topics),
+        repartition_sink_topics: owned_cows(&sub.repartition_sink_topics),
+        state_changelog_topics: describe_internal_topics(&sub.state_changelog_topics, runtime),
+        repartition_source_topics: describe_internal_topics(
+            &sub.repartition_source_topics,
+            runtime,
+        ),
         ..m::Subtopology::default()
     });
+
     m::Topology {
         epoch: topology.epoch,
         subtopologies: Some(subtopologies.collect()),
         ..m::Topology::default()
+    }
+}
+
+/// Describes internal topics. A partition count from the resolved topology takes precedence over the declared one.
+fn describe_internal_topics(
+    topics: &[v::TopicInfo<'_>],
+    runtime: &StreamsRuntimeState,
+) -> Vec<m::TopicInfo<'static>> {
+    let configured = runtime.configured_topology.as_deref();
+
+    let mut described = Vec::with_capacity(topics.len());
+    for topic in topics {
+        let resolved_count =
+            configured.and_then(|configured| configured.internal.get(&*topic.name));
+        let configs = topic
+            .topic_configs
+            .iter()
+            .map(|config| key_value(&config.key, &config.value));
+        described.push(m::TopicInfo {
+            name: owned_cow(&topic.name),
+            partitions: resolved_count.copied().unwrap_or(topic.partitions),
+            replication_factor: topic.replication_factor,
+            topic_configs: configs.collect(),
+            ..m::TopicInfo::default()
+        });
+    }
+
+    described
+}
+
+fn key_value(key: &str, value: &str) -> m::KeyValue<'static> {
+    m::KeyValue {
+        key: owned_cow(key),
+        value: owned_cow(value),
+        ..m::KeyValue::default()
     }
 }
 
@@ -230,97 +236,108 @@ fn describe_member(
     session: Option<&MemberSession>,
 ) -> m::Member<'static> {
     let metadata = &member.metadata;
-    let maybe = |text: &Option<Cow<'_, str>>| text.as_deref().map(owned_cow);
-    let ids = |tasks: &BTreeSet<Task>| {
-        group_by_subtopology(tasks, |subtopology_id, partitions| m::TaskIds {
-            subtopology_id,
-            partitions,
-            ..m::TaskIds::default()
-        })
-    };
-    let assignment = |tasks: &Tasks| m::Assignment {
-        active_tasks: ids(&tasks.active),
-        standby_tasks: ids(&tasks.standby),
-        warmup_tasks: ids(&tasks.warmup),
-        ..m::Assignment::default()
-    };
-    let offsets =
-        |select: fn(&MemberSession) -> &BTreeMap<Task, i64>| {
-            let offsets = session.map(select).into_iter().flatten().map(
-                |((subtopology, partition), offset)| m::TaskOffset {
-                    subtopology_id: owned_cow(subtopology),
-                    partition: *partition,
-                    offset: *offset,
-                    ..m::TaskOffset::default()
-                },
-            );
-            offsets.collect()
-        };
+    let user_endpoint = metadata.user_endpoint.as_ref().map(|endpoint| m::Endpoint {
+        host: owned_cow(&endpoint.host),
+        port: endpoint.port,
+        ..m::Endpoint::default()
+    });
+    let client_tags = metadata
+        .client_tags
+        .iter()
+        .map(|tag| key_value(&tag.key, &tag.value));
+
+    let no_session = MemberSession::default();
+    let session = session.unwrap_or(&no_session);
+
     m::Member {
         member_id: owned_cow(id),
         member_epoch: member.epoch,
-        instance_id: maybe(&metadata.instance_id),
-        rack_id: maybe(&metadata.rack_id),
+        instance_id: metadata.instance_id.as_deref().map(owned_cow),
+        rack_id: metadata.rack_id.as_deref().map(owned_cow),
         client_id: owned_cow(&metadata.client_id),
         client_host: owned_cow(&metadata.client_host),
         topology_epoch: metadata.topology_epoch,
         process_id: owned_cow(&metadata.process_id),
-        user_endpoint: metadata.user_endpoint.as_ref().map(|endpoint| m::Endpoint {
-            host: owned_cow(&endpoint.host),
-            port: endpoint.port,
-            ..m::Endpoint::default()
-        }),
-        client_tags: metadata
-            .client_tags
-            .iter()
-            .map(|tag| m::KeyValue {
-                key: owned_cow(&tag.key),
-                value: owned_cow(&tag.value),
-                ..m::KeyValue::default()
-            })
-            .collect(),
-        task_offsets: offsets(|session| &session.offsets),
-        task_end_offsets: offsets(|session| &session.end_offsets),
-        assignment: assignment(&member.assigned),
-        target_assignment: assignment(target),
+        user_endpoint,
+        client_tags: client_tags.collect(),
+        task_offsets: describe_task_offsets(&session.offsets),
+        task_end_offsets: describe_task_offsets(&session.end_offsets),
+        assignment: describe_assignment(&member.assigned),
+        target_assignment: describe_assignment(target),
         ..m::Member::default()
     }
 }
 
+fn describe_assignment(tasks: &Tasks) -> m::Assignment<'static> {
+    m::Assignment {
+        active_tasks: describe_task_ids(&tasks.active),
+        standby_tasks: describe_task_ids(&tasks.standby),
+        warmup_tasks: describe_task_ids(&tasks.warmup),
+        ..m::Assignment::default()
+    }
+}
+
+fn describe_task_ids(tasks: &BTreeSet<Task>) -> Vec<m::TaskIds<'static>> {
+    group_by_subtopology(tasks, |subtopology_id, partitions| m::TaskIds {
+        subtopology_id,
+        partitions,
+        ..m::TaskIds::default()
+    })
+}
+
+fn describe_task_offsets(offsets: &BTreeMap<Task, i64>) -> Vec<m::TaskOffset<'static>> {
+    let offsets = offsets
+        .iter()
+        .map(|((subtopology, partition), offset)| m::TaskOffset {
+            subtopology_id: owned_cow(subtopology),
+            partition: *partition,
+            offset: *offset,
+            ..m::TaskOffset::default()
+        });
+    offsets.collect()
+}
+
+/// Converts the topology description that the application sent to the response format.
 fn describe_nodes(
     description: &update::TopologyDescription<'_>,
 ) -> m::TopologyDescription<'static> {
-    let names = |names: &[Cow<'_, str>]| names.iter().map(|name| owned_cow(name)).collect();
-    let node = |node: &update::TopologyDescriptionNode<'_>| m::TopologyDescriptionNode {
-        name: owned_cow(&node.name),
-        node_type: node.node_type,
-        source_topics: names(&node.source_topics),
-        sink_topic: node.sink_topic.as_deref().map(owned_cow),
-        stores: names(&node.stores),
-        successors: names(&node.successors),
-        ..m::TopologyDescriptionNode::default()
-    };
     let subtopologies =
         description
             .subtopologies
             .iter()
             .map(|sub| m::TopologyDescriptionSubtopology {
                 subtopology_id: owned_cow(&sub.subtopology_id),
-                nodes: sub.nodes.iter().map(node).collect(),
+                nodes: sub.nodes.iter().map(describe_node).collect(),
                 ..m::TopologyDescriptionSubtopology::default()
             });
+
     let global_stores =
         description
             .global_stores
             .iter()
             .map(|store| m::TopologyDescriptionGlobalStore {
-                source: node(&store.source),
-                processor: node(&store.processor),
+                source: describe_node(&store.source),
+                processor: describe_node(&store.processor),
                 ..m::TopologyDescriptionGlobalStore::default()
             });
+
     m::TopologyDescription {
         subtopologies: subtopologies.collect(),
         global_stores: global_stores.collect(),
         ..m::TopologyDescription::default()
+    }
+}
+
+fn describe_node(
+    node: &update::TopologyDescriptionNode<'_>,
+) -> m::TopologyDescriptionNode<'static> {
+    m::TopologyDescriptionNode {
+        name: owned_cow(&node.name),
+        node_type: node.node_type,
+        source_topics: owned_cows(&node.source_topics),
+        sink_topic: node.sink_topic.as_deref().map(owned_cow),
+        stores: owned_cows(&node.stores),
+        successors: owned_cows(&node.successors),
+        ..m::TopologyDescriptionNode::default()
     }
 }

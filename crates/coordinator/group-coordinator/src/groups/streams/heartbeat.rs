@@ -2,6 +2,7 @@
 //! assignment.
 
 use super::reconcile::Reconciliation;
+use super::tasks::Task;
 use super::validate::{self, ValidatedHeartbeat, not_found_error};
 use super::{
     LEAVE_EPOCH, Member, OperationContext, STATIC_LEAVE_EPOCH, State, StreamsGroup,
@@ -10,6 +11,8 @@ use super::{
 use crate::ClassicGroup;
 use crate::group_id::GroupId;
 use crate::groups::{Group, GroupShardState, Reply, RequestContext};
+use crate::membership::{JOIN_EPOCH, UNCHANGED_TIMEOUT_MS};
+use crate::text::owned_cow;
 use coordinator_core::Effects;
 use protocol::messages::streams_group_heartbeat_request::{
     StreamsGroupHeartbeatRequest, TaskOffset,
@@ -21,145 +24,138 @@ use protocol::messages::streams_group_metadata_value::{
     LastAssignmentConfig, StreamsGroupMetadataValue,
 };
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use types::{ApiError, CollectMap, ErrorCode};
+use types::{ApiError, ErrorCode};
 
 /// Maximum number of task offsets stored per member. Further offsets are ignored.
 const OFFSETS_MAX: usize = 10_000;
+/// The validated topology epoch of a group whose topology is not ready.
+const NO_VALIDATED_TOPOLOGY_EPOCH: i32 = -1;
 
 /// Handles a StreamsGroupHeartbeat request.
 pub(crate) fn heartbeat(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &StreamsGroupHeartbeatRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) {
-    let result =
-        validate::validate_request_fields(request).and_then(|()| match request.member_epoch {
-            LEAVE_EPOCH | STATIC_LEAVE_EPOCH => {
-                leave::handle_leave_heartbeat(groups, cx, request, effects)
-            }
-            _ => handle_heartbeat(groups, cx, request, effects),
-        });
-    effects.reply(
-        cx.request_id,
-        result.map(|result| Reply::StreamsHeartbeat(Box::new(result))),
-    );
+    if let Err(error) = validate::validate_request_fields(request) {
+        return effects.reply(cx.request_id, Err(error));
+    }
+
+    let result = match request.member_epoch {
+        LEAVE_EPOCH | STATIC_LEAVE_EPOCH => {
+            leave::handle_leave_heartbeat(shard, cx, request, effects)
+        }
+        _ => handle_heartbeat(shard, cx, request, effects),
+    };
+    let reply = result.map(|result| Reply::StreamsHeartbeat(Box::new(result)));
+    effects.reply(cx.request_id, reply);
 }
 
+/// Handles a heartbeat from a member that joins or stays. Creates the group only once the heartbeat is validated.
 fn handle_heartbeat(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &StreamsGroupHeartbeatRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) -> Result<StreamsHeartbeatResult, ApiError> {
-    let (id, size_max) = (&*request.group_id, groups.settings.streams.size_max);
-    if let Some((group, live, mut step)) = groups.streams_context(id, cx.now, effects) {
+    let id = &*request.group_id;
+    let size_max = shard.settings.streams.size_max;
+    if let Some((group, runtime, mut operation)) = shard.streams_context(id, cx.now, effects) {
         let admitted =
-            validate::validate_membership(group, live, id, request, size_max, step.image)?;
-        return apply_heartbeat(group, live, &mut step, cx, request, admitted);
+            validate::validate_membership(group, runtime, id, request, size_max, operation.image)?;
+        return apply_heartbeat(group, runtime, &mut operation, cx, request, admitted);
     }
-    match groups.groups.get(id) {
+
+    let is_joining = request.member_epoch == JOIN_EPOCH;
+    match shard.groups.get(id) {
         // An empty classic group is replaced. Its offsets are kept.
-        Some(Group::Classic(group)) if request.member_epoch == 0 && group.is_empty() => {}
-        None if request.member_epoch == 0 => {}
-        found => return Err(not_found_error(found, id)),
+        Some(Group::Classic(group)) if is_joining && group.is_empty() => {}
+        None if is_joining => {}
+        other => return Err(not_found_error(other, id)),
     }
-    let (empty_group, unknown) = (StreamsGroup::default(), StreamsRuntimeState::default());
-    let admitted = validate::validate_membership(
-        &empty_group,
-        &unknown,
-        id,
-        request,
-        size_max,
-        &groups.image,
-    )?;
-    let group_id = groups.intern_group_id(id);
-    let old = groups.groups.insert(
-        GroupId::clone(&group_id),
-        Group::Streams(empty_group, unknown),
-    );
-    if let Some(Group::Classic(mut classic)) = old {
+
+    let group = StreamsGroup::default();
+    let runtime = StreamsRuntimeState::default();
+    let admitted =
+        validate::validate_membership(&group, &runtime, id, request, size_max, &shard.image)?;
+
+    let group_id = shard.intern_group_id(id);
+    let replaced = shard
+        .groups
+        .insert(GroupId::clone(&group_id), Group::Streams(group, runtime));
+    if let Some(Group::Classic(mut classic)) = replaced {
         classic.tell_members_to_rejoin(effects);
         effects.append_applied(ClassicGroup::tombstone(&group_id));
     }
-    let Some((group, live, mut step)) = groups.streams_context(id, cx.now, effects) else {
+
+    let Some((group, runtime, mut operation)) = shard.streams_context(id, cx.now, effects) else {
         return Err(ApiError::new(
             ErrorCode::UnknownServerError,
             "the group was not found immediately after it was created",
         ));
     };
-    apply_heartbeat(group, live, &mut step, cx, request, admitted)
+    apply_heartbeat(group, runtime, &mut operation, cx, request, admitted)
 }
 
 /// Applies a validated heartbeat.
 fn apply_heartbeat(
     group: &mut StreamsGroup,
-    live: &mut StreamsRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut StreamsRuntimeState,
+    operation: &mut OperationContext<'_>,
     cx: RequestContext<'_>,
     request: &StreamsGroupHeartbeatRequest<'_>,
     admitted: ValidatedHeartbeat,
 ) -> Result<StreamsHeartbeatResult, ApiError> {
     let id = &*request.member_id;
     if let Some(old) = admitted.replaced_id {
-        replace_static_member(group, live, step, &old, id);
+        replace_static_member(group, runtime, operation, &old, id);
     }
-    let (was_empty, is_known) = (
-        group.is_empty(),
-        live.configured_topology.is_some() && admitted.topology.is_none(),
-    );
-    let new_metadata =
-        updated_metadata(group.members.get(id), cx, request, admitted.topology_epoch);
-    let has_changed = new_metadata
-        .is_some_and(|new_metadata| persist_member_metadata(group, live, step, id, new_metadata));
+    let was_empty = group.is_empty();
+    let was_topology_resolved =
+        runtime.configured_topology.is_some() && admitted.topology.is_none();
+
+    let must_assign =
+        match updated_metadata(group.members.get(id), cx, request, admitted.topology_epoch) {
+            Some(metadata) => persist_member_metadata(group, runtime, operation, id, metadata),
+            None => false,
+        };
     if let Some(topology) = admitted.topology {
-        live.description = None;
-        let record = records::topology_record(&step.id, topology);
-        step.apply_and_append(group, record);
+        runtime.description = None;
+        let record = records::topology_record(&operation.id, topology);
+        operation.apply_and_append(group, record);
     }
-    live.configured_topology = Some(admitted.configured_topology);
-    record_task_offsets(live, id, request);
+    runtime.configured_topology = Some(admitted.configured_topology);
+
+    record_task_offsets(runtime, id, request);
     if request.shutdown_application {
-        live.shutdown_requested_by
+        runtime
+            .shutdown_requested_by
             .get_or_insert_with(|| id.to_owned());
     }
-    if was_empty && step.config.initial_rebalance_delay_ms > 0 && live.initial_delay_end.is_none() {
-        let at = step.deadline_in_ms(step.config.initial_rebalance_delay_ms);
-        live.initial_delay_end = Some(at);
-        step.set_timer(at);
+    if was_empty {
+        start_initial_delay(runtime, operation);
     }
-    let was_ready = !matches!(group.state(), State::NotReady);
-    if has_changed || !is_known {
-        maybe_bump_epoch(group, live, step, has_changed);
+
+    let was_ready = group.state() != State::NotReady;
+    if must_assign || !was_topology_resolved {
+        maybe_bump_epoch(group, runtime, operation, must_assign);
     }
-    let is_newly_ready = !was_ready && !matches!(group.state(), State::NotReady);
-    let delay = if group.target_epoch >= group.epoch() {
-        None
-    } else if live.initial_delay_end.is_some() {
-        Some("Assignment delayed due to the configured initial rebalance delay.")
-    // If the topology has just become ready, assign tasks without waiting for the assignment interval. Members had no
-    // tasks while a required topic was missing.
-    } else if is_newly_ready || target::is_time(group, step) {
-        target::update_target_assignment(group, live, step);
-        None
-    } else {
-        Some("Assignment delayed due to the configured assignment interval.")
-    };
-    let has_other_tasks = reconcile(
-        group,
-        live,
-        step,
-        id,
-        validate::reported_owned_tasks(request).as_ref(),
-    )?;
-    live.extend_session(step, id);
-    step.maybe_finish_rebalance(group);
-    let send_assignment = request.member_epoch == 0 || has_other_tasks;
+    let is_newly_ready = !was_ready && group.state() != State::NotReady;
+    let delay = assign_unless_delayed(group, runtime, operation, is_newly_ready);
+
+    let owned = validate::reported_owned_tasks(request);
+    let has_other_tasks = reconcile(group, runtime, operation, id, owned.as_ref())?;
+    runtime.extend_session(operation, id);
+    operation.maybe_finish_rebalance(group);
+
+    let send_assignment = request.member_epoch == JOIN_EPOCH || has_other_tasks;
     Ok(response::build_heartbeat_response(
         group,
-        live,
-        step,
+        runtime,
+        operation,
         cx,
         request,
         delay,
@@ -167,11 +163,45 @@ fn apply_heartbeat(
     ))
 }
 
+/// Starts the initial rebalance delay, unless it is disabled or already running.
+fn start_initial_delay(runtime: &mut StreamsRuntimeState, operation: &mut OperationContext<'_>) {
+    let delay_ms = operation.config.initial_rebalance_delay_ms;
+    if delay_ms > 0 && runtime.initial_delay_end.is_none() {
+        let deadline = operation.deadline_in_ms(delay_ms);
+        runtime.initial_delay_end = Some(deadline);
+        operation.set_timer(deadline);
+    }
+}
+
+/// Computes a new target assignment if the current one is stale. Returns the reason if the assignment must wait.
+fn assign_unless_delayed(
+    group: &mut StreamsGroup,
+    runtime: &StreamsRuntimeState,
+    operation: &mut OperationContext<'_>,
+    is_newly_ready: bool,
+) -> Option<&'static str> {
+    if group.target_epoch >= group.epoch() {
+        return None;
+    }
+    if runtime.initial_delay_end.is_some() {
+        return Some("Assignment delayed due to the configured initial rebalance delay.");
+    }
+
+    // If the topology has just become ready, assign tasks without waiting for the assignment interval. Members had no
+    // tasks while a required topic was missing.
+    if !is_newly_ready && !target::has_assignment_interval_elapsed(group, operation) {
+        return Some("Assignment delayed due to the configured assignment interval.");
+    }
+
+    target::update_target_assignment(group, runtime, operation);
+    None
+}
+
 /// Replaces a static member's ID. The member keeps its assignment.
 fn replace_static_member(
     group: &mut StreamsGroup,
-    live: &mut StreamsRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut StreamsRuntimeState,
+    operation: &mut OperationContext<'_>,
     old: &str,
     new: &str,
 ) {
@@ -183,181 +213,221 @@ fn replace_static_member(
         previous_epoch: 0,
         ..member.clone()
     };
-    let had = group
+    let target = group
         .target_assignments
         .get(old)
         .cloned()
         .unwrap_or_default();
+
     let instance = member.metadata.instance_id.as_deref().unwrap_or_default();
-    step.record_rebalance_event(format!(
+    operation.record_rebalance_event(format!(
         "static member {instance} rejoined as {new}; {old} is fenced"
     ));
-    step.rebalance_history.replace_member_id(&step.id, old, new);
-    let group_id = GroupId::clone(&step.id);
+    operation
+        .rebalance_history
+        .replace_member_id(&operation.id, old, new);
+
+    let group_id = GroupId::clone(&operation.id);
     let records = [
         records::current_assignment_tombstone(&group_id, old),
         records::target_assignment_tombstone(&group_id, old),
         records::member_tombstone(&group_id, old),
         records::member_record(&group_id, new, member.metadata.clone()),
-        records::target_record(&group_id, new, &had),
+        records::target_record(&group_id, new, &target),
         records::current_assignment_record(&group_id, new, &member),
     ];
-    records
-        .into_iter()
-        .for_each(|record| step.apply_and_append(group, record));
-    live.members.remove(old);
+    for record in records {
+        operation.apply_and_append(group, record);
+    }
+    runtime.members.remove(old);
 }
 
 /// Returns the member's metadata updated with the request's fields, or `None` if nothing changed.
 fn updated_metadata(
-    known: Option<&Member>,
+    member: Option<&Member>,
     cx: RequestContext<'_>,
     request: &StreamsGroupHeartbeatRequest<'_>,
     topology_epoch: Option<i32>,
 ) -> Option<StreamsGroupMemberMetadataValue<'static>> {
-    let owned_text =
-        |text: &Option<Cow<'_, str>>| text.as_deref().map(|text| Cow::Owned(text.to_owned()));
-    let is_unchanged = request.member_epoch != 0
-        && request.instance_id.is_none()
-        && request.rack_id.is_none()
-        && request.rebalance_timeout_ms == -1
-        && request.process_id.is_none()
-        && request.user_endpoint.is_none()
-        && request.client_tags.is_none();
-    let known = known.map(|member| &member.metadata);
+    let current = member.map(|member| &member.metadata);
+
     // Avoid copying the member's metadata if the heartbeat changes nothing, which is true of nearly every heartbeat.
-    if is_unchanged
-        && known.is_some_and(|known| {
-            (&*known.client_id, &*known.client_host) == (cx.client_id, cx.client_host)
-        })
-    {
+    let has_same_client = current.is_some_and(|current| {
+        current.client_id == cx.client_id && current.client_host == cx.client_host
+    });
+    if has_same_client && !carries_member_metadata(request) {
         return None;
     }
-    let new = || StreamsGroupMemberMetadataValue {
-        instance_id: None,
-        rack_id: None,
-        ..StreamsGroupMemberMetadataValue::default()
+
+    let mut metadata = match current {
+        Some(current) => current.clone(),
+        None => StreamsGroupMemberMetadataValue {
+            instance_id: None,
+            rack_id: None,
+            ..StreamsGroupMemberMetadataValue::default()
+        },
     };
-    let mut metadata = known.cloned().unwrap_or_else(new);
-    metadata.client_id = Cow::Owned(cx.client_id.to_owned());
-    metadata.client_host = Cow::Owned(cx.client_host.to_owned());
-    metadata.instance_id = owned_text(&request.instance_id).or(metadata.instance_id);
-    metadata.rack_id = owned_text(&request.rack_id).or(metadata.rack_id);
-    metadata.process_id = owned_text(&request.process_id).unwrap_or(metadata.process_id);
-    metadata.topology_epoch = topology_epoch.unwrap_or(metadata.topology_epoch);
-    if request.rebalance_timeout_ms != -1 {
+    metadata.client_id = owned_cow(cx.client_id);
+    metadata.client_host = owned_cow(cx.client_host);
+    if let Some(topology_epoch) = topology_epoch {
+        metadata.topology_epoch = topology_epoch;
+    }
+    copy_request_fields(&mut metadata, request);
+
+    if current == Some(&metadata) {
+        None
+    } else {
+        Some(metadata)
+    }
+}
+
+/// Returns whether the heartbeat is a join or sets any field of the member's metadata.
+fn carries_member_metadata(request: &StreamsGroupHeartbeatRequest<'_>) -> bool {
+    request.member_epoch == JOIN_EPOCH
+        || request.instance_id.is_some()
+        || request.rack_id.is_some()
+        || request.rebalance_timeout_ms != UNCHANGED_TIMEOUT_MS
+        || request.process_id.is_some()
+        || request.user_endpoint.is_some()
+        || request.client_tags.is_some()
+}
+
+/// Copies the fields that the heartbeat sets into the member's metadata. Client tags are stored sorted by key.
+fn copy_request_fields(
+    metadata: &mut StreamsGroupMemberMetadataValue<'static>,
+    request: &StreamsGroupHeartbeatRequest<'_>,
+) {
+    if let Some(instance) = &request.instance_id {
+        metadata.instance_id = Some(owned_cow(instance));
+    }
+    if let Some(rack) = &request.rack_id {
+        metadata.rack_id = Some(owned_cow(rack));
+    }
+    if let Some(process) = &request.process_id {
+        metadata.process_id = owned_cow(process);
+    }
+    if request.rebalance_timeout_ms != UNCHANGED_TIMEOUT_MS {
         metadata.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
+
     if let Some(endpoint) = &request.user_endpoint {
-        let host = Cow::Owned(endpoint.host.to_string());
         metadata.user_endpoint = Some(Endpoint {
-            host,
+            host: owned_cow(&endpoint.host),
             port: endpoint.port,
             ..Endpoint::default()
         });
     }
+
     if let Some(tags) = &request.client_tags {
-        let owned_text = |text: &str| Cow::Owned(text.to_owned());
         let tags = tags.iter().map(|tag| KeyValue {
-            key: owned_text(&tag.key),
-            value: owned_text(&tag.value),
+            key: owned_cow(&tag.key),
+            value: owned_cow(&tag.value),
             ..KeyValue::default()
         });
         metadata.client_tags = tags.collect();
         metadata.client_tags.sort_by(|a, b| a.key.cmp(&b.key));
     }
-    (known != Some(&metadata)).then_some(metadata)
 }
 
 /// Persists a member's metadata. Returns whether the change requires a new assignment.
 fn persist_member_metadata(
     group: &mut StreamsGroup,
-    live: &mut StreamsRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut StreamsRuntimeState,
+    operation: &mut OperationContext<'_>,
     id: &str,
     metadata: StreamsGroupMemberMetadataValue<'static>,
 ) -> bool {
-    let known = group.members.get(id).map(|member| &member.metadata);
-    let instance = metadata
-        .instance_id
-        .as_deref()
-        .map(|instance| format!(" (instance {instance})"))
-        .unwrap_or_default();
-    if known.and_then(|known| known.user_endpoint.as_ref()) != metadata.user_endpoint.as_ref() {
-        live.endpoint_epoch += 1;
+    let current = group.members.get(id).map(|member| &member.metadata);
+    let current_endpoint = current.and_then(|current| current.user_endpoint.as_ref());
+    if current_endpoint != metadata.user_endpoint.as_ref() {
+        runtime.endpoint_epoch += 1;
     }
+
+    let instance = match &metadata.instance_id {
+        Some(instance) => format!(" (instance {instance})"),
+        None => String::new(),
+    };
+    let must_assign = match current {
+        None => {
+            operation.record_rebalance_event(format!(
+                "{id}{instance} joined as a new member of process {}",
+                metadata.process_id
+            ));
+            true
+        }
+        Some(current) if requires_assignment(current, &metadata) => {
+            operation.record_rebalance_event(format!("{id}{instance} updated its member metadata"));
+            true
+        }
+        Some(_) => false,
+    };
+
+    let record = records::member_record(&operation.id, id, metadata);
+    operation.apply_and_append(group, record);
+    must_assign
+}
+
+/// Returns whether a change of a member's metadata from `old` to `new` requires a new assignment.
+fn requires_assignment(
+    old: &StreamsGroupMemberMetadataValue<'_>,
+    new: &StreamsGroupMemberMetadataValue<'_>,
+) -> bool {
+    if new.instance_id.is_none() {
+        return true;
+    }
+
     // A change to a static member's client ID or address does not trigger a rebalance, because static membership exists
     // to let a member restart without one.
-    let must_assign = known.is_none_or(|known| {
-        let decisive = |value: &StreamsGroupMemberMetadataValue<'_>| {
-            (
-                value.topology_epoch,
-                value.process_id.to_string(),
-                value.rack_id.as_deref().map(str::to_owned),
-            )
-        };
-        metadata.instance_id.is_none()
-            || decisive(known) != decisive(&metadata)
-            || known.client_tags != metadata.client_tags
-    });
-    match known {
-        None => step.record_rebalance_event(format!(
-            "{id}{instance} joined as a new member of process {}",
-            metadata.process_id
-        )),
-        Some(_) if must_assign => {
-            step.record_rebalance_event(format!("{id}{instance} updated its member metadata"))
-        }
-        Some(_) => {}
-    }
-    let record = records::member_record(&step.id, id, metadata);
-    step.apply_and_append(group, record);
-    must_assign
+    old.topology_epoch != new.topology_epoch
+        || old.process_id != new.process_id
+        || old.rack_id != new.rack_id
+        || old.client_tags != new.client_tags
 }
 
 /// Stores the changelog offsets that the member reports, so that the assignor can give each task to a member that
 /// already has the task's local state.
 fn record_task_offsets(
-    live: &mut StreamsRuntimeState,
+    runtime: &mut StreamsRuntimeState,
     id: &str,
     request: &StreamsGroupHeartbeatRequest<'_>,
 ) {
-    let session = live.members.entry(id.to_owned()).or_default();
-    let read = |offsets: &[TaskOffset<'_>]| {
-        let offsets = offsets.iter().take(OFFSETS_MAX);
-        offsets
-            .map(|value| {
-                (
-                    (Arc::from(&*value.subtopology_id), value.partition),
-                    value.offset,
-                )
-            })
-            .collect_map()
-    };
+    let session = runtime.members.entry(id.to_owned()).or_default();
+
     if let Some(offsets) = &request.task_offsets {
-        session.offsets = read(offsets);
+        session.offsets = offsets_by_task(offsets);
     }
     if let Some(offsets) = &request.task_end_offsets {
-        session.end_offsets = read(offsets);
+        session.end_offsets = offsets_by_task(offsets);
     }
+}
+
+fn offsets_by_task(reported: &[TaskOffset<'_>]) -> BTreeMap<Task, i64> {
+    let mut offsets = BTreeMap::new();
+    for entry in reported.iter().take(OFFSETS_MAX) {
+        let task = (Arc::from(&*entry.subtopology_id), entry.partition);
+        offsets.insert(task, entry.offset);
+    }
+
+    offsets
 }
 
 /// Bumps the group epoch if the members, topics or assignment settings have changed.
 fn maybe_bump_epoch(
     group: &mut StreamsGroup,
-    live: &StreamsRuntimeState,
-    step: &mut OperationContext<'_>,
-    must: bool,
+    runtime: &StreamsRuntimeState,
+    operation: &mut OperationContext<'_>,
+    has_member_changed: bool,
 ) {
     let Some(topology) = &group.topology else {
         return;
     };
+
     let topics = super::topology::required_topics(topology);
-    let is_ready = live
+    let is_ready = runtime
         .configured_topology
         .as_ref()
         .is_some_and(|configured| configured.problem.is_none());
-    let configs = step
+    let configs = operation
         .config
         .assignment_configs()
         .into_iter()
@@ -366,19 +436,25 @@ fn maybe_bump_epoch(
             value: Cow::Owned(value),
             ..LastAssignmentConfig::default()
         });
-    let head = StreamsGroupMetadataValue {
-        metadata_hash: step.topic_hashes.combined_hash(step.image, &topics),
-        validated_topology_epoch: if is_ready { topology.epoch } else { -1 },
+    let metadata = StreamsGroupMetadataValue {
+        metadata_hash: operation
+            .topic_hashes
+            .combined_hash(operation.image, &topics),
+        validated_topology_epoch: if is_ready {
+            topology.epoch
+        } else {
+            NO_VALIDATED_TOPOLOGY_EPOCH
+        },
         last_assignment_configs: Some(configs.collect()),
         ..group.metadata.clone()
     };
-    if must || head != group.metadata {
-        if !must {
-            step.record_rebalance_event(
-                "the topics that the application requires changed, or the group's configuration changed".to_owned(),
-            );
-        }
-        step.bump_streams_epoch(group, head);
+
+    if has_member_changed {
+        operation.bump_streams_epoch(group, metadata);
+    } else if metadata != group.metadata {
+        let event = "the topics that the application requires changed, or the group's configuration changed";
+        operation.record_rebalance_event(event.to_owned());
+        operation.bump_streams_epoch(group, metadata);
     }
 }
 
@@ -390,8 +466,8 @@ fn maybe_bump_epoch(
 /// See [`Reconciliation::step`].
 fn reconcile(
     group: &mut StreamsGroup,
-    live: &mut StreamsRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut StreamsRuntimeState,
+    operation: &mut OperationContext<'_>,
     id: &str,
     owned: Option<&Tasks>,
 ) -> Result<bool, ApiError> {
@@ -399,24 +475,27 @@ fn reconcile(
     if member.has_reconciled_to(group.target_epoch) {
         return Ok(false);
     }
-    let nothing = Tasks::default();
-    let target = group.target_assignments.get(id).unwrap_or(&nothing);
-    let next = Reconciliation {
+
+    let no_tasks = Tasks::default();
+    let target = group.target_assignments.get(id).unwrap_or(&no_tasks);
+    let reconciliation = Reconciliation {
         group,
         id,
         target,
         owned,
-    }
-    .step(member)?;
+    };
+    let next = reconciliation.step(member)?;
     if next == *member {
         return Ok(false);
     }
+
     let has_other_tasks = next.assigned != member.assigned;
     if has_other_tasks && next.metadata.user_endpoint.is_some() {
-        live.endpoint_epoch += 1;
+        runtime.endpoint_epoch += 1;
     }
-    let record = records::current_assignment_record(&step.id, id, &next);
-    step.apply_and_append(group, record);
-    live.update_revoke_deadline(step, group, id);
+
+    let record = records::current_assignment_record(&operation.id, id, &next);
+    operation.apply_and_append(group, record);
+    runtime.update_revoke_deadline(operation, group, id);
     Ok(has_other_tasks)
 }

@@ -1,5 +1,4 @@
 //! Removes streams group members that leave, leave temporarily or are fenced.
-use crate::membership::unknown_member;
 
 use super::validate::{check_static_member, not_found_error};
 use super::{
@@ -7,28 +6,27 @@ use super::{
     StreamsRuntimeState, Tasks, records,
 };
 use crate::group_id::GroupId;
-use crate::groups::{Group, GroupShardState, RequestContext};
+use crate::groups::{GroupShardState, RequestContext};
+use crate::membership::unknown_member;
 use coordinator_core::Effects;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 use protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
-use protocol::messages::streams_group_metadata_value::StreamsGroupMetadataValue;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use types::{ApiError, CollectMap};
 
 /// Handles a heartbeat whose member epoch is -1 (the member leaves) or -2 (a static member leaves temporarily).
 pub(super) fn handle_leave_heartbeat(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     cx: RequestContext<'_>,
     request: &StreamsGroupHeartbeatRequest<'_>,
     effects: &mut Effects<GroupShardState>,
 ) -> Result<StreamsHeartbeatResult, ApiError> {
-    let (id, member_id) = (&*request.group_id, &*request.member_id);
-    if !matches!(groups.groups.get(id), Some(Group::Streams(..))) {
-        return Err(not_found_error(groups.groups.get(id), id));
-    }
-    let Some((group, live, mut step)) = groups.streams_context(id, cx.now, effects) else {
-        return Err(not_found_error(None, id));
+    let id = &*request.group_id;
+    let member_id = &*request.member_id;
+
+    let Some((group, runtime, mut operation)) = shard.streams_context(id, cx.now, effects) else {
+        return Err(not_found_error(shard.groups.get(id), id));
     };
     match request.instance_id.as_deref() {
         Some(instance) => drop(check_static_member(group, member_id, instance)?),
@@ -37,18 +35,21 @@ pub(super) fn handle_leave_heartbeat(
         }
         None => {}
     }
+
     if request.shutdown_application {
-        live.shutdown_requested_by
+        runtime
+            .shutdown_requested_by
             .get_or_insert_with(|| member_id.to_owned());
     }
     if request.member_epoch == STATIC_LEAVE_EPOCH {
-        leave_temporarily(group, &mut step, member_id);
+        leave_temporarily(group, &mut operation, member_id);
     } else {
         let leaving = BTreeSet::from([member_id.to_owned()]);
-        remove_members(group, live, &mut step, &leaving, || {
+        remove_members(group, runtime, &mut operation, &leaving, || {
             format!("left: {member_id}")
         });
     }
+
     let response = StreamsGroupHeartbeatResponse {
         member_id: Cow::Owned(member_id.to_owned()),
         member_epoch: request.member_epoch,
@@ -66,7 +67,7 @@ pub(super) fn handle_leave_heartbeat(
 ///
 /// The assignment epoch of each task is reset to 0, so when the member returns, it is treated as having owned the tasks
 /// since epoch 0.
-fn leave_temporarily(group: &mut StreamsGroup, step: &mut OperationContext<'_>, id: &str) {
+fn leave_temporarily(group: &mut StreamsGroup, operation: &mut OperationContext<'_>, id: &str) {
     let member = group.members[id].clone();
     let task_epochs = member
         .assigned
@@ -80,56 +81,64 @@ fn leave_temporarily(group: &mut StreamsGroup, step: &mut OperationContext<'_>, 
         task_epochs,
         ..member
     };
+
     let instance = absent_member
         .metadata
         .instance_id
         .as_deref()
         .unwrap_or_default();
-    step.record_rebalance_event(format!(
+    operation.record_rebalance_event(format!(
         "static member {instance} ({id}) left temporarily; its tasks stay assigned to it"
     ));
-    let record = records::current_assignment_record(&step.id, id, &absent_member);
-    step.apply_and_append(group, record);
+
+    let record = records::current_assignment_record(&operation.id, id, &absent_member);
+    operation.apply_and_append(group, record);
 }
 
 /// Removes members, releases their tasks and bumps the group epoch.
 pub(super) fn remove_members(
     group: &mut StreamsGroup,
-    live: &mut StreamsRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut StreamsRuntimeState,
+    operation: &mut OperationContext<'_>,
     leaving: &BTreeSet<String>,
     reason: impl FnOnce() -> String,
 ) {
     if leaving.is_empty() {
         return;
     }
-    step.record_rebalance_event(reason());
-    let group_id = GroupId::clone(&step.id);
+    operation.record_rebalance_event(reason());
+
+    let group_id = GroupId::clone(&operation.id);
     for id in leaving {
         let has_endpoint = group
             .members
             .get(id)
             .is_some_and(|member| member.metadata.user_endpoint.is_some());
-        live.endpoint_epoch += i32::from(has_endpoint);
+        if has_endpoint {
+            runtime.endpoint_epoch += 1;
+        }
+
         for record in [
             records::current_assignment_tombstone(&group_id, id),
             records::target_assignment_tombstone(&group_id, id),
             records::member_tombstone(&group_id, id),
         ] {
-            step.apply_and_append(group, record);
+            operation.apply_and_append(group, record);
         }
-        live.members.remove(id);
+        runtime.members.remove(id);
     }
-    let head = StreamsGroupMetadataValue {
-        ..group.metadata.clone()
-    };
-    step.bump_streams_epoch(group, head);
+
+    let metadata = group.metadata.clone();
+    operation.bump_streams_epoch(group, metadata);
     if group.is_empty() {
-        (live.shutdown_requested_by, live.initial_delay_end) = (None, None);
+        runtime.shutdown_requested_by = None;
+        runtime.initial_delay_end = None;
+
         // Reset the assignment timestamp to 0, so that the next member to join gets an assignment without waiting for
         // the assignment interval.
-        let record = records::target_epoch(&step.id, group.epoch(), 0);
-        step.apply_and_append(group, record);
+        let record = records::target_epoch(&operation.id, group.epoch(), 0);
+        operation.apply_and_append(group, record);
     }
-    step.maybe_finish_rebalance(group);
+
+    operation.maybe_finish_rebalance(group);
 }

@@ -6,6 +6,7 @@ use protocol::messages::streams_group_current_member_assignment_value::{
 };
 use protocol::messages::streams_group_member_metadata_value::StreamsGroupMemberMetadataValue;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// A member's reconciliation state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -102,23 +103,18 @@ impl Member {
         self.epoch = value.member_epoch;
         self.previous_epoch = value.previous_member_epoch;
         self.state = MemberState::from_code(value.state);
-        let tasks = |listed: &[TaskIds<'_>]| {
-            collect_tasks(
-                listed
-                    .iter()
-                    .map(|ids| (&*ids.subtopology_id, &*ids.partitions)),
-            )
-        };
+
         self.assigned = Tasks {
-            active: tasks(&value.active_tasks),
-            standby: tasks(&value.standby_tasks),
-            warmup: tasks(&value.warmup_tasks),
+            active: from_task_ids(&value.active_tasks),
+            standby: from_task_ids(&value.standby_tasks),
+            warmup: from_task_ids(&value.warmup_tasks),
         };
         self.tasks_pending_revocation = Tasks {
-            active: tasks(&value.active_tasks_pending_revocation),
-            standby: tasks(&value.standby_tasks_pending_revocation),
-            warmup: tasks(&value.warmup_tasks_pending_revocation),
+            active: from_task_ids(&value.active_tasks_pending_revocation),
+            standby: from_task_ids(&value.standby_tasks_pending_revocation),
+            warmup: from_task_ids(&value.warmup_tasks_pending_revocation),
         };
+
         let active = value
             .active_tasks
             .iter()
@@ -129,37 +125,52 @@ impl Member {
     pub(super) fn to_assignment_record_value(
         &self,
     ) -> StreamsGroupCurrentMemberAssignmentValue<'static> {
-        let active = |tasks: &BTreeSet<Task>| {
-            let mut epochs = tasks
-                .iter()
-                .map(|task| self.task_epochs.get(task).copied().unwrap_or(self.epoch));
-            group_by_subtopology(tasks, |subtopology_id, partitions| TaskIds {
-                assignment_epochs: Some(epochs.by_ref().take(partitions.len()).collect()),
-                subtopology_id,
-                partitions,
-                ..TaskIds::default()
-            })
-        };
-        let copies = |tasks: &BTreeSet<Task>| {
-            group_by_subtopology(tasks, |subtopology_id, partitions| TaskIds {
-                subtopology_id,
-                partitions,
-                ..TaskIds::default()
-            })
-        };
+        let revoking = &self.tasks_pending_revocation;
+
         StreamsGroupCurrentMemberAssignmentValue {
             member_epoch: self.epoch,
             previous_member_epoch: self.previous_epoch,
             state: self.state.code(),
-            active_tasks: active(&self.assigned.active),
-            standby_tasks: copies(&self.assigned.standby),
-            warmup_tasks: copies(&self.assigned.warmup),
-            active_tasks_pending_revocation: active(&self.tasks_pending_revocation.active),
-            standby_tasks_pending_revocation: copies(&self.tasks_pending_revocation.standby),
-            warmup_tasks_pending_revocation: copies(&self.tasks_pending_revocation.warmup),
+            active_tasks: self.to_task_ids_with_epochs(&self.assigned.active),
+            standby_tasks: to_task_ids(&self.assigned.standby),
+            warmup_tasks: to_task_ids(&self.assigned.warmup),
+            active_tasks_pending_revocation: self.to_task_ids_with_epochs(&revoking.active),
+            standby_tasks_pending_revocation: to_task_ids(&revoking.standby),
+            warmup_tasks_pending_revocation: to_task_ids(&revoking.warmup),
             ..StreamsGroupCurrentMemberAssignmentValue::default()
         }
     }
+
+    /// Converts active tasks to the record format, with the epoch at which each was assigned.
+    fn to_task_ids_with_epochs(&self, tasks: &BTreeSet<Task>) -> Vec<TaskIds<'static>> {
+        let mut epochs = tasks
+            .iter()
+            .map(|task| self.task_epochs.get(task).copied().unwrap_or(self.epoch));
+
+        // The entries list the tasks in the same order as `epochs`.
+        let mut entries = to_task_ids(tasks);
+        for entry in &mut entries {
+            entry.assignment_epochs = Some(epochs.by_ref().take(entry.partitions.len()).collect());
+        }
+
+        entries
+    }
+}
+
+fn to_task_ids(tasks: &BTreeSet<Task>) -> Vec<TaskIds<'static>> {
+    group_by_subtopology(tasks, |subtopology_id, partitions| TaskIds {
+        subtopology_id,
+        partitions,
+        ..TaskIds::default()
+    })
+}
+
+fn from_task_ids(listed: &[TaskIds<'_>]) -> BTreeSet<Task> {
+    collect_tasks(
+        listed
+            .iter()
+            .map(|ids| (&*ids.subtopology_id, &*ids.partitions)),
+    )
 }
 
 /// Returns the epoch at which each task was assigned to the member. Records written by Kafka before 4.4 do not store
@@ -168,19 +179,17 @@ fn task_epochs<'a>(
     listed: impl Iterator<Item = &'a TaskIds<'a>>,
     epoch: i32,
 ) -> BTreeMap<Task, i32> {
-    let mut since = BTreeMap::new();
+    let mut task_epochs = BTreeMap::new();
     for ids in listed {
-        let epochs = ids
-            .assignment_epochs
-            .as_deref()
-            .filter(|epochs| epochs.len() == ids.partitions.len());
-        let subtopology: std::sync::Arc<str> = (&*ids.subtopology_id).into();
-        for (at, partition) in ids.partitions.iter().enumerate() {
-            since.insert(
-                (std::sync::Arc::clone(&subtopology), *partition),
-                epochs.map_or(epoch.max(0), |all| all[at]),
-            );
+        let subtopology: Arc<str> = (&*ids.subtopology_id).into();
+        for (index, partition) in ids.partitions.iter().enumerate() {
+            let assignment_epoch = match &ids.assignment_epochs {
+                Some(epochs) if epochs.len() == ids.partitions.len() => epochs[index],
+                _ => epoch.max(0),
+            };
+            task_epochs.insert((Arc::clone(&subtopology), *partition), assignment_epoch);
         }
     }
-    since
+
+    task_epochs
 }

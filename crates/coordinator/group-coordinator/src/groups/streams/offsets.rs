@@ -2,6 +2,7 @@
 
 use super::{Member, StreamsGroup};
 use crate::membership::unknown_member;
+use std::cmp::Ordering;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode};
 
@@ -27,6 +28,7 @@ impl StreamsGroup {
         if epoch < 0 && self.is_empty() {
             return Ok(());
         }
+
         let member = self
             .members()
             .get(member_id)
@@ -35,15 +37,19 @@ impl StreamsGroup {
             let reason = "OffsetCommit version 9 or above must be used by members using the streams group protocol";
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
         }
-        if epoch == member.epoch
-            || (epoch < member.epoch
-                && partitions.all(|(topic, partition)| {
-                    self.owns_partition_since(member, topic, partition, epoch)
-                }))
-        {
-            return Ok(());
+
+        let may_commit = match epoch.cmp(&member.epoch) {
+            Ordering::Equal => true,
+            Ordering::Less => partitions.all(|(topic, partition)| {
+                self.owns_partition_since(member, topic, partition, epoch)
+            }),
+            Ordering::Greater => false,
+        };
+        if may_commit {
+            Ok(())
+        } else {
+            Err(stale_epoch_error(epoch, member))
         }
-        Err(stale_epoch_error(epoch, member))
     }
 
     fn owns_partition_since(
@@ -53,11 +59,11 @@ impl StreamsGroup {
         partition: i32,
         epoch: i32,
     ) -> bool {
-        let mut readers = self.subtopologies_reading(topic);
-        readers.any(|subtopology| {
+        self.subtopologies_reading(topic).any(|subtopology| {
+            let task = (Arc::from(subtopology), partition);
             member
                 .task_epochs
-                .get(&(Arc::from(subtopology), partition))
+                .get(&task)
                 .is_some_and(|since| *since <= epoch)
         })
     }
@@ -74,14 +80,16 @@ impl StreamsGroup {
         member_id: Option<&str>,
         epoch: i32,
     ) -> Result<(), ApiError> {
-        let member_id = match member_id {
-            None if epoch < 0 => return Ok(()),
-            member_id => member_id.unwrap_or_default(),
-        };
+        if member_id.is_none() && epoch < 0 {
+            return Ok(());
+        }
+
+        let member_id = member_id.unwrap_or_default();
         let member = self
             .members()
             .get(member_id)
             .ok_or_else(|| unknown_member(id, member_id))?;
+
         if epoch == member.epoch {
             Ok(())
         } else {

@@ -12,17 +12,14 @@ pub(crate) type OperationContext<'a> =
 
 impl OperationContext<'_> {
     /// Bumps the group epoch and writes a group metadata record with the new epoch. The record's other fields are taken
-    /// from `head`.
+    /// from `metadata`.
     pub(super) fn bump_streams_epoch(
         &mut self,
         group: &mut StreamsGroup,
-        head: StreamsGroupMetadataValue<'static>,
+        mut metadata: StreamsGroupMetadataValue<'static>,
     ) {
-        let head = StreamsGroupMetadataValue {
-            epoch: group.epoch().saturating_add(1),
-            ..head
-        };
-        let record = records::epoch_record(&self.id, head);
+        metadata.epoch = group.epoch().saturating_add(1);
+        let record = records::epoch_record(&self.id, metadata);
         self.apply_and_append(group, record);
         self.event_counters.streams_rebalances += 1;
     }
@@ -51,37 +48,36 @@ impl StreamsGroup {
         let mut owners = PartitionOwners::new();
         for (id, member) in &self.members {
             let id: Arc<str> = id.as_str().into();
-            owners.extend(
-                member
-                    .assigned
-                    .active
-                    .iter()
-                    .map(|task| (task.clone(), Arc::clone(&id))),
-            );
+            for task in &member.assigned.active {
+                owners.insert(task.clone(), Arc::clone(&id));
+            }
         }
+
         owners
     }
 
     /// Returns the member that consumes each input partition. Task N consumes partition N.
     pub(crate) fn input_partition_owners(&self) -> PartitionOwners {
         let mut owners = PartitionOwners::new();
-        let tasks = self.active_task_owners();
-        for sub in self
-            .topology
-            .iter()
-            .flat_map(|topology| &topology.subtopologies)
-        {
-            for topic in topology::subtopology_inputs(sub).map(Arc::<str>::from) {
-                let its = tasks
-                    .iter()
-                    .filter(|((subtopology, _), _)| **subtopology == *sub.subtopology_id);
-                owners.extend(
-                    its.map(|((_, task), member)| {
-                        ((Arc::clone(&topic), *task), Arc::clone(member))
-                    }),
-                );
+        let Some(topology) = &self.topology else {
+            return owners;
+        };
+
+        let task_owners = self.active_task_owners();
+        for subtopology in &topology.subtopologies {
+            let topics: Vec<Arc<str>> = topology::subtopology_inputs(subtopology)
+                .map(Arc::from)
+                .collect();
+            for ((subtopology_id, partition), member) in &task_owners {
+                if **subtopology_id != *subtopology.subtopology_id {
+                    continue;
+                }
+                for topic in &topics {
+                    owners.insert((Arc::clone(topic), *partition), Arc::clone(member));
+                }
             }
         }
+
         owners
     }
 }

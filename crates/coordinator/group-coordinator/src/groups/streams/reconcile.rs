@@ -15,7 +15,8 @@
 
 use super::tasks::{Task, TaskRole, Tasks};
 use super::{Member, MemberState, StreamsGroup};
-use types::{ApiError, CollectMap, ErrorCode};
+use std::collections::BTreeMap;
+use types::{ApiError, ErrorCode};
 
 /// The input for one reconciliation step.
 pub(super) struct Reconciliation<'a> {
@@ -25,6 +26,21 @@ pub(super) struct Reconciliation<'a> {
     pub(super) target: &'a Tasks,
     /// The tasks that the member reports as owned, or `None` if it did not report them.
     pub(super) owned: Option<&'a Tasks>,
+}
+
+/// What happens to a member's assigned and target tasks in one reconciliation step.
+#[derive(Default)]
+struct TaskPlan {
+    /// Target tasks that the member can hold immediately, in their target roles.
+    kept: Tasks,
+    /// Target tasks that the member does not hold and that no other member blocks.
+    free: Tasks,
+    /// Assigned tasks that the member must give up.
+    revoking: Tasks,
+    /// Assigned standby and warmup tasks that the target makes active.
+    promoting: Tasks,
+    /// Whether another member still holds a target task.
+    has_unreleased: bool,
 }
 
 impl Reconciliation<'_> {
@@ -62,89 +78,105 @@ impl Reconciliation<'_> {
 
     /// Returns whether the member cannot take `task` in `role` yet, because another member still holds the task.
     fn is_owned_by_other(&self, task: &Task, role: TaskRole, process: &str) -> bool {
-        self.group
-            .members()
-            .iter()
-            .filter(|(id, _)| *id != self.id)
-            .any(|(_, other)| {
-                let is_same_process = other.process_id() == process;
-                (other.owns_task(task, TaskRole::Active)
-                    && (role == TaskRole::Active || is_same_process))
-                    || (is_same_process
-                        && TaskRole::PASSIVE
-                            .iter()
-                            .any(|role| other.owns_task(task, *role)))
-            })
+        for (id, other) in self.group.members() {
+            if id == self.id {
+                continue;
+            }
+
+            // Within a process, any two roles conflict. Between processes, only two active tasks do.
+            let conflicts = if other.process_id() == process {
+                TaskRole::ALL
+                    .iter()
+                    .any(|other_role| other.owns_task(task, *other_role))
+            } else {
+                role == TaskRole::Active && other.owns_task(task, TaskRole::Active)
+            };
+            if conflicts {
+                return true;
+            }
+        }
+
+        false
     }
 
+    /// Makes the member revoke the tasks outside its target or, once it has, acquire the tasks that are free.
     fn move_toward_target(&self, member: &Member) -> Member {
-        let (has, process) = (&member.assigned, member.process_id());
+        let mut plan = TaskPlan::default();
+        self.plan_target_tasks(member, &mut plan);
+        self.plan_current_tasks(&member.assigned, &mut plan);
+
         let mut next = Member {
-            assigned: Tasks::default(),
+            assigned: plan.kept,
             tasks_pending_revocation: Tasks::default(),
             ..member.clone()
         };
-        let (mut free, mut waits) = (Tasks::default(), false);
-        for task in &self.target.active {
-            if has.active.contains(task) {
-                next.assigned.active.insert(task.clone());
-            } else if self.is_owned_by_other(task, TaskRole::Active, process) {
-                waits = true;
-            } else {
-                free.active.insert(task.clone());
-            }
-        }
-        for role in TaskRole::PASSIVE {
-            for task in self.target.in_role(role) {
-                // If the member already holds the task in any role, it has the task's local state and can switch to the
-                // new role immediately.
-                if has.active.contains(task) || has.has_passive(task) {
-                    next.assigned.in_role_mut(role).insert(task.clone());
-                } else if self.is_owned_by_other(task, role, process) {
-                    waits = true;
-                } else {
-                    free.in_role_mut(role).insert(task.clone());
-                }
-            }
-        }
-        next.tasks_pending_revocation.active = has
-            .active
-            .difference(&self.target.active)
-            .cloned()
-            .collect();
-        // A standby or warmup task that is to become active keeps running until it can be promoted.
-        let mut promoted = Tasks::default();
-        for role in TaskRole::PASSIVE {
-            for task in has.in_role(role) {
-                if self.target.active.contains(task) {
-                    promoted.in_role_mut(role).insert(task.clone());
-                } else if !self.target.has_passive(task) {
-                    next.tasks_pending_revocation
-                        .in_role_mut(role)
-                        .insert(task.clone());
-                }
-            }
-        }
-        if self.still_owns_any_of(&next.tasks_pending_revocation) {
+        if self.still_owns_any_of(&plan.revoking) {
             next.state = MemberState::UnrevokedTasks;
-            next.retain_passive_tasks(promoted, &Tasks::default());
+            next.tasks_pending_revocation = plan.revoking;
+            next.retain_passive_tasks(plan.promoting, &Tasks::default());
             next.update_assignment_epochs(member, member.epoch);
             return next;
         }
-        next.tasks_pending_revocation = Tasks::default();
-        next.retain_passive_tasks(promoted, &free);
+
+        next.retain_passive_tasks(plan.promoting, &plan.free);
         for role in TaskRole::ALL {
             next.assigned
                 .in_role_mut(role)
-                .append(free.in_role_mut(role));
+                .append(plan.free.in_role_mut(role));
         }
-        next.state = if waits {
+        next.state = if plan.has_unreleased {
             MemberState::UnreleasedTasks
         } else {
             MemberState::Stable
         };
         next.update_assignment_epochs(member, self.group.target_epoch());
         next
+    }
+
+    /// Sorts the target's tasks into those that the member keeps, those that are free and those that it must wait for.
+    fn plan_target_tasks(&self, member: &Member, plan: &mut TaskPlan) {
+        let assigned = &member.assigned;
+
+        for role in TaskRole::ALL {
+            for task in self.target.in_role(role) {
+                // If the member already holds the task in any role, it has the task's local state and can switch to a
+                // standby or warmup role immediately.
+                let can_keep = match role {
+                    TaskRole::Active => assigned.active.contains(task),
+                    TaskRole::Standby | TaskRole::Warmup => {
+                        assigned.active.contains(task) || assigned.has_passive(task)
+                    }
+                };
+
+                if can_keep {
+                    plan.kept.in_role_mut(role).insert(task.clone());
+                } else if self.is_owned_by_other(task, role, member.process_id()) {
+                    plan.has_unreleased = true;
+                } else {
+                    plan.free.in_role_mut(role).insert(task.clone());
+                }
+            }
+        }
+    }
+
+    /// Finds the assigned tasks that the member must revoke, and those that wait for promotion.
+    fn plan_current_tasks(&self, assigned: &Tasks, plan: &mut TaskPlan) {
+        plan.revoking.active = assigned
+            .active
+            .difference(&self.target.active)
+            .cloned()
+            .collect();
+
+        for role in TaskRole::PASSIVE {
+            for task in assigned.in_role(role) {
+                if self.target.active.contains(task) {
+                    // A standby or warmup task that is to become active keeps running until it can be promoted.
+                    plan.promoting.in_role_mut(role).insert(task.clone());
+                } else if !self.target.has_passive(task) {
+                    plan.revoking.in_role_mut(role).insert(task.clone());
+                }
+            }
+        }
     }
 }
 
@@ -162,20 +194,20 @@ impl Member {
     /// in `before` keeps its assignment epoch, and any other task gets `epoch`.
     fn update_assignment_epochs(&mut self, before: &Member, epoch: i32) {
         self.advance_to_epoch(epoch);
-        let since = |task: &Task| {
-            before
-                .task_epochs
-                .get(task)
-                .filter(|_| before.assigned.active.contains(task))
-        };
-        let tasks = self
+
+        let mut task_epochs = BTreeMap::new();
+        for task in self
             .assigned
             .active
-            .iter()
-            .chain(&self.tasks_pending_revocation.active);
-        self.task_epochs = tasks
-            .map(|task| (task.clone(), since(task).copied().unwrap_or(epoch)))
-            .collect_map();
+            .union(&self.tasks_pending_revocation.active)
+        {
+            let assignment_epoch = match before.task_epochs.get(task) {
+                Some(since) if before.assigned.active.contains(task) => *since,
+                _ => epoch,
+            };
+            task_epochs.insert(task.clone(), assignment_epoch);
+        }
+        self.task_epochs = task_epochs;
     }
 }
 

@@ -4,6 +4,7 @@ use super::tasks::{Task, collect_tasks, group_by_subtopology};
 use super::{LEAVE_EPOCH, Member, StreamsGroup, StreamsRuntimeState, Tasks};
 use crate::groups::Group;
 use crate::groups::operation_context::ReplayableGroup;
+use crate::membership::NO_TARGET_EPOCH;
 use crate::record::{Record, keys};
 use protocol::messages as m;
 use protocol::messages::streams_group_target_assignment_member_value::TaskIds;
@@ -34,9 +35,9 @@ pub(super) fn member_tombstone(group: &str, id: &str) -> Record {
 /// Returns the record that stores the group epoch and the group's metadata as of the start of that epoch.
 pub(super) fn epoch_record(
     group: &str,
-    head: m::streams_group_metadata_value::StreamsGroupMetadataValue<'static>,
+    metadata: m::streams_group_metadata_value::StreamsGroupMetadataValue<'static>,
 ) -> Record {
-    Record::Streams(epoch_key(group), Some(head))
+    Record::Streams(epoch_key(group), Some(metadata))
 }
 
 pub(super) fn group_epoch_tombstone(group: &str) -> Record {
@@ -75,21 +76,29 @@ pub(super) fn target_epoch_tombstone(group: &str) -> Record {
 
 /// Returns the record for a member's target assignment.
 pub(super) fn target_record(group: &str, member: &str, target: &Tasks) -> Record {
-    let ids = |tasks: &BTreeSet<Task>| {
-        group_by_subtopology(tasks, |subtopology_id, partitions| TaskIds {
-            subtopology_id,
-            partitions,
-            ..TaskIds::default()
-        })
-    };
     let value =
         m::streams_group_target_assignment_member_value::StreamsGroupTargetAssignmentMemberValue {
-            active_tasks: ids(&target.active),
-            standby_tasks: ids(&target.standby),
-            warmup_tasks: ids(&target.warmup),
+            active_tasks: to_task_ids(&target.active),
+            standby_tasks: to_task_ids(&target.standby),
+            warmup_tasks: to_task_ids(&target.warmup),
             ..Default::default()
         };
     Record::StreamsTargetMember(target_key(group, member), Some(value))
+}
+
+fn to_task_ids(tasks: &BTreeSet<Task>) -> Vec<TaskIds<'static>> {
+    group_by_subtopology(tasks, |subtopology_id, partitions| TaskIds {
+        subtopology_id,
+        partitions,
+        ..TaskIds::default()
+    })
+}
+
+fn from_task_ids(ids: &[TaskIds<'_>]) -> BTreeSet<Task> {
+    collect_tasks(
+        ids.iter()
+            .map(|entry| (&*entry.subtopology_id, &*entry.partitions)),
+    )
 }
 
 pub(super) fn target_assignment_tombstone(group: &str, member: &str) -> Record {
@@ -129,6 +138,7 @@ impl ReplayableGroup for StreamsGroup {
         match record {
             Record::Streams(_, Some(value)) => self.metadata.clone_from(value),
             Record::StreamsTopology(_, value) => self.topology.clone_from(value),
+
             Record::StreamsMember(key, Some(value)) => {
                 self.members
                     .entry(key.member_id.to_string())
@@ -137,23 +147,20 @@ impl ReplayableGroup for StreamsGroup {
                     .clone_from(value);
             }
             Record::StreamsMember(key, None) => drop(self.members.remove(&*key.member_id)),
-            Record::StreamsTarget(_, value) => {
-                let epoch_and_time = value
-                    .as_ref()
-                    .map(|value| (value.assignment_epoch, value.assignment_timestamp));
-                (self.target_epoch, self.target_timestamp) = epoch_and_time.unwrap_or((-1, 0));
+
+            Record::StreamsTarget(_, Some(value)) => {
+                self.target_epoch = value.assignment_epoch;
+                self.target_timestamp = value.assignment_timestamp;
+            }
+            Record::StreamsTarget(_, None) => {
+                self.target_epoch = NO_TARGET_EPOCH;
+                self.target_timestamp = 0;
             }
             Record::StreamsTargetMember(key, Some(value)) => {
-                let tasks = |ids: &[TaskIds<'_>]| {
-                    collect_tasks(
-                        ids.iter()
-                            .map(|entry| (&*entry.subtopology_id, &*entry.partitions)),
-                    )
-                };
                 let target = Tasks {
-                    active: tasks(&value.active_tasks),
-                    standby: tasks(&value.standby_tasks),
-                    warmup: tasks(&value.warmup_tasks),
+                    active: from_task_ids(&value.active_tasks),
+                    standby: from_task_ids(&value.standby_tasks),
+                    warmup: from_task_ids(&value.warmup_tasks),
                 };
                 self.target_assignments
                     .insert(key.member_id.to_string(), target);
@@ -161,6 +168,7 @@ impl ReplayableGroup for StreamsGroup {
             Record::StreamsTargetMember(key, None) => {
                 self.target_assignments.remove(&*key.member_id);
             }
+
             Record::StreamsCurrent(key, Some(value)) => {
                 self.members
                     .entry(key.member_id.to_string())
@@ -178,6 +186,7 @@ impl ReplayableGroup for StreamsGroup {
                     };
                 }
             }
+
             // Ignore all other records. They either belong to another group type or are the tombstone that deletes the
             // whole group, which the caller handles.
             _ => {}

@@ -42,158 +42,178 @@ pub struct StreamsHeartbeatResult {
 /// the application from running. The member's tasks are included only if `send_assignment` is true.
 pub(super) fn build_heartbeat_response(
     group: &StreamsGroup,
-    live: &mut StreamsRuntimeState,
-    step: &OperationContext<'_>,
+    runtime: &mut StreamsRuntimeState,
+    operation: &OperationContext<'_>,
     cx: RequestContext<'_>,
     request: &StreamsGroupHeartbeatRequest<'_>,
     delay: Option<&'static str>,
     send_assignment: bool,
 ) -> StreamsHeartbeatResult {
     let member = &group.members()[&*request.member_id];
-    let tasks = |tasks: &BTreeSet<Task>| {
-        send_assignment.then(|| {
-            group_by_subtopology(tasks, |subtopology_id, partitions| TaskIds {
-                subtopology_id,
-                partitions,
-                ..TaskIds::default()
-            })
-        })
-    };
-    let knows_endpoints = request.endpoint_information_epoch == live.endpoint_epoch;
-    let response = StreamsGroupHeartbeatResponse {
+    let mut response = StreamsGroupHeartbeatResponse {
         member_id: Cow::Owned(request.member_id.to_string()),
         member_epoch: member.epoch,
-        heartbeat_interval_ms: step.config.heartbeat_interval_ms,
+        heartbeat_interval_ms: operation.config.heartbeat_interval_ms,
         task_offset_interval_ms: TASK_OFFSET_INTERVAL_MS,
-        acceptable_recovery_lag: if cx.version >= DESCRIPTION_MIN_VERSION {
-            ACCEPTABLE_RECOVERY_LAG
-        } else {
-            -1
-        },
-        status: Some(collect_statuses(group, live, step, cx, member, delay)),
-        active_tasks: tasks(&member.assigned.active),
-        standby_tasks: tasks(&member.assigned.standby),
-        warmup_tasks: tasks(&member.assigned.warmup),
-        topology_description_required: cx.version >= DESCRIPTION_MIN_VERSION
-            && should_request_description(live, step),
-        endpoint_information_epoch: live.endpoint_epoch,
-        partitions_by_user_endpoint: (!knows_endpoints)
-            .then(|| partitions_by_endpoint(group, live)),
+        acceptable_recovery_lag: -1,
+        status: Some(collect_statuses(
+            group, runtime, operation, cx, member, delay,
+        )),
+        active_tasks: None,
+        standby_tasks: None,
+        warmup_tasks: None,
+        topology_description_required: false,
+        endpoint_information_epoch: runtime.endpoint_epoch,
+        partitions_by_user_endpoint: None,
         ..StreamsGroupHeartbeatResponse::default()
     };
-    let topics_to_create = live
-        .configured_topology
-        .as_ref()
-        .map(|configured| configured.topics_to_create.clone())
-        .unwrap_or_default();
+
+    if cx.version >= DESCRIPTION_MIN_VERSION {
+        response.acceptable_recovery_lag = ACCEPTABLE_RECOVERY_LAG;
+        response.topology_description_required = should_request_description(runtime, operation);
+    }
+    if send_assignment {
+        response.active_tasks = Some(to_task_ids(&member.assigned.active));
+        response.standby_tasks = Some(to_task_ids(&member.assigned.standby));
+        response.warmup_tasks = Some(to_task_ids(&member.assigned.warmup));
+    }
+    if request.endpoint_information_epoch != runtime.endpoint_epoch {
+        response.partitions_by_user_endpoint = Some(partitions_by_endpoint(group, runtime));
+    }
+
+    let topics_to_create = match &runtime.configured_topology {
+        Some(configured) => configured.topics_to_create.clone(),
+        None => Vec::new(),
+    };
     StreamsHeartbeatResult {
         response,
         topics_to_create,
     }
 }
 
+fn to_task_ids(tasks: &BTreeSet<Task>) -> Vec<TaskIds<'static>> {
+    group_by_subtopology(tasks, |subtopology_id, partitions| TaskIds {
+        subtopology_id,
+        partitions,
+        ..TaskIds::default()
+    })
+}
+
 /// Returns whether to request the topology description from this member. Only one member is asked at a time.
-fn should_request_description(live: &mut StreamsRuntimeState, step: &OperationContext<'_>) -> bool {
-    if live.description.is_some()
-        || live
-            .description_deadline
-            .is_some_and(|until| step.now.monotonic < until)
-    {
+fn should_request_description(
+    runtime: &mut StreamsRuntimeState,
+    operation: &OperationContext<'_>,
+) -> bool {
+    let is_awaiting_description = runtime
+        .description_deadline
+        .is_some_and(|deadline| operation.now.monotonic < deadline);
+    if runtime.description.is_some() || is_awaiting_description {
         return false;
     }
-    live.description_deadline = Some(step.deadline_in_ms(DESCRIPTION_TIMEOUT_MS));
+
+    runtime.description_deadline = Some(operation.deadline_in_ms(DESCRIPTION_TIMEOUT_MS));
     true
 }
 
+/// Returns one status for each problem that the member should know about.
 fn collect_statuses(
     group: &StreamsGroup,
-    live: &StreamsRuntimeState,
-    step: &OperationContext<'_>,
+    runtime: &StreamsRuntimeState,
+    operation: &OperationContext<'_>,
     cx: RequestContext<'_>,
     member: &Member,
     delay: Option<&'static str>,
 ) -> Vec<Status<'static>> {
-    let mut all: Vec<(i8, Cow<'static, str>)> = Vec::new();
-    let (member_topology_epoch, known) = (
-        member.metadata.topology_epoch,
-        group.topology.as_ref().map_or(0, |topology| topology.epoch),
-    );
-    if member_topology_epoch < known {
+    let mut statuses = Vec::new();
+
+    let member_epoch = member.metadata.topology_epoch;
+    let group_epoch = group.topology_epoch();
+    if member_epoch < group_epoch {
         let reason = format!(
-            "The member's topology epoch {member_topology_epoch} is behind the group's topology epoch {known}."
+            "The member's topology epoch {member_epoch} is behind the group's topology epoch {group_epoch}."
         );
-        all.push((STATUS_STALE_TOPOLOGY, reason.into()));
+        statuses.push(status(STATUS_STALE_TOPOLOGY, reason));
     }
-    all.extend(delay.map(|reason| (STATUS_ASSIGNMENT_DELAYED, reason.into())));
-    let problem = live
-        .configured_topology
-        .as_ref()
-        .and_then(|configured| configured.problem.as_ref());
-    all.extend(problem.map(|problem| {
+
+    if let Some(reason) = delay {
+        statuses.push(status(STATUS_ASSIGNMENT_DELAYED, reason));
+    }
+
+    if let Some(configured) = &runtime.configured_topology
+        && let Some(problem) = &configured.problem
+    {
         let (code, text) = problem.status();
-        (code, text.to_owned().into())
-    }));
-    if let Some(by) = &live.shutdown_requested_by {
-        let reason = format!(
-            "Streams group member {by} encountered a fatal error and requested a shutdown for the entire application."
-        );
-        all.push((SHUTDOWN_APPLICATION, reason.into()));
+        statuses.push(status(code, text.to_owned()));
     }
-    let has_tag = |name: &str| {
-        member
-            .metadata
-            .client_tags
-            .iter()
-            .any(|tag| tag.key == name)
-    };
-    let missing: Vec<&str> = step
-        .config
-        .rack_tags
-        .iter()
-        .map(String::as_str)
-        .filter(|name| !has_tag(name))
-        .collect();
+
+    if let Some(requester) = &runtime.shutdown_requested_by {
+        let reason = format!(
+            "Streams group member {requester} encountered a fatal error and requested a shutdown for the entire \
+             application."
+        );
+        statuses.push(status(SHUTDOWN_APPLICATION, reason));
+    }
+
+    let missing = missing_client_tags(member, &operation.config.rack_tags);
     if !missing.is_empty() && cx.version >= DESCRIPTION_MIN_VERSION {
         let reason = format!(
             "Missing required client tags for rack-aware standby assignment: [{}]. Configure them via 'client.tag.<tagKey>' in your Streams config.",
             missing.join(", ")
         );
-        all.push((STATUS_MISSING_CLIENT_TAGS, reason.into()));
+        statuses.push(status(STATUS_MISSING_CLIENT_TAGS, reason));
     }
-    let status = |(status_code, status_detail)| Status {
+
+    statuses
+}
+
+fn status(status_code: i8, detail: impl Into<Cow<'static, str>>) -> Status<'static> {
+    Status {
         status_code,
-        status_detail,
+        status_detail: detail.into(),
         ..Status::default()
-    };
-    all.into_iter().map(status).collect()
+    }
+}
+
+/// Returns the keys in `required` for which the member has no client tag.
+fn missing_client_tags<'a>(member: &Member, required: &'a [String]) -> Vec<&'a str> {
+    let tags = &member.metadata.client_tags;
+    let mut missing: Vec<&str> = required.iter().map(String::as_str).collect();
+    missing.retain(|key| tags.iter().all(|tag| tag.key != *key));
+    missing
 }
 
 /// Returns the partitions served by each member's endpoint, for interactive queries.
 fn partitions_by_endpoint(
     group: &StreamsGroup,
-    live: &StreamsRuntimeState,
+    runtime: &StreamsRuntimeState,
 ) -> Vec<EndpointToPartitions<'static>> {
-    let configured = live.configured_topology.as_deref();
-    let members = group.members().values().filter_map(|member| {
-        let endpoint = member.metadata.user_endpoint.as_ref()?;
-        let copies: BTreeSet<Task> = member
+    let configured = runtime.configured_topology.as_deref();
+
+    let mut endpoints = Vec::new();
+    for member in group.members().values() {
+        let Some(endpoint) = &member.metadata.user_endpoint else {
+            continue;
+        };
+
+        let passive_tasks: BTreeSet<Task> = member
             .assigned
             .standby
             .union(&member.assigned.warmup)
             .cloned()
             .collect();
-        Some(EndpointToPartitions {
+        endpoints.push(EndpointToPartitions {
             user_endpoint: Endpoint {
                 host: Cow::Owned(endpoint.host.to_string()),
                 port: endpoint.port,
                 ..Endpoint::default()
             },
             active_partitions: input_partitions(configured, &member.assigned.active),
-            standby_partitions: input_partitions(configured, &copies),
+            standby_partitions: input_partitions(configured, &passive_tasks),
             ..EndpointToPartitions::default()
-        })
-    });
-    members.collect()
+        });
+    }
+
+    endpoints
 }
 
 /// Returns the partitions that the tasks consume. Task N consumes partition N of each input topic that has one.
@@ -201,15 +221,22 @@ fn input_partitions(
     configured: Option<&ConfiguredTopology>,
     tasks: &BTreeSet<Task>,
 ) -> Vec<TopicPartition<'static>> {
+    let Some(configured) = configured else {
+        return Vec::new();
+    };
+
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for (subtopology, partition) in tasks {
-        let runnable = configured.and_then(|configured| configured.subtopologies.get(subtopology));
-        for (topic, count) in runnable.iter().flat_map(|runnable| &runnable.input_topics) {
+    for (subtopology_id, partition) in tasks {
+        let Some(subtopology) = configured.subtopologies.get(subtopology_id) else {
+            continue;
+        };
+        for (topic, count) in &subtopology.input_topics {
             if partition < count {
                 topics.entry(topic).or_default().push(*partition);
             }
         }
     }
+
     let listed = topics
         .into_iter()
         .map(|(topic, partitions)| TopicPartition {

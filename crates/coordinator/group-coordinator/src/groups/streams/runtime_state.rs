@@ -6,11 +6,12 @@ use super::topology::{self, ConfiguredTopology};
 use super::{MemberState, OperationContext, StreamsGroup, leave, target};
 use crate::group_id::GroupId;
 use crate::groups::GroupShardState;
+use crate::membership::{ExpiredMembers, format_ids};
 use coordinator_core::{CurrentTime, Effects};
 use metadata::MetadataImage;
 use protocol::messages::streams_group_topology_description_update_request::TopologyDescription;
 use protocol::messages::streams_group_topology_value::StreamsGroupTopologyValue;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{ApiError, MonotonicTime};
 
@@ -49,20 +50,18 @@ pub struct StreamsRuntimeState {
 
 impl StreamsRuntimeState {
     /// Renews a member's session.
-    pub(super) fn extend_session(&mut self, step: &mut OperationContext<'_>, id: &str) {
-        let at = step.deadline_in_ms(step.config.session_timeout_ms);
+    pub(super) fn extend_session(&mut self, operation: &mut OperationContext<'_>, id: &str) {
+        let deadline = operation.deadline_in_ms(operation.config.session_timeout_ms);
         let session = match self.members.get_mut(id) {
             Some(session) => session,
             None => self.members.entry(id.to_owned()).or_default(),
         };
+        let old_deadline = session.heartbeat_deadline.replace(deadline);
+
         // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group
         // rechecks its deadlines and schedules the next timer.
-        let is_set = session
-            .heartbeat_deadline
-            .replace(at)
-            .is_some_and(|known| known <= at);
-        if !is_set {
-            step.set_timer(at);
+        if old_deadline.is_none_or(|old_deadline| old_deadline > deadline) {
+            operation.set_timer(deadline);
         }
     }
 
@@ -70,24 +69,19 @@ impl StreamsRuntimeState {
     /// timeout no longer applies once the member's epoch changes.
     pub(super) fn update_revoke_deadline(
         &mut self,
-        step: &mut OperationContext<'_>,
+        operation: &mut OperationContext<'_>,
         group: &StreamsGroup,
         id: &str,
     ) {
         let member = &group.members[id];
-        let must = member.state == MemberState::UnrevokedTasks;
-        let revoke = must.then(|| {
-            (
-                step.deadline_in_ms(member.metadata.rebalance_timeout_ms),
-                member.epoch,
-            )
-        });
-        self.members
-            .entry(id.to_owned())
-            .or_default()
-            .revoke_deadline = revoke;
-        if let Some((at, _)) = revoke {
-            step.set_timer(at);
+        let session = self.members.entry(id.to_owned()).or_default();
+
+        if member.state == MemberState::UnrevokedTasks {
+            let deadline = operation.deadline_in_ms(member.metadata.rebalance_timeout_ms);
+            session.revoke_deadline = Some((deadline, member.epoch));
+            operation.set_timer(deadline);
+        } else {
+            session.revoke_deadline = None;
         }
     }
 
@@ -107,45 +101,55 @@ impl StreamsRuntimeState {
         image: &MetadataImage,
     ) -> Result<Arc<ConfiguredTopology>, ApiError> {
         match &self.configured_topology {
-            Some(known) => Ok(Arc::clone(known)),
+            Some(cached) => Ok(Arc::clone(cached)),
             None => topology::configure_topology(topology, image).map(Arc::new),
         }
     }
 
     /// Returns the members whose session has expired, and those that missed their revocation deadline.
-    fn expired_members(
-        &self,
-        group: &StreamsGroup,
-        now: MonotonicTime,
-    ) -> (BTreeSet<String>, BTreeSet<String>) {
-        let (mut timed_out, mut late) = (BTreeSet::new(), BTreeSet::new());
+    fn expired_members(&self, group: &StreamsGroup, now: MonotonicTime) -> ExpiredMembers {
+        let mut expired = ExpiredMembers::default();
         for (id, session) in &self.members {
             let Some(member) = group.members().get(id) else {
                 continue;
             };
-            if session.heartbeat_deadline.is_some_and(|at| at <= now) {
-                timed_out.insert(id.clone());
-            } else if session
-                .revoke_deadline
-                .is_some_and(|(at, epoch)| at <= now && member.epoch == epoch)
+
+            if session
+                .heartbeat_deadline
+                .is_some_and(|deadline| deadline <= now)
             {
-                late.insert(id.clone());
+                expired.session.insert(id.clone());
+            } else if let Some((deadline, epoch)) = session.revoke_deadline
+                && deadline <= now
+                && epoch == member.epoch
+            {
+                expired.rebalance.insert(id.clone());
             }
         }
-        (timed_out, late)
+
+        expired
+    }
+
+    /// Clears the revocation deadlines that have passed, so that they do not set the timer again.
+    fn clear_past_revoke_deadlines(&mut self, now: MonotonicTime) {
+        for session in self.members.values_mut() {
+            session
+                .revoke_deadline
+                .take_if(|(deadline, _)| *deadline <= now);
+        }
     }
 
     fn next_deadline(&self) -> Option<MonotonicTime> {
-        let deadlines = |session: &MemberSession| {
-            [
-                session.heartbeat_deadline,
-                session.revoke_deadline.map(|(at, _)| at),
-            ]
-        };
-        self.members
-            .values()
-            .flat_map(deadlines)
-            .flatten()
+        let sessions = self.members.values();
+        let heartbeats = sessions
+            .clone()
+            .filter_map(|session| session.heartbeat_deadline);
+        let revocations = sessions
+            .filter_map(|session| session.revoke_deadline)
+            .map(|(deadline, _)| deadline);
+
+        heartbeats
+            .chain(revocations)
             .chain(self.initial_delay_end)
             .min()
     }
@@ -154,62 +158,59 @@ impl StreamsRuntimeState {
 /// Restarts member timers after the group is loaded.
 pub(crate) fn on_loaded(
     group: &StreamsGroup,
-    live: &mut StreamsRuntimeState,
-    step: &mut OperationContext<'_>,
+    runtime: &mut StreamsRuntimeState,
+    operation: &mut OperationContext<'_>,
 ) {
     for id in group.members().keys() {
-        live.extend_session(step, id);
-        live.update_revoke_deadline(step, group, id);
+        runtime.extend_session(operation, id);
+        runtime.update_revoke_deadline(operation, group, id);
     }
     if !group.is_empty() {
-        step.rebalance_history
-            .record_assignment(&step.id, group.active_task_owners());
+        operation
+            .rebalance_history
+            .record_assignment(&operation.id, group.active_task_owners());
     }
 }
 
 /// Processes expired deadlines and schedules the next timer.
 pub(crate) fn on_timer(
-    groups: &mut GroupShardState,
+    shard: &mut GroupShardState,
     id: &GroupId,
     now: CurrentTime,
     effects: &mut Effects<GroupShardState>,
 ) {
-    let Some((group, live, mut step)) = groups.streams_context(id, now, effects) else {
+    let Some((group, runtime, mut operation)) = shard.streams_context(id, now, effects) else {
         return;
     };
-    let (timed_out, late) = live.expired_members(group, now.monotonic);
-    let names = |ids: &BTreeSet<String>| {
-        ids.iter()
-            .map(String::as_str)
-            .collect::<Vec<_>>()
-            .join(", ")
-    };
-    leave::remove_members(group, live, &mut step, &timed_out, || {
+
+    let expired = runtime.expired_members(group, now.monotonic);
+    leave::remove_members(group, runtime, &mut operation, &expired.session, || {
         format!(
             "removed members whose sessions timed out: {}",
-            names(&timed_out)
+            format_ids(&expired.session)
         )
     });
-    leave::remove_members(group, live, &mut step, &late, || {
+    leave::remove_members(group, runtime, &mut operation, &expired.rebalance, || {
         format!(
             "removed members that did not revoke their tasks within the rebalance timeout: {}",
-            names(&late)
+            format_ids(&expired.rebalance)
         )
     });
-    if live.initial_delay_end.is_some_and(|at| at <= now.monotonic) {
-        live.initial_delay_end = None;
+
+    if runtime
+        .initial_delay_end
+        .is_some_and(|deadline| deadline <= now.monotonic)
+    {
+        runtime.initial_delay_end = None;
         // After a metadata change, the group's tasks are unknown until the topology is resolved against the new topics.
         // In that case, skip the assignment here. The next heartbeat resolves the topology and assigns the tasks.
-        if !group.is_empty() && live.configured_topology.is_some() {
-            target::update_target_assignment(group, live, &mut step);
+        if !group.is_empty() && runtime.configured_topology.is_some() {
+            target::update_target_assignment(group, runtime, &mut operation);
         }
     }
-    for session in live.members.values_mut() {
-        session.revoke_deadline = session
-            .revoke_deadline
-            .filter(|(at, _)| *at > now.monotonic);
-    }
-    if let Some(at) = live.next_deadline() {
-        step.set_timer(at);
+
+    runtime.clear_past_revoke_deadlines(now.monotonic);
+    if let Some(deadline) = runtime.next_deadline() {
+        operation.set_timer(deadline);
     }
 }

@@ -108,14 +108,16 @@ pub(super) fn group_by_subtopology<'a, T>(
     tasks: impl IntoIterator<Item = &'a Task>,
     mut build: impl FnMut(Cow<'static, str>, Vec<i32>) -> T,
 ) -> Vec<T> {
-    let mut all: Vec<(&str, Vec<i32>)> = Vec::new();
+    let mut entries: Vec<(&str, Vec<i32>)> = Vec::new();
     for (subtopology, partition) in tasks {
-        match all.last_mut().filter(|(last, _)| **last == **subtopology) {
-            Some((_, partitions)) => partitions.push(*partition),
-            None => all.push((subtopology, vec![*partition])),
+        match entries.last_mut() {
+            Some((last, partitions)) if **last == **subtopology => partitions.push(*partition),
+            _ => entries.push((subtopology, vec![*partition])),
         }
     }
-    all.into_iter()
+
+    entries
+        .into_iter()
         .map(|(subtopology, partitions)| build(Cow::Owned(subtopology.to_owned()), partitions))
         .collect()
 }

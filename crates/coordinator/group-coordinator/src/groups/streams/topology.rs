@@ -4,15 +4,15 @@
 //! The rules are those of Kafka Streams. A repartition topic has as many partitions as the largest input of the
 //! subtopology that writes it. Joined topics are co-partitioned. A changelog has one partition per task.
 
+use crate::text::owned_cow;
 use metadata::MetadataImage;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use protocol::messages::streams_group_topology_value::{
-    StreamsGroupTopologyValue, Subtopology, TopicInfo,
+    CopartitionGroup, StreamsGroupTopologyValue, Subtopology, TopicInfo,
 };
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use types::{ApiError, CollectMap, ErrorCode};
+use types::{ApiError, ErrorCode};
 
 /// Maximum number of tasks in a group. The limit bounds memory and CPU use: each task takes a few hundred bytes, and
 /// computing an assignment visits every task.
@@ -67,6 +67,15 @@ pub(super) struct ConfiguredTopology {
     pub(super) topics_to_create: Vec<CreatableTopic<'static>>,
 }
 
+impl ConfiguredTopology {
+    fn not_ready(problem: TopologyProblem) -> Self {
+        Self {
+            problem: Some(problem),
+            ..Self::default()
+        }
+    }
+}
+
 /// Returns a subtopology's input topics.
 pub(super) fn subtopology_inputs<'a>(sub: &'a Subtopology<'_>) -> impl Iterator<Item = &'a str> {
     let repartitioned = sub
@@ -92,36 +101,24 @@ fn subtopology_internal_topics<'a, 'b>(
 pub(super) fn required_topics<'a>(
     topology: &'a StreamsGroupTopologyValue<'_>,
 ) -> BTreeSet<&'a str> {
-    let topics_of = |topics_of: &'a Subtopology<'_>| {
-        subtopology_inputs(topics_of)
-            .chain(
-                topics_of
-                    .state_changelog_topics
-                    .iter()
-                    .map(|topic| &*topic.name),
-            )
-            .collect::<Vec<_>>()
-    };
-    topology.subtopologies.iter().flat_map(topics_of).collect()
+    let mut topics = BTreeSet::new();
+    for sub in &topology.subtopologies {
+        topics.extend(subtopology_inputs(sub));
+        topics.extend(sub.state_changelog_topics.iter().map(|topic| &*topic.name));
+    }
+
+    topics
 }
 
 /// Formats up to three names, followed by the number of additional ones.
 fn format_names<'a>(names: impl Iterator<Item = &'a str>) -> String {
     let names: Vec<&str> = names.collect();
-    let first = names
-        .iter()
-        .take(MAX_LISTED_TOPICS)
-        .copied()
-        .collect::<Vec<_>>()
-        .join(", ");
-    match names
-        .len()
-        .checked_sub(MAX_LISTED_TOPICS)
-        .filter(|more| *more > 0)
-    {
-        Some(more) => format!("{first} and {more} additional topics"),
-        None => first,
+    if names.len() <= MAX_LISTED_TOPICS {
+        return names.join(", ");
     }
+
+    let (listed, rest) = names.split_at(MAX_LISTED_TOPICS);
+    format!("{} and {} additional topics", listed.join(", "), rest.len())
 }
 
 fn invalid_topology_error(reason: String) -> ApiError {
@@ -138,13 +135,6 @@ pub(super) fn configure_topology(
     topology: &StreamsGroupTopologyValue<'_>,
     image: &MetadataImage,
 ) -> Result<ConfiguredTopology, ApiError> {
-    let existing = |name: &str| i32::try_from(image.topics().by_name(name)?.partition_count()).ok();
-    let of_problem = |problem| {
-        Ok(ConfiguredTopology {
-            problem: Some(problem),
-            ..ConfiguredTopology::default()
-        })
-    };
     let mut counts: BTreeMap<&str, i32> = BTreeMap::new();
     let mut missing: BTreeSet<&str> = BTreeSet::new();
     for name in topology
@@ -152,7 +142,7 @@ pub(super) fn configure_topology(
         .iter()
         .flat_map(|sub| &sub.source_topics)
     {
-        match existing(name) {
+        match existing_partition_count(image, name) {
             Some(count) => drop(counts.insert(name, count)),
             None => drop(missing.insert(name)),
         }
@@ -162,50 +152,65 @@ pub(super) fn configure_topology(
             "Source topics {} are missing.",
             format_names(missing.into_iter())
         );
-        return of_problem(TopologyProblem::MissingSourceTopics(text));
+        return Ok(ConfiguredTopology::not_ready(
+            TopologyProblem::MissingSourceTopics(text),
+        ));
     }
+
     size_repartition_topics(topology, &mut counts)?;
-    if let Err(text) = enforce_copartitioning(topology, &mut counts) {
-        return of_problem(TopologyProblem::IncorrectlyPartitioned(text));
+    if let Err(problem) = enforce_copartitioning(topology, &mut counts) {
+        return Ok(ConfiguredTopology::not_ready(problem));
     }
+
     let subtopologies = configure_subtopologies(topology, &counts)?;
     let internal = internal_topics(topology, &counts, &subtopologies);
-    for (name, (_, expected)) in &internal {
-        if let Some(found) = existing(name).filter(|found| found != expected) {
-            let text = format!(
-                "Existing topic {name} has different number of partitions: expected {expected}, found {found}"
-            );
-            return of_problem(TopologyProblem::IncorrectlyPartitioned(text));
+    Ok(check_internal_topics(subtopologies, &internal, image))
+}
+
+fn existing_partition_count(image: &MetadataImage, name: &str) -> Option<i32> {
+    let topic = image.topics().by_name(name)?;
+    i32::try_from(topic.partition_count()).ok()
+}
+
+/// Compares the required internal topics with the existing ones. The result is ready to run only if all of them exist
+/// with the required partition count.
+fn check_internal_topics(
+    subtopologies: BTreeMap<Arc<str>, ConfiguredSubtopology>,
+    internal: &BTreeMap<&str, (&TopicInfo<'_>, i32)>,
+    image: &MetadataImage,
+) -> ConfiguredTopology {
+    let mut configured = ConfiguredTopology::default();
+    let mut missing = Vec::new();
+    for (&name, &(topic, expected)) in internal {
+        configured.internal.insert(name.to_owned(), expected);
+
+        match existing_partition_count(image, name) {
+            Some(actual) if actual == expected => {}
+            Some(actual) => {
+                let text = format!(
+                    "Existing topic {name} has different number of partitions: expected {expected}, found {actual}"
+                );
+                return ConfiguredTopology::not_ready(TopologyProblem::IncorrectlyPartitioned(
+                    text,
+                ));
+            }
+            None => {
+                missing.push(name);
+                configured
+                    .topics_to_create
+                    .push(to_creatable_topic(topic, expected));
+            }
         }
     }
-    let missing: Vec<_> = internal
-        .iter()
-        .filter(|(name, _)| existing(name).is_none())
-        .collect();
-    let text = missing
-        .iter()
-        .map(|(name, _)| **name)
-        .collect::<Vec<_>>()
-        .join(", ");
-    let is_ready = missing.is_empty();
-    Ok(ConfiguredTopology {
-        subtopologies: if is_ready {
-            subtopologies
-        } else {
-            BTreeMap::new()
-        },
-        internal: internal
-            .iter()
-            .map(|(name, (_, count))| ((*name).to_owned(), *count))
-            .collect_map(),
-        problem: (!is_ready).then(|| {
-            TopologyProblem::MissingInternalTopics(format!("Internal topics are missing: {text}"))
-        }),
-        topics_to_create: missing
-            .into_iter()
-            .map(|(_, (topic, count))| to_creatable_topic(topic, *count))
-            .collect(),
-    })
+
+    if missing.is_empty() {
+        configured.subtopologies = subtopologies;
+    } else {
+        let text = format!("Internal topics are missing: {}", missing.join(", "));
+        configured.problem = Some(TopologyProblem::MissingInternalTopics(text));
+    }
+
+    configured
 }
 
 /// Determines the partition count of each repartition topic. If the topology does not specify a count, the topic gets
@@ -214,56 +219,77 @@ fn size_repartition_topics<'a>(
     topology: &'a StreamsGroupTopologyValue<'_>,
     counts: &mut BTreeMap<&'a str, i32>,
 ) -> Result<(), ApiError> {
-    let sources = || {
-        topology
-            .subtopologies
-            .iter()
-            .flat_map(|sub| &sub.repartition_source_topics)
-    };
-    counts.extend(
-        sources()
-            .filter(|topic| topic.partitions > 0)
-            .map(|topic| (&*topic.name, topic.partitions)),
-    );
+    let mut unresolved: BTreeSet<&str> = BTreeSet::new();
+    for topic in topology
+        .subtopologies
+        .iter()
+        .flat_map(|sub| &sub.repartition_source_topics)
+    {
+        if topic.partitions > 0 {
+            counts.insert(&topic.name, topic.partitions);
+        } else {
+            unresolved.insert(&topic.name);
+        }
+    }
+
     loop {
-        let unknown: BTreeSet<&str> = sources()
-            .map(|topic| &*topic.name)
-            .filter(|name| !counts.contains_key(name))
-            .collect();
-        if unknown.is_empty() {
+        unresolved.retain(|name| !counts.contains_key(name));
+        if unresolved.is_empty() {
             return Ok(());
         }
-        // For each repartition topic that has no partition count yet, this map holds two values: the largest partition
-        // count known so far among its upstream topics, and whether the counts of all its upstream topics are known.
-        let mut fed: BTreeMap<&str, (i32, bool)> = BTreeMap::new();
-        for sub in &topology.subtopologies {
-            let sizes = || subtopology_inputs(sub).map(|input| counts.get(input).copied());
-            let (largest, is_settled) = (
-                sizes().flatten().max().unwrap_or(0),
-                sizes().all(|size| size.is_some()),
-            );
-            for name in sub
-                .repartition_sink_topics
-                .iter()
-                .filter_map(|name| unknown.get(&**name))
-            {
-                let known = fed.entry(name).or_insert((0, true));
-                *known = (known.0.max(largest), known.1 && is_settled);
-            }
-        }
-        fed.retain(|_, (largest, _)| *largest > 0);
-        if fed.is_empty() {
+
+        let upstreams = upstream_counts(topology, counts, &unresolved);
+        if upstreams.is_empty() {
             return Err(invalid_topology_error(format!(
-                "Failed to compute number of partitions for all repartition topics. There may be loops in the topology that cannot be resolved, or nothing writes to them: {}",
-                format_names(unknown.into_iter())
+                "Failed to compute number of partitions for all repartition topics. There may be loops in the \
+                 topology that cannot be resolved, or nothing writes to them: {}",
+                format_names(unresolved.into_iter())
             )));
         }
+
         // If every remaining repartition topic has an upstream topic whose partition count is unknown, the topics form
         // a cycle. In that case, use the partition count of the cycle's external input topic.
-        let is_loop = fed.values().all(|(_, is_settled)| !is_settled);
-        fed.retain(|_, (_, is_settled)| *is_settled || is_loop);
-        counts.extend(fed.into_iter().map(|(name, (largest, _))| (name, largest)));
+        let is_cycle = upstreams.values().all(|upstream| upstream.has_unknown);
+        for (name, upstream) in upstreams {
+            if is_cycle || !upstream.has_unknown {
+                counts.insert(name, upstream.largest);
+            }
+        }
     }
+}
+
+/// What is known about the partition counts of the topics upstream of a repartition topic.
+#[derive(Default)]
+struct UpstreamCounts {
+    /// The largest partition count known so far.
+    largest: i32,
+    /// Whether the count of some upstream topic is still unknown.
+    has_unknown: bool,
+}
+
+/// Returns the upstream partition counts of each unresolved topic for which at least one such count is known.
+fn upstream_counts<'a>(
+    topology: &StreamsGroupTopologyValue<'_>,
+    counts: &BTreeMap<&str, i32>,
+    unresolved: &BTreeSet<&'a str>,
+) -> BTreeMap<&'a str, UpstreamCounts> {
+    let mut upstreams: BTreeMap<&str, UpstreamCounts> = BTreeMap::new();
+    for sub in &topology.subtopologies {
+        let input_counts = subtopology_inputs(sub).filter_map(|input| counts.get(input));
+        let largest = input_counts.max().copied().unwrap_or(0);
+        let has_unknown = subtopology_inputs(sub).any(|input| !counts.contains_key(input));
+
+        for sink in &sub.repartition_sink_topics {
+            if let Some(name) = unresolved.get(&**sink) {
+                let upstream = upstreams.entry(name).or_default();
+                upstream.largest = upstream.largest.max(largest);
+                upstream.has_unknown |= has_unknown;
+            }
+        }
+    }
+
+    upstreams.retain(|_, upstream| upstream.largest > 0);
+    upstreams
 }
 
 /// Ensures that topics that are joined with each other have the same partition count. A repartition topic without a
@@ -271,85 +297,107 @@ fn size_repartition_topics<'a>(
 fn enforce_copartitioning<'a>(
     topology: &'a StreamsGroupTopologyValue<'_>,
     counts: &mut BTreeMap<&'a str, i32>,
-) -> Result<(), String> {
+) -> Result<(), TopologyProblem> {
     for sub in &topology.subtopologies {
         for group in &sub.copartition_groups {
-            let to_index = |at: &i16| usize::try_from(*at).ok();
-            let sources = group
-                .source_topics
-                .iter()
-                .filter_map(|at| sub.source_topics.get(to_index(at)?));
-            let sources: BTreeMap<&str, i32> = sources
-                .filter_map(|name| Some((&**name, *counts.get(&**name)?)))
-                .collect_map();
-            let repartitioned = group.repartition_source_topics.iter();
-            let repartitioned: Vec<&TopicInfo<'_>> = repartitioned
-                .filter_map(|at| sub.repartition_source_topics.get(to_index(at)?))
-                .collect();
-            let (fixed, flexible): (Vec<_>, Vec<_>) = repartitioned
-                .into_iter()
-                .partition(|topic| topic.partitions > 0);
-            let fixed = fixed
-                .into_iter()
-                .map(|topic| (&*topic.name, topic.partitions));
-            let fixed_counts: BTreeMap<&str, i32> = sources.into_iter().chain(fixed).collect();
-            if fixed_counts.values().collect::<BTreeSet<_>>().len() > 1 {
-                let all = fixed_counts
-                    .iter()
-                    .map(|(name, count)| format!("{name}={count}"))
-                    .collect::<Vec<_>>()
-                    .join(", ");
-                return Err(format!(
-                    "Following topics do not have the same number of partitions: [{{{all}}}]"
-                ));
-            }
-            let most = flexible
-                .iter()
-                .filter_map(|topic| counts.get(&*topic.name))
-                .max()
-                .copied();
-            if let Some(count) = fixed_counts.values().next().copied().or(most) {
-                counts.extend(flexible.into_iter().map(|topic| (&*topic.name, count)));
-            }
+            copartition(sub, group, counts)?;
         }
     }
+
     Ok(())
 }
 
+/// Gives all topics of one copartition group the same partition count. Fails if their fixed counts differ.
+fn copartition<'a>(
+    sub: &'a Subtopology<'_>,
+    group: &CopartitionGroup,
+    counts: &mut BTreeMap<&'a str, i32>,
+) -> Result<(), TopologyProblem> {
+    let mut fixed_counts: BTreeMap<&str, i32> = BTreeMap::new();
+    for name in select_by_index(&sub.source_topics, &group.source_topics) {
+        if let Some(count) = counts.get(&**name) {
+            fixed_counts.insert(name, *count);
+        }
+    }
+
+    let mut flexible: Vec<&str> = Vec::new();
+    for topic in select_by_index(
+        &sub.repartition_source_topics,
+        &group.repartition_source_topics,
+    ) {
+        if topic.partitions > 0 {
+            fixed_counts.insert(&topic.name, topic.partitions);
+        } else {
+            flexible.push(&topic.name);
+        }
+    }
+
+    let distinct_counts: BTreeSet<i32> = fixed_counts.values().copied().collect();
+    if distinct_counts.len() > 1 {
+        return Err(copartition_problem(&fixed_counts));
+    }
+
+    let common_count = match distinct_counts.first() {
+        Some(fixed) => Some(*fixed),
+        None => flexible
+            .iter()
+            .filter_map(|name| counts.get(name))
+            .max()
+            .copied(),
+    };
+    if let Some(count) = common_count {
+        counts.extend(flexible.into_iter().map(|name| (name, count)));
+    }
+
+    Ok(())
+}
+
+/// Returns the items at `indexes`, skipping indexes that are out of range.
+fn select_by_index<'a, T>(items: &'a [T], indexes: &[i16]) -> impl Iterator<Item = &'a T> {
+    indexes
+        .iter()
+        .filter_map(|index| items.get(usize::try_from(*index).ok()?))
+}
+
+fn copartition_problem(counts: &BTreeMap<&str, i32>) -> TopologyProblem {
+    let entries: Vec<String> = counts
+        .iter()
+        .map(|(name, count)| format!("{name}={count}"))
+        .collect();
+    TopologyProblem::IncorrectlyPartitioned(format!(
+        "Following topics do not have the same number of partitions: [{{{}}}]",
+        entries.join(", ")
+    ))
+}
+
+/// Gives each subtopology one task per partition of its largest input. Fails if there are too many tasks in total.
 fn configure_subtopologies(
     topology: &StreamsGroupTopologyValue<'_>,
     counts: &BTreeMap<&str, i32>,
 ) -> Result<BTreeMap<Arc<str>, ConfiguredSubtopology>, ApiError> {
-    let configure_one = |configure_one: &Subtopology<'_>| {
-        let input_topics = subtopology_inputs(configure_one)
-            .map(|name| (name.to_owned(), counts.get(name).copied().unwrap_or(0)));
-        let input_topics: Vec<(String, i32)> = input_topics.collect();
-        let tasks = input_topics
-            .iter()
-            .map(|(_, count)| *count)
-            .max()
-            .unwrap_or(0);
-        (
-            Arc::from(&*configure_one.subtopology_id),
-            ConfiguredSubtopology {
-                tasks,
-                has_state: !configure_one.state_changelog_topics.is_empty(),
-                input_topics,
-            },
-        )
-    };
-    let all: BTreeMap<Arc<str>, ConfiguredSubtopology> =
-        topology.subtopologies.iter().map(configure_one).collect();
-    let tasks: i64 = all
-        .values()
-        .map(|configure_one| i64::from(configure_one.tasks))
-        .sum();
+    let mut subtopologies = BTreeMap::new();
+    for sub in &topology.subtopologies {
+        let input_topics: Vec<(String, i32)> = subtopology_inputs(sub)
+            .map(|name| (name.to_owned(), counts.get(name).copied().unwrap_or(0)))
+            .collect();
+        let largest_input = input_topics.iter().map(|(_, count)| *count).max();
+
+        let configured = ConfiguredSubtopology {
+            tasks: largest_input.unwrap_or(0),
+            has_state: !sub.state_changelog_topics.is_empty(),
+            input_topics,
+        };
+        subtopologies.insert(Arc::from(&*sub.subtopology_id), configured);
+    }
+
+    let tasks: i64 = subtopologies.values().map(|sub| i64::from(sub.tasks)).sum();
     if tasks > TASKS_MAX {
         return Err(invalid_topology_error(format!(
             "the topology has {tasks} tasks; the limit is {TASKS_MAX}"
         )));
     }
-    Ok(all)
+
+    Ok(subtopologies)
 }
 
 /// Returns the internal topics and their partition counts, by name.
@@ -358,7 +406,7 @@ fn internal_topics<'a, 'b>(
     counts: &BTreeMap<&str, i32>,
     subtopologies: &BTreeMap<Arc<str>, ConfiguredSubtopology>,
 ) -> BTreeMap<&'a str, (&'a TopicInfo<'b>, i32)> {
-    let mut all = BTreeMap::new();
+    let mut topics = BTreeMap::new();
     for sub in &topology.subtopologies {
         let tasks = subtopologies
             .get(&*sub.subtopology_id)
@@ -367,16 +415,25 @@ fn internal_topics<'a, 'b>(
             // A changelog topic normally gets one partition per task. However, Kafka Streams can also use a source
             // topic as a changelog, so keep the topic's partition count if it is already known.
             let count = counts.get(&*topic.name).copied().unwrap_or(tasks);
-            all.insert(&*topic.name, (topic, count));
+            topics.insert(&*topic.name, (topic, count));
         }
     }
-    all
+
+    topics
 }
 
 fn to_creatable_topic(topic: &TopicInfo<'_>, num_partitions: i32) -> CreatableTopic<'static> {
-    let owned_text = |text: &str| Cow::Owned(text.to_owned());
+    let configs = topic
+        .topic_configs
+        .iter()
+        .map(|config| CreatableTopicConfig {
+            name: owned_cow(&config.key),
+            value: Some(owned_cow(&config.value)),
+            ..CreatableTopicConfig::default()
+        });
+
     CreatableTopic {
-        name: owned_text(&topic.name),
+        name: owned_cow(&topic.name),
         num_partitions,
         // Both 0 and -1 mean unspecified, so the cluster default applies.
         replication_factor: if topic.replication_factor == 0 {
@@ -384,15 +441,7 @@ fn to_creatable_topic(topic: &TopicInfo<'_>, num_partitions: i32) -> CreatableTo
         } else {
             topic.replication_factor
         },
-        configs: topic
-            .topic_configs
-            .iter()
-            .map(|config| CreatableTopicConfig {
-                name: owned_text(&config.key),
-                value: Some(owned_text(&config.value)),
-                ..CreatableTopicConfig::default()
-            })
-            .collect(),
+        configs: configs.collect(),
         ..CreatableTopic::default()
     }
 }
@@ -404,68 +453,78 @@ fn to_creatable_topic(topic: &TopicInfo<'_>, num_partitions: i32) -> CreatableTo
 /// Returns STREAMS_INVALID_TOPOLOGY if there are too many topics, a name is invalid or belongs to a Kafka internal
 /// topic, or a changelog specifies a partition count.
 pub(super) fn validate_topology(topology: &StreamsGroupTopologyValue<'_>) -> Result<(), ApiError> {
-    let names = || {
-        let sinks = |sub: &'_ Subtopology<'_>| sub.repartition_sink_topics.len();
-        topology
-            .subtopologies
-            .iter()
-            .map(|sub| {
-                subtopology_inputs(sub).count()
-                    + subtopology_internal_topics(sub).count()
-                    + sinks(sub)
-            })
-            .sum::<usize>()
-    };
-    let repartitioned: usize = topology
-        .subtopologies
-        .iter()
-        .map(|sub| sub.repartition_source_topics.len())
-        .sum();
-    if names() > TOPICS_MAX || repartitioned > REPARTITION_TOPICS_MAX {
-        let reason = format!(
-            "the topology names {} topics, including {repartitioned} repartition topics; the limits are {TOPICS_MAX} \
-             and {REPARTITION_TOPICS_MAX}",
-            names()
-        );
-        return Err(invalid_topology_error(reason));
-    }
-    let sinks = topology
-        .subtopologies
-        .iter()
-        .flat_map(|sub| &sub.repartition_sink_topics)
-        .map(AsRef::as_ref);
-    let all: BTreeSet<&str> = required_topics(topology).into_iter().chain(sinks).collect();
-    let those = |is_bad: fn(&str) -> bool| {
-        all.iter()
-            .copied()
-            .filter(|name| is_bad(name))
-            .collect::<Vec<_>>()
-            .join(",")
-    };
-    let of_kafka = those(metadata::is_internal_topic);
-    if !of_kafka.is_empty() {
-        let reason = format!(
-            "Use of Kafka internal topics {of_kafka} in a Kafka Streams topology is prohibited."
-        );
-        return Err(invalid_topology_error(reason));
-    }
-    let malformed = those(|name| metadata::check_topic_name(name).is_err());
-    if !malformed.is_empty() {
-        return Err(invalid_topology_error(format!(
-            "Topic names {malformed} are not valid topic names."
-        )));
-    }
-    let changelogs = topology
+    check_topic_limits(topology)?;
+    check_topic_names(topology)?;
+
+    let mut changelogs = topology
         .subtopologies
         .iter()
         .flat_map(|sub| &sub.state_changelog_topics);
-    if let Some(sized) = changelogs.into_iter().find(|topic| topic.partitions != 0) {
+    if let Some(sized) = changelogs.find(|topic| topic.partitions != 0) {
         return Err(invalid_topology_error(format!(
             "Changelog topic {} must have an undefined partition count, but it is set to {}.",
             sized.name, sized.partitions
         )));
     }
+
     Ok(())
+}
+
+/// Checks the number of topics. A topic counts once for each time that the topology names it.
+fn check_topic_limits(topology: &StreamsGroupTopologyValue<'_>) -> Result<(), ApiError> {
+    let mut total = 0;
+    let mut repartitioned = 0;
+    for sub in &topology.subtopologies {
+        total += subtopology_inputs(sub).count();
+        total += subtopology_internal_topics(sub).count();
+        total += sub.repartition_sink_topics.len();
+        repartitioned += sub.repartition_source_topics.len();
+    }
+
+    if total > TOPICS_MAX || repartitioned > REPARTITION_TOPICS_MAX {
+        let reason = format!(
+            "the topology names {total} topics, including {repartitioned} repartition topics; the limits are \
+             {TOPICS_MAX} and {REPARTITION_TOPICS_MAX}"
+        );
+        return Err(invalid_topology_error(reason));
+    }
+
+    Ok(())
+}
+
+/// Checks that all topic names are valid and that none belongs to a Kafka internal topic.
+fn check_topic_names(topology: &StreamsGroupTopologyValue<'_>) -> Result<(), ApiError> {
+    let mut names = required_topics(topology);
+    for sub in &topology.subtopologies {
+        names.extend(sub.repartition_sink_topics.iter().map(|name| &**name));
+    }
+
+    let internal = join_matching(&names, metadata::is_internal_topic);
+    if !internal.is_empty() {
+        let reason = format!(
+            "Use of Kafka internal topics {internal} in a Kafka Streams topology is prohibited."
+        );
+        return Err(invalid_topology_error(reason));
+    }
+
+    let malformed = join_matching(&names, |name| metadata::check_topic_name(name).is_err());
+    if !malformed.is_empty() {
+        return Err(invalid_topology_error(format!(
+            "Topic names {malformed} are not valid topic names."
+        )));
+    }
+
+    Ok(())
+}
+
+/// Returns the names that match `predicate`, separated by commas.
+fn join_matching(names: &BTreeSet<&str>, predicate: fn(&str) -> bool) -> String {
+    let matching: Vec<&str> = names
+        .iter()
+        .copied()
+        .filter(|name| predicate(name))
+        .collect();
+    matching.join(",")
 }
 
 #[cfg(test)]

@@ -1,18 +1,22 @@
 //! Validates StreamsGroupHeartbeat requests. All checks run before any state changes.
 
-use super::tasks::{Tasks, collect_tasks};
+use super::tasks::{Task, Tasks, collect_tasks};
 use super::topology::{self, ConfiguredTopology};
 use super::{Member, STATIC_LEAVE_EPOCH, StreamsGroup, StreamsRuntimeState};
 use crate::groups::Group;
-use crate::membership::{self, check_instance, unknown_member, unreleased_instance_error};
+use crate::membership::{
+    self, JOIN_EPOCH, UNCHANGED_TIMEOUT_MS, check_instance, invalid_request_error, is_blank,
+    unknown_member, unreleased_instance_error,
+};
 use crate::record::RECORD_BYTES_MAX;
+use crate::text::{owned_cow, owned_cows};
 use metadata::MetadataImage;
 use protocol::messages::streams_group_heartbeat_request as m;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 use protocol::messages::streams_group_topology_value as v;
 use protocol::messages::streams_group_topology_value::StreamsGroupTopologyValue;
 use protocol::wire::Encode;
-use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode};
 
@@ -29,68 +33,36 @@ pub(super) struct ValidatedHeartbeat {
     pub(super) topology_epoch: Option<i32>,
 }
 
-fn invalid_request_error(reason: impl Into<Cow<'static, str>>) -> ApiError {
-    ApiError::new(ErrorCode::InvalidRequest, reason)
-}
-
 /// Validates the request fields, independent of the group's state.
 pub(super) fn validate_request_fields(
     request: &StreamsGroupHeartbeatRequest<'_>,
 ) -> Result<(), ApiError> {
-    let is_empty =
-        |text: &Option<Cow<'_, str>>| text.as_deref().is_some_and(|text| text.trim().is_empty());
-    let task_lists = [
-        &request.active_tasks,
-        &request.standby_tasks,
-        &request.warmup_tasks,
-    ];
-    let subtopologies = request
-        .topology
-        .iter()
-        .flat_map(|topology| &topology.subtopologies);
-    if subtopologies
-        .into_iter()
-        .any(|sub| !sub.source_topic_regex.is_empty())
+    if let Some(topology) = &request.topology
+        && topology
+            .subtopologies
+            .iter()
+            .any(|sub| !sub.source_topic_regex.is_empty())
     {
         return Err(invalid_request_error(
             "Regular expressions for source topics are not supported yet.",
         ));
     }
+
     if request.member_id.trim().is_empty() {
         return Err(invalid_request_error("MemberId can't be empty."));
     }
     if request.group_id.trim().is_empty() {
         return Err(invalid_request_error("GroupId can't be empty."));
     }
-    if is_empty(&request.instance_id) {
+    if is_blank(request.instance_id.as_deref()) {
         return Err(invalid_request_error("InstanceId can't be empty."));
     }
-    if is_empty(&request.rack_id) {
+    if is_blank(request.rack_id.as_deref()) {
         return Err(invalid_request_error("RackId can't be empty."));
     }
+
     match request.member_epoch {
-        0 if request.rebalance_timeout_ms == -1 => {
-            return Err(invalid_request_error(
-                "RebalanceTimeoutMs must be provided in first request.",
-            ));
-        }
-        0 => {
-            let names = ["ActiveTasks", "StandbyTasks", "WarmupTasks"];
-            let invalid_field = names
-                .iter()
-                .zip(task_lists)
-                .find(|(_, tasks)| tasks.as_ref().is_none_or(|tasks| !tasks.is_empty()));
-            if let Some((name, _)) = invalid_field {
-                return Err(invalid_request_error(format!(
-                    "{name} must be empty when (re-)joining."
-                )));
-            }
-            if request.topology.is_none() {
-                return Err(invalid_request_error(
-                    "Topology must be non-null when (re-)joining.",
-                ));
-            }
-        }
+        JOIN_EPOCH => validate_join_fields(request)?,
         STATIC_LEAVE_EPOCH if request.instance_id.is_none() => {
             return Err(invalid_request_error("InstanceId can't be null."));
         }
@@ -106,82 +78,79 @@ pub(super) fn validate_request_fields(
         }
         _ => {}
     }
-    if task_lists.iter().any(|tasks| tasks.is_some())
-        && task_lists.iter().any(|tasks| tasks.is_none())
-    {
+
+    let has_task_list = [
+        request.active_tasks.is_some(),
+        request.standby_tasks.is_some(),
+        request.warmup_tasks.is_some(),
+    ];
+    if has_task_list.contains(&true) && has_task_list.contains(&false) {
         return Err(invalid_request_error(
             "If one task-type is non-null, all must be non-null.",
         ));
     }
+
+    Ok(())
+}
+
+/// Validates the fields that a member must send when it joins or rejoins.
+fn validate_join_fields(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
+    if request.rebalance_timeout_ms == UNCHANGED_TIMEOUT_MS {
+        return Err(invalid_request_error(
+            "RebalanceTimeoutMs must be provided in first request.",
+        ));
+    }
+
+    let task_lists = [
+        ("ActiveTasks", &request.active_tasks),
+        ("StandbyTasks", &request.standby_tasks),
+        ("WarmupTasks", &request.warmup_tasks),
+    ];
+    for (name, tasks) in task_lists {
+        let is_empty_list = tasks.as_ref().is_some_and(Vec::is_empty);
+        if !is_empty_list {
+            return Err(invalid_request_error(format!(
+                "{name} must be empty when (re-)joining."
+            )));
+        }
+    }
+
+    if request.topology.is_none() {
+        return Err(invalid_request_error(
+            "Topology must be non-null when (re-)joining.",
+        ));
+    }
+
     Ok(())
 }
 
 /// Returns the tasks that the member reports as owned.
 pub(super) fn reported_owned_tasks(request: &StreamsGroupHeartbeatRequest<'_>) -> Option<Tasks> {
-    let tasks = |listed: &Option<Vec<m::TaskIds<'_>>>| {
-        let listed = listed.as_ref()?;
-        Some(collect_tasks(
-            listed
-                .iter()
-                .map(|sub| (&*sub.subtopology_id, &*sub.partitions)),
-        ))
-    };
     Some(Tasks {
-        active: tasks(&request.active_tasks)?,
-        standby: tasks(&request.standby_tasks)?,
-        warmup: tasks(&request.warmup_tasks)?,
+        active: from_task_ids(request.active_tasks.as_ref()?),
+        standby: from_task_ids(request.standby_tasks.as_ref()?),
+        warmup: from_task_ids(request.warmup_tasks.as_ref()?),
     })
+}
+
+fn from_task_ids(listed: &[m::TaskIds<'_>]) -> BTreeSet<Task> {
+    collect_tasks(
+        listed
+            .iter()
+            .map(|ids| (&*ids.subtopology_id, &*ids.partitions)),
+    )
 }
 
 /// Converts a topology to its record format. Subtopologies and configs are sorted so that equivalent topologies compare
 /// equal.
 fn to_topology_value(topology: &m::Topology<'_>) -> StreamsGroupTopologyValue<'static> {
-    let owned_text = |text: &str| Cow::Owned(text.to_owned());
-    let all = |names: &[Cow<'_, str>]| {
-        names
-            .iter()
-            .map(|name| owned_text(name))
-            .collect::<Vec<_>>()
-    };
-    let infos = |topics: &[m::TopicInfo<'_>]| {
-        let topics = topics.iter().map(|topic| {
-            let configs = topic.topic_configs.iter().map(|config| v::TopicConfig {
-                key: owned_text(&config.key),
-                value: owned_text(&config.value),
-                ..v::TopicConfig::default()
-            });
-            let mut topic_configs: Vec<v::TopicConfig<'static>> = configs.collect();
-            topic_configs.sort_by(|a, b| a.key.cmp(&b.key));
-            v::TopicInfo {
-                name: owned_text(&topic.name),
-                partitions: topic.partitions,
-                replication_factor: topic.replication_factor,
-                topic_configs,
-                ..v::TopicInfo::default()
-            }
-        });
-        topics.collect::<Vec<_>>()
-    };
-    let subtopologies = topology.subtopologies.iter().map(|sub| v::Subtopology {
-        subtopology_id: owned_text(&sub.subtopology_id),
-        source_topics: all(&sub.source_topics),
-        state_changelog_topics: infos(&sub.state_changelog_topics),
-        repartition_sink_topics: all(&sub.repartition_sink_topics),
-        repartition_source_topics: infos(&sub.repartition_source_topics),
-        copartition_groups: sub
-            .copartition_groups
-            .iter()
-            .map(|group| v::CopartitionGroup {
-                source_topics: group.source_topics.clone(),
-                source_topic_regex: group.source_topic_regex.clone(),
-                repartition_source_topics: group.repartition_source_topics.clone(),
-                ..v::CopartitionGroup::default()
-            })
-            .collect(),
-        ..v::Subtopology::default()
-    });
-    let mut subtopologies: Vec<v::Subtopology<'static>> = subtopologies.collect();
+    let mut subtopologies: Vec<_> = topology
+        .subtopologies
+        .iter()
+        .map(to_subtopology_value)
+        .collect();
     subtopologies.sort_by(|a, b| a.subtopology_id.cmp(&b.subtopology_id));
+
     StreamsGroupTopologyValue {
         epoch: topology.epoch,
         subtopologies,
@@ -189,61 +158,121 @@ fn to_topology_value(topology: &m::Topology<'_>) -> StreamsGroupTopologyValue<'s
     }
 }
 
+fn to_subtopology_value(sub: &m::Subtopology<'_>) -> v::Subtopology<'static> {
+    let copartition_groups = sub
+        .copartition_groups
+        .iter()
+        .map(|group| v::CopartitionGroup {
+            source_topics: group.source_topics.clone(),
+            source_topic_regex: group.source_topic_regex.clone(),
+            repartition_source_topics: group.repartition_source_topics.clone(),
+            ..v::CopartitionGroup::default()
+        });
+
+    v::Subtopology {
+        subtopology_id: owned_cow(&sub.subtopology_id),
+        source_topics: owned_cows(&sub.source_topics),
+        state_changelog_topics: sub
+            .state_changelog_topics
+            .iter()
+            .map(to_topic_value)
+            .collect(),
+        repartition_sink_topics: owned_cows(&sub.repartition_sink_topics),
+        repartition_source_topics: sub
+            .repartition_source_topics
+            .iter()
+            .map(to_topic_value)
+            .collect(),
+        copartition_groups: copartition_groups.collect(),
+        ..v::Subtopology::default()
+    }
+}
+
+fn to_topic_value(topic: &m::TopicInfo<'_>) -> v::TopicInfo<'static> {
+    let configs = topic.topic_configs.iter().map(|config| v::TopicConfig {
+        key: owned_cow(&config.key),
+        value: owned_cow(&config.value),
+        ..v::TopicConfig::default()
+    });
+    let mut topic_configs: Vec<v::TopicConfig<'static>> = configs.collect();
+    topic_configs.sort_by(|a, b| a.key.cmp(&b.key));
+
+    v::TopicInfo {
+        name: owned_cow(&topic.name),
+        partitions: topic.partitions,
+        replication_factor: topic.replication_factor,
+        topic_configs,
+        ..v::TopicInfo::default()
+    }
+}
+
 /// Validates a heartbeat against the group's state, and determines which static member it replaces, if any.
 pub(super) fn validate_membership(
     group: &StreamsGroup,
-    live: &StreamsRuntimeState,
+    runtime: &StreamsRuntimeState,
     id: &str,
     request: &StreamsGroupHeartbeatRequest<'_>,
     size_max: usize,
     image: &MetadataImage,
 ) -> Result<ValidatedHeartbeat, ApiError> {
-    let (member_id, is_joining, owned) = (
-        &*request.member_id,
-        request.member_epoch == 0,
-        reported_owned_tasks(request),
-    );
-    let known = group.members().get(member_id);
-    let mut replaced_id = None;
-    match (request.instance_id.as_deref(), known) {
-        (Some(instance), _) if is_joining => {
-            replaced_id = validate_static_join(group, member_id, instance)?
-        }
-        (Some(instance), _) => {
-            check_epoch(
-                check_static_member(group, member_id, instance)?,
-                request.member_epoch,
-                owned.as_ref(),
-            )?;
-        }
-        (None, Some(member)) => check_epoch(member, request.member_epoch, owned.as_ref())?,
-        (None, None) if is_joining => {}
-        (None, None) => return Err(unknown_member(id, member_id)),
-    }
-    if known.is_none() && replaced_id.is_none() && group.members().len() >= size_max {
+    let member_id = &*request.member_id;
+    let owned = reported_owned_tasks(request);
+    let replaced_id = validate_sender(group, id, request, owned.as_ref())?;
+
+    let grows_group = replaced_id.is_none() && !group.members().contains_key(member_id);
+    if grows_group && group.members().len() >= size_max {
         let reason =
             format!("The streams group has reached its maximum capacity of {size_max} members.");
         return Err(ApiError::new(ErrorCode::GroupMaxSizeReached, reason));
     }
-    let requested = request.topology.as_ref().map(to_topology_value);
-    let topology_epoch = requested.as_ref().map(|requested| requested.epoch);
-    let topology = requested.map_or(Ok(None), |requested| topology_to_adopt(group, requested))?;
+
+    let topology_epoch = request.topology.as_ref().map(|requested| requested.epoch);
+    let topology = match &request.topology {
+        Some(requested) => topology_to_adopt(group, to_topology_value(requested))?,
+        None => None,
+    };
     let configured_topology = match (&topology, &group.topology) {
         (Some(new), _) => Arc::new(topology::configure_topology(new, image)?),
-        (None, Some(known)) => live.configured_topology(known, image)?,
+        (None, Some(current)) => runtime.configured_topology(current, image)?,
         // A group has members but no topology only if its log is corrupt. UNKNOWN_MEMBER_ID makes the member rejoin and
         // send its topology.
         (None, None) => return Err(unknown_member(id, member_id)),
     };
+
     if let Some(owned) = &owned {
         check_owned(&configured_topology, owned)?;
     }
+
     Ok(ValidatedHeartbeat {
         replaced_id,
         topology,
         configured_topology,
         topology_epoch,
     })
+}
+
+/// Validates the sender's member ID, instance ID and epoch. Returns the ID of the static member that it replaces.
+fn validate_sender(
+    group: &StreamsGroup,
+    id: &str,
+    request: &StreamsGroupHeartbeatRequest<'_>,
+    owned: Option<&Tasks>,
+) -> Result<Option<String>, ApiError> {
+    let member_id = &*request.member_id;
+    let is_joining = request.member_epoch == JOIN_EPOCH;
+
+    let member = match request.instance_id.as_deref() {
+        Some(instance) if is_joining => return validate_static_join(group, member_id, instance),
+        Some(instance) => check_static_member(group, member_id, instance)?,
+        None if is_joining => return Ok(None),
+        None => group
+            .members()
+            .get(member_id)
+            .ok_or_else(|| unknown_member(id, member_id))?,
+    };
+
+    check_epoch(member, request.member_epoch, owned)?;
+    Ok(None)
 }
 
 /// Returns the member's topology if the group should adopt it. The group adopts a topology only if it has none yet or
@@ -258,25 +287,32 @@ fn topology_to_adopt(
     group: &StreamsGroup,
     requested: StreamsGroupTopologyValue<'static>,
 ) -> Result<Option<StreamsGroupTopologyValue<'static>>, ApiError> {
-    match &group.topology {
-        Some(known) if *known == requested => Ok(None),
-        Some(known) if !group.is_empty() && requested.epoch < known.epoch => Ok(None),
-        Some(_) if !group.is_empty() => Err(invalid_request_error(
-            "Topology updates are not supported yet.",
-        )),
-        Some(_) | None => {
-            topology::validate_topology(&requested)?;
-            if requested
-                .encoded_len(0)
-                .is_ok_and(|bytes| bytes <= RECORD_BYTES_MAX)
-            {
-                return Ok(Some(requested));
+    if let Some(current) = &group.topology {
+        if *current == requested {
+            return Ok(None);
+        }
+        if !group.is_empty() {
+            let is_stale = requested.epoch < current.epoch;
+            if is_stale {
+                return Ok(None);
             }
-            let reason =
-                format!("the topology exceeds the record size limit of {RECORD_BYTES_MAX} bytes");
-            Err(ApiError::new(ErrorCode::StreamsInvalidTopology, reason))
+            return Err(invalid_request_error(
+                "Topology updates are not supported yet.",
+            ));
         }
     }
+
+    topology::validate_topology(&requested)?;
+    let fits_in_record = requested
+        .encoded_len(0)
+        .is_ok_and(|bytes| bytes <= RECORD_BYTES_MAX);
+    if !fits_in_record {
+        let reason =
+            format!("the topology exceeds the record size limit of {RECORD_BYTES_MAX} bytes");
+        return Err(ApiError::new(ErrorCode::StreamsInvalidTopology, reason));
+    }
+
+    Ok(Some(requested))
 }
 
 /// Checks that a member's owned tasks belong to the topology. Skipped until the topology is ready.
@@ -284,31 +320,33 @@ fn check_owned(configured: &ConfiguredTopology, owned: &Tasks) -> Result<(), Api
     if configured.problem.is_some() {
         return Ok(());
     }
-    for (subtopology, partition) in owned
+
+    let tasks = owned
         .active
         .iter()
         .chain(&owned.standby)
-        .chain(&owned.warmup)
-    {
-        let known = configured.subtopologies.get(subtopology);
-        let known = known.ok_or_else(|| {
-            invalid_request_error(format!(
-                "Subtopology {subtopology} does not exist in the topology."
-            ))
-        })?;
-        if !(0..known.tasks).contains(partition) {
+        .chain(&owned.warmup);
+    for (subtopology_id, partition) in tasks {
+        let Some(subtopology) = configured.subtopologies.get(subtopology_id) else {
             return Err(invalid_request_error(format!(
-                "Task {partition} for subtopology {subtopology} is invalid. Number of tasks for this subtopology: {}",
-                known.tasks
+                "Subtopology {subtopology_id} does not exist in the topology."
+            )));
+        };
+        if !(0..subtopology.tasks).contains(partition) {
+            return Err(invalid_request_error(format!(
+                "Task {partition} for subtopology {subtopology_id} is invalid. Number of tasks for this \
+                 subtopology: {}",
+                subtopology.tasks
             )));
         }
     }
+
     Ok(())
 }
 
 /// Returns the error for a group that does not exist or is not a streams group.
-pub(super) fn not_found_error(found: Option<&Group>, id: &str) -> ApiError {
-    let reason = match found {
+pub(super) fn not_found_error(group: Option<&Group>, id: &str) -> ApiError {
+    let reason = match group {
         Some(_) => format!("Group {id} is not a streams group."),
         None => format!("Group {id} not found."),
     };
@@ -322,17 +360,19 @@ fn validate_static_join(
     member_id: &str,
     instance: &str,
 ) -> Result<Option<String>, ApiError> {
-    let Some((known, member)) = group.static_member(instance) else {
+    let Some((holder_id, member)) = group.static_member(instance) else {
         return Ok(None);
     };
+
     // The same member is joining again because the response to its first heartbeat was lost, so it replaces no one.
-    if known == member_id {
+    if holder_id == member_id {
         return Ok(None);
     }
     if member.epoch != STATIC_LEAVE_EPOCH {
-        return Err(unreleased_instance_error(member_id, instance, known));
+        return Err(unreleased_instance_error(member_id, instance, holder_id));
     }
-    Ok(Some(known.to_owned()))
+
+    Ok(Some(holder_id.to_owned()))
 }
 
 /// Returns the member with this instance ID, checking that it has the given member ID.
@@ -345,12 +385,12 @@ pub(super) fn check_static_member<'a>(
 }
 
 fn check_epoch(member: &Member, epoch: i32, owned: Option<&Tasks>) -> Result<(), ApiError> {
-    let has_only_its = || owned.is_some_and(|owned| member.assigned.contains_all(owned));
+    let owns_only_assigned = || owned.is_some_and(|owned| member.assigned.contains_all(owned));
     membership::check_epoch(
         "streams",
         epoch,
         member.epoch,
         member.previous_epoch,
-        has_only_its,
+        owns_only_assigned,
     )
 }

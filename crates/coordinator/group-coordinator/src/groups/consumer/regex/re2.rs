@@ -32,6 +32,14 @@ const POSIX_CLASSES: [&str; 14] = [
 /// Length of the longest POSIX class name, plus the optional `^` prefix and the closing `:]`.
 const MAX_POSIX_CLASS_CHARS: usize = 9;
 const INVALID_RANGE: &str = "invalid character class range";
+const NESTED_REPETITION: &str = "invalid nested repetition operator";
+
+/// Where an escape sequence occurs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum EscapePosition {
+    InsideClass,
+    OutsideClass,
+}
 
 /// Translates an RE2 expression for the `regex` crate. The result is not otherwise validated.
 ///
@@ -46,30 +54,26 @@ pub(super) fn translate(re2: &str) -> Result<String, &'static str> {
     let mut names = BTreeSet::new();
     // Whether the rest of the pattern may still contain `:]`, which ends a POSIX class such as `[:alpha:]`. This is set
     // to `false` once a search finds no `:]`, so that the search is not repeated.
-    let mut has_named = true;
+    let mut may_have_posix_class = true;
+
     while let Some(c) = rest.next() {
         let was_repeated = std::mem::take(&mut is_repeated);
         match c {
-            '\\' if rest.next_if_eq(&'Q').is_some() => translate_quoted(&mut rest, &mut out),
-            '\\' => translate_escape(&mut rest, &mut out, false)?,
-            '[' => translate_class(&mut rest, &mut out, &mut has_named)?,
-            '(' => {
-                out.push('(');
-                if group_name(&mut rest, &mut names)? {
-                    continue;
-                }
-                reject_unsupported_flags(&rest)?;
-                // The `?` after an opening parenthesis is not a repetition operator.
-                out.extend(rest.next_if_eq(&'?'));
+            '\\' if rest.peek() == Some(&'Q') => {
+                rest.next();
+                translate_quoted(&mut rest, &mut out);
             }
-            '*' | '+' | '?' if was_repeated => return Err("invalid nested repetition operator"),
+            '\\' => translate_escape(&mut rest, &mut out, EscapePosition::OutsideClass)?,
+            '[' => translate_class(&mut rest, &mut out, &mut may_have_posix_class)?,
+            '(' => translate_group_start(&mut rest, &mut out, &mut names)?,
+            '*' | '+' | '?' if was_repeated => return Err(NESTED_REPETITION),
             '*' | '+' | '?' => {
                 out.push(c);
                 out.extend(rest.next_if_eq(&'?'));
                 is_repeated = true;
             }
             '{' => match repeat_count_len(&rest)? {
-                Some(_) if was_repeated => return Err("invalid nested repetition operator"),
+                Some(_) if was_repeated => return Err(NESTED_REPETITION),
                 Some(length) => {
                     out.push('{');
                     out.extend(rest.by_ref().take(length));
@@ -81,7 +85,26 @@ pub(super) fn translate(re2: &str) -> Result<String, &'static str> {
             other => out.push(other),
         }
     }
+
     Ok(out)
+}
+
+/// Translates the opening parenthesis that was just read, and consumes the group's name if it has one.
+fn translate_group_start(
+    rest: &mut Peekable<Chars<'_>>,
+    out: &mut String,
+    names: &mut BTreeSet<String>,
+) -> Result<(), &'static str> {
+    out.push('(');
+
+    let is_named = group_name(rest, names)?;
+    if !is_named {
+        reject_unsupported_flags(rest)?;
+        // The `?` after an opening parenthesis is not a repetition operator.
+        out.extend(rest.next_if_eq(&'?'));
+    }
+
+    Ok(())
 }
 
 fn translate_quoted(rest: &mut Peekable<Chars<'_>>, out: &mut String) {
@@ -101,27 +124,23 @@ fn push_literal(out: &mut String, c: char) {
 fn translate_escape(
     rest: &mut Peekable<Chars<'_>>,
     out: &mut String,
-    in_class: bool,
+    position: EscapePosition,
 ) -> Result<(), &'static str> {
     let Some(c) = rest.next() else {
         return Err("trailing backslash at end of expression");
     };
-    let ascii = match c {
-        'w' => Some("0-9A-Za-z_"),
-        'd' => Some("0-9"),
-        's' => Some(r"\t\n\f\r "),
-        _ => None,
-    };
-    match (c, ascii) {
-        (_, Some(ranges)) if in_class => out.push_str(ranges),
-        (_, Some(ranges)) => out.push_str(&format!("[{ranges}]")),
-        ('W', _) => out.push_str("[^0-9A-Za-z_]"),
-        ('D', _) => out.push_str("[^0-9]"),
-        ('S', _) => out.push_str(r"[^\t\n\f\r ]"),
-        ('0'..='7', _) => translate_octal(c, rest, out)?,
-        ('u' | 'U' | '8' | '9', _) => return Err("invalid escape sequence"),
-        ('p' | 'P', _) => translate_property(c == 'P', rest, out)?,
-        ('x', _) => {
+
+    match c {
+        'w' => push_ranges(out, "0-9A-Za-z_", position),
+        'd' => push_ranges(out, "0-9", position),
+        's' => push_ranges(out, r"\t\n\f\r ", position),
+        'W' => out.push_str("[^0-9A-Za-z_]"),
+        'D' => out.push_str("[^0-9]"),
+        'S' => out.push_str(r"[^\t\n\f\r ]"),
+        '0'..='7' => translate_octal(c, rest, out)?,
+        'u' | 'U' | '8' | '9' => return Err("invalid escape sequence"),
+        'p' | 'P' => translate_property(c, rest, out)?,
+        'x' => {
             out.extend(['\\', c]);
             // Copy a hex escape such as `\x{41}` as a whole, so that its braces are not mistaken for a repeat count.
             if rest.peek() == Some(&'{') {
@@ -129,17 +148,26 @@ fn translate_escape(
                 out.push('}');
             }
         }
-        (c, _) if c.is_ascii_alphanumeric() => out.extend(['\\', c]),
-        (c, _) => push_literal(out, c),
+        _ if c.is_ascii_alphanumeric() => out.extend(['\\', c]),
+        _ => push_literal(out, c),
     }
+
     Ok(())
+}
+
+/// Appends character ranges, in brackets unless they are already inside a class.
+fn push_ranges(out: &mut String, ranges: &str, position: EscapePosition) {
+    match position {
+        EscapePosition::InsideClass => out.push_str(ranges),
+        EscapePosition::OutsideClass => out.push_str(&format!("[{ranges}]")),
+    }
 }
 
 /// Translates a Unicode property: the characters after `\p` or `\P`. The property is either a single letter or a name
 /// in braces, and a leading `^` inside the braces negates it. Translation is needed because the `regex` crate accepts
 /// more property names than RE2 and does not support `^`.
 fn translate_property(
-    negated: bool,
+    escape: char,
     rest: &mut Peekable<Chars<'_>>,
     out: &mut String,
 ) -> Result<(), &'static str> {
@@ -150,24 +178,32 @@ fn translate_property(
         }
         other => name.push(other),
     }
-    let (negated, name) = name
-        .strip_prefix('^')
-        .map_or((negated, name.as_str()), |name| (!negated, name));
-    let is_one_of = |names: &str| names.split(' ').any(|known| known == name);
-    let letter = |negated| if negated { 'P' } else { 'p' };
-    match name {
-        "Any" => out.push_str(&format!("\\{}{{Any}}", letter(negated))),
-        _ if EMPTY_PROPERTIES.contains(&name) => {
-            out.push_str(&format!("\\{}{{Any}}", letter(!negated)))
-        }
-        _ if is_one_of(UNICODE_CATEGORIES) => {
-            out.push_str(&format!("\\{}{{gc={name}}}", letter(negated)))
-        }
-        _ if is_one_of(UNICODE_SCRIPTS) => {
-            out.push_str(&format!("\\{}{{sc={name}}}", letter(negated)))
-        }
-        _ => return Err(INVALID_RANGE),
+
+    let mut is_negated = escape == 'P';
+    if name.starts_with('^') {
+        name.remove(0);
+        is_negated = !is_negated;
     }
+
+    let property = if name == "Any" {
+        name
+    } else if EMPTY_PROPERTIES.contains(&name.as_str()) {
+        // A property that matches nothing is the negation of `Any`.
+        is_negated = !is_negated;
+        "Any".to_owned()
+    } else if UNICODE_CATEGORIES
+        .split(' ')
+        .any(|category| category == name)
+    {
+        format!("gc={name}")
+    } else if UNICODE_SCRIPTS.split(' ').any(|script| script == name) {
+        format!("sc={name}")
+    } else {
+        return Err(INVALID_RANGE);
+    };
+
+    let letter = if is_negated { 'P' } else { 'p' };
+    out.push_str(&format!("\\{letter}{{{property}}}"));
     Ok(())
 }
 
@@ -177,19 +213,20 @@ fn translate_octal(
     rest: &mut Peekable<Chars<'_>>,
     out: &mut String,
 ) -> Result<(), &'static str> {
-    let digit = |c: char| c.to_digit(8);
-    let mut number = digit(first).unwrap_or(0);
+    let mut number = first.to_digit(8).unwrap_or(0);
     let mut count = 1;
     while count < 3
-        && let Some(next) = rest.peek().copied().and_then(digit)
+        && let Some(digit) = rest.peek().and_then(|c| c.to_digit(8))
     {
         rest.next();
-        number = number * 8 + next;
+        number = number * 8 + digit;
         count += 1;
     }
+
     if count == 1 && first != '0' {
         return Err("invalid escape sequence");
     }
+
     out.push_str(&format!("\\x{{{number:x}}}"));
     Ok(())
 }
@@ -199,31 +236,35 @@ fn translate_octal(
 fn translate_class(
     rest: &mut Peekable<Chars<'_>>,
     out: &mut String,
-    has_named: &mut bool,
+    may_have_posix_class: &mut bool,
 ) -> Result<(), &'static str> {
     out.push('[');
     out.extend(rest.next_if_eq(&'^'));
+
     let mut is_first = true;
     while let Some(c) = rest.next() {
         match c {
+            // A `]` directly after `[` or `[^` is a literal.
             ']' if !is_first => {
                 out.push(']');
                 return Ok(());
             }
-            '\\' => translate_escape(rest, out, true)?,
-            '[' => match posix_class_len(rest, has_named)? {
+            '\\' => translate_escape(rest, out, EscapePosition::InsideClass)?,
+            '[' => match posix_class_len(rest, may_have_posix_class)? {
                 Some(length) => {
                     out.push('[');
                     out.extend(rest.by_ref().take(length));
                 }
                 None => out.push_str("\\["),
             },
+            // Escape the second dash, because `--` is a set difference in the `regex` crate.
             '-' if rest.peek() == Some(&'-') => out.push_str("-\\"),
             '-' => out.push('-'),
             other => push_literal(out, other),
         }
         is_first = false;
     }
+
     Err("missing closing ]")
 }
 
@@ -231,30 +272,28 @@ fn translate_class(
 /// remaining part (`:alpha:]`). Otherwise, returns `None`.
 fn posix_class_len(
     rest: &Peekable<Chars<'_>>,
-    has_named: &mut bool,
+    may_have_posix_class: &mut bool,
 ) -> Result<Option<usize>, &'static str> {
-    if !*has_named || rest.clone().next() != Some(':') {
+    if !*may_have_posix_class || rest.clone().next() != Some(':') {
         return Ok(None);
     }
+
     let text: String = rest.clone().skip(1).take(MAX_POSIX_CLASS_CHARS).collect();
     // If there is no `:]` within the length of the longest class name, search the rest of the pattern for one. If one
     // is found, RE2 would treat the text before it as an invalid class name, so reject the pattern as RE2 does.
     let Some((name, _)) = text.split_once(":]") else {
-        *has_named = rest
-            .clone()
-            .skip(1)
-            .zip(rest.clone().skip(2))
-            .any(|two| two == (':', ']'));
-        return if *has_named {
-            Err(INVALID_RANGE)
-        } else {
-            Ok(None)
-        };
+        let mut pairs = rest.clone().skip(1).zip(rest.clone().skip(2));
+        if pairs.any(|pair| pair == (':', ']')) {
+            return Err(INVALID_RANGE);
+        }
+        *may_have_posix_class = false;
+        return Ok(None);
     };
+
     if !POSIX_CLASSES.contains(&name.strip_prefix('^').unwrap_or(name)) {
         return Err(INVALID_RANGE);
     }
-    Ok(Some(name.len() + 3))
+    Ok(Some(":".len() + name.len() + ":]".len()))
 }
 
 /// Checks whether the `{` that was just read starts a repeat count such as `{2,3}`. If so, returns the length of the
@@ -263,25 +302,27 @@ fn repeat_count_len(rest: &Peekable<Chars<'_>>) -> Result<Option<usize>, &'stati
     let mut lookahead = rest.clone();
     let text: String =
         std::iter::from_fn(|| lookahead.next_if(|c| c.is_ascii_digit() || *c == ',')).collect();
-    let has_end = lookahead.next() == Some('}');
-    let (least, most) = text
-        .split_once(',')
-        .map_or((text.as_str(), None), |(least, most)| (least, Some(most)));
-    let is_number = |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_digit());
-    if !has_end
-        || !is_number(least)
-        || most.is_some_and(|most| !most.is_empty() && !is_number(most))
-    {
+    let is_closed = lookahead.next() == Some('}');
+
+    // The text has only digits and commas, so each bound is a number or empty unless there is a second comma.
+    let (min, max) = text.split_once(',').unwrap_or((&text, ""));
+    if !is_closed || min.is_empty() || max.contains(',') {
         return Ok(None);
     }
-    let is_too_often = |text: &str| {
-        text.parse::<u32>()
-            .map_or(!text.is_empty(), |count| count > MAX_REPEAT_COUNT)
-    };
-    if is_too_often(least) || most.is_some_and(is_too_often) {
+
+    if exceeds_repeat_limit(min) || exceeds_repeat_limit(max) {
         return Err("invalid repeat count");
     }
-    Ok(Some(text.chars().count() + 1))
+
+    Ok(Some(text.len() + "}".len()))
+}
+
+/// Returns whether a bound of a repeat count, which is a number or empty, is greater than RE2 allows.
+fn exceeds_repeat_limit(digits: &str) -> bool {
+    match digits.parse::<u32>() {
+        Ok(count) => count > MAX_REPEAT_COUNT,
+        Err(_) => !digits.is_empty(),
+    }
 }
 
 /// Consumes a capture group name (`?P<name>` or `?<name>`) after an opening parenthesis, and returns whether there was
@@ -301,15 +342,19 @@ fn group_name(
     if lookahead.next() != Some('<') {
         return Ok(false);
     }
+
     let name: String =
         std::iter::from_fn(|| lookahead.next_if(|c| c.is_ascii_alphanumeric() || *c == '_'))
             .collect();
     if name.is_empty() || lookahead.next() != Some('>') {
         return Err("invalid named capture");
     }
-    if !names.insert(name) {
+
+    let is_unique = names.insert(name);
+    if !is_unique {
         return Err("duplicate capture group name");
     }
+
     *rest = lookahead;
     Ok(true)
 }

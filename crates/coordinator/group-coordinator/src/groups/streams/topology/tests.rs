@@ -3,6 +3,7 @@
 use super::super::test_support::topic;
 use super::*;
 use crate::groups::consumer::test_support::image_with_topics;
+use std::borrow::Cow;
 
 fn topic_info(name: &'static str, partitions: i32) -> TopicInfo<'static> {
     let base = topic(name, partitions);
