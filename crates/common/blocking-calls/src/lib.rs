@@ -40,14 +40,10 @@ impl BlockingCalls {
     /// Creates an empty queue whose threads are named `thread_name`.
     #[must_use]
     pub const fn new(thread_name: &'static str) -> BlockingCalls {
-        let (pending, threads) = (
-            Semaphore::const_new(MAX_PENDING_CALLS),
-            Semaphore::const_new(MAX_THREADS),
-        );
         BlockingCalls {
             thread_name,
-            pending,
-            threads,
+            pending: Semaphore::const_new(MAX_PENDING_CALLS),
+            threads: Semaphore::const_new(MAX_THREADS),
         }
     }
 
@@ -64,26 +60,34 @@ impl BlockingCalls {
             .pending
             .try_acquire()
             .map_err(|_| CallError::QueueFull)?;
-        let result = async {
-            let permit = self
-                .threads
-                .acquire()
-                .await
-                .expect("the semaphore is never closed");
-            let (sender, receiver) = oneshot::channel();
-            let spawned = std::thread::Builder::new()
-                .name(self.thread_name.to_owned())
-                .spawn(move || {
-                    // Sending fails only if the caller has stopped waiting.
-                    drop(sender.send(call()));
-                    drop(permit);
-                });
-            spawned.map_err(CallError::Spawn)?;
-            receiver.await.map_err(|_| CallError::Panicked)
-        };
-        tokio::time::timeout(CALL_TIMEOUT, result)
+
+        tokio::time::timeout(CALL_TIMEOUT, self.run_on_thread(call))
             .await
             .map_err(|_| CallError::TimedOut)?
+    }
+
+    /// Waits until another thread may start, and runs `call` on it.
+    async fn run_on_thread<T: Send + 'static>(
+        &'static self,
+        call: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, CallError> {
+        let permit = self
+            .threads
+            .acquire()
+            .await
+            .expect("the semaphore is never closed");
+
+        let (sender, receiver) = oneshot::channel();
+        std::thread::Builder::new()
+            .name(self.thread_name.to_owned())
+            .spawn(move || {
+                // Sending fails only if the caller has stopped waiting.
+                drop(sender.send(call()));
+                drop(permit);
+            })
+            .map_err(CallError::Spawn)?;
+
+        receiver.await.map_err(|_| CallError::Panicked)
     }
 }
 

@@ -170,6 +170,27 @@ pub enum ChannelError {
     },
 }
 
+impl ChannelError {
+    /// Creates the error for a failed connection attempt that was not refused.
+    fn connect_failed(address: &str, reason: impl fmt::Display) -> ChannelError {
+        ChannelError::Connect {
+            address: address.to_owned(),
+            reason: reason.to_string(),
+            is_connection_refused: false,
+        }
+    }
+
+    pub(crate) fn is_connection_refused(&self) -> bool {
+        matches!(
+            self,
+            ChannelError::Connect {
+                is_connection_refused: true,
+                ..
+            }
+        )
+    }
+}
+
 /// One connection to a broker. Cheap to clone; the connection closes when the last clone is dropped.
 #[derive(Clone)]
 pub struct Channel {
@@ -221,17 +242,16 @@ impl Channel {
         options: ChannelOptions,
         spawner: Spawner,
     ) -> Result<Channel, ChannelError> {
-        let failed = |reason: String| ChannelError::Connect {
-            address: address.to_owned(),
-            reason,
-            is_connection_refused: false,
-        };
         if let Some(peers) = options.peer_transport.clone() {
-            let channel = Channel::from_peer_transport(peers, address, options)
-                .ok_or_else(|| failed("expected an IP address and port".to_owned()))?;
+            let channel =
+                Channel::from_peer_transport(peers, address, options).ok_or_else(|| {
+                    ChannelError::connect_failed(address, "expected an IP address and port")
+                })?;
             return channel.fetch_api_versions().await;
         }
-        let (host, port) = split_address(address).map_err(|error| failed(error.to_string()))?;
+
+        let (host, port) =
+            split_address(address).map_err(|error| ChannelError::connect_failed(address, error))?;
         let dial_options = DialOptions {
             timeout: options.connect_timeout,
             send_buffer_bytes: options.send_buffer_bytes,
@@ -245,12 +265,16 @@ impl Channel {
                 reason: error.to_string(),
                 is_connection_refused: error.kind() == std::io::ErrorKind::ConnectionRefused,
             })?;
+
         let remote = stream.peer_addr();
         let channel = Channel::handshake(address, host, stream, options, spawner).await;
-        if let (Err(_), Ok(remote)) = (&channel, remote) {
+        if channel.is_err()
+            && let Ok(remote) = remote
+        {
             // This address accepts connections but does not serve them, so try the host's other addresses next time.
             names.record_outcome(host, remote.ip(), false);
         }
+
         channel
     }
 
@@ -262,37 +286,41 @@ impl Channel {
         options: ChannelOptions,
         spawner: Spawner,
     ) -> Result<Channel, ChannelError> {
-        let failed = |reason: String| ChannelError::Connect {
-            address: address.to_owned(),
-            reason,
-            is_connection_refused: false,
-        };
         let security = options.security.clone();
         let socket = match &security {
             None => Socket::Plain(stream),
             Some(security) => {
-                let protected = tokio::time::timeout(
-                    options.connect_timeout,
-                    security.connect_tls(host, stream),
-                )
-                .await;
-                let protected =
-                    protected.map_err(|_| failed("TLS handshake timed out".to_owned()))?;
-                protected.map_err(|error| failed(format!("TLS failed: {error}")))?
+                let handshake = security.connect_tls(host, stream);
+                match tokio::time::timeout(options.connect_timeout, handshake).await {
+                    Ok(Ok(socket)) => socket,
+                    Ok(Err(error)) => {
+                        let reason = format!("TLS failed: {error}");
+                        return Err(ChannelError::connect_failed(address, reason));
+                    }
+                    Err(_) => {
+                        return Err(ChannelError::connect_failed(
+                            address,
+                            "TLS handshake timed out",
+                        ));
+                    }
+                }
             }
         };
+
         let channel = Channel::from_socket(socket, options, spawner)
-            .map_err(|error| failed(error.to_string()))?
-            .fetch_api_versions()
-            .await?;
+            .map_err(|error| ChannelError::connect_failed(address, error))?;
+        let channel = channel.fetch_api_versions().await?;
+
         if let Some(login) = security.and_then(|security| security.sasl_login())
             && let Some(lifetime) = sasl::authenticate(&channel, &login, host).await?
         {
             channel.limit_session_end(tokio::time::Instant::now() + lifetime);
         }
+
         if let Some(user) = &channel.shared.options.on_behalf_of {
             channel.impersonate(user).await?;
         }
+
         Ok(channel)
     }
 
@@ -319,6 +347,7 @@ impl Channel {
             host: socket_address.ip().to_string(),
             port: socket_address.port(),
         };
+
         let (commands, receiver) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
         let state = Arc::new(ConnectionState::default());
         tokio::spawn(peer_transport_relay::relay_requests(
@@ -328,6 +357,7 @@ impl Channel {
             Arc::clone(&state),
             options.request_timeout,
         ));
+
         Some(Channel::new(socket_address, options, commands, state))
     }
 
@@ -337,18 +367,18 @@ impl Channel {
         commands: mpsc::Sender<SendCommand>,
         state: Arc<ConnectionState>,
     ) -> Channel {
-        let correlation = AtomicI32::new(0);
-        let (supported_apis, session_end) = Default::default();
+        let shared = SharedChannelState {
+            address,
+            options,
+            commands,
+            correlation: AtomicI32::new(0),
+            state,
+            supported_apis: OnceLock::new(),
+            session_end: parking_lot::Mutex::new(None),
+        };
+
         Channel {
-            shared: Arc::new(SharedChannelState {
-                address,
-                options,
-                commands,
-                correlation,
-                state,
-                supported_apis,
-                session_end,
-            }),
+            shared: Arc::new(shared),
         }
     }
 
@@ -407,14 +437,14 @@ impl Channel {
     /// reported none.
     #[must_use]
     pub fn feature_level(&self, name: &str) -> i16 {
-        let features = self
-            .shared
-            .supported_apis
-            .get()
-            .map_or(&[][..], |served| &served.features);
-        features
+        let Some(supported) = self.shared.supported_apis.get() else {
+            return 0;
+        };
+
+        supported
+            .features
             .iter()
-            .find(|(known, _)| **known == *name)
+            .find(|(feature, _)| **feature == *name)
             .map_or(0, |(_, level)| *level)
     }
 
@@ -427,27 +457,28 @@ impl Channel {
         &self,
         requested: RangeInclusive<i16>,
     ) -> Result<i16, ChannelError> {
-        let ours = R::KEY
+        let client = R::KEY
             .stable_versions()
             .unwrap_or(R::MIN_VERSION..=R::MAX_VERSION);
-        let (low, high) = (
-            *ours.start().max(requested.start()),
-            *ours.end().min(requested.end()),
-        );
-        let theirs = self.broker_versions(R::KEY);
-        if let Some(theirs) = theirs {
-            let version = high.min(theirs.max);
-            if version >= low && version >= theirs.min {
-                return Ok(version);
+        let client_min = *client.start().max(requested.start());
+        let client_max = *client.end().min(requested.end());
+
+        let broker_versions = match self.broker_versions(R::KEY) {
+            Some(broker) => {
+                let version = client_max.min(broker.max);
+                if version >= client_min && version >= broker.min {
+                    return Ok(version);
+                }
+                format!("in versions {}-{}", broker.min, broker.max)
             }
-        }
+            None => "in no version".to_owned(),
+        };
+
         Err(ChannelError::UnsupportedVersion {
             address: self.shared.address,
             api: R::KEY.name(),
-            broker_versions: theirs.map_or("in no version".to_owned(), |theirs| {
-                format!("in versions {}-{}", theirs.min, theirs.max)
-            }),
-            client_versions: format!("versions {low}-{high}"),
+            broker_versions,
+            client_versions: format!("versions {client_min}-{client_max}"),
         })
     }
 
@@ -476,9 +507,9 @@ impl Channel {
         version: i16,
         timeout: Duration,
     ) -> Result<ResponseFrame<R>, ChannelError> {
-        let body = self
-            .send_frame(self.encode_frame(R::KEY, request, version)?, timeout)
-            .await?;
+        let frame = self.encode_frame(R::KEY, request, version)?;
+        let body = self.send_frame(frame, timeout).await?;
+
         Ok(ResponseFrame {
             body,
             version,
@@ -511,10 +542,11 @@ impl Channel {
         version: i16,
         timeout: Duration,
     ) -> Result<InFlightRequest<R>, ChannelError> {
+        let frame = self.encode_frame(R::KEY, request, version)?;
+        let raw = self.start_frame(frame, timeout, None).await?;
+
         Ok(InFlightRequest {
-            raw: self
-                .start_frame(self.encode_frame(R::KEY, request, version)?, timeout, None)
-                .await?,
+            raw,
             request: PhantomData,
         })
     }
@@ -535,10 +567,16 @@ impl Channel {
         timeout: Duration,
         on_progress: Option<ProgressCallback>,
     ) -> Result<RawInFlightRequest, ChannelError> {
+        let RequestFrame {
+            key,
+            version,
+            correlation_id,
+            ..
+        } = frame;
         let (reply, response) = oneshot::channel();
-        let (key, version, correlation_id) = (frame.key, frame.version, frame.correlation_id);
         self.enqueue(frame, CompletionSender::OnResponse(reply, on_progress))
             .await?;
+
         let deadline = tokio::time::Instant::now() + timeout;
         Ok(RawInFlightRequest {
             channel: self.clone(),
@@ -562,12 +600,11 @@ impl Channel {
         request: &R,
         version: i16,
     ) -> Result<(), ChannelError> {
+        let frame = self.encode_frame(R::KEY, request, version)?;
         let (written, is_written) = oneshot::channel();
-        self.enqueue(
-            self.encode_frame(R::KEY, request, version)?,
-            CompletionSender::OnWrite(written),
-        )
-        .await?;
+        self.enqueue(frame, CompletionSender::OnWrite(written))
+            .await?;
+
         is_written.await.map_err(|_| self.closed_error())
     }
 
@@ -577,6 +614,7 @@ impl Channel {
         body: &impl Encode,
         version: i16,
     ) -> Result<RequestFrame, ChannelError> {
+        // The mask keeps the ID non-negative when the counter wraps.
         let correlation_id = self.shared.correlation.fetch_add(1, Ordering::Relaxed) & i32::MAX;
         let client_id = Some(self.shared.options.client_id.as_str());
         let bytes = frame::encode_request(key, version, correlation_id, client_id, body).map_err(
@@ -585,6 +623,7 @@ impl Channel {
                 error,
             },
         )?;
+
         Ok(RequestFrame {
             key,
             version,
@@ -655,27 +694,21 @@ impl RawInFlightRequest {
                 let bytes = received.map_err(|_| self.channel.closed_error())?;
                 return split_off_header(bytes, self.key, self.version, self.correlation_id);
             }
-            match self
-                .channel
-                .shared
-                .state
-                .last_progress_at()
-                .map(|at| at + self.timeout)
-            {
+
+            // The timeout restarts whenever the connection makes progress.
+            let last_progress_at = self.channel.shared.state.last_progress_at();
+            match last_progress_at.map(|time| time + self.timeout) {
                 Some(extended) if extended > self.deadline => self.deadline = extended,
                 _ => break,
             }
         }
-        let (address, api, millis) = (
-            self.channel.shared.address,
-            self.key.name(),
-            self.timeout.as_millis(),
-        );
+
+        // Close the connection, so that the late response cannot be mistaken for another.
         self.channel.shared.state.abort.notify_one();
         Err(ChannelError::Timeout {
-            address,
-            api,
-            millis,
+            address: self.channel.shared.address,
+            api: self.key.name(),
+            millis: self.timeout.as_millis(),
         })
     }
 }

@@ -255,49 +255,26 @@ impl SaslLogin {
         let mechanism = Mechanism::parse(mechanism.trim())
             .map_err(|reason| format!("sasl.mechanism: {reason}"))?;
         let jaas = get_config("sasl.jaas.config").filter(|text| !text.trim().is_empty());
-        if mechanism == Mechanism::OauthBearer {
-            return Ok(SaslLogin {
-                mechanism,
-                credentials: token_source(get_config, jaas.as_deref())?,
-            });
-        }
-        if mechanism == Mechanism::Gssapi {
-            #[cfg(not(feature = "kerberos"))]
-            return Err(missing_feature(
-                "sasl.mechanism=GSSAPI, which is the default,",
-                "kerberos",
-            ));
 
+        let credentials = match mechanism {
+            Mechanism::OauthBearer => token_source(get_config, jaas.as_deref())?,
             #[cfg(feature = "kerberos")]
-            return Ok(SaslLogin {
-                mechanism,
-                credentials: CredentialSource::Kerberos(gssapi::initiator(
-                    get_config,
-                    jaas.as_deref(),
-                )?),
-            });
-        }
-        let jaas =
-            jaas.ok_or("sasl.jaas.config is missing: it must specify the user name and password")?;
-        let module =
-            parse_login_module(&jaas).map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
-        let option = |name: &str| {
-            module
-                .option(name)
-                .map(str::to_owned)
-                .ok_or_else(|| format!("sasl.jaas.config is missing the {name} option"))
+            Mechanism::Gssapi => {
+                CredentialSource::Kerberos(gssapi::initiator(get_config, jaas.as_deref())?)
+            }
+            #[cfg(not(feature = "kerberos"))]
+            Mechanism::Gssapi => {
+                return Err(missing_feature(
+                    "sasl.mechanism=GSSAPI, which is the default,",
+                    "kerberos",
+                ));
+            }
+            _ => CredentialSource::Static(password_credentials(jaas.as_deref())?),
         };
-        let (user, password) = (option("username")?, Secret::new(option("password")?));
-        let is_token = module
-            .option("tokenauth")
-            .is_some_and(|flag| flag.eq_ignore_ascii_case("true"));
+
         Ok(SaslLogin {
             mechanism,
-            credentials: CredentialSource::Static(Credentials::Password {
-                user,
-                password,
-                is_token,
-            }),
+            credentials,
         })
     }
 
@@ -319,6 +296,32 @@ impl SaslLogin {
             CredentialSource::Kerberos(_) => Ok(None),
         }
     }
+}
+
+/// Reads the user name and password from `sasl.jaas.config`.
+fn password_credentials(jaas: Option<&str>) -> Result<Credentials, ConfigError> {
+    let jaas =
+        jaas.ok_or("sasl.jaas.config is missing: it must specify the user name and password")?;
+    let module =
+        parse_login_module(jaas).map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
+    let required_option = |name: &str| {
+        module
+            .option(name)
+            .map(str::to_owned)
+            .ok_or_else(|| format!("sasl.jaas.config is missing the {name} option"))
+    };
+
+    let user = required_option("username")?;
+    let password = Secret::new(required_option("password")?);
+    let is_token = module
+        .option("tokenauth")
+        .is_some_and(|flag| flag.eq_ignore_ascii_case("true"));
+
+    Ok(Credentials::Password {
+        user,
+        password,
+        is_token,
+    })
 }
 
 /// Reads the OAuth token source from a client's configs.

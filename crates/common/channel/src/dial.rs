@@ -60,13 +60,13 @@ pub(crate) async fn dial(
     options: DialOptions,
 ) -> io::Result<TcpStream> {
     let mut untried = VecDeque::from(names.resolve(host).await?);
-    let delay =
-        NEXT_ADDRESS_DELAY.min(options.timeout / u32::try_from(untried.len()).unwrap_or(u32::MAX));
-    let (deadline, mut redial_at) = (
-        Instant::now() + options.timeout,
-        Instant::now() + REDIAL_INTERVAL,
-    );
-    let (mut attempts, mut refusal) = (VecDeque::<Attempt>::new(), None);
+    let address_count = u32::try_from(untried.len()).unwrap_or(u32::MAX);
+    let address_delay = NEXT_ADDRESS_DELAY.min(options.timeout / address_count);
+    let deadline = Instant::now() + options.timeout;
+
+    let mut redial_at = Instant::now() + REDIAL_INTERVAL;
+    let mut attempts = VecDeque::<Attempt>::new();
+    let mut refused_error = None;
     loop {
         if let Some(mut address) = untried.pop_front() {
             address.set_port(port);
@@ -75,13 +75,15 @@ pub(crate) async fn dial(
             }
             attempts.push_back((address, Box::pin(connect(address, options))));
         }
-        let next_at = if untried.is_empty() {
+
+        let next_attempt_at = if untried.is_empty() {
             redial_at
         } else {
-            Instant::now() + delay
+            Instant::now() + address_delay
         };
-        let finished =
-            tokio::time::timeout_at(next_at.min(deadline), first_finished(&mut attempts)).await;
+        let wake_at = next_attempt_at.min(deadline);
+        let finished = tokio::time::timeout_at(wake_at, first_finished(&mut attempts)).await;
+
         match finished {
             Ok((address, Ok(stream))) => {
                 names.record_outcome(host, address.ip(), true);
@@ -90,16 +92,17 @@ pub(crate) async fn dial(
             Ok((address, Err(error))) => {
                 attempts.retain(|(other, _)| *other != address);
                 if attempts.is_empty() && untried.is_empty() {
-                    return Err(refusal.unwrap_or(error));
+                    return Err(refused_error.unwrap_or(error));
                 }
                 if error.kind() == io::ErrorKind::ConnectionRefused {
-                    refusal = Some(error);
+                    refused_error = Some(error);
                 }
             }
-            Err(_) if next_at >= deadline => {
+            Err(_) if next_attempt_at >= deadline => {
                 let message = format!("timed out after {} ms", options.timeout.as_millis());
                 return Err(io::Error::new(io::ErrorKind::TimedOut, message));
             }
+            // No address has responded yet. Start over, in case the host is back or has a new address.
             Err(_) if untried.is_empty() => {
                 untried = names.resolve(host).await?.into();
                 redial_at = Instant::now() + REDIAL_INTERVAL;
@@ -128,6 +131,7 @@ async fn connect(address: SocketAddr, options: DialOptions) -> io::Result<TcpStr
     } else {
         TcpSocket::new_v6()
     }?;
+
     // Set the buffer sizes before connecting, because the handshake fixes the TCP window scale.
     if let Some(bytes) = options.send_buffer_bytes {
         socket2::SockRef::from(&socket).set_send_buffer_size(bytes)?;
@@ -135,6 +139,7 @@ async fn connect(address: SocketAddr, options: DialOptions) -> io::Result<TcpStr
     if let Some(bytes) = options.receive_buffer_bytes {
         socket2::SockRef::from(&socket).set_recv_buffer_size(bytes)?;
     }
+
     socket.set_nodelay(true)?;
     socket.connect(address).await
 }

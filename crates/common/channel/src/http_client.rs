@@ -103,13 +103,11 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> HttpCl
     /// # Errors
     /// Returns [`HttpError::Connect`] or [`HttpError::Transport`].
     pub async fn send(&self, request: Request<B>) -> Result<Response<Incoming>, HttpError> {
-        self.0
-            .request(request)
-            .await
-            .map_err(|error| match error.is_connect() {
-                true => HttpError::Connect(error.into()),
-                false => HttpError::Transport(error.into()),
-            })
+        match self.0.request(request).await {
+            Ok(response) => Ok(response),
+            Err(error) if error.is_connect() => Err(HttpError::Connect(error.into())),
+            Err(error) => Err(HttpError::Transport(error.into())),
+        }
     }
 }
 
@@ -130,7 +128,7 @@ async fn fetch_with_timeouts(
     tls: Option<Arc<TlsClient>>,
     request: Request<String>,
     bytes_max: usize,
-    HttpTimeouts { connect, read }: HttpTimeouts,
+    timeouts: HttpTimeouts,
 ) -> Result<Response<Bytes>, HttpError> {
     // Fill the name cache first, so that a slow lookup does not count against the timeout below.
     let host = request.uri().host().unwrap_or_default();
@@ -138,27 +136,34 @@ async fn fetch_with_timeouts(
         .resolve(host)
         .await
         .map_err(|error| HttpError::Connect(error.into()))?;
-    let client = HttpClient::with_connect_timeout(tls, connect);
-    let response = tokio::time::timeout(connect + read, client.send(request)).await;
-    let (head, body) = response
-        .map_err(|_| HttpError::Timeout(connect + read))??
-        .into_parts();
-    let (mut body, mut bytes, mut deadline) = (
-        Limited::new(body, bytes_max),
-        Vec::new(),
-        Instant::now() + read,
-    );
+
+    let client = HttpClient::with_connect_timeout(tls, timeouts.connect);
+    let head_timeout = timeouts.connect + timeouts.read;
+    let Ok(response) = tokio::time::timeout(head_timeout, client.send(request)).await else {
+        return Err(HttpError::Timeout(head_timeout));
+    };
+
+    let (head, body) = response?.into_parts();
+    let body = read_body(Limited::new(body, bytes_max), timeouts.read).await?;
+    Ok(Response::from_parts(head, body))
+}
+
+/// Reads a whole response body. Fails if it stalls for `timeout`, or falls that far behind the minimum rate.
+async fn read_body(mut body: Limited<Incoming>, timeout: Duration) -> Result<Bytes, HttpError> {
+    let mut bytes = Vec::new();
+    let mut deadline = Instant::now() + timeout;
+
     loop {
-        let frame = tokio::time::timeout_at(deadline, body.frame())
-            .await
-            .map_err(|_| HttpError::Timeout(read))?;
-        let Some(frame) = frame else {
-            return Ok(Response::from_parts(head, bytes.into()));
+        let frame = match tokio::time::timeout_at(deadline, body.frame()).await {
+            Ok(Some(frame)) => frame.map_err(HttpError::Transport)?,
+            Ok(None) => return Ok(bytes.into()),
+            Err(_) => return Err(HttpError::Timeout(timeout)),
         };
-        if let Ok(chunk) = frame.map_err(HttpError::Transport)?.into_data() {
+
+        if let Ok(chunk) = frame.into_data() {
             bytes.extend_from_slice(&chunk);
             let earned = Duration::from_secs(chunk.len() as u64) / MIN_BODY_BYTES_PER_SECOND;
-            deadline = (deadline + earned).min(Instant::now() + read);
+            deadline = (deadline + earned).min(Instant::now() + timeout);
         }
     }
 }
@@ -193,6 +198,7 @@ pub(crate) async fn fetch_from_identity_provider_with_timeouts(
     if !url.starts_with("https://") {
         return Err(HttpError::NotHttps(url.to_owned()));
     }
+
     let request = match form {
         None => Request::get(url)
             .header(ACCEPT, "application/json")
@@ -206,6 +212,7 @@ pub(crate) async fn fetch_from_identity_provider_with_timeouts(
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(body.to_owned()),
     };
+
     let response = fetch_with_timeouts(
         Some(Arc::clone(tls)),
         request?,
@@ -213,6 +220,7 @@ pub(crate) async fn fetch_from_identity_provider_with_timeouts(
         timeouts,
     )
     .await?;
+
     match response.status() {
         StatusCode::OK => Ok(response.into_body()),
         status => Err(HttpError::Status(status)),
@@ -235,27 +243,30 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, url: Uri) -> Self::Future {
-        let Connector { timeout, tls } = self.clone();
-        Box::pin(async move {
-            let is_https = url.scheme_str() == Some("https");
-            let host = url.host().ok_or("the URL has no host")?;
-            let port = url.port_u16().unwrap_or(if is_https { 443 } else { 80 });
-            let socket = dial(
-                NameCache::system(),
-                (host, port),
-                DialOptions::with_timeout(timeout),
-            )
-            .await?;
-            if !is_https {
-                return Ok(TokioIo::new(MaybeTlsSocket(Either::Left(socket))));
-            }
-            let tls = tls.ok_or("TLS is not configured for https:// URLs")?;
-            let socket = tokio::time::timeout(timeout, tls.connect(host, socket)).await;
-            let socket = socket.map_err(|_| "the TLS handshake timed out")??;
-            Ok(TokioIo::new(MaybeTlsSocket(Either::Right(Box::new(
-                socket,
-            )))))
-        })
+        Box::pin(self.clone().connect(url))
+    }
+}
+
+impl Connector {
+    async fn connect(self, url: Uri) -> Result<TokioIo<MaybeTlsSocket>, BoxError> {
+        let is_https = url.scheme_str() == Some("https");
+        let host = url.host().ok_or("the URL has no host")?;
+        let port = url.port_u16().unwrap_or(if is_https { 443 } else { 80 });
+
+        let options = DialOptions::with_timeout(self.timeout);
+        let socket = dial(NameCache::system(), (host, port), options).await?;
+        if !is_https {
+            return Ok(TokioIo::new(MaybeTlsSocket(Either::Left(socket))));
+        }
+
+        let tls = self.tls.ok_or("TLS is not configured for https:// URLs")?;
+        let Ok(tls_socket) = tokio::time::timeout(self.timeout, tls.connect(host, socket)).await
+        else {
+            return Err("the TLS handshake timed out".into());
+        };
+
+        let tls_socket = Box::new(tls_socket?);
+        Ok(TokioIo::new(MaybeTlsSocket(Either::Right(tls_socket))))
     }
 }
 

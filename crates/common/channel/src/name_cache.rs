@@ -84,10 +84,12 @@ impl NameCache {
         if let Some(ip) = parse_ip(host) {
             return Ok(vec![SocketAddr::new(ip, 0)]);
         }
+
         if let Some((mut finished, deadline)) = self.refresh(host)? {
             // The cache entry shows whether the lookup finished in time.
             let _in_time = tokio::time::timeout_at(deadline, finished.changed()).await;
         }
+
         match self.state.lock().names.get(host) {
             Some(name) if !name.addresses.is_empty() => Ok(name.addresses.clone()),
             Some(CachedName {
@@ -106,12 +108,13 @@ impl NameCache {
         if let Some(literal) = parse_ip(host) {
             return literal == ip;
         }
+
         self.prefetch(host);
         self.state
             .lock()
             .names
             .get(host)
-            .is_some_and(|name| name.addresses.iter().any(|known| known.ip() == ip))
+            .is_some_and(|name| name.addresses.iter().any(|address| address.ip() == ip))
     }
 
     /// Starts a lookup of the name `host` if one is due, but does not wait for it.
@@ -124,41 +127,65 @@ impl NameCache {
     /// last if it did not.
     pub(crate) fn record_outcome(&self, host: &str, ip: IpAddr, has_worked: bool) {
         if let Some(name) = self.state.lock().names.get_mut(host) {
-            name.addresses
-                .sort_by_key(|known| (known.ip() == ip) != has_worked);
+            // The sort is stable, and puts `false` first.
+            name.addresses.sort_by_key(|address| {
+                if has_worked {
+                    address.ip() != ip
+                } else {
+                    address.ip() == ip
+                }
+            });
         }
     }
 
     /// Starts a lookup if one is due. If a lookup is in progress, returns a receiver that closes when it finishes, and
     /// the time until which to wait for that.
     fn refresh(self: &Arc<Self>, host: &str) -> io::Result<Option<(watch::Receiver<()>, Instant)>> {
-        let (mut state, now) = (self.state.lock(), Instant::now());
-        let is_current = |name: &CachedName| {
-            name.in_progress.is_some()
-                || name.finished_at.is_some_and(|at| now < at + MAX_RESULT_AGE)
-        };
-        if !state.names.get(host).is_some_and(is_current) {
-            state.make_room_for(host)?;
-            if state.threads < MAX_LOOKUP_THREADS {
-                let cache = Arc::clone(self);
-                std::thread::Builder::new()
-                    .name("name-lookup".to_owned())
-                    .spawn(move || cache.run_lookups())?;
-                state.threads += 1;
-            }
-            state.names.entry(host.to_owned()).or_default().in_progress =
-                Some((now, watch::Sender::new(())));
-            state.queue.push_back(host.to_owned());
+        let mut state = self.state.lock();
+        let now = Instant::now();
+
+        let is_current = state
+            .names
+            .get(host)
+            .is_some_and(|name| name.is_current(now));
+        if !is_current {
+            self.start_lookup(&mut state, host, now)?;
         }
+
         let name = &state.names[host];
-        Ok(name.in_progress.as_ref().map(|(started_at, finished)| {
-            let deadline = if name.addresses.is_empty() {
-                now + LOOKUP_TIMEOUT
-            } else {
-                *started_at + REFRESH_WAIT
-            };
-            (finished.subscribe(), deadline)
-        }))
+        let Some((started_at, finished)) = &name.in_progress else {
+            return Ok(None);
+        };
+
+        let deadline = if name.addresses.is_empty() {
+            now + LOOKUP_TIMEOUT
+        } else {
+            *started_at + REFRESH_WAIT
+        };
+        Ok(Some((finished.subscribe(), deadline)))
+    }
+
+    /// Queues a lookup of `host`, and starts another lookup thread unless the limit is reached.
+    fn start_lookup(
+        self: &Arc<Self>,
+        state: &mut CacheState,
+        host: &str,
+        now: Instant,
+    ) -> io::Result<()> {
+        state.make_room_for(host)?;
+
+        if state.threads < MAX_LOOKUP_THREADS {
+            let cache = Arc::clone(self);
+            std::thread::Builder::new()
+                .name("name-lookup".to_owned())
+                .spawn(move || cache.run_lookups())?;
+            state.threads += 1;
+        }
+
+        let name = state.names.entry(host.to_owned()).or_default();
+        name.in_progress = Some((now, watch::Sender::new(())));
+        state.queue.push_back(host.to_owned());
+        Ok(())
     }
 
     /// Looks up queued names until none is left.
@@ -182,6 +209,7 @@ impl CacheState {
         if self.names.len() < MAX_NAMES || self.names.contains_key(host) {
             return Ok(());
         }
+
         let idle = self
             .names
             .iter()
@@ -191,29 +219,35 @@ impl CacheState {
             .map(|(host, _)| host.clone());
         let oldest = oldest
             .ok_or_else(|| io::Error::other(format!("{MAX_NAMES} name lookups are in progress")))?;
+
         self.names.remove(&oldest);
         Ok(())
     }
 }
 
 impl CachedName {
+    /// Returns whether a lookup is in progress or has finished recently.
+    fn is_current(&self, now: Instant) -> bool {
+        let is_fresh = self
+            .finished_at
+            .is_some_and(|finished_at| now < finished_at + MAX_RESULT_AGE);
+        self.in_progress.is_some() || is_fresh
+    }
+
+    /// Stores the result of a lookup, and wakes the callers that wait for it.
     fn finish_lookup(&mut self, host: &str, result: io::Result<Vec<SocketAddr>>, now: Instant) {
-        let elapsed = self
-            .in_progress
-            .take()
-            .map_or(Duration::ZERO, |(started_at, _)| now - started_at);
+        let elapsed = match self.in_progress.take() {
+            Some((started_at, _)) => now - started_at,
+            None => Duration::ZERO,
+        };
         self.finished_at = Some(now);
-        let reason = match result {
-            Ok(mut found) if !found.is_empty() => {
-                // Keep the order that earlier connections have established, and add new addresses at the end.
-                found.sort_by_key(|new| {
-                    self.addresses
-                        .iter()
-                        .position(|old| old == new)
-                        .unwrap_or(usize::MAX)
-                });
-                found.truncate(MAX_ADDRESSES);
-                (self.addresses, self.failure) = (found, None);
+
+        match result {
+            Ok(addresses) if addresses.is_empty() => {
+                self.record_failure(host, format!("{host} has no address"), now)
+            }
+            Ok(addresses) => {
+                self.replace_addresses(addresses);
                 if elapsed >= SLOW_LOOKUP {
                     tracing::warn!(
                         host,
@@ -221,15 +255,32 @@ impl CachedName {
                         "slow name lookup; check the name servers in /etc/resolv.conf"
                     );
                 }
-                return;
             }
-            Ok(_) => format!("{host} has no address"),
-            Err(error) => error.to_string(),
-        };
+            Err(error) => self.record_failure(host, error.to_string(), now),
+        }
+    }
+
+    fn replace_addresses(&mut self, mut addresses: Vec<SocketAddr>) {
+        // Keep the order that earlier connections have established, and add new addresses at the end.
+        addresses.sort_by_key(|new| {
+            self.addresses
+                .iter()
+                .position(|old| old == new)
+                .unwrap_or(usize::MAX)
+        });
+        addresses.truncate(MAX_ADDRESSES);
+
+        self.addresses = addresses;
+        self.failure = None;
+    }
+
+    /// Records a failed lookup. The cached addresses stay in use until lookups have failed for [`MAX_FAILURE_TIME`].
+    fn record_failure(&mut self, host: &str, reason: String, now: Instant) {
         let failing_since = self.failure.as_ref().map_or(now, |(_, since)| *since);
         if now - failing_since >= MAX_FAILURE_TIME {
             self.addresses.clear();
         }
+
         // Without cached addresses, the caller receives the error and reports it.
         if !self.addresses.is_empty() {
             tracing::warn!(

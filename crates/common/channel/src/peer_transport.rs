@@ -182,12 +182,14 @@ impl dyn PeerTransport {
         timeout: Duration,
     ) -> Result<PendingResponse<R>, PeerError> {
         let outbound = PeerRequest::new(request, version, timeout).map_err(disconnected_error)?;
+
         let (on_response, receiver) = oneshot::channel();
         self.send(
             to,
             outbound,
             Box::new(|outcome| drop(on_response.send(outcome))),
         );
+
         Ok(PendingResponse {
             receiver,
             version,
@@ -221,11 +223,10 @@ impl<R: Request> PendingResponse<R> {
             .receiver
             .await
             .map_err(|_| disconnected_error("the node is shutting down"))??;
-        Ok(see(R::Response::decode(
-            &mut Reader::new(&body),
-            self.version,
-        )
-        .map_err(disconnected_error)?))
+
+        let response = R::Response::decode(&mut Reader::new(&body), self.version)
+            .map_err(disconnected_error)?;
+        Ok(see(response))
     }
 }
 

@@ -106,15 +106,17 @@ impl TransportRuntime {
             .enable_all()
             .build()?;
         let handle = runtime.handle().clone();
-        let (until_dropped, dropped) = oneshot::channel::<()>();
-        let body = move || drop(runtime.block_on(dropped));
+
+        let (stop_on_drop, stopped) = oneshot::channel::<()>();
+        let body = move || drop(runtime.block_on(stopped));
         std::thread::Builder::new()
             .name(format!("peers-{name}"))
             .spawn(body)?;
+
         Ok(TransportRuntime {
             handle,
             local_thread: None,
-            _stop_on_drop: Some(until_dropped),
+            _stop_on_drop: Some(stop_on_drop),
         })
     }
 }
@@ -140,26 +142,24 @@ impl SocketPeerTransport {
         client_id: String,
         options: PeerOptions,
     ) -> Arc<Self> {
-        let PeerOptions {
-            connect_timeout_max,
-            request_timeout_max,
-            ..
-        } = options;
         let defaults = ChannelOptions::default();
-        let options = ChannelOptions {
+        let channel_options = ChannelOptions {
             client_id,
             connect_timeout: options.connect_timeout,
-            request_timeout: request_timeout_max.unwrap_or(defaults.request_timeout),
+            request_timeout: options
+                .request_timeout_max
+                .unwrap_or(defaults.request_timeout),
             send_buffer_bytes: options.send_buffer_bytes,
             receive_buffer_bytes: options.receive_buffer_bytes,
             security: options.security,
             ..defaults
         };
+
         Arc::new(Self {
             runtime,
-            options,
-            connect_timeout_max,
-            request_timeout_max,
+            options: channel_options,
+            connect_timeout_max: options.connect_timeout_max,
+            request_timeout_max: options.request_timeout_max,
             nodes: Mutex::default(),
         })
     }
@@ -186,23 +186,48 @@ impl SocketPeerTransport {
         Ok(&self.runtime.get_or_init(|| started).handle)
     }
 
+    /// Returns the queue of the task that sends to `to`, starting that task if it is not running.
     fn request_sender_for(
         &self,
         to: &PeerAddress,
     ) -> std::io::Result<mpsc::Sender<QueuedPeerRequest>> {
-        let (mut nodes, now) = (self.nodes.lock(), Instant::now());
-        if let Some(known) = nodes.get_mut(to).filter(|known| !known.sender.is_closed()) {
-            known.last_used_at = now;
-            return Ok(known.sender.clone());
+        let mut nodes = self.nodes.lock();
+        let now = Instant::now();
+        if let Some(queue) = nodes.get_mut(to)
+            && !queue.sender.is_closed()
+        {
+            queue.last_used_at = now;
+            return Ok(queue.sender.clone());
         }
-        let (runtime, (sender, receiver)) = (self.runtime()?, mpsc::channel(MAX_QUEUED_REQUESTS));
-        let is_local = self.runtime.get().and_then(|running| running.local_thread)
-            == Some(std::thread::current().id());
+
+        let sender = self.spawn_connection(to)?;
+
+        // Forget the addresses that nodes no longer have. Requests that are in flight keep their connection open.
+        nodes.retain(|_, queue| now - queue.last_used_at < UNUSED_ADDRESS_TIMEOUT);
+        let queue = PeerQueue {
+            sender: sender.clone(),
+            last_used_at: now,
+        };
+        nodes.insert(to.clone(), queue);
+
+        Ok(sender)
+    }
+
+    /// Starts the task that sends to `to`, and returns its queue.
+    fn spawn_connection(
+        &self,
+        to: &PeerAddress,
+    ) -> std::io::Result<mpsc::Sender<QueuedPeerRequest>> {
+        let runtime = self.runtime()?;
+        let local_thread = self.runtime.get().and_then(|running| running.local_thread);
+        let is_local = local_thread == Some(std::thread::current().id());
         let spawner = if is_local {
             Spawner::LocalSet
         } else {
             Spawner::Runtime
         };
+
+        let (sender, receiver) = mpsc::channel(MAX_QUEUED_REQUESTS);
         let task = run_connection(
             to.to_string(),
             self.options.clone(),
@@ -215,42 +240,32 @@ impl SocketPeerTransport {
         } else {
             runtime.spawn(task);
         }
-        // Forget the addresses that nodes no longer have. Requests that are in flight keep their connection open.
-        nodes.retain(|_, known| now - known.last_used_at < UNUSED_ADDRESS_TIMEOUT);
-        nodes.insert(
-            to.clone(),
-            PeerQueue {
-                sender: sender.clone(),
-                last_used_at: now,
-            },
-        );
+
         Ok(sender)
     }
 }
 
 impl PeerTransport for SocketPeerTransport {
     fn send(&self, to: &PeerAddress, mut request: PeerRequest, on_response: ResponseCallback) {
-        request.timeout = request
-            .timeout
-            .min(self.request_timeout_max.unwrap_or(Duration::MAX));
-        let result = match self.request_sender_for(to) {
-            Ok(sender) => sender.try_send(QueuedPeerRequest {
-                request,
-                on_response,
-            }),
+        if let Some(timeout_max) = self.request_timeout_max {
+            request.timeout = request.timeout.min(timeout_max);
+        }
+
+        let sender = match self.request_sender_for(to) {
+            Ok(sender) => sender,
             Err(error) => {
-                return on_response(Err(disconnected_error(format!(
-                    "failed to start a thread: {error}"
-                ))));
+                let reason = format!("failed to start a thread: {error}");
+                return on_response(Err(PeerError::Disconnected(reason)));
             }
         };
-        if let Err(
-            mpsc::error::TrySendError::Full(command) | mpsc::error::TrySendError::Closed(command),
-        ) = result
-        {
-            (command.on_response)(Err(PeerError::Disconnected(format!(
-                "{MAX_QUEUED_REQUESTS} requests are already queued for {to}"
-            ))));
+
+        if let Err(error) = sender.try_send(QueuedPeerRequest {
+            request,
+            on_response,
+        }) {
+            let rejected = error.into_inner();
+            let reason = format!("{MAX_QUEUED_REQUESTS} requests are already queued for {to}");
+            (rejected.on_response)(Err(PeerError::Disconnected(reason)));
         }
     }
 
@@ -330,25 +345,44 @@ impl RequestQueue {
         mut connecting: impl Future<Output = T> + Unpin,
     ) -> T {
         loop {
-            let deadlines = self
-                .queued
-                .iter()
-                .map(|(arrived_at, one)| *arrived_at + one.request.timeout.min(wait_max));
-            let first = deadlines.zip(0..).min();
-            let (deadline, at) = first.unwrap_or_else(|| (Instant::now(), 0));
+            let next_expiry = self.next_expiry(wait_max);
+            let (deadline, index) = next_expiry.unwrap_or_else(|| (Instant::now(), 0));
             let has_capacity = self.queued.len() < MAX_QUEUED_REQUESTS;
+
             tokio::select! {
                 connected = &mut connecting => return connected,
                 true = self.receive_next(), if has_capacity => {}
-                () = tokio::time::sleep_until(deadline), if first.is_some() => {
-                    let (_, late) = self.queued.remove(at).expect("the request was just found at this index");
-                    (late.on_response)(Err(match late.request.timeout <= wait_max {
-                        true => PeerError::TimedOut,
-                        false => disconnected_error("the node does not respond to connection attempts"),
-                    }));
+                () = tokio::time::sleep_until(deadline), if next_expiry.is_some() => {
+                    self.expire(index, wait_max);
                 }
             }
         }
+    }
+
+    /// Returns the deadline and the index of the queued request that times out first.
+    fn next_expiry(&self, wait_max: Duration) -> Option<(Instant, usize)> {
+        self.queued
+            .iter()
+            .enumerate()
+            .map(|(index, (arrived_at, queued))| {
+                (*arrived_at + queued.request.timeout.min(wait_max), index)
+            })
+            .min()
+    }
+
+    /// Fails the queued request at `index`, which has waited for its own timeout or for `wait_max`.
+    fn expire(&mut self, index: usize, wait_max: Duration) {
+        let (_, expired) = self
+            .queued
+            .remove(index)
+            .expect("the request was just found at this index");
+
+        let error = if expired.request.timeout <= wait_max {
+            PeerError::TimedOut
+        } else {
+            disconnected_error("the node does not respond to connection attempts")
+        };
+        (expired.on_response)(Err(error));
     }
 }
 
@@ -366,75 +400,103 @@ async fn run_connection(
         queued: VecDeque::new(),
     };
     let initial_timeout = options.connect_timeout;
-    let mut connect_timeout = initial_timeout;
+    let mut connector = PeerConnector {
+        address: &address,
+        options,
+        timeout: initial_timeout,
+        timeout_max: connect_timeout_max,
+        spawner,
+    };
+
     while waiting.wait_for_request().await {
-        let open = if let Some(open) = channel.take().filter(|channel| !channel.is_closed()) {
-            Ok(open)
-        } else {
-            // A longer attempt must not delay failover, so requests wait for it only as long as for the first attempt.
-            let wait_max = if connect_timeout > initial_timeout {
-                initial_timeout
-            } else {
-                Duration::MAX
-            };
-            let started_at = Instant::now();
-            let connecting = Channel::connect_with(
-                &address,
-                ChannelOptions {
-                    connect_timeout,
-                    ..options.clone()
-                },
-                spawner,
-            );
-            let open = waiting.expire_while_connecting(wait_max, connecting).await;
-            connect_timeout = match open.is_err() && started_at.elapsed() >= connect_timeout {
-                true => (2 * connect_timeout)
-                    .min(connect_timeout_max)
-                    .max(initial_timeout),
-                false => initial_timeout,
-            };
-            open
+        let connected = match channel.take().filter(|channel| !channel.is_closed()) {
+            Some(open) => Ok(open),
+            None => connector.connect(&mut waiting).await,
         };
-        if let Err(error) = &open
-            && (options.security.is_some() || matches!(error, ChannelError::Connect { .. }))
-            && !matches!(
-                error,
-                ChannelError::Connect {
-                    is_connection_refused: true,
-                    ..
-                }
-            )
-        {
-            // Log the failure here. A wrong host name, certificate or password prevents the cluster from starting,
-            // and no other code would log the cause.
-            tracing::warn!(%error, "failed to connect to another node");
-        }
-        channel = open.as_ref().ok().cloned();
-        let Some((
-            _,
-            QueuedPeerRequest {
-                request,
-                on_response,
-            },
-        )) = waiting.queued.pop_front()
-        else {
+        channel = connected.as_ref().ok().cloned();
+
+        // All requests may have timed out during the connection attempt.
+        let Some((_, queued)) = waiting.queued.pop_front() else {
             continue;
         };
-        let send_result = match open {
+        let QueuedPeerRequest {
+            request,
+            on_response,
+        } = queued;
+
+        let started = match connected {
             Ok(open) => start_request(&open, request).await,
             Err(error) => Err(error),
         };
-        match send_result {
-            Err(error) => on_response(Err(peer_error(&address, initial_timeout, error).await)),
-            Ok(exchange) => {
+        match started {
+            Ok(in_flight) => {
                 let address = address.clone();
                 spawner.spawn(async move {
-                    on_response(match exchange.response().await {
+                    let result = match in_flight.response().await {
                         Ok(body) => Ok(body),
                         Err(error) => Err(peer_error(&address, initial_timeout, error).await),
-                    });
+                    };
+                    on_response(result);
                 });
             }
+            Err(error) => on_response(Err(peer_error(&address, initial_timeout, error).await)),
+        }
+    }
+}
+
+/// Opens the connections to one node, with a timeout that doubles after each attempt that exceeds it (KIP-601).
+struct PeerConnector<'a> {
+    address: &'a str,
+    /// The settings of each connection. Their `connect_timeout` is the initial timeout.
+    options: ChannelOptions,
+    /// The timeout of the next attempt.
+    timeout: Duration,
+    timeout_max: Duration,
+    spawner: Spawner,
+}
+
+impl PeerConnector<'_> {
+    /// Makes one connection attempt, and meanwhile fails the requests in `waiting` that time out.
+    async fn connect(&mut self, waiting: &mut RequestQueue) -> Result<Channel, ChannelError> {
+        let initial_timeout = self.options.connect_timeout;
+
+        // A longer attempt must not delay failover, so requests wait for it only as long as for the first attempt.
+        let wait_max = if self.timeout > initial_timeout {
+            initial_timeout
+        } else {
+            Duration::MAX
+        };
+
+        let started_at = Instant::now();
+        let options = ChannelOptions {
+            connect_timeout: self.timeout,
+            ..self.options.clone()
+        };
+        let connecting = Channel::connect_with(self.address, options, self.spawner);
+        let result = waiting.expire_while_connecting(wait_max, connecting).await;
+
+        let has_timed_out = result.is_err() && started_at.elapsed() >= self.timeout;
+        self.timeout = if has_timed_out {
+            (2 * self.timeout)
+                .min(self.timeout_max)
+                .max(initial_timeout)
+        } else {
+            initial_timeout
+        };
+
+        if let Err(error) = &result {
+            self.log_failure(error);
+        }
+        result
+    }
+
+    /// Logs a failure that may be a misconfiguration. A wrong host name, certificate or password prevents the cluster
+    /// from starting, and no other code would log the cause.
+    fn log_failure(&self, error: &ChannelError) {
+        let may_be_misconfigured =
+            self.options.security.is_some() || matches!(error, ChannelError::Connect { .. });
+        if may_be_misconfigured && !error.is_connection_refused() {
+            tracing::warn!(%error, "failed to connect to another node");
         }
     }
 }
@@ -444,10 +506,10 @@ async fn start_request(
     request: PeerRequest,
 ) -> Result<crate::channel::RawInFlightRequest, ChannelError> {
     let PeerRequest { key, version, .. } = request;
-    if !channel
+    let is_supported = channel
         .broker_versions(key)
-        .is_some_and(|range| (range.min..=range.max).contains(&version))
-    {
+        .is_some_and(|range| (range.min..=range.max).contains(&version));
+    if !is_supported {
         return Err(ChannelError::UnsupportedVersion {
             address: channel.address(),
             api: key.name(),
@@ -455,6 +517,7 @@ async fn start_request(
             client_versions: format!("version {version}"),
         });
     }
+
     channel.start_peer_request(request).await
 }
 
@@ -493,47 +556,75 @@ async fn connect_tcp(address: &str, timeout: Duration) -> std::io::Result<TcpStr
 /// process has exited.
 async fn watch_for_peer_exit(address: String, options: ChannelOptions, on_exit: PeerExitCallback) {
     let mut has_listened = false;
-    let (mut since, mut attempts) = (Instant::now(), 0);
+    let mut period_started_at = Instant::now();
+    let mut attempts = 0;
+
     loop {
         if attempts == MAX_EXIT_WATCH_ATTEMPTS {
-            tokio::time::sleep_until(since + EXIT_WATCH_BACKOFF).await;
-            (since, attempts) = (Instant::now(), 0);
+            tokio::time::sleep_until(period_started_at + EXIT_WATCH_BACKOFF).await;
+            period_started_at = Instant::now();
+            attempts = 0;
         }
         attempts += 1;
-        if options.security.is_some() {
-            // Authenticate, because the peer would close an idle unauthenticated connection.
-            match Channel::connect(&address, options.clone()).await {
-                Ok(channel) => {
-                    has_listened = true;
-                    on_exit(PeerWatchEvent::Connected);
-                    channel.wait_closed().await;
-                    on_exit(PeerWatchEvent::Closed);
-                    continue;
-                }
-                Err(ChannelError::Connect {
-                    is_connection_refused: true,
-                    ..
-                }) => on_exit(PeerWatchEvent::Refused { has_listened }),
-                Err(_) => {}
-            }
-            tokio::time::sleep(EXIT_WATCH_BACKOFF).await;
-            continue;
-        }
-        match connect_tcp(&address, options.connect_timeout).await {
-            Ok(mut stream) => {
+
+        match IdleConnection::open(&address, &options).await {
+            Ok(mut connection) => {
                 has_listened = true;
                 on_exit(PeerWatchEvent::Connected);
+
                 // The connection closes when the process exits. If it closes for any other reason, simply reconnect.
-                while stream.read(&mut [0; 64]).await.is_ok_and(|read| read > 0) {}
+                connection.wait_closed().await;
                 on_exit(PeerWatchEvent::Closed);
-                continue;
             }
-            Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
-                on_exit(PeerWatchEvent::Refused { has_listened })
+            Err(failure) => {
+                if failure == ConnectFailure::Refused {
+                    on_exit(PeerWatchEvent::Refused { has_listened });
+                }
+                tokio::time::sleep(EXIT_WATCH_BACKOFF).await;
             }
-            Err(_) => {}
         }
-        tokio::time::sleep(EXIT_WATCH_BACKOFF).await;
+    }
+}
+
+/// A connection that exists only to notice when the peer closes it.
+enum IdleConnection {
+    Plain(TcpStream),
+    Authenticated(Channel),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ConnectFailure {
+    Refused,
+    Other,
+}
+
+impl IdleConnection {
+    async fn open(address: &str, options: &ChannelOptions) -> Result<Self, ConnectFailure> {
+        if options.security.is_some() {
+            // Authenticate, because the peer would close an idle unauthenticated connection.
+            return match Channel::connect(address, options.clone()).await {
+                Ok(channel) => Ok(Self::Authenticated(channel)),
+                Err(error) if error.is_connection_refused() => Err(ConnectFailure::Refused),
+                Err(_) => Err(ConnectFailure::Other),
+            };
+        }
+
+        match connect_tcp(address, options.connect_timeout).await {
+            Ok(stream) => Ok(Self::Plain(stream)),
+            Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
+                Err(ConnectFailure::Refused)
+            }
+            Err(_) => Err(ConnectFailure::Other),
+        }
+    }
+
+    async fn wait_closed(&mut self) {
+        match self {
+            Self::Plain(stream) => {
+                while stream.read(&mut [0; 64]).await.is_ok_and(|read| read > 0) {}
+            }
+            Self::Authenticated(channel) => channel.wait_closed().await,
+        }
     }
 }
 

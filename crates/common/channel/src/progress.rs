@@ -52,7 +52,8 @@ pub(super) struct UploadMonitor {
 impl UploadMonitor {
     /// Records the response to the request that ends at stream position `end`.
     pub(super) fn on_response(&mut self, end: u64) {
-        (self.acknowledged, self.is_uploading) = (self.acknowledged.max(end), false);
+        self.acknowledged = self.acknowledged.max(end);
+        self.is_uploading = false;
     }
 
     /// Returns whether the peer has acknowledged more of the oldest in-flight request, which ends at stream position
@@ -65,6 +66,7 @@ impl UploadMonitor {
         end: u64,
     ) -> bool {
         let mut has_progressed = false;
+
         while self.is_uploading || end > self.acknowledged + MIN_MONITORED_BYTES {
             let timer = self
                 .next_check
@@ -73,12 +75,16 @@ impl UploadMonitor {
                 break;
             }
             self.next_check = None;
+
             // With TLS the position is approximate, because the kernel counts encrypted bytes.
             let position = written.saturating_sub(unacknowledged_bytes(socket));
-            has_progressed |= position > self.acknowledged;
-            (self.acknowledged, self.is_uploading) =
-                (self.acknowledged.max(position), position < end);
+            if position > self.acknowledged {
+                self.acknowledged = position;
+                has_progressed = true;
+            }
+            self.is_uploading = position < end;
         }
+
         has_progressed
     }
 }

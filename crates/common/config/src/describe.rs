@@ -40,6 +40,21 @@ pub struct Synonym {
     pub source: ConfigSource,
 }
 
+impl Synonym {
+    fn new(name: impl Into<Cow<'static, str>>, value: &str, source: ConfigSource) -> Synonym {
+        Synonym {
+            name: name.into(),
+            value: Some(value.to_owned()),
+            source,
+        }
+    }
+
+    /// Returns the value in the unit of the topic config that this synonym stands for.
+    fn topic_config_value(&self) -> Option<String> {
+        Some(to_topic_config_unit(&self.name, self.value.as_ref()?))
+    }
+}
+
 /// One effective config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
@@ -81,22 +96,26 @@ impl ConfigOverrides<'_> {
             .map(String::as_str)
     }
 
-    fn values_by_source(&self, name: &'static str) -> Vec<(ConfigSource, Option<String>)> {
+    /// Returns the values of the node config `name` in order of precedence, ending with its default if it has one.
+    fn synonyms(&self, name: &'static str) -> Vec<Synonym> {
         let layers = [
             (ConfigSource::DynamicBroker, self.broker),
             (ConfigSource::DynamicDefaultBroker, self.default_broker),
             (ConfigSource::StaticBroker, self.file),
         ];
-        let set = layers
-            .into_iter()
-            .filter_map(|(source, layer)| Some((source, Some(layer.get(name)?.clone()))));
-        set.chain(default_source_and_value(name)).collect()
-    }
-}
 
-fn default_source_and_value(name: &str) -> Option<(ConfigSource, Option<String>)> {
-    let default = node_row(name)?.default?;
-    Some((ConfigSource::Default, Some(default.to_owned())))
+        let mut synonyms = Vec::new();
+        for (source, layer) in layers {
+            if let Some(value) = layer.get(name) {
+                synonyms.push(Synonym::new(name, value, source));
+            }
+        }
+        if let Some(default) = node_row(name).and_then(|row| row.default) {
+            synonyms.push(Synonym::new(name, default, ConfigSource::Default));
+        }
+
+        synonyms
+    }
 }
 
 /// Describes all configs of a topic.
@@ -118,56 +137,41 @@ fn topic_entry(
 ) -> ConfigEntry {
     let mut synonyms = Vec::new();
     if let Some(value) = overrides.get(row.name) {
-        synonyms.push(Synonym {
-            name: row.name.into(),
-            value: Some(value.clone()),
-            source: ConfigSource::Topic,
-        });
+        synonyms.push(Synonym::new(row.name, value, ConfigSource::Topic));
     }
-    let (first, fallbacks) = node_synonyms(row.name)
-        .split_first()
-        .map_or((None, &[][..]), |(f, rest)| (Some(f), rest));
+
     // A topic config can fall back to several broker configs, but Kafka's response includes the default value of only
     // the first one. The default of a later one, such as `log.retention.hours`, can still be the effective value. Keep
-    // that default in `hidden` without adding it to the response.
-    let mut hidden = None;
-    for name in first.into_iter().chain(fallbacks) {
-        for (source, value) in node.values_by_source(name) {
-            if source == ConfigSource::Default && Some(name) != first {
-                hidden = hidden.or_else(|| {
-                    value
-                        .as_deref()
-                        .map(|value| to_topic_config_unit(name, value))
-                });
-            } else {
-                synonyms.push(Synonym {
-                    name: Cow::Borrowed(name),
-                    value,
-                    source,
-                });
+    // that default without adding it to the response.
+    let mut unlisted_default = None;
+    for (index, name) in node_synonyms(row.name).iter().enumerate() {
+        for synonym in node.synonyms(name) {
+            if index == 0 || synonym.source != ConfigSource::Default {
+                synonyms.push(synonym);
+            } else if unlisted_default.is_none() {
+                unlisted_default = synonym.topic_config_value();
             }
         }
     }
+
     // Kafka lists explicitly set values before defaults, whichever name they are set under.
     synonyms.sort_by_key(|synonym| synonym.source == ConfigSource::Default);
-    let (value, source) = match synonyms.first() {
-        Some(first) => (
-            first
-                .value
-                .as_deref()
-                .map(|value| to_topic_config_unit(&first.name, value)),
-            first.source,
-        ),
-        None => (
-            hidden.or_else(|| row.default.map(str::to_owned)),
-            ConfigSource::Default,
-        ),
+
+    let (mut value, source) = match synonyms.first() {
+        Some(first) => (first.topic_config_value(), first.source),
+        None => {
+            let default = unlisted_default.or_else(|| row.default.map(str::to_owned));
+            (default, ConfigSource::Default)
+        }
     };
-    let value =
-        value.or_else(|| Some(String::new()).filter(|_| row.config_type == ConfigType::List));
-    let mut entry = build_config_entry(row, value, source, synonyms);
-    entry.read_only = false;
-    entry
+    if value.is_none() && row.config_type == ConfigType::List {
+        value = Some(String::new());
+    }
+
+    ConfigEntry {
+        read_only: false,
+        ..build_config_entry(row, value, source, synonyms)
+    }
 }
 
 /// Describes all configs of a broker.
@@ -176,43 +180,25 @@ pub fn describe_broker(node: ConfigOverrides<'_>) -> Vec<ConfigEntry> {
     let throttles = crate::dynamic_only::DYNAMIC_ONLY_CONFIG_DEFS
         .iter()
         .filter(|row| node.get(row.name).is_some());
-    node_rows()
-        .iter()
-        .chain(throttles)
-        .map(|row| {
-            let layers = node.values_by_source(row.name);
-            let synonyms = layers.into_iter().map(|(source, value)| Synonym {
-                name: row.name.into(),
-                value,
-                source,
-            });
-            let synonyms: Vec<_> = synonyms.collect();
-            let (value, source) = match synonyms.first() {
-                Some(first) => (first.value.clone(), first.source),
-                None => (None, ConfigSource::Default),
-            };
-            build_config_entry(row, value, source, synonyms)
-        })
-        .chain(describe_listener_configs(node.broker))
-        .collect()
-}
 
-/// Describes the listener-prefixed configs that were set dynamically.
-fn describe_listener_configs(set: &BTreeMap<String, String>) -> impl Iterator<Item = ConfigEntry> {
-    set.iter().filter_map(|(name, value)| {
-        let (row, source) = (prefixed_config_def(name)?, ConfigSource::DynamicBroker);
-        let synonym = Synonym {
-            name: Cow::Owned(name.clone()),
-            value: Some(value.clone()),
-            source,
-        };
-        let entry = build_config_entry(row, Some(value.clone()), source, vec![synonym]);
-        Some(ConfigEntry {
-            name: Cow::Owned(name.clone()),
-            read_only: false,
-            ..entry
-        })
-    })
+    let mut entries = Vec::new();
+    for row in node_rows().iter().chain(throttles) {
+        entries.push(entry_from_synonyms(row, node.synonyms(row.name)));
+    }
+
+    // A config with a listener prefix is listed only if it was set dynamically.
+    for (name, value) in node.broker {
+        if let Some(row) = prefixed_config_def(name) {
+            let synonym = Synonym::new(name.clone(), value, ConfigSource::DynamicBroker);
+            entries.push(ConfigEntry {
+                name: Cow::Owned(name.clone()),
+                read_only: false,
+                ..entry_from_synonyms(row, vec![synonym])
+            });
+        }
+    }
+
+    entries
 }
 
 /// Describes all configs of a group. A config that the group does not override takes its value from the corresponding
@@ -222,82 +208,75 @@ pub fn describe_group(
     overrides: &BTreeMap<String, String>,
     node: ConfigOverrides<'_>,
 ) -> Vec<ConfigEntry> {
-    let described = |row: &'static ConfigDef| {
-        let overridden = overrides.get(row.name).map(|value| Synonym {
-            name: row.name.into(),
-            value: Some(value.clone()),
-            source: ConfigSource::Group,
-        });
-        let synonyms: Vec<Synonym> = overridden
-            .into_iter()
-            .chain(group_synonyms(row, node))
-            .collect();
-        let (value, source) = (synonyms[0].value.clone(), synonyms[0].source);
-        ConfigEntry {
-            read_only: false,
-            ..build_config_entry(row, value, source, synonyms)
+    let mut entries = Vec::new();
+    for row in group_rows() {
+        let mut synonyms = Vec::new();
+        if let Some(value) = overrides.get(row.name) {
+            synonyms.push(Synonym::new(row.name, value, ConfigSource::Group));
         }
-    };
-    group_rows().iter().map(described).collect()
+        synonyms.extend(group_synonyms(row, node));
+
+        entries.push(ConfigEntry {
+            read_only: false,
+            ..entry_from_synonyms(row, synonyms)
+        });
+    }
+
+    entries
 }
 
 /// Returns the values that a group inherits for a config, in order of precedence. The last one is the default.
-fn group_synonyms(
-    row: &'static ConfigDef,
-    node: ConfigOverrides<'_>,
-) -> impl Iterator<Item = Synonym> {
-    let behind = node_rows()
+fn group_synonyms(row: &'static ConfigDef, node: ConfigOverrides<'_>) -> Vec<Synonym> {
+    let default = row.default.unwrap_or_default();
+    let broker_row = node_rows()
         .iter()
-        .find(|node| is_group_synonym(node.name, row.name));
-    let mut layers = behind.map_or_else(Vec::new, |behind| node.values_by_source(behind.name));
-    if layers
-        .last()
-        .is_none_or(|(source, _)| *source != ConfigSource::Default)
-    {
-        layers.push((ConfigSource::Default, None));
+        .find(|broker_row| is_group_synonym(broker_row.name, row.name));
+    let Some(broker_row) = broker_row else {
+        return vec![Synonym::new(row.name, default, ConfigSource::Default)];
+    };
+
+    let mut synonyms = node.synonyms(broker_row.name);
+    if broker_row.default.is_none() {
+        synonyms.push(Synonym::new(
+            broker_row.name,
+            default,
+            ConfigSource::Default,
+        ));
     }
-    let is_first_of_list = row.config_type != ConfigType::List
-        && behind.is_some_and(|behind| behind.config_type == ConfigType::List);
-    layers.into_iter().map(move |(source, value)| {
-        let value = value.as_deref().or(row.default);
-        let value = if is_first_of_list {
-            value.and_then(|all| all.split(',').next())
-        } else {
-            value
-        };
-        Synonym {
-            name: behind.unwrap_or(row).name.into(),
-            value: Some(value.unwrap_or_default().to_owned()),
-            source,
+
+    // If the broker lists several choices, a group that takes a single value inherits the first.
+    if broker_row.config_type == ConfigType::List && row.config_type != ConfigType::List {
+        for synonym in &mut synonyms {
+            if let Some(list) = &mut synonym.value
+                && let Some(comma) = list.find(',')
+            {
+                list.truncate(comma);
+            }
         }
-    })
+    }
+
+    synonyms
 }
 
 /// Describes all configs of a client metrics subscription. A config that is set is its own only synonym.
 #[must_use]
 pub fn describe_client_metrics(set: &BTreeMap<String, String>) -> Vec<ConfigEntry> {
-    let described = |row: &'static ConfigDef| match set.get(row.name) {
-        Some(value) => {
-            let (value, source) = (Some(value.clone()), ConfigSource::ClientMetrics);
-            build_config_entry(
-                row,
-                value.clone(),
-                source,
-                vec![Synonym {
-                    name: row.name.into(),
-                    value,
-                    source,
-                }],
-            )
-        }
-        None => build_config_entry(
-            row,
-            row.default.map(str::to_owned),
-            ConfigSource::Default,
-            Vec::new(),
-        ),
-    };
-    client_metrics_rows().iter().map(described).collect()
+    let mut entries = Vec::new();
+    for row in client_metrics_rows() {
+        let entry = match set.get(row.name) {
+            Some(value) => {
+                let synonym = Synonym::new(row.name, value, ConfigSource::ClientMetrics);
+                entry_from_synonyms(row, vec![synonym])
+            }
+            None => {
+                let default = row.default.map(str::to_owned);
+                build_config_entry(row, default, ConfigSource::Default, Vec::new())
+            }
+        };
+        entries.push(entry);
+    }
+
+    entries
 }
 
 /// Returns whether the broker config `of_broker` provides the default for the group config `config`.
@@ -308,19 +287,34 @@ fn is_group_synonym(of_broker: &str, config: &str) -> bool {
     }
 }
 
+/// Builds an entry whose effective value is that of its first synonym.
+fn entry_from_synonyms(row: &'static ConfigDef, synonyms: Vec<Synonym>) -> ConfigEntry {
+    let (value, source) = match synonyms.first() {
+        Some(first) => (first.value.clone(), first.source),
+        None => (None, ConfigSource::Default),
+    };
+
+    build_config_entry(row, value, source, synonyms)
+}
+
+/// Builds an entry, and removes its values if they are sensitive.
 fn build_config_entry(
     row: &'static ConfigDef,
-    value: Option<String>,
+    mut value: Option<String>,
     source: ConfigSource,
     mut synonyms: Vec<Synonym>,
 ) -> ConfigEntry {
     let is_sensitive = row.config_type == ConfigType::Password;
     if is_sensitive {
-        synonyms.iter_mut().for_each(|synonym| synonym.value = None);
+        value = None;
+        for synonym in &mut synonyms {
+            synonym.value = None;
+        }
     }
+
     ConfigEntry {
         name: row.name.into(),
-        value: value.filter(|_| !is_sensitive),
+        value,
         read_only: row.update == DynamicUpdateMode::ReadOnly,
         source,
         is_sensitive,

@@ -17,49 +17,64 @@ const CLIENT_AUTH: &str = "ssl.client.auth";
 pub(crate) fn check_insecure_listeners(
     values: &RawConfigValues<'_>,
     listeners: &[Listener],
-    of_listeners: &ListenerConfigs,
+    listener_configs: &ListenerConfigs,
     errors: &mut Vec<String>,
 ) {
     if values.get_bool(INSECURE_LISTENERS_CONFIG) {
         return;
     }
-    for Listener {
-        name,
-        bind_endpoint: Endpoint { host, port },
-        protocol,
-        ..
-    } in listeners
-    {
-        let requires_client_cert = || {
-            let setting = of_listeners
-                .get(&lookup_key(name, CLIENT_AUTH))
-                .map(String::as_str);
-            setting.or_else(|| values.get_or_default(CLIENT_AUTH)) == Some("required")
-        };
-        let (is_protected, credential, fix) = match protocol {
-            SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => (true, "", ""),
-            SecurityProtocol::Ssl => (
-                requires_client_cert(),
-                "certificate",
-                "set ssl.client.auth=required, ",
-            ),
-            SecurityProtocol::Plaintext => (false, "password", ""),
-        };
-        if !is_protected && !is_loopback(host) {
-            errors.push(format!(
-                "listener {name} is reachable from other machines ({}:{port}) and requires no {credential}: \
-                 {fix}bind it to 127.0.0.1, or set {INSECURE_LISTENERS_CONFIG}=true if only trusted machines can \
-                 reach it",
-                if host.is_empty() { "all interfaces" } else { host }
-            ));
-        }
+
+    for listener in listeners {
+        check_listener(listener, values, listener_configs, errors);
     }
+    check_metrics_port(values, errors);
+}
+
+/// Rejects a listener that other machines can reach without a password or a certificate.
+fn check_listener(
+    listener: &Listener,
+    values: &RawConfigValues<'_>,
+    listener_configs: &ListenerConfigs,
+    errors: &mut Vec<String>,
+) {
+    let name = &listener.name;
+    let Endpoint { host, port } = &listener.bind_endpoint;
+    if is_loopback(host) {
+        return;
+    }
+
+    let client_auth = match listener_configs.get(&lookup_key(name, CLIENT_AUTH)) {
+        Some(setting) => Some(setting.as_str()),
+        None => values.get_or_default(CLIENT_AUTH),
+    };
+    let (credential, fix) = match listener.protocol {
+        SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => return,
+        SecurityProtocol::Ssl if client_auth == Some("required") => return,
+        SecurityProtocol::Ssl => ("certificate", "set ssl.client.auth=required, "),
+        SecurityProtocol::Plaintext => ("password", ""),
+    };
+
+    let host = if host.is_empty() {
+        "all interfaces"
+    } else {
+        host
+    };
+    errors.push(format!(
+        "listener {name} is reachable from other machines ({host}:{port}) and requires no {credential}: \
+         {fix}bind it to 127.0.0.1, or set {INSECURE_LISTENERS_CONFIG}=true if only trusted machines can \
+         reach it"
+    ));
+}
+
+/// Rejects a metrics port that other machines can reach, unless [`INSECURE_METRICS_CONFIG`] is set.
+fn check_metrics_port(values: &RawConfigValues<'_>, errors: &mut Vec<String>) {
     let metrics = values
         .get_or_default("thalweg.metrics.listen")
         .unwrap_or_default();
     let host = metrics.rsplit_once(':').map_or(metrics, |(host, _)| host);
-    let is_remote =
-        !metrics.is_empty() && !is_loopback(host.trim_start_matches('[').trim_end_matches(']'));
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+
+    let is_remote = !metrics.is_empty() && !is_loopback(host);
     if is_remote && !values.get_bool(INSECURE_METRICS_CONFIG) {
         errors.push(format!(
             "thalweg.metrics.listen exposes topic and group names to other machines ({metrics}): bind it to \

@@ -13,32 +13,39 @@ pub(crate) fn check_unique_items(value: &str) -> Result<(), &'static str> {
     if has_empty_item(value) {
         return Err("the list contains an empty entry");
     }
-    let all: Vec<&str> = list_items(value).collect();
-    let repeated = all
+
+    let items: Vec<&str> = list_items(value).collect();
+    if has_duplicates(&items) {
+        return Err("the list contains a duplicate entry");
+    }
+
+    Ok(())
+}
+
+pub(crate) fn has_duplicates(items: &[&str]) -> bool {
+    items
         .iter()
         .enumerate()
-        .any(|(at, word)| all[..at].contains(word));
-    if repeated {
-        Err("the list contains a duplicate entry")
-    } else {
-        Ok(())
-    }
+        .any(|(index, item)| items[..index].contains(item))
 }
 
 /// Returns whether a list has an empty item. An empty list has none.
 pub(crate) fn has_empty_item(value: &str) -> bool {
     !value.trim().is_empty() && value.split(',').any(|word| word.trim().is_empty())
 }
+
 /// Adds the items in `by` to a comma-separated list if `appends` is true, and removes them otherwise. These are the
 /// APPEND and SUBTRACT operations of IncrementalAlterConfigs. Items already in the list are not added again.
 #[must_use]
 pub fn append_or_subtract(list: &str, by: &str, appends: bool) -> String {
     let mut changed: Vec<&str> = list_items(list).collect();
-    for word in list_items(by) {
-        changed.retain(|known| appends || *known != word);
-        if appends && !changed.contains(&word) {
-            changed.push(word);
+    for item in list_items(by) {
+        if !appends {
+            changed.retain(|existing| *existing != item);
+        } else if !changed.contains(&item) {
+            changed.push(item);
         }
     }
+
     changed.join(",")
 }

@@ -4,7 +4,6 @@
 //! Only some configs can be set per listener. If any other config has a listener prefix, Thalweg rejects it. Kafka
 //! silently ignores it instead, yet still reports its value as effective.
 
-use crate::list::list_items;
 use crate::listeners::Listener;
 use crate::node_row;
 use crate::properties::Properties;
@@ -33,19 +32,17 @@ pub(crate) fn parse_listener_configs(
     values: &RawConfigValues<'_>,
     errors: &mut Vec<String>,
 ) -> ListenerConfigs {
-    let controllers = list_items(
-        values
-            .get_explicit("controller.listener.names")
-            .unwrap_or_default(),
-    );
+    let controllers = values.explicit_items("controller.listener.names");
     let mut names: Vec<String> = listeners
         .iter()
         .map(|listener| listener.name.clone())
         .collect();
     names.extend(controllers.map(str::to_ascii_uppercase));
+
     // Try the longest listener names first, because a name may contain dots: listener `A` would otherwise match the
     // configs of listener `A.B`.
     names.sort_by_key(|name| std::cmp::Reverse(name.len()));
+
     let mut configs = BTreeMap::new();
     for (key, value) in properties.iter().filter(|(key, _)| has_prefix(key)) {
         match validate_listener_config(key, value, &names) {
@@ -53,6 +50,7 @@ pub(crate) fn parse_listener_configs(
             Err(reason) => errors.push(reason.into()),
         }
     }
+
     configs
 }
 
@@ -65,7 +63,7 @@ fn supports_listener_prefix(name: &str) -> bool {
 pub(crate) fn prefixed_config_def(key: &str) -> Option<&'static ConfigDef> {
     let rest = key.strip_prefix(LISTENER_CONFIG_PREFIX)?;
     rest.match_indices('.')
-        .map(|(at, _)| &rest[at + 1..])
+        .map(|(dot, _)| &rest[dot + 1..])
         .find(|name| supports_listener_prefix(name))
         .and_then(node_row)
 }
@@ -90,34 +88,41 @@ fn validate_listener_config(
     listeners: &[String],
 ) -> Result<String, ConfigError> {
     let rest = &key[LISTENER_CONFIG_PREFIX.len()..];
-    let after = |listener: &String| {
-        let (name, config) = rest.split_at_checked(listener.len())?;
-        name.eq_ignore_ascii_case(listener)
-            .then(|| config.strip_prefix('.'))?
-    };
     let config = listeners
         .iter()
-        .find_map(after)
+        .find_map(|listener| strip_listener_name(rest, listener))
         .ok_or_else(|| format!("{key} does not match any configured listener"))?;
+
     // A mechanism name, which contains no dot, may follow the listener name.
     let name = match config.split_once('.') {
         Some((_, name)) if !supports_listener_prefix(config) && !name.starts_with("ssl.") => name,
         _ => config,
     };
+
     let Some(row) = node_row(name).filter(|_| supports_listener_prefix(name)) else {
         return Err(format!(
             "{key} has no effect: only ssl.*, sasl.* and connections.max.reauth.ms can be set per listener"
         )
         .into());
     };
+
     row.validate_value(value)?;
     if row.support == ConfigSupport::UnsafeToIgnore {
         check_security_config(key, row, value)?;
     }
-    Ok(lookup_key(
-        &key[LISTENER_CONFIG_PREFIX.len()..key.len() - name.len() - 1],
-        name,
-    ))
+
+    let listener_and_mechanism = &rest[..rest.len() - name.len() - ".".len()];
+    Ok(lookup_key(listener_and_mechanism, name))
+}
+
+/// Returns the text after `LISTENER.`, if `text` starts with that in any case.
+fn strip_listener_name<'a>(text: &'a str, listener: &str) -> Option<&'a str> {
+    let (name, rest) = text.split_at_checked(listener.len())?;
+    if !name.eq_ignore_ascii_case(listener) {
+        return None;
+    }
+
+    rest.strip_prefix('.')
 }
 
 /// Returns the key under which the config `name` is stored in `ListenerConfigs`. `prefix` is a listener name,
@@ -133,13 +138,15 @@ pub(crate) fn check_security_config(
     value: &str,
 ) -> Result<(), ConfigError> {
     let value = value.trim();
-    let is_kafkas = value.starts_with("org.apache.kafka.");
-    let is_known = BUILT_IN_CLASSES
-        .iter()
-        .any(|(config, class)| *config == row.name && is_kafkas && value.ends_with(class));
-    if value.is_empty() || Some(value) == row.default || value == "none" || is_known {
+    let is_unset = value.is_empty() || Some(value) == row.default || value == "none";
+    let is_built_in = value.starts_with("org.apache.kafka.")
+        && BUILT_IN_CLASSES
+            .iter()
+            .any(|(config, class)| *config == row.name && value.ends_with(class));
+    if is_unset || is_built_in {
         return Ok(());
     }
+
     if row.name.ends_with(".policy.class.name") {
         return Err(format!(
             "{key} is set to {value}, but this node cannot load Java classes: replace it with the limits in \
@@ -153,6 +160,7 @@ pub(crate) fn check_security_config(
         )
         .into());
     }
+
     Err(format!("{key} is a security setting that this version does not support yet; refusing to run without it")
         .into())
 }

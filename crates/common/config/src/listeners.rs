@@ -99,10 +99,12 @@ fn parse_endpoint(text: &str) -> Result<(String, Endpoint), ConfigError> {
     let (name, address) = text.split_once("://").ok_or_else(invalid)?;
     let (host, port) = address.rsplit_once(':').ok_or_else(invalid)?;
     let port = port.parse().map_err(|_| invalid())?;
+
     let host = host
         .strip_prefix('[')
         .and_then(|host| host.strip_suffix(']'))
         .unwrap_or(host);
+
     Ok((
         name.to_ascii_uppercase(),
         Endpoint {
@@ -113,10 +115,15 @@ fn parse_endpoint(text: &str) -> Result<(String, Endpoint), ConfigError> {
 }
 
 fn parse_endpoints(list: &str, errors: &mut Vec<String>) -> Vec<(String, Endpoint)> {
-    let parsed = list_items(list).map(parse_endpoint);
-    parsed
-        .filter_map(|parsed| parsed.map_err(|reason| errors.push(reason.into())).ok())
-        .collect()
+    let mut endpoints = Vec::new();
+    for item in list_items(list) {
+        match parse_endpoint(item) {
+            Ok(endpoint) => endpoints.push(endpoint),
+            Err(reason) => errors.push(reason.into()),
+        }
+    }
+
+    endpoints
 }
 
 /// Parses all listeners in configured order. Problems that prevent startup are added to `errors`.
@@ -125,27 +132,46 @@ pub(crate) fn parse_listeners(
     roles: ProcessRoles,
     errors: &mut Vec<String>,
 ) -> Vec<Listener> {
-    let binds = parse_endpoints(
-        values.get_or_default("listeners").unwrap_or_default(),
-        errors,
-    );
-    let advertised = parse_endpoints(
-        values
-            .get_explicit("advertised.listeners")
-            .unwrap_or_default(),
-        errors,
-    );
-    let controllers: Vec<String> = list_items(
-        values
-            .get_explicit("controller.listener.names")
-            .unwrap_or_default(),
-    )
-    .map(str::to_ascii_uppercase)
-    .collect();
+    let bind_list = values.get_or_default("listeners").unwrap_or_default();
+    let advertised_list = values
+        .get_explicit("advertised.listeners")
+        .unwrap_or_default();
+    let binds = parse_endpoints(bind_list, errors);
+    let advertised = parse_endpoints(advertised_list, errors);
+    let controllers: Vec<String> = values
+        .explicit_items("controller.listener.names")
+        .map(str::to_ascii_uppercase)
+        .collect();
     let listeners = build_listeners(values, binds, &advertised, &controllers, errors);
-    if roles.controller && !(roles.broker && values.has_no_quorum_config()) {
+
+    let is_standalone = roles.broker && values.has_no_quorum_config();
+    if roles.controller && !is_standalone {
         check_controllers(&listeners, &controllers, errors);
     }
+    check_roles(&listeners, roles, errors);
+    check_ports(&listeners, errors);
+    check_advertised_listeners(&listeners, &advertised, &controllers, errors);
+
+    if roles.broker {
+        let advertises_only_controllers = advertised
+            .iter()
+            .all(|(name, _)| controllers.contains(name));
+        if !advertised.is_empty() && advertises_only_controllers {
+            errors.push("advertised.listeners contains no client listener".into());
+        }
+
+        if listeners.iter().all(|listener| listener.is_controller) {
+            errors.push("listeners contains no client listener".into());
+        } else {
+            check_inter_broker_listener(values, &listeners, &advertised, errors);
+        }
+    }
+
+    listeners
+}
+
+/// Checks that the node has the role that each of its listeners needs.
+fn check_roles(listeners: &[Listener], roles: ProcessRoles, errors: &mut Vec<String>) {
     for listener in listeners
         .iter()
         .filter(|listener| !listener.is_controller && !roles.broker)
@@ -156,6 +182,7 @@ pub(crate) fn parse_listeners(
             listener.name
         ));
     }
+
     for listener in listeners
         .iter()
         .filter(|listener| listener.is_controller && !roles.controller)
@@ -166,22 +193,6 @@ pub(crate) fn parse_listeners(
             listener.name
         ));
     }
-    check_ports(&listeners, errors);
-    check_advertised_listeners(&listeners, &advertised, &controllers, errors);
-    if roles.broker
-        && !advertised.is_empty()
-        && advertised
-            .iter()
-            .all(|(name, _)| controllers.contains(name))
-    {
-        errors.push("advertised.listeners contains no client listener".into());
-    }
-    if roles.broker && !listeners.iter().any(|listener| !listener.is_controller) {
-        errors.push("listeners contains no client listener".into());
-    } else if roles.broker {
-        check_inter_broker_listener(values, &listeners, &advertised, errors);
-    }
-    listeners
 }
 
 /// Returns the security protocol for a listener name, on this node or another.
@@ -193,16 +204,23 @@ pub(crate) fn security_protocol_for(
     let map = values
         .get_or_default("listener.security.protocol.map")
         .unwrap_or_default();
-    let mut pairs = list_items(map).filter_map(|pair| pair.split_once(':'));
-    let named = pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case(listener));
+    for entry in list_items(map) {
+        if let Some((name, protocol)) = entry.split_once(':')
+            && name.trim().eq_ignore_ascii_case(listener)
+        {
+            return SecurityProtocol::parse(protocol.trim());
+        }
+    }
+
     // If no map is configured, Kafka defaults a controller listener to PLAINTEXT.
     let map_is_default = values
         .get_explicit("listener.security.protocol.map")
         .is_none();
-    let protocol = named.map(|(_, protocol)| protocol.trim());
-    protocol
-        .or((map_is_default && is_controller).then_some("PLAINTEXT"))
-        .and_then(SecurityProtocol::parse)
+    if map_is_default && is_controller {
+        return Some(SecurityProtocol::Plaintext);
+    }
+
+    None
 }
 
 /// Builds the listeners with their security protocols.
@@ -222,22 +240,24 @@ fn build_listeners(
             ));
             continue;
         };
-        if listeners.iter().any(|known| known.name == name) {
+
+        if listeners.iter().any(|earlier| earlier.name == name) {
             errors.push(format!("listener {name} is defined twice"));
         }
-        let advertised_endpoint = advertised
-            .iter()
-            .find(|(other, _)| *other == name)
-            .map(|(_, endpoint)| endpoint.clone());
-        let advertised = advertised_endpoint.unwrap_or_else(|| bind_endpoint.clone());
+
+        let advertised_endpoint = match advertised.iter().find(|(other, _)| *other == name) {
+            Some((_, endpoint)) => endpoint.clone(),
+            None => bind_endpoint.clone(),
+        };
         listeners.push(Listener {
             name,
             bind_endpoint,
-            advertised_endpoint: advertised,
+            advertised_endpoint,
             protocol,
             is_controller,
         });
     }
+
     listeners
 }
 
@@ -250,6 +270,7 @@ fn check_controllers(listeners: &[Listener], controllers: &[String], errors: &mu
                 .into(),
         );
     }
+
     for name in controllers
         .iter()
         .filter(|name| !listeners.iter().any(|listener| listener.name == **name))
@@ -263,28 +284,29 @@ fn check_controllers(listeners: &[Listener], controllers: &[String], errors: &mu
 /// Checks that no two listeners use the same port. Sharing a port is allowed only if one listener has an IPv4 address
 /// and the other an IPv6 address.
 fn check_ports(listeners: &[Listener], errors: &mut Vec<String>) {
-    let family = |listener: &Listener| {
-        listener
-            .bind_endpoint
-            .host
-            .parse::<IpAddr>()
-            .ok()
-            .map(|address| address.is_ipv4())
-    };
-    for (at, later) in listeners.iter().enumerate() {
-        let port = later.bind_endpoint.port;
-        let other_family = |earlier: &Listener| matches!((family(earlier), family(later)), (Some(first), Some(second)) if first != second);
-        for earlier in listeners[..at]
-            .iter()
-            .filter(|earlier| earlier.bind_endpoint.port == port && port != 0)
-        {
-            if earlier.name != later.name && !other_family(earlier) {
-                let (first, second) = (&earlier.name, &later.name);
+    for (index, later) in listeners.iter().enumerate() {
+        for earlier in &listeners[..index] {
+            if earlier.name != later.name
+                && endpoints_conflict(&earlier.bind_endpoint, &later.bind_endpoint)
+            {
                 errors.push(format!(
-                    "listeners {first} and {second} both use port {port}: use a different port for each"
+                    "listeners {} and {} both use port {}: use a different port for each",
+                    earlier.name, later.name, later.bind_endpoint.port
                 ));
             }
         }
+    }
+}
+
+fn endpoints_conflict(first: &Endpoint, second: &Endpoint) -> bool {
+    // Port 0 selects a free port.
+    if first.port != second.port || first.port == 0 {
+        return false;
+    }
+
+    match (first.host.parse::<IpAddr>(), second.host.parse::<IpAddr>()) {
+        (Ok(first), Ok(second)) => first.is_ipv4() == second.is_ipv4(),
+        _ => true,
     }
 }
 
@@ -297,16 +319,19 @@ fn check_advertised_listeners(
     errors: &mut Vec<String>,
 ) {
     for (name, _) in advertised {
-        if !listeners.iter().any(|listener| listener.name == *name) && !controllers.contains(name) {
+        let is_bound = listeners.iter().any(|listener| listener.name == *name);
+        if !is_bound && !controllers.contains(name) {
             errors.push(format!(
                 "advertised.listeners contains {name}, which is not in listeners"
             ));
         }
     }
+
     for listener in listeners.iter().filter(|listener| !listener.is_controller) {
         if listener.advertised_endpoint.host == "0.0.0.0" {
             errors.push(format!(
-                "listener {} would be advertised as 0.0.0.0, which is not routable: set advertised.listeners to an address of this machine",
+                "listener {} would be advertised as 0.0.0.0, which is not routable: set advertised.listeners to an \
+                 address of this machine",
                 listener.name
             ));
         }
@@ -320,30 +345,29 @@ fn check_inter_broker_listener(
     advertised: &[(String, Endpoint)],
     errors: &mut Vec<String>,
 ) {
-    let (named, protocol) = (
-        values.get_explicit("inter.broker.listener.name"),
-        values.get_explicit("security.inter.broker.protocol"),
-    );
-    if named.is_some() && protocol.is_some() {
-        errors.push(
-            "inter.broker.listener.name and security.inter.broker.protocol cannot both be set: remove one".into(),
-        );
-        return;
-    }
-    let (config, expected) = match (named, protocol) {
-        (Some(name), _) => ("inter.broker.listener.name", name.to_ascii_uppercase()),
+    let listener_name = values.get_explicit("inter.broker.listener.name");
+    let protocol = values.get_explicit("security.inter.broker.protocol");
+    let (config, expected) = match (listener_name, protocol) {
+        (Some(_), Some(_)) => {
+            let reason = "inter.broker.listener.name and security.inter.broker.protocol cannot both be set: \
+                          remove one";
+            errors.push(reason.into());
+            return;
+        }
+        (Some(name), None) => ("inter.broker.listener.name", name.to_ascii_uppercase()),
         (None, Some(protocol)) => (
             "security.inter.broker.protocol",
             protocol.to_ascii_uppercase(),
         ),
         (None, None) => return,
     };
-    let is_advertised = |listener: &Listener| {
-        advertised.is_empty() || advertised.iter().any(|(name, _)| *name == listener.name)
-    };
-    if !listeners.iter().any(|listener| {
-        listener.name == expected && !listener.is_controller && is_advertised(listener)
-    }) {
+
+    let is_broker_listener = listeners
+        .iter()
+        .any(|listener| listener.name == expected && !listener.is_controller);
+    let is_advertised =
+        advertised.is_empty() || advertised.iter().any(|(name, _)| *name == expected);
+    if !is_broker_listener || !is_advertised {
         errors.push(format!(
             "{config} is {expected}, which is not a broker listener in advertised.listeners"
         ));

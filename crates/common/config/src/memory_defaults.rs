@@ -19,79 +19,126 @@ pub fn fit_defaults_to_memory(
     properties: &mut Properties,
     memory_bytes: u64,
 ) -> Vec<(String, u64)> {
-    let default = |name: &str| {
-        node_row(name)
-            .and_then(|row| row.default?.parse::<u64>().ok())
-            .unwrap_or(0)
+    let mut defaults = LoweredDefaults {
+        properties,
+        lowered: Vec::new(),
     };
-    let is_set = |name: &str| properties.get(name).is_some();
-    let number = |name: &str| {
-        properties
-            .get(name)
-            .and_then(|text| text.trim().parse().ok())
-            .unwrap_or(default(name))
-    };
-    let mut lowered = Vec::new();
-    let mut lower = |name: &str, default_bytes: u64, bytes: u64| {
-        if bytes < default_bytes && !is_set(name) {
-            lowered.push((name.to_owned(), bytes));
-        }
-    };
-    let listens = |service: &str| {
-        properties
-            .get(&format!("thalweg.{service}.listen"))
-            .is_some_and(|at| !at.is_empty())
-    };
-    for (name, divisor, min_bytes, is_used) in [
-        ("log.cleaner.dedupe.buffer.size", 16, 4 * MIB, true),
-        ("thalweg.log.tail.cache.bytes", 128, MIB, true),
-        (
-            "thalweg.services.memory.max.bytes",
-            4,
-            64 * MIB,
-            ["schema.registry", "rest.proxy", "console"]
-                .into_iter()
-                .any(listens),
-        ),
-        ("thalweg.sql.memory.max.bytes", 3, 64 * MIB, listens("sql")),
-    ] {
-        if is_used {
-            lower(name, default(name), (memory_bytes / divisor).max(min_bytes));
-        }
-    }
-    if properties
-        .get("remote.log.storage.system.enable")
-        .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+    defaults.lower(
+        "log.cleaner.dedupe.buffer.size",
+        (memory_bytes / 16).max(4 * MIB),
+    );
+    defaults.lower(
+        "thalweg.log.tail.cache.bytes",
+        (memory_bytes / 128).max(MIB),
+    );
+
+    let http_services = ["schema.registry", "rest.proxy", "console"];
+    if http_services
+        .iter()
+        .any(|service| runs_service(properties, service))
     {
-        let [store_prefix, _] = tiered_storage::plugin_prefixes(properties);
-        lower(
-            &format!("{store_prefix}fetch.chunk.cache.size"),
-            REMOTE_CACHE_BYTES,
-            (memory_bytes / 16).max(16 * MIB),
-        );
-        let upload_pool_size = "remote.log.manager.copier.thread.pool.size";
-        lower(
-            upload_pool_size,
-            default(upload_pool_size),
-            (memory_bytes / 32 / UPLOAD_BYTES).max(2),
+        defaults.lower(
+            "thalweg.services.memory.max.bytes",
+            (memory_bytes / 4).max(64 * MIB),
         );
     }
-    // The request memory must hold the largest request, which in turn must hold the largest batch.
-    let (queue, request) = ("queued.max.request.bytes", "socket.request.max.bytes");
-    if !is_set(queue) {
-        let min_bytes = if is_set(request) {
-            number(request)
-        } else {
-            number("message.max.bytes").saturating_add(4 * MIB)
-        };
-        let queue_bytes = (memory_bytes / 8).max(min_bytes);
-        lower(queue, number(request).saturating_mul(2), queue_bytes);
-        lower(request, default(request), queue_bytes);
+    if runs_service(properties, "sql") {
+        defaults.lower(
+            "thalweg.sql.memory.max.bytes",
+            (memory_bytes / 3).max(64 * MIB),
+        );
     }
+
+    defaults.fit_tiered_storage(memory_bytes);
+    defaults.fit_requests(memory_bytes);
+
+    let lowered = defaults.lowered;
     for (name, bytes) in &lowered {
         properties.set(name.as_str(), bytes.to_string());
     }
     lowered
+}
+
+/// The configs whose defaults have been lowered so far, with their new values.
+struct LoweredDefaults<'a> {
+    properties: &'a Properties,
+    lowered: Vec<(String, u64)>,
+}
+
+impl LoweredDefaults<'_> {
+    fn fit_tiered_storage(&mut self, memory_bytes: u64) {
+        let is_enabled = self
+            .properties
+            .get("remote.log.storage.system.enable")
+            .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
+        if !is_enabled {
+            return;
+        }
+
+        let [store_prefix, _] = tiered_storage::plugin_prefixes(self.properties);
+        let cache_size = format!("{store_prefix}fetch.chunk.cache.size");
+        let cache_bytes = (memory_bytes / 16).max(16 * MIB);
+        self.lower_from(&cache_size, REMOTE_CACHE_BYTES, cache_bytes);
+
+        let uploads = (memory_bytes / 32 / UPLOAD_BYTES).max(2);
+        self.lower("remote.log.manager.copier.thread.pool.size", uploads);
+    }
+
+    fn fit_requests(&mut self, memory_bytes: u64) {
+        const QUEUE_MAX: &str = "queued.max.request.bytes";
+        const REQUEST_MAX: &str = "socket.request.max.bytes";
+        if self.is_set(QUEUE_MAX) {
+            return;
+        }
+
+        // The request memory must hold the largest request, which in turn must hold the largest batch.
+        let request_bytes = self.effective_value(REQUEST_MAX);
+        let min_bytes = if self.is_set(REQUEST_MAX) {
+            request_bytes
+        } else {
+            self.effective_value("message.max.bytes")
+                .saturating_add(4 * MIB)
+        };
+
+        let queue_bytes = (memory_bytes / 8).max(min_bytes);
+        self.lower_from(QUEUE_MAX, request_bytes.saturating_mul(2), queue_bytes);
+        self.lower(REQUEST_MAX, queue_bytes);
+    }
+
+    /// Lowers a node config to `value`, unless it is set or its default is already that low.
+    fn lower(&mut self, name: &str, value: u64) {
+        self.lower_from(name, default_value(name), value);
+    }
+
+    /// Lowers a config like [`LoweredDefaults::lower`], for a config whose default is not in its definition.
+    fn lower_from(&mut self, name: &str, default: u64, value: u64) {
+        if value < default && !self.is_set(name) {
+            self.lowered.push((name.to_owned(), value));
+        }
+    }
+
+    fn is_set(&self, name: &str) -> bool {
+        self.properties.get(name).is_some()
+    }
+
+    fn effective_value(&self, name: &str) -> u64 {
+        self.properties
+            .get(name)
+            .and_then(|text| text.trim().parse().ok())
+            .unwrap_or(default_value(name))
+    }
+}
+
+fn default_value(name: &str) -> u64 {
+    node_row(name)
+        .and_then(|row| row.default?.parse::<u64>().ok())
+        .unwrap_or(0)
+}
+
+fn runs_service(properties: &Properties, service: &str) -> bool {
+    properties
+        .get(&format!("thalweg.{service}.listen"))
+        .is_some_and(|address| !address.is_empty())
 }
 
 #[cfg(test)]

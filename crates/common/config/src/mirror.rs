@@ -165,44 +165,22 @@ impl MirrorConfig {
     ///
     /// Fails on an unknown setting, an invalid value or a literal secret. The message never contains a secret.
     pub fn parse(settings: &BTreeMap<String, String>) -> Result<MirrorConfig, ConfigError> {
-        settings
-            .iter()
-            .try_for_each(|(name, value)| check_setting(name, value))?;
+        for (name, value) in settings {
+            check_setting(name, value)?;
+        }
+
         let values = SettingValues(settings);
         if values.text("bootstrap.servers").is_empty() {
             return Err("a mirror needs the source's address in bootstrap.servers".into());
         }
-        let protocol = values
-            .get("security.protocol")
-            .unwrap_or("PLAINTEXT")
-            .to_ascii_uppercase();
-        // The token endpoint of OAUTHBEARER uses the TLS settings too.
-        let uses_tls = protocol.ends_with("SSL") || settings.contains_key(TOKEN_ENDPOINT);
-        let is_unused = |name: &&String| {
-            (name.starts_with("ssl.") && !uses_tls)
-                || (name.starts_with("sasl.") && !protocol.starts_with("SASL"))
-        };
-        if let Some(name) = settings.keys().find(is_unused) {
-            return Err(format!("{name} has no effect with security.protocol={protocol}").into());
-        }
-        let millis = |name, range| {
-            values
-                .number(name, range)
-                .map(|ms| Duration::from_millis(ms.unsigned_abs()))
-        };
-        let positive = |name, max| {
-            (values.text(name) != "-1")
-                .then(|| values.number(name, 1..=max))
-                .transpose()
-        };
-        let security = settings
-            .iter()
-            .filter(|(name, _)| is_security_setting(name));
+        values.check_security_settings_apply()?;
+
+        let mut security = settings.clone();
+        security.retain(|name, _| is_security_setting(name));
+
         Ok(MirrorConfig {
             bootstrap_servers: values.text("bootstrap.servers").to_owned(),
-            security: security
-                .map(|(name, value)| (name.clone(), value.clone()))
-                .collect(),
+            security,
             topics: values.filter("topics", LOCAL_TOPICS)?,
             names_sql_catalog: list_items(values.text("topics.include"))
                 .any(|pattern| pattern == SQL_CATALOG_TOPIC),
@@ -213,7 +191,8 @@ impl MirrorConfig {
             group_configs: values.filter("group.properties", "")?,
             topic_configs: values.filter("topic.properties", LOCAL_TOPIC_CONFIGS)?,
             initial_topic_configs: values.filter("topic.properties", "")?,
-            replication_factor: positive("replication.factor", i16::MAX.into())?
+            replication_factor: values
+                .optional_number("replication.factor", i16::MAX.into())?
                 .map(|factor| factor as i16),
             is_failback: match values.text("failback") {
                 "false" => false,
@@ -228,11 +207,12 @@ impl MirrorConfig {
                 _ => return Err(format!("{SET_ASIDE_SETTING} must be true or false").into()),
             },
             standby_retention: values.standby_retention()?,
-            throttled_rate: positive("mirror.replication.throttled.rate", i64::MAX)?
+            throttled_rate: values
+                .optional_number("mirror.replication.throttled.rate", i64::MAX)?
                 .map(i64::unsigned_abs),
             fetchers: values.number("mirror.num.replica.fetchers", 1..=32)? as usize,
-            sync_interval: millis("sync.interval.ms", 10..=300_000)?,
-            request_timeout: millis("request.timeout.ms", 100..=600_000)?,
+            sync_interval: values.duration("sync.interval.ms", 10..=300_000)?,
+            request_timeout: values.duration("request.timeout.ms", 100..=600_000)?,
             accepted_differences: NameFilter {
                 include: values.patterns("differences.accepted", "")?,
                 exclude: RegexSet::empty(),
@@ -292,25 +272,32 @@ fn is_security_setting(name: &str) -> bool {
 }
 
 fn check_setting(name: &str, value: &str) -> Result<(), ConfigError> {
-    let reason = if !is_mirror_setting(name) {
-        "is not a setting of a mirror"
-    } else if is_secret_mirror_setting(name) && has_literal_secret(name, value) {
-        "contains a secret, which would be stored in the cluster metadata. Use a placeholder such as \
-         ${file:/etc/thalweg/source.properties:password}, with a provider from the brokers' config.providers"
-    } else if !is_secret_mirror_setting(name) && value.contains("${") {
-        // Error messages quote the other settings, and would reveal what the placeholder resolves to.
-        "cannot contain a placeholder; only secrets can"
-    } else if name == TOKEN_ENDPOINT
-        && !["https://", "http://"]
-            .iter()
-            .any(|scheme| value.starts_with(scheme))
-    {
-        // A `file:` URL would send any of the broker's files to the source.
-        "must be an HTTPS or HTTP URL"
-    } else {
-        return Ok(());
-    };
-    Err(format!("{} {reason}", name.escape_debug()).into())
+    let invalid = |reason: &str| Err(format!("{} {reason}", name.escape_debug()).into());
+
+    if !is_mirror_setting(name) {
+        return invalid("is not a setting of a mirror");
+    }
+
+    let is_secret = is_secret_mirror_setting(name);
+    if is_secret && has_literal_secret(name, value) {
+        return invalid(
+            "contains a secret, which would be stored in the cluster metadata. Use a placeholder such as \
+             ${file:/etc/thalweg/source.properties:password}, with a provider from the brokers' config.providers",
+        );
+    }
+
+    // Error messages quote the other settings, and would reveal what the placeholder resolves to.
+    if !is_secret && value.contains("${") {
+        return invalid("cannot contain a placeholder; only secrets can");
+    }
+
+    // A `file:` URL would send any of the broker's files to the source.
+    let is_http_url = value.starts_with("https://") || value.starts_with("http://");
+    if name == TOKEN_ENDPOINT && !is_http_url {
+        return invalid("must be an HTTPS or HTTP URL");
+    }
+
+    Ok(())
 }
 
 fn has_literal_secret(name: &str, value: &str) -> bool {
@@ -318,6 +305,7 @@ fn has_literal_secret(name: &str, value: &str) -> bool {
     if name != "sasl.jaas.config" {
         return !is_placeholder(value);
     }
+
     let option = Regex::new(r#"(?i)(password|secret)\s*=\s*["']?"#).expect("the pattern is valid");
     option
         .find_iter(value)
@@ -343,18 +331,51 @@ impl SettingValues<'_> {
 
     fn number(&self, name: &str, range: RangeInclusive<i64>) -> Result<i64, ConfigError> {
         let text = self.text(name);
-        let invalid = || {
-            format!(
-                "{name} is {text}: expected a number from {} to {}",
-                range.start(),
-                range.end()
-            )
-        };
-        Ok(text
-            .parse()
-            .ok()
-            .filter(|number| range.contains(number))
-            .ok_or_else(invalid)?)
+
+        match text.parse() {
+            Ok(number) if range.contains(&number) => Ok(number),
+            _ => {
+                let (min, max) = range.into_inner();
+                Err(format!("{name} is {text}: expected a number from {min} to {max}").into())
+            }
+        }
+    }
+
+    /// Returns a number from 1 to `max`, or `None` for -1.
+    fn optional_number(&self, name: &str, max: i64) -> Result<Option<i64>, ConfigError> {
+        if self.text(name) == "-1" {
+            return Ok(None);
+        }
+
+        self.number(name, 1..=max).map(Some)
+    }
+
+    fn duration(&self, name: &str, range_ms: RangeInclusive<i64>) -> Result<Duration, ConfigError> {
+        let ms = self.number(name, range_ms)?;
+        Ok(Duration::from_millis(ms.unsigned_abs()))
+    }
+
+    /// Rejects a TLS or SASL setting that the security protocol does not use.
+    fn check_security_settings_apply(&self) -> Result<(), ConfigError> {
+        let protocol = self
+            .get("security.protocol")
+            .unwrap_or("PLAINTEXT")
+            .to_ascii_uppercase();
+        let uses_sasl = protocol.starts_with("SASL");
+        // The token endpoint of OAUTHBEARER uses the TLS settings too.
+        let uses_tls = protocol.ends_with("SSL") || self.0.contains_key(TOKEN_ENDPOINT);
+
+        for name in self.0.keys() {
+            let is_unused = (name.starts_with("ssl.") && !uses_tls)
+                || (name.starts_with("sasl.") && !uses_sasl);
+            if is_unused {
+                return Err(
+                    format!("{name} has no effect with security.protocol={protocol}").into(),
+                );
+            }
+        }
+
+        Ok(())
     }
 
     fn standby_retention(&self) -> Result<Option<StandbyRetention>, ConfigError> {

@@ -124,47 +124,35 @@ impl NodeConfig {
     fn parse(properties: &Properties) -> Result<ParsedConfig, Vec<String>> {
         let mut errors = Vec::new();
         let mut warnings = Vec::new();
+        check_properties(properties, &mut errors, &mut warnings);
+
         let mut set = BTreeMap::new();
-        let plug_ins = tiered_storage::plugin_prefixes(properties);
-        for key in &properties.duplicate_keys {
-            warnings.push(ConfigWarning(format!(
-                "{key} is set more than once: using the last value"
-            )));
-        }
         for (key, value) in properties.iter() {
-            if let Err(error) = providers::check_resolved(key, value) {
-                errors.push(error.to_string());
-            } else if !plug_ins.iter().any(|prefix| key.starts_with(prefix))
-                && !providers::is_provider_config(key)
-            {
-                check_property(key, value, &mut errors, &mut warnings);
-            }
             if let Some(row) = node_row(key) {
                 set.insert(key.to_owned(), row.normalize_value(value));
             }
         }
-        let values = RawConfigValues { set: &set };
-        let tiering = tiered_storage::parse_tiered_storage_config(properties, &mut errors);
-        warnings.extend(
-            tiered_storage::unused_metadata_config_warnings(properties)
-                .into_iter()
-                .map(ConfigWarning),
-        );
-        match parse_node_config(&values, properties) {
-            Ok(mut config) if errors.is_empty() => {
-                // Fill in the legacy `broker.id` config from `node.id`, so that the node reports its ID under both
-                // names.
-                set.entry("broker.id".to_owned())
-                    .or_insert_with(|| config.node_id.to_string());
-                (config.set, config.tiered_storage) = (set, tiering);
-                Ok(ParsedConfig { config, warnings })
+
+        let tiered_storage = tiered_storage::parse_tiered_storage_config(properties, &mut errors);
+        let unused_warnings = tiered_storage::unused_metadata_config_warnings(properties);
+        warnings.extend(unused_warnings.into_iter().map(ConfigWarning));
+
+        let mut config = match parse_node_config(&RawConfigValues { set: &set }, properties) {
+            Ok(config) if errors.is_empty() => config,
+            Ok(_) => return Err(errors),
+            Err(node_errors) => {
+                errors.extend(node_errors);
+                return Err(errors);
             }
-            Ok(_) => Err(errors),
-            Err(more) => {
-                errors.extend(more);
-                Err(errors)
-            }
-        }
+        };
+
+        // Fill in the legacy `broker.id` config from `node.id`, so that the node reports its ID under both names.
+        set.entry("broker.id".to_owned())
+            .or_insert_with(|| config.node_id.to_string());
+        config.set = set;
+        config.tiered_storage = tiered_storage;
+
+        Ok(ParsedConfig { config, warnings })
     }
 
     /// Returns a config's value as text: the configured value, or else the default.
@@ -193,17 +181,19 @@ impl NodeConfig {
     #[must_use]
     pub fn inter_broker_listener(&self) -> &str {
         let configured = self.configured_inter_broker_listener();
-        let mut for_clients = self
+        let mut client_listeners = self
             .listeners
             .iter()
             .filter(|listener| !listener.is_controller)
-            .peekable();
-        let first = for_clients
-            .peek()
-            .map_or("", |listener| listener.name.as_str());
-        for_clients
-            .find(|listener| listener.name.eq_ignore_ascii_case(configured))
-            .map_or(first, |found| &found.name)
+            .map(|listener| listener.name.as_str());
+
+        match client_listeners
+            .clone()
+            .find(|name| name.eq_ignore_ascii_case(configured))
+        {
+            Some(name) => name,
+            None => client_listeners.next().unwrap_or_default(),
+        }
     }
 
     /// Returns the configured name of the inter-broker listener. This works even on a controller-only node, which does
@@ -228,7 +218,8 @@ impl NodeConfig {
         &self,
         dynamic: impl Iterator<Item = (&'a str, &'a str)>,
     ) -> Result<NodeConfig, Vec<String>> {
-        let (mut config, mut listener_props) = (self.clone(), Properties::default());
+        let mut config = self.clone();
+        let mut listener_props = Properties::default();
         for (name, value) in dynamic {
             providers::check_resolved(name, value).map_err(|error| vec![error.to_string()])?;
             if listener_configs::has_prefix(name) {
@@ -237,21 +228,24 @@ impl NodeConfig {
                 config.set.insert(name.to_owned(), value.trim().to_owned());
             }
         }
+
         let mut errors = Vec::new();
         let values = RawConfigValues { set: &config.set };
-        let listener_props = listener_configs::parse_listener_configs(
+        let overrides = listener_configs::parse_listener_configs(
             &listener_props,
             &self.listeners,
             &values,
             &mut errors,
         );
-        config.listener_configs.extend(listener_props);
+        config.listener_configs.extend(overrides);
+
         insecure_listeners::check_insecure_listeners(
             &values,
             &self.listeners,
             &config.listener_configs,
             &mut errors,
         );
+
         if errors.is_empty() {
             Ok(config)
         } else {
@@ -290,26 +284,33 @@ impl NodeConfig {
         listener: &str,
         mechanism: Option<&str>,
     ) -> BTreeMap<String, String> {
-        let is_security = |name: &&str| {
-            ["ssl.", "sasl.", "thalweg.ssl."]
+        const SECURITY_PREFIXES: [&str; 3] = ["ssl.", "sasl.", "thalweg.ssl."];
+
+        let mut properties = BTreeMap::new();
+        for ConfigDef { name, .. } in broker_rows() {
+            if !SECURITY_PREFIXES
                 .iter()
                 .any(|prefix| name.starts_with(prefix))
-        };
-        let value = |name| match mechanism {
-            Some(mechanism) => self.mechanism_value(listener, mechanism, name),
-            None => self.listener_value(listener, name),
-        };
-        let names = broker_rows().iter().map(|row| row.name).filter(is_security);
-        let fixed = [
-            (
-                "security.protocol",
-                Some(self.security_protocol_for(listener).name()),
-            ),
-            ("sasl.mechanism", mechanism),
-        ];
-        let all = names.map(|name| (name, value(name))).chain(fixed);
-        all.filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())))
-            .collect()
+            {
+                continue;
+            }
+
+            let value = match mechanism {
+                Some(mechanism) => self.mechanism_value(listener, mechanism, name),
+                None => self.listener_value(listener, name),
+            };
+            if let Some(value) = value {
+                properties.insert((*name).to_owned(), value.to_owned());
+            }
+        }
+
+        let protocol = self.security_protocol_for(listener).name();
+        properties.insert("security.protocol".to_owned(), protocol.to_owned());
+        if let Some(mechanism) = mechanism {
+            properties.insert("sasl.mechanism".to_owned(), mechanism.to_owned());
+        }
+
+        properties
     }
 
     /// Returns the name of the listener used to reach controllers. A broker-only node connects to this listener but
@@ -346,6 +347,33 @@ pub fn broker_rows() -> &'static [ConfigDef] {
     node_rows()
 }
 
+/// Checks each property on its own. The settings of plugins and config providers are checked where they are parsed.
+fn check_properties(
+    properties: &Properties,
+    errors: &mut Vec<String>,
+    warnings: &mut Vec<ConfigWarning>,
+) {
+    for key in &properties.duplicate_keys {
+        warnings.push(ConfigWarning(format!(
+            "{key} is set more than once: using the last value"
+        )));
+    }
+
+    let plugin_prefixes = tiered_storage::plugin_prefixes(properties);
+    for (key, value) in properties.iter() {
+        if let Err(error) = providers::check_resolved(key, value) {
+            errors.push(error.to_string());
+            continue;
+        }
+
+        let is_plugin_config = plugin_prefixes.iter().any(|prefix| key.starts_with(prefix));
+        if !is_plugin_config && !providers::is_provider_config(key) {
+            check_property(key, value, errors, warnings);
+        }
+    }
+}
+
+/// Validates a config's value, and warns if the config is unknown or has no effect.
 fn check_property(
     key: &str,
     value: &str,
@@ -354,29 +382,25 @@ fn check_property(
 ) {
     let Some(row) = node_row(key) else {
         // `parse_listener_configs` rejects an unknown or invalid config that has a listener prefix.
-        if listener_configs::has_prefix(key) {
-            let row = listener_configs::prefixed_config_def(key);
-            warnings.extend(
-                row.and_then(|row| row.no_effect_warning(key, value))
-                    .map(ConfigWarning),
-            );
-        } else {
+        if !listener_configs::has_prefix(key) {
             warnings.push(ConfigWarning(format!(
                 "{key} is not a known Kafka 4.4 or Thalweg config: ignoring it"
             )));
+        } else if let Some(row) = listener_configs::prefixed_config_def(key) {
+            warnings.extend(row.no_effect_warning(key, value).map(ConfigWarning));
         }
         return;
     };
+
     if let Err(reason) = row.validate_value(value) {
         errors.push(reason.into());
     }
-    if row.support == ConfigSupport::UnsafeToIgnore {
-        errors.extend(
-            check_security_config(key, row, value)
-                .err()
-                .map(String::from),
-        );
+    if row.support == ConfigSupport::UnsafeToIgnore
+        && let Err(reason) = check_security_config(key, row, value)
+    {
+        errors.push(reason.into());
     }
+
     warnings.extend(row.no_effect_warning(key, value).map(ConfigWarning));
 }
 
@@ -387,6 +411,7 @@ fn parse_node_config(
     let mut errors = Vec::new();
     let roles = parse_roles(values, &mut errors);
     let node_id = node_id(values, &mut errors);
+
     let listeners = parse_listeners(values, roles, &mut errors);
     let listener_configs =
         listener_configs::parse_listener_configs(properties, &listeners, values, &mut errors);
@@ -397,58 +422,27 @@ fn parse_node_config(
         &mut errors,
     );
     check_early_start_listeners(values, &listeners, &mut errors);
+
     let quorum_voters = parse_quorum_voters(values, &mut errors);
-    let is_standalone = roles.broker && roles.controller && values.has_no_quorum_config();
-    if !is_standalone
-        && values
-            .get_explicit("controller.quorum.voters")
-            .is_none_or(|text| list_items(text).next().is_none())
-        && values
-            .get_explicit("controller.quorum.bootstrap.servers")
-            .is_none()
-    {
-        errors.push(
-            "one of controller.quorum.bootstrap.servers and controller.quorum.voters must be set"
-                .into(),
-        );
-    }
-    let dirs = values
-        .get_explicit("log.dirs")
-        .or_else(|| values.get_or_default("log.dir"))
-        .unwrap_or_default();
-    let log_dirs: Vec<PathBuf> = list_items(dirs).map(PathBuf::from).collect();
-    if log_dirs.is_empty() {
-        errors.push("log.dirs is empty: specify at least one data directory".into());
-    } else if has_empty_item(dirs) {
-        errors.push("log.dirs contains an empty entry: remove it".into());
-    }
+    check_quorum_is_configured(values, roles, &mut errors);
+    let log_dirs = parse_log_dirs(values, &mut errors);
     errors.extend(voter_role_conflict(roles, node_id, &quorum_voters));
-    group_bounds::check_group_config_bounds(
-        &|name| values.get_or_default(name)?.parse().ok(),
-        &mut errors,
-    );
-    errors.extend(
-        values
-            .get_or_default(CERTIFICATE_ONLY_USERS)
-            .and_then(find_invalid_entry),
-    );
-    errors.extend(
-        TopicPolicy::resolve(&|name| values.set.get(name).cloned())
-            .err()
-            .map(String::from),
-    );
-    let (has_authorizer, reads_by_rack) = (
-        has_authorizer(values, &mut errors),
-        is_rack_aware_fetch(values, &mut errors),
-    );
+
+    check_limits_and_policies(values, &mut errors);
+    let has_authorizer = has_authorizer(values, &mut errors);
+    let rack_aware_fetch = is_rack_aware_fetch(values, &mut errors);
+
     if !errors.is_empty() {
         return Err(errors);
     }
-    let size = |name: &str| usize::try_from(values.get_i64(name)).unwrap_or(0);
-    let request_bytes_max = size("socket.request.max.bytes");
-    let request_memory_bytes =
-        request_memory_bytes(size("queued.max.request.bytes"), request_bytes_max)
-            .map_err(|error| vec![error.into()])?;
+
+    let request_bytes_max = values.get_usize("socket.request.max.bytes");
+    let request_memory_bytes = request_memory_bytes(
+        values.get_usize("queued.max.request.bytes"),
+        request_bytes_max,
+    )
+    .map_err(|error| vec![error.into()])?;
+
     Ok(NodeConfig {
         roles,
         node_id,
@@ -460,7 +454,7 @@ fn parse_node_config(
         log_dirs,
         rack: values.get_explicit("broker.rack").map(str::to_owned),
         has_authorizer,
-        rack_aware_fetch: reads_by_rack,
+        rack_aware_fetch,
         auto_create_topics_enable: values.get_bool("auto.create.topics.enable"),
         delete_topic_enable: values.get_bool("delete.topic.enable"),
         num_partitions: values.get_i64("num.partitions") as i32,
@@ -468,20 +462,75 @@ fn parse_node_config(
         max_request_partition_size_limit: values.get_i64("max.request.partition.size.limit") as i32,
         request_bytes_max,
         request_memory_bytes,
-        fetch_bytes_max: size("fetch.max.bytes"),
-        fetch_session_slots: size("max.incremental.fetch.session.cache.slots"),
+        fetch_bytes_max: values.get_usize("fetch.max.bytes"),
+        fetch_session_slots: values.get_usize("max.incremental.fetch.session.cache.slots"),
         is_fsync_enabled: values.get_or_default("log.durability") != Some("pagecache"),
         disk_reserve_bytes: values.get_i64("thalweg.disk.reserve.bytes"),
         metrics_listen: values
             .get_or_default("thalweg.metrics.listen")
             .unwrap_or_default()
             .to_owned(),
-        threads: size("thalweg.threads"),
+        threads: values.get_usize("thalweg.threads"),
         set: BTreeMap::new(),
         config_providers: providers::provider_configs(properties),
         tiered_storage: None,
         listener_configs,
     })
+}
+
+/// Checks that the node can find the controller quorum, unless it runs standalone.
+fn check_quorum_is_configured(
+    values: &RawConfigValues<'_>,
+    roles: ProcessRoles,
+    errors: &mut Vec<String>,
+) {
+    let is_standalone = roles.broker && roles.controller && values.has_no_quorum_config();
+    let has_voters = values
+        .explicit_items("controller.quorum.voters")
+        .next()
+        .is_some();
+    let has_bootstrap_servers = values
+        .get_explicit("controller.quorum.bootstrap.servers")
+        .is_some();
+
+    if !is_standalone && !has_voters && !has_bootstrap_servers {
+        errors.push(
+            "one of controller.quorum.bootstrap.servers and controller.quorum.voters must be set"
+                .into(),
+        );
+    }
+}
+
+fn parse_log_dirs(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> Vec<PathBuf> {
+    let dirs = values
+        .get_explicit("log.dirs")
+        .or_else(|| values.get_or_default("log.dir"))
+        .unwrap_or_default();
+    let log_dirs: Vec<PathBuf> = list_items(dirs).map(PathBuf::from).collect();
+
+    if log_dirs.is_empty() {
+        errors.push("log.dirs is empty: specify at least one data directory".into());
+    } else if has_empty_item(dirs) {
+        errors.push("log.dirs contains an empty entry: remove it".into());
+    }
+
+    log_dirs
+}
+
+/// Checks the bounds of the group configs, the certificate-only users and the topic policy.
+fn check_limits_and_policies(values: &RawConfigValues<'_>, errors: &mut Vec<String>) {
+    group_bounds::check_group_config_bounds(
+        &|name| values.get_or_default(name)?.parse().ok(),
+        errors,
+    );
+
+    if let Some(users) = values.get_or_default(CERTIFICATE_ONLY_USERS) {
+        errors.extend(find_invalid_entry(users));
+    }
+
+    if let Err(reason) = TopicPolicy::resolve(&|name| values.set.get(name).cloned()) {
+        errors.push(reason.into());
+    }
 }
 
 /// Returns the memory limit for partially received requests, in bytes. `configured` is the value of
@@ -532,25 +581,23 @@ fn is_rack_aware_fetch(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -
 }
 
 fn node_id(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> i32 {
-    let (newer, older) = (
-        values.get_explicit("node.id"),
-        values.get_explicit("broker.id"),
-    );
-    if let (Some(newer), Some(older)) = (newer, older)
-        && newer != older
+    let node_id = values.get_explicit("node.id");
+    let broker_id = values.get_explicit("broker.id");
+    if let (Some(node_id), Some(broker_id)) = (node_id, broker_id)
+        && node_id != broker_id
     {
         errors.push(format!(
-            "broker.id is {older} but node.id is {newer}: remove broker.id, the legacy name for node.id"
+            "broker.id is {broker_id} but node.id is {node_id}: remove broker.id, the legacy name for node.id"
         ));
     }
-    let id = newer
-        .or(older)
-        .and_then(|id| id.parse::<i32>().ok())
-        .filter(|id| *id >= 0);
-    id.unwrap_or_else(|| {
-        errors.push("node.id is missing or invalid: set it to a non-negative integer".into());
-        0
-    })
+
+    match node_id.or(broker_id).map(str::parse) {
+        Some(Ok(id)) if id >= 0 => id,
+        _ => {
+            errors.push("node.id is missing or invalid: set it to a non-negative integer".into());
+            0
+        }
+    }
 }
 
 /// Returns an error message if `process.roles` contradicts `controller.quorum.voters`. A static quorum identifies
@@ -560,28 +607,30 @@ fn voter_role_conflict(
     node_id: i32,
     voters: &[QuorumVoter],
 ) -> Option<String> {
-    match (
-        roles.controller,
-        voters.iter().any(|voter| voter.node_id == node_id),
-    ) {
-        (true, false) if !voters.is_empty() => Some(format!(
+    let is_voter = voters.iter().any(|voter| voter.node_id == node_id);
+
+    if roles.controller && !is_voter && !voters.is_empty() {
+        return Some(format!(
             "this node is a controller, but controller.quorum.voters has no voter {node_id}: add it"
-        )),
-        (false, true) => Some(format!(
+        ));
+    }
+    if !roles.controller && is_voter {
+        return Some(format!(
             "node.id {node_id} is a voter in controller.quorum.voters, but this node is not a controller: use an ID \
              that no controller has"
-        )),
-        _ => None,
+        ));
     }
+
+    None
 }
 
 fn parse_roles(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> ProcessRoles {
-    let named: Vec<_> =
-        list_items(values.get_explicit("process.roles").unwrap_or_default()).collect();
+    let named: Vec<_> = values.explicit_items("process.roles").collect();
     let roles = ProcessRoles {
         broker: named.contains(&"broker"),
         controller: named.contains(&"controller"),
     };
+
     if named.is_empty() {
         errors
             .push("process.roles is missing: set it to broker,controller for a single node".into());
@@ -593,6 +642,7 @@ fn parse_roles(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> Proces
             "process.roles contains {other}: the valid roles are broker and controller"
         ));
     }
+
     roles
 }
 
@@ -602,22 +652,15 @@ fn check_early_start_listeners(
     listeners: &[Listener],
     errors: &mut Vec<String>,
 ) {
-    let controllers = || {
-        list_items(
-            values
-                .get_explicit("controller.listener.names")
-                .unwrap_or_default(),
-        )
-    };
-    for name in list_items(
-        values
-            .get_explicit("early.start.listeners")
-            .unwrap_or_default(),
-    ) {
-        let is_match = |known: &str| known.eq_ignore_ascii_case(name);
-        if !listeners.iter().any(|listener| is_match(&listener.name))
-            && !controllers().any(is_match)
-        {
+    for name in values.explicit_items("early.start.listeners") {
+        let is_bound = listeners
+            .iter()
+            .any(|listener| listener.name.eq_ignore_ascii_case(name));
+        let is_controller = values
+            .explicit_items("controller.listener.names")
+            .any(|controller| controller.eq_ignore_ascii_case(name));
+
+        if !is_bound && !is_controller {
             errors.push(format!(
                 "early.start.listeners contains {name}, but there is no such listener"
             ));
@@ -627,28 +670,27 @@ fn check_early_start_listeners(
 
 fn parse_quorum_voters(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> Vec<QuorumVoter> {
     let mut voters = Vec::new();
-    for word in list_items(
-        values
-            .get_explicit("controller.quorum.voters")
-            .unwrap_or_default(),
-    ) {
-        let parsed = word.split_once('@').and_then(|(id, address)| {
-            let (host, port) = address.rsplit_once(':')?;
-            let endpoint = Endpoint {
-                host: host.to_owned(),
-                port: port.parse().ok()?,
-            };
-            Some(QuorumVoter {
-                node_id: id.parse().ok().filter(|id| *id >= 0)?,
-                endpoint,
-            })
-        });
-        match parsed {
+    for word in values.explicit_items("controller.quorum.voters") {
+        match parse_quorum_voter(word) {
             Some(voter) => voters.push(voter),
             None => errors.push(format!(
                 "`{word}` in controller.quorum.voters is not ID@HOST:PORT"
             )),
         }
     }
+
     voters
+}
+
+/// Parses `ID@HOST:PORT`.
+fn parse_quorum_voter(text: &str) -> Option<QuorumVoter> {
+    let (id, address) = text.split_once('@')?;
+    let node_id = id.parse().ok().filter(|id| *id >= 0)?;
+
+    let (host, port) = address.rsplit_once(':')?;
+    let endpoint = Endpoint {
+        host: host.to_owned(),
+        port: port.parse().ok()?,
+    };
+    Some(QuorumVoter { node_id, endpoint })
 }

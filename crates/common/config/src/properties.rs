@@ -44,23 +44,36 @@ impl Properties {
         let mut lines = text
             .split('\n')
             .map(|line| line.strip_suffix('\r').unwrap_or(line));
+
         while let Some(line) = lines.next() {
             let mut logical = line.trim_start().to_owned();
             if logical.is_empty() || logical.starts_with(['#', '!']) {
                 continue;
             }
+
             // An odd number of backslashes at the end continues the line.
-            while logical.bytes().rev().take_while(|b| *b == b'\\').count() % 2 == 1 {
+            while logical
+                .bytes()
+                .rev()
+                .take_while(|byte| *byte == b'\\')
+                .count()
+                % 2
+                == 1
+            {
                 logical.pop();
                 let Some(next) = lines.next() else { break };
                 logical.push_str(next.trim_start());
             }
+
             let (key, value) = split_key_value(&logical);
-            let value = PropertyValue::Literal(value);
-            if properties.values.insert(key.clone(), value).is_some() {
+            let previous = properties
+                .values
+                .insert(key.clone(), PropertyValue::Literal(value));
+            if previous.is_some() {
                 properties.duplicate_keys.push(key);
             }
         }
+
         properties
     }
 
@@ -137,17 +150,18 @@ fn hide_word(message: &str, secret: &str) -> String {
 fn split_key_value(line: &str) -> (String, String) {
     let mut escaped = false;
     let mut end = line.len();
-    for (at, c) in line.char_indices() {
+    for (position, c) in line.char_indices() {
         match c {
             _ if escaped => escaped = false,
             '\\' => escaped = true,
             '=' | ':' | ' ' | '\t' | '\x0c' => {
-                end = at;
+                end = position;
                 break;
             }
             _ => {}
         }
     }
+
     let rest = line[end..].trim_start();
     let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start();
     (unescape(&line[..end]), unescape(rest))
@@ -156,39 +170,50 @@ fn split_key_value(line: &str) -> (String, String) {
 fn unescape(text: &str) -> String {
     let mut out = String::new();
     let mut chars = text.chars();
+
     while let Some(c) = chars.next() {
         if c != '\\' {
             out.push(c);
             continue;
         }
+
         match chars.next() {
             Some('t') => out.push('\t'),
             Some('n') => out.push('\n'),
             Some('r') => out.push('\r'),
             Some('f') => out.push('\x0c'),
-            Some('u') => {
-                // A character above U+FFFF is written as two escapes, which form a UTF-16 surrogate pair.
-                let unit = |text: &str| u16::from_str_radix(text.get(..4)?, 16).ok();
-                let rest = chars.as_str();
-                let second = rest
-                    .get(4..)
-                    .and_then(|rest| rest.strip_prefix("\\u"))
-                    .and_then(unit);
-                match unit(rest)
-                    .and_then(|first| char::decode_utf16([first].into_iter().chain(second)).next())
-                {
-                    Some(Ok(decoded)) => {
-                        out.push(decoded);
-                        chars.nth(if decoded.len_utf16() == 2 { 9 } else { 3 });
-                    }
-                    _ => out.push('u'),
+            Some('u') => match parse_unicode_escape(chars.as_str()) {
+                Some((decoded, rest)) => {
+                    out.push(decoded);
+                    chars = rest.chars();
                 }
-            }
+                None => out.push('u'),
+            },
             Some(other) => out.push(other),
             None => {}
         }
     }
+
     out
+}
+
+/// Parses the text after `\u`. Returns the character and the remaining text.
+fn parse_unicode_escape(text: &str) -> Option<(char, &str)> {
+    let (first, rest) = parse_code_unit(text)?;
+    if let Some(decoded) = char::from_u32(first.into()) {
+        return Some((decoded, rest));
+    }
+
+    // A character above U+FFFF is written as two escapes, which form a UTF-16 surrogate pair.
+    let (second, rest) = parse_code_unit(rest.strip_prefix("\\u")?)?;
+    let decoded = char::decode_utf16([first, second]).next()?.ok()?;
+    Some((decoded, rest))
+}
+
+/// Parses four hexadecimal digits. Returns their value and the remaining text.
+fn parse_code_unit(text: &str) -> Option<(u16, &str)> {
+    let (digits, rest) = text.split_at_checked(4)?;
+    Some((u16::from_str_radix(digits, 16).ok()?, rest))
 }
 
 #[cfg(test)]

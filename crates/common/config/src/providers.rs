@@ -61,36 +61,55 @@ pub fn resolve_placeholders(
 ) -> Result<Properties, ProviderError> {
     let providers = parse_providers(properties)?;
     let mut resolved = properties.clone();
-    for (key, value) in properties
-        .iter()
-        .filter(|(key, _)| !is_provider_config(key))
-    {
-        let (mut text, mut rest) = (String::new(), value);
-        while let Some((before, inner, after)) = next_placeholder(rest) {
-            text.push_str(before);
-            match inner.split_once(':') {
-                Some((name, location)) => {
-                    let unknown =
-                        || format!("provider `{name}` is not listed in {PROVIDERS_CONFIG}");
-                    let found = providers
-                        .get(name)
-                        .ok_or_else(unknown)
-                        .and_then(|one| one.get(location, sources));
-                    text.push_str(&found.map_err(|reason| {
-                        provider_error(key, format!("cannot resolve `${{{inner}}}`: {reason}"))
-                    })?);
-                }
-                None => text.push_str(&rest[before.len()..rest.len() - after.len()]),
-            }
-            rest = after;
+
+    for (key, value) in properties.iter() {
+        if is_provider_config(key) {
+            continue;
         }
-        text.push_str(rest);
+
+        let text =
+            substitute(value, &providers, sources).map_err(|reason| provider_error(key, reason))?;
         check_resolved(key, &text)?;
         if text != value {
             resolved.set_resolved(key, text);
         }
     }
+
     Ok(resolved)
+}
+
+/// Replaces the placeholders in one value. Text in the form `${NAME}` names no provider, and stays as it is.
+fn substitute(
+    value: &str,
+    providers: &BTreeMap<&str, ConfigProvider>,
+    sources: &dyn EnvAndFileAccess,
+) -> Result<String, String> {
+    let mut text = String::new();
+    let mut rest = value;
+
+    while let Some((before, inner, after)) = next_placeholder(rest) {
+        text.push_str(before);
+        rest = after;
+
+        let placeholder = format!("${{{inner}}}");
+        let Some((name, location)) = inner.split_once(':') else {
+            text.push_str(&placeholder);
+            continue;
+        };
+
+        let result = match providers.get(name) {
+            Some(provider) => provider.get(location, sources),
+            None => Err(format!(
+                "provider `{name}` is not listed in {PROVIDERS_CONFIG}"
+            )),
+        };
+        let replacement =
+            result.map_err(|reason| format!("cannot resolve `{placeholder}`: {reason}"))?;
+        text.push_str(&replacement);
+    }
+
+    text.push_str(rest);
+    Ok(text)
 }
 
 /// Checks that a config value contains no unresolved placeholder.
@@ -105,6 +124,7 @@ pub fn check_resolved(key: &str, value: &str) -> Result<(), ProviderError> {
     let row = node_row(key).or_else(|| prefixed_config_def(key));
     let is_secret =
         row.is_some_and(|row| row.config_type == ConfigType::Password) || key.contains("secret");
+
     let mut rest = value;
     while let Some((_, inner, after)) = next_placeholder(rest) {
         if is_secret || inner.contains(':') {
@@ -116,16 +136,19 @@ pub fn check_resolved(key: &str, value: &str) -> Result<(), ProviderError> {
         }
         rest = after;
     }
+
     Ok(())
 }
 
 /// Returns the properties that list and configure providers.
 pub(crate) fn provider_configs(properties: &Properties) -> Properties {
     let mut providers = Properties::default();
-    properties
-        .iter()
-        .filter(|(key, _)| is_provider_config(key))
-        .for_each(|(key, value)| providers.set(key, value));
+    for (key, value) in properties.iter() {
+        if is_provider_config(key) {
+            providers.set(key, value);
+        }
+    }
+
     providers
 }
 
@@ -150,53 +173,73 @@ fn provider_error(config: &str, reason: String) -> ProviderError {
     }
 }
 
+/// Builds the providers that `config.providers` lists. Fails on any provider setting that none of them reads.
 fn parse_providers(
     properties: &Properties,
 ) -> Result<BTreeMap<&str, ConfigProvider>, ProviderError> {
-    let (mut providers, mut used) = (BTreeMap::new(), vec![PROVIDERS_CONFIG.to_owned()]);
+    let mut providers = BTreeMap::new();
+    let mut used_keys = vec![PROVIDERS_CONFIG.to_owned()];
     for name in list_items(properties.get(PROVIDERS_CONFIG).unwrap_or_default()) {
-        let mut setting = |suffix: &str| {
-            let key = format!("{PROVIDERS_CONFIG}.{name}.{suffix}");
-            used.push(key.clone());
-            (properties.get(&key).map(str::trim), key)
-        };
-        let (class, class_key) = setting("class");
-        let provider = match class.and_then(|class| class.strip_prefix(PROVIDER_JAVA_PACKAGE)) {
-            Some("EnvVarConfigProvider") => {
-                let (pattern, key) = setting("param.allowlist.pattern");
-                let allowlist = pattern
-                    .map(|pattern| Regex::new(&format!("^(?:{pattern})$")))
-                    .transpose();
-                ConfigProvider::Env {
-                    allowlist: allowlist
-                        .map_err(|message| provider_error(&key, message.to_string()))?,
-                }
-            }
-            Some("FileConfigProvider") => {
-                ConfigProvider::File(AllowedPaths::parse(setting("param.allowed.paths"))?)
-            }
-            Some("DirectoryConfigProvider") => {
-                ConfigProvider::Directory(AllowedPaths::parse(setting("param.allowed.paths"))?)
-            }
-            _ => {
-                let reason = format!(
-                    "must be {PROVIDER_JAVA_PACKAGE}EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider. Other \
-                     providers are Java plugins, which Thalweg cannot load"
-                );
-                return Err(provider_error(&class_key, reason));
-            }
-        };
-        providers.insert(name, provider);
+        providers.insert(name, parse_provider(properties, name, &mut used_keys)?);
     }
-    match properties
-        .iter()
-        .find(|(key, _)| is_provider_config(key) && !used.iter().any(|known| known == key))
-    {
-        Some((key, _)) => Err(provider_error(
-            key,
-            format!("this config is not a setting of any provider in {PROVIDERS_CONFIG}"),
-        )),
-        None => Ok(providers),
+
+    for (key, _) in properties.iter() {
+        if is_provider_config(key) && !used_keys.iter().any(|used| used == key) {
+            let reason =
+                format!("this config is not a setting of any provider in {PROVIDERS_CONFIG}");
+            return Err(provider_error(key, reason));
+        }
+    }
+
+    Ok(providers)
+}
+
+/// Builds the provider called `name`, and adds the keys of its settings to `used_keys`.
+fn parse_provider(
+    properties: &Properties,
+    name: &str,
+    used_keys: &mut Vec<String>,
+) -> Result<ConfigProvider, ProviderError> {
+    let class_key = format!("{PROVIDERS_CONFIG}.{name}.class");
+    let pattern_key = format!("{PROVIDERS_CONFIG}.{name}.param.allowlist.pattern");
+    let paths_key = format!("{PROVIDERS_CONFIG}.{name}.param.allowed.paths");
+
+    let class = properties.get(&class_key).unwrap_or_default().trim();
+    let (provider, parameter_key) = match class.strip_prefix(PROVIDER_JAVA_PACKAGE) {
+        Some("EnvVarConfigProvider") => {
+            let allowlist = parse_allowlist(properties, &pattern_key)?;
+            (ConfigProvider::Env { allowlist }, pattern_key)
+        }
+        Some("FileConfigProvider") => {
+            let allowed = AllowedPaths::parse(properties, &paths_key)?;
+            (ConfigProvider::File(allowed), paths_key)
+        }
+        Some("DirectoryConfigProvider") => {
+            let allowed = AllowedPaths::parse(properties, &paths_key)?;
+            (ConfigProvider::Directory(allowed), paths_key)
+        }
+        _ => {
+            let reason = format!(
+                "must be {PROVIDER_JAVA_PACKAGE}EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider. \
+                 Other providers are Java plugins, which Thalweg cannot load"
+            );
+            return Err(provider_error(&class_key, reason));
+        }
+    };
+
+    used_keys.extend([class_key, parameter_key]);
+    Ok(provider)
+}
+
+/// Compiles the pattern in the config `key`, which must match the whole name of an environment variable.
+fn parse_allowlist(properties: &Properties, key: &str) -> Result<Option<Regex>, ProviderError> {
+    let Some(pattern) = properties.get(key) else {
+        return Ok(None);
+    };
+
+    match Regex::new(&format!("^(?:{})$", pattern.trim())) {
+        Ok(regex) => Ok(Some(regex)),
+        Err(error) => Err(provider_error(key, error.to_string())),
     }
 }
 
@@ -204,6 +247,7 @@ impl ConfigProvider {
     /// Returns the value for `location`, which is `[path:]key`, or the reason why there is none.
     fn get(&self, location: &str, sources: &dyn EnvAndFileAccess) -> Result<String, String> {
         let (path, key) = location.split_once(':').unwrap_or(("", location));
+
         match self {
             ConfigProvider::Env { .. } if !path.is_empty() => {
                 Err("an environment variable placeholder cannot have a path".to_owned())
@@ -216,6 +260,7 @@ impl ConfigProvider {
             ConfigProvider::Env { .. } => sources
                 .env_var(key)
                 .ok_or_else(|| "the variable is not set".to_owned()),
+
             ConfigProvider::File(_) | ConfigProvider::Directory(_) if path.is_empty() => {
                 Err("the placeholder must include a path".to_owned())
             }
@@ -234,28 +279,29 @@ impl ConfigProvider {
 }
 
 impl AllowedPaths {
-    fn parse((list, key): (Option<&str>, String)) -> Result<AllowedPaths, ProviderError> {
-        let paths: Vec<PathBuf> = list_items(list.unwrap_or_default())
+    fn parse(properties: &Properties, key: &str) -> Result<AllowedPaths, ProviderError> {
+        let paths: Vec<PathBuf> = list_items(properties.get(key).unwrap_or_default())
             .map(PathBuf::from)
             .collect();
-        match paths.iter().find(|path| !path.is_absolute()) {
-            Some(path) => Err(provider_error(
-                &key,
-                format!("{} is not an absolute path", path.display()),
-            )),
-            None => Ok(AllowedPaths(paths)),
+
+        if let Some(path) = paths.iter().find(|path| !path.is_absolute()) {
+            let reason = format!("{} is not an absolute path", path.display());
+            return Err(provider_error(key, reason));
         }
+
+        Ok(AllowedPaths(paths))
     }
 
     fn read(&self, path: &Path, sources: &dyn EnvAndFileAccess) -> Result<String, String> {
         let has_parent_dir = path
             .components()
             .any(|component| component == std::path::Component::ParentDir);
-        if !self.0.is_empty()
-            && (has_parent_dir || !self.0.iter().any(|allowed| path.starts_with(allowed)))
-        {
+        let is_listed = !has_parent_dir && self.0.iter().any(|allowed| path.starts_with(allowed));
+        let allows_all = self.0.is_empty();
+        if !allows_all && !is_listed {
             return Err("the path is not in allowed.paths".to_owned());
         }
+
         sources
             .read_file(path)
             .map_err(|error| format!("failed to read {}: {error}", path.display()))

@@ -85,25 +85,11 @@ impl ConfigDef {
     /// Returns a message in Kafka's wording with the value, the config name and the problem.
     pub fn validate_value(&self, value: &str) -> Result<(), ConfigError> {
         let value = value.trim();
-        let invalid = |reason: &str| {
-            Err(format!(
-                "Invalid value {value} for configuration {}: {reason}",
-                self.name
-            ))
-        };
-        if let Err(reason) = validators::run_extra_validator(self.name, value) {
-            return Ok(invalid(reason)?);
-        }
+        validators::run_extra_validator(self.name, value)
+            .map_err(|reason| self.invalid_value(value, reason))?;
+
         let number = match self.config_type {
-            ConfigType::Boolean => {
-                let known =
-                    value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false");
-                return if known {
-                    Ok(())
-                } else {
-                    Ok(invalid("Expected value to be either true or false")?)
-                };
-            }
+            ConfigType::Boolean => return self.validate_boolean(value),
             ConfigType::Int => value.parse::<i32>().ok().map(f64::from),
             ConfigType::Short => value.parse::<i16>().ok().map(f64::from),
             ConfigType::Long => value.parse::<i64>().ok().map(|number| number as f64),
@@ -116,15 +102,13 @@ impl ConfigDef {
                 return self.validate_string(value);
             }
         };
+
         let Some(number) = number else {
-            return Ok(invalid(&format!(
-                "Not a number of type {}",
-                self.type_name()
-            ))?);
+            let reason = format!("Not a number of type {}", self.type_name());
+            return Err(self.invalid_value(value, reason));
         };
-        Ok(self
-            .check_range(number)
-            .or_else(|reason| invalid(&reason))?)
+        self.check_range(number)
+            .map_err(|reason| self.invalid_value(value, reason))
     }
 
     /// Returns how Thalweg lets this node config be updated. A config that is read only at startup or that is rejected
@@ -144,8 +128,11 @@ impl ConfigDef {
     /// it is set, which may have a listener prefix. The warning never contains the value.
     #[must_use]
     pub fn no_effect_warning(&self, key: &str, value: &str) -> Option<String> {
+        if self.default == Some(value.trim()) {
+            return None;
+        }
+
         match self.support {
-            _ if self.default == Some(value.trim()) => None,
             ConfigSupport::Implemented | ConfigSupport::UnsafeToIgnore => None,
             ConfigSupport::Unimplemented => {
                 Some(format!("{key} is not implemented yet and has no effect"))
@@ -183,14 +170,27 @@ impl ConfigDef {
         }
     }
 
-    fn check_range(&self, number: f64) -> Result<(), ConfigError> {
-        let (range, or) = self
-            .valid_values_rule
-            .split_once(" or ")
-            .unwrap_or((self.valid_values_rule, ""));
-        if or.parse() == Ok(number) {
+    fn invalid_value(&self, value: &str, reason: impl std::fmt::Display) -> ConfigError {
+        let name = self.name;
+        format!("Invalid value {value} for configuration {name}: {reason}").into()
+    }
+
+    fn validate_boolean(&self, value: &str) -> Result<(), ConfigError> {
+        if value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false") {
             return Ok(());
         }
+
+        Err(self.invalid_value(value, "Expected value to be either true or false"))
+    }
+
+    /// Checks a number against a rule such as `[0,...]` or `[1,...,9] or -1`. Any other rule accepts all numbers.
+    fn check_range(&self, number: f64) -> Result<(), ConfigError> {
+        let rule = self.valid_values_rule;
+        let (range, special_value) = rule.split_once(" or ").unwrap_or((rule, ""));
+        if special_value.parse() == Ok(number) {
+            return Ok(());
+        }
+
         let Some(range) = range
             .strip_prefix('[')
             .and_then(|range| range.strip_suffix(']'))
@@ -198,52 +198,52 @@ impl ConfigDef {
             return Ok(());
         };
         let mut bounds = range.split(',').filter_map(|word| word.parse::<f64>().ok());
-        if bounds.next().is_some_and(|low| number < low) {
-            return Err(format!(
-                "Value must be at least {}",
-                range.split(',').next().unwrap_or_default()
-            )
-            .into());
+
+        if let Some(min) = bounds.next()
+            && number < min
+        {
+            let min_text = range.split(',').next().unwrap_or_default();
+            return Err(format!("Value must be at least {min_text}").into());
         }
-        match bounds.next() {
-            Some(high) if number > high => Err(format!("Value must be no more than {high}").into()),
-            _ => Ok(()),
+        if let Some(max) = bounds.next()
+            && number > max
+        {
+            return Err(format!("Value must be no more than {max}").into());
         }
+
+        Ok(())
     }
 
     /// Returns the allowed values if `valid_values_rule` is an enumeration such as `[a, b]`.
     fn enumerated_values(&self) -> Option<Vec<&'static str>> {
         let (_, list) = self.valid_values_rule.split_once('[')?;
         let list = list.strip_suffix(']')?;
-        (!list.contains(':')).then(|| list.split(", ").collect())
+        if list.contains(':') {
+            return None;
+        }
+
+        Some(list.split(", ").collect())
     }
 
     fn validate_string(&self, value: &str) -> Result<(), ConfigError> {
-        let reason = match self.enumerated_values() {
-            Some(allowed) => {
-                let any_case = self.valid_values_rule.starts_with("(case insensitive)");
-                let fits = |word: &&str| {
-                    if any_case {
-                        word.eq_ignore_ascii_case(value)
-                    } else {
-                        *word == value
-                    }
-                };
-                if allowed.iter().any(fits) {
-                    return Ok(());
-                }
-                format!("String must be one of: {}", allowed.join(", "))
-            }
-            None if self.valid_values_rule == "non-empty string" && value.is_empty() => {
-                "String must be non-empty".to_owned()
-            }
-            None => return Ok(()),
+        if self.valid_values_rule == "non-empty string" && value.is_empty() {
+            return Err(self.invalid_value(value, "String must be non-empty"));
+        }
+        let Some(allowed) = self.enumerated_values() else {
+            return Ok(());
         };
-        Err(format!(
-            "Invalid value {value} for configuration {}: {reason}",
-            self.name
-        )
-        .into())
+
+        let is_allowed = if self.valid_values_rule.starts_with("(case insensitive)") {
+            allowed.iter().any(|word| word.eq_ignore_ascii_case(value))
+        } else {
+            allowed.contains(&value)
+        };
+        if !is_allowed {
+            let reason = format!("String must be one of: {}", allowed.join(", "));
+            return Err(self.invalid_value(value, reason));
+        }
+
+        Ok(())
     }
 
     fn validate_list(&self, value: &str) -> Result<(), ConfigError> {
@@ -251,22 +251,16 @@ impl ConfigDef {
             return Ok(());
         };
         if has_empty_item(value) {
-            return Err(format!(
-                "Invalid value {value} for configuration {}: the list contains an empty entry",
-                self.name
-            )
-            .into());
+            return Err(self.invalid_value(value, "the list contains an empty entry"));
         }
+
         for word in list_items(value) {
             if !allowed.contains(&word) {
-                let list = allowed.join(", ");
-                return Err(format!(
-                    "Invalid value {word} for configuration {}: String must be one of: {list}",
-                    self.name
-                )
-                .into());
+                let reason = format!("String must be one of: {}", allowed.join(", "));
+                return Err(self.invalid_value(word, reason));
             }
         }
+
         Ok(())
     }
 }

@@ -1,9 +1,9 @@
 //! Tiered storage (KIP-405): node settings for the remote store and `__remote_log_metadata`, and validation of topic
 //! configs.
 
-use crate::synonyms::node_synonyms;
-use crate::values::to_topic_config_unit;
-use crate::{Properties, list_items, topic_row};
+use crate::list::list_items;
+use crate::properties::Properties;
+use crate::topic_config::{SAME_AS_RETENTION, TopicConfigLookup, UNLIMITED_RETENTION};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -120,26 +120,35 @@ impl FromStr for RestoreSource {
     type Err = ConfigError;
 
     fn from_str(text: &str) -> Result<RestoreSource, ConfigError> {
-        let parts = text.trim().split_once('@');
-        let origin = |id: &str| match id.split_once(':') {
-            Some(("backup", id)) => id.parse().map(RestoreOrigin::Backup),
-            Some(("part-of-backup", id)) => id.parse().map(RestoreOrigin::PartOfBackup),
-            _ => id.parse().map(RestoreOrigin::DeletedTopic),
-        };
-        let read =
-            parts.and_then(|(id, epoch)| Some((origin(id).ok()?, epoch.parse::<i32>().ok()?)));
-        match read {
-            Some((origin, epoch)) if (1..=origin.max_leader_epoch()).contains(&epoch) => {
-                Ok(RestoreSource { origin, leader_epoch: LeaderEpoch(epoch) })
-            }
-            _ => Err(format!(
+        parse_restore_source(text.trim()).ok_or_else(|| {
+            let reason = format!(
                 "Invalid value {text} for configuration {}: expected a topic ID and a leader epoch, as set by \
                  `thalweg topic undelete`",
                 RestoreSource::CONFIG_NAME
-            )
-            .into()),
-        }
+            );
+reason.into()
+})
     }
+}
+
+/// Parses `[KIND:]ID@EPOCH`.
+fn parse_restore_source(text: &str) -> Option<RestoreSource> {
+    let (origin, epoch) = text.split_once('@')?;
+    let origin = match origin.split_once(':') {
+        Some(("backup", id)) => RestoreOrigin::Backup(id.parse().ok()?),
+        Some(("part-of-backup", id)) => RestoreOrigin::PartOfBackup(id.parse().ok()?),
+        _ => RestoreOrigin::DeletedTopic(origin.parse().ok()?),
+    };
+
+    let epoch: i32 = epoch.parse().ok()?;
+    if !(1..=origin.max_leader_epoch()).contains(&epoch) {
+        return None;
+    }
+
+    Some(RestoreSource {
+        origin,
+        leader_epoch: LeaderEpoch(epoch),
+    })
 }
 
 /// Returns the config prefixes of the tiered storage plugins.
@@ -156,58 +165,59 @@ pub(crate) fn parse_tiered_storage_config(
     properties: &Properties,
     errors: &mut Vec<String>,
 ) -> Option<TieredStorageConfig> {
-    let value = |name: &str| {
-        properties
-            .get(name)
-            .map(str::trim)
-            .filter(|value| !value.is_empty())
-    };
-    if !value("remote.log.storage.system.enable").is_some_and(|on| on.eq_ignore_ascii_case("true"))
-    {
+    let is_enabled = properties
+        .get("remote.log.storage.system.enable")
+        .is_some_and(is_true);
+    if !is_enabled {
         return None;
     }
-    if let Some(class) =
-        value("remote.log.storage.manager.class.name").filter(|class| *class != AIVEN_PLUGIN_CLASS)
-    {
+
+    let class = properties
+        .get("remote.log.storage.manager.class.name")
+        .unwrap_or_default()
+        .trim();
+    if !class.is_empty() && class != AIVEN_PLUGIN_CLASS {
         errors.push(format!(
-            "remote.log.storage.manager.class.name is {class}, which this node cannot load: remove it, or set it to {AIVEN_PLUGIN_CLASS}, whose configs this node supports"
+            "remote.log.storage.manager.class.name is {class}, which this node cannot load: remove it, or set it to \
+             {AIVEN_PLUGIN_CLASS}, whose configs this node supports"
         ));
     }
-    let [store, metadata] = plugin_prefixes(properties);
-    let under = |prefix: &str| -> BTreeMap<String, String> {
-        let plugin_configs = properties
-            .iter()
-            .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value)));
-        plugin_configs
-            .map(|(key, value)| (key.to_owned(), value.trim().to_owned()))
-            .collect()
-    };
-    let metadata_configs = under(&metadata);
-    let mut number = |name: &str, default: i16| {
-        let name = format!("remote.log.metadata.topic.{name}");
-        match metadata_configs
-            .get(&name)
-            .map(|text| (text.parse::<i16>(), text))
-        {
-            None => default,
-            Some((Ok(number), _)) if number > 0 => number,
-            Some((_, text)) => {
-                errors.push(format!(
-                    "{metadata}{name} is {text}, but must be a positive number"
-                ));
-                default
-            }
+
+    let [store_prefix, metadata_prefix] = plugin_prefixes(properties);
+    let partitions_key = format!("{metadata_prefix}remote.log.metadata.topic.num.partitions");
+    let replicas_key = format!("{metadata_prefix}remote.log.metadata.topic.replication.factor");
+    let metadata_partitions = positive_number(properties, &partitions_key, errors).unwrap_or(50);
+    let metadata_replicas = positive_number(properties, &replicas_key, errors).unwrap_or(3);
+
+    let mut store = BTreeMap::new();
+    for (key, value) in properties.iter() {
+        if let Some(name) = key.strip_prefix(&store_prefix) {
+            store.insert(name.to_owned(), value.trim().to_owned());
         }
-    };
-    let (metadata_partitions, metadata_replicas) = (
-        number("num.partitions", 50),
-        number("replication.factor", 3),
-    );
+    }
+
     Some(TieredStorageConfig {
-        store: under(&store),
+        store,
         metadata_partitions: metadata_partitions.into(),
         metadata_replicas,
     })
+}
+
+/// Returns the value of `key`, or `None` if it is not set or is invalid. An invalid value is added to `errors`.
+fn positive_number(properties: &Properties, key: &str, errors: &mut Vec<String>) -> Option<i16> {
+    let text = properties.get(key)?.trim();
+
+    match text.parse() {
+        Ok(number) if number > 0 => Some(number),
+        _ => {
+            errors.push(format!("{key} is {text}, but must be a positive number"));
+            None
+        }
+    }
+}
+
+fn is_true(value: &str) -> bool {
+    value.trim().eq_ignore_ascii_case("true")
 }
 
 /// Returns a warning for each config of the remote log metadata manager that this node does not use.
@@ -216,22 +226,22 @@ pub(crate) fn unused_metadata_config_warnings(properties: &Properties) -> Vec<St
         "remote.log.metadata.topic.num.partitions",
         "remote.log.metadata.topic.replication.factor",
     ];
-    let [store, metadata] = plugin_prefixes(properties);
-    let is_unused = |key: &&str| {
-        !key.starts_with(&store)
-            && key
-                .strip_prefix(&metadata)
-                .is_some_and(|name| !USED.contains(&name))
-    };
-    let unused = properties.iter().map(|(key, _)| key).filter(is_unused);
-    unused
-        .map(|key| {
-            format!(
-                "{key} has no effect: under {metadata}, only {} are used",
-                USED.join(" and ")
-            )
-        })
-        .collect()
+    let [store_prefix, metadata_prefix] = plugin_prefixes(properties);
+
+    let mut warnings = Vec::new();
+    for (key, _) in properties.iter() {
+        let Some(name) = key.strip_prefix(&metadata_prefix) else {
+            continue;
+        };
+        if !key.starts_with(&store_prefix) && !USED.contains(&name) {
+            let used = USED.join(" and ");
+            warnings.push(format!(
+                "{key} has no effect: under {metadata_prefix}, only {used} are used"
+            ));
+        }
+    }
+
+    warnings
 }
 
 /// Validates a topic's tiered storage configs, using the node's values as defaults. `before` holds the topic's current
@@ -245,107 +255,100 @@ pub fn validate_tiered_storage(
     topic: &BTreeMap<String, String>,
     node: &dyn Fn(&str) -> Option<String>,
 ) -> Result<(), ConfigError> {
-    let text = |name: &str| -> String {
-        let synonyms = || {
-            node_synonyms(name)
-                .iter()
-                .find_map(|synonym| Some(to_topic_config_unit(synonym, &node(synonym)?)))
-        };
-        let set = topic
-            .get(name)
-            .map(|value| value.trim().to_owned())
-            .or_else(synonyms);
-        set.or_else(|| topic_row(name)?.default.map(str::to_owned))
-            .unwrap_or_default()
+    let configs = TopicConfigLookup {
+        node,
+        overrides: topic,
     };
-    let is_true = |value: &str| value.trim().eq_ignore_ascii_case("true");
-    let origin = |configs: &BTreeMap<String, String>| {
-        configs
-            .get(RestoreSource::CONFIG_NAME)
-            .filter(|text| !text.is_empty())
-            .cloned()
-    };
-    if let Some(new) = origin(topic).filter(|new| origin(before).as_ref() != Some(new)) {
-        new.parse::<RestoreSource>()?;
-        if RestoreSource::deleted_topic_id(&new).is_some()
-            && !is_true(&text("remote.storage.enable"))
-        {
-            return Err(format!(
-                "{} requires remote.storage.enable=true",
-                RestoreSource::CONFIG_NAME
-            )
-            .into());
+    let is_enabled = configs.get_bool("remote.storage.enable");
+
+    if let Some(source) = topic.get(RestoreSource::CONFIG_NAME)
+        && !source.is_empty()
+        && before.get(RestoreSource::CONFIG_NAME) != Some(source)
+    {
+        let origin = source.parse::<RestoreSource>()?.origin;
+        if matches!(origin, RestoreOrigin::DeletedTopic(_)) && !is_enabled {
+            let name = RestoreSource::CONFIG_NAME;
+            return Err(format!("{name} requires remote.storage.enable=true").into());
         }
     }
-    if !is_true(&text("remote.storage.enable")) {
-        let was_on = before
+
+    if !is_enabled {
+        let was_enabled = before
             .get("remote.storage.enable")
             .is_some_and(|value| is_true(value));
-        return if was_on && !is_true(&text("remote.log.delete.on.disable")) {
-            Err(DISABLE_WITHOUT_DELETE_ERROR.into())
-        } else {
-            Ok(())
-        };
+        if was_enabled && !configs.get_bool("remote.log.delete.on.disable") {
+            return Err(DISABLE_WITHOUT_DELETE_ERROR.into());
+        }
+        return Ok(());
     }
-    if !node("remote.log.storage.system.enable").is_some_and(|value| is_true(&value)) {
-        return Err("Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.".into());
+
+    let is_enabled_on_node =
+        node("remote.log.storage.system.enable").is_some_and(|value| is_true(&value));
+    if !is_enabled_on_node {
+        return Err(DISABLED_ON_BROKER_ERROR.into());
     }
-    if list_items(&text("cleanup.policy")).any(|policy| policy != "delete") {
+    if list_items(&configs.get_string("cleanup.policy")).any(|policy| policy != "delete") {
         return Err(
             "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being an empty \
              list. Compaction rewrites records on disk: do not set remote.storage.enable."
                 .into(),
         );
     }
-    let number = |name: &str| text(name).parse::<i64>().unwrap_or(0);
-    let invalid = |name: &str, reason: String| {
-        Err(format!(
-            "Invalid value {} for configuration {name}: {reason}",
-            number(name)
-        ))
-    };
-    for unit in ["bytes", "ms"] {
-        let [all, local, lag] = [
-            format!("retention.{unit}"),
-            format!("local.retention.{unit}"),
-            format!("remote.copy.lag.{unit}"),
-        ];
-        let (retention, local_retention, waits) = (number(&all), number(&local), number(&lag));
-        if retention > -1 && local_retention == -1 {
-            return Ok(invalid(
-                &local,
-                format!("Value must not be -1 as {all} value is set as {retention}."),
-            )?);
-        }
-        if retention > -1 && local_retention > retention {
-            return Ok(invalid(
-                &local,
-                format!("Value must not be more than {all} property value: {retention}"),
-            )?);
-        }
-        let in_force = if local_retention == -2 {
-            retention
-        } else {
-            local_retention
-        };
-        if waits > 0 && in_force >= 0 && waits > in_force {
-            return Ok(invalid(
-                &lag,
-                format!("Value must not exceed {local} (effective value: {in_force})"),
-            )?);
-        }
-        if is_true(&text("remote.log.copy.disable"))
-            && local_retention != -2
-            && local_retention != retention
-        {
-            return Err(format!(
-                "When `remote.log.copy.disable` is set to true, the `{local}` and `{all}` must be set to the identical value \
-                 because there will be no more logs copied to the remote storage."
-            ).into());
-        }
+
+    validate_local_retention(&configs, "bytes")?;
+    validate_local_retention(&configs, "ms")
+}
+
+/// Checks that the retention, local retention and copy lag in one `unit`, `bytes` or `ms`, are consistent.
+fn validate_local_retention(
+    configs: &TopicConfigLookup<'_>,
+    unit: &str,
+) -> Result<(), ConfigError> {
+    let total_name = format!("retention.{unit}");
+    let local_name = format!("local.retention.{unit}");
+    let lag_name = format!("remote.copy.lag.{unit}");
+    let total = configs.get_i64(&total_name).unwrap_or(0);
+    let local = configs.get_i64(&local_name).unwrap_or(0);
+    let lag = configs.get_i64(&lag_name).unwrap_or(0);
+
+    let is_total_limited = total >= 0;
+    if is_total_limited && local == UNLIMITED_RETENTION {
+        let reason = format!("Value must not be -1 as {total_name} value is set as {total}.");
+        return Err(invalid_value(&local_name, local, &reason));
     }
+    if is_total_limited && local > total {
+        let reason = format!("Value must not be more than {total_name} property value: {total}");
+        return Err(invalid_value(&local_name, local, &reason));
+    }
+
+    let effective_local = if local == SAME_AS_RETENTION {
+        total
+    } else {
+        local
+    };
+    if effective_local >= 0 && lag > effective_local {
+        let reason =
+            format!("Value must not exceed {local_name} (effective value: {effective_local})");
+        return Err(invalid_value(&lag_name, lag, &reason));
+    }
+
+    if configs.get_bool("remote.log.copy.disable") && effective_local != total {
+        let reason = format!(
+            "When `remote.log.copy.disable` is set to true, the `{local_name}` and `{total_name}` must be set to the \
+             identical value because there will be no more logs copied to the remote storage."
+        );
+        return Err(reason.into());
+    }
+
     Ok(())
 }
+
+fn invalid_value(name: &str, value: i64, reason: &str) -> ConfigError {
+    format!("Invalid value {value} for configuration {name}: {reason}").into()
+}
+
+const DISABLED_ON_BROKER_ERROR: &str = "Tiered Storage functionality is disabled in the broker. \
+    Topic cannot be configured with remote log storage.";
 
 const DISABLE_WITHOUT_DELETE_ERROR: &str = "It is invalid to disable remote storage without deleting remote data. \
     If you want to keep the remote data and turn to read only, please set `remote.storage.enable=true,remote.log.copy.disable=true`. \

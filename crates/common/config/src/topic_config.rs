@@ -2,11 +2,19 @@
 //! which take precedence over Kafka's defaults.
 
 use crate::list::list_items;
+use crate::RestoreSource;
 use crate::synonyms::node_synonyms;
+use crate::topic_row;
 use crate::values::to_topic_config_unit;
-use crate::{RestoreSource, topic_row};
 use std::collections::BTreeMap;
 use types::{ConfigError, Uuid};
+
+/// The value of a retention config that means no limit.
+pub(crate) const UNLIMITED_RETENTION: i64 = -1;
+/// The value of `local.retention.*` that stands for the value of `retention.*`.
+pub(crate) const SAME_AS_RETENTION: i64 = -2;
+/// The value of `remote.copy.lag.*` that stands for the local retention.
+const SAME_AS_LOCAL_RETENTION: i64 = -1;
 
 /// Whether a topic's records are synced to disk before they are acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,92 +144,93 @@ impl TopicConfig {
     ) -> Result<TopicConfig, ConfigError> {
         let source = TopicConfigLookup { node, overrides };
         let policy = source.get_string("cleanup.policy");
-        let name = source.get_string("compression.type");
-        let level = match name.as_str() {
-            "gzip" => Some(source.get_i64("compression.gzip.level")?).filter(|level| *level >= 0),
-            "zstd" => Some(source.get_i64("compression.zstd.level")?),
-            "lz4" => Some(source.get_i64("compression.lz4.level")?),
-            _ => None,
-        };
-        let size = |name: &str| {
-            source
-                .get_i64(name)
-                .map(|number| u64::try_from(number).unwrap_or(0))
-        };
+        let compression = source.compression()?;
         let (durability, flush) = source.durability_and_flush_policy()?;
+        let is_tiered = source.get_bool("remote.storage.enable");
+        let restore_source = source.get_string(RestoreSource::CONFIG_NAME);
+
         Ok(TopicConfig {
             mirror: None,
             is_compacted: list_items(&policy).any(|word| word == "compact"),
             delete: list_items(&policy).any(|word| word == "delete"),
-            compression: match name.as_str() {
-                "producer" => CompressionType::Producer,
-                _ => CompressionType::Codec {
-                    name,
-                    level: level.map(|level| level as i32),
-                },
-            },
+            compression,
             durability,
             flush,
-            message_bytes_max: size("max.message.bytes")? as usize,
-            max_decompressed_bytes: size("max.decompressed.message.bytes")? as usize,
+            message_bytes_max: source.get_size("max.message.bytes")? as usize,
+            max_decompressed_bytes: source.get_size("max.decompressed.message.bytes")? as usize,
             log_append_time: source.get_string("message.timestamp.type") == "LogAppendTime",
             timestamp_before_max_ms: source.get_i64("message.timestamp.before.max.ms")?,
             timestamp_after_max_ms: source.get_i64("message.timestamp.after.max.ms")?,
             min_insync_replicas: source.get_i64("min.insync.replicas")? as i32,
             retention_ms: source.get_i64("retention.ms")?,
             retention_bytes: source.get_i64("retention.bytes")?,
-            segment_bytes: size("segment.bytes")?,
+            segment_bytes: source.get_size("segment.bytes")?,
             segment_ms: source.get_i64("segment.ms")?,
             segment_jitter_ms: source.get_i64("segment.jitter.ms")?,
-            segment_index_bytes: size("segment.index.bytes")?,
-            index_interval_bytes: size("index.interval.bytes")?,
+            segment_index_bytes: source.get_size("segment.index.bytes")?,
+            index_interval_bytes: source.get_size("index.interval.bytes")?,
             min_cleanable_ratio_ppm: (source.get_f64("min.cleanable.dirty.ratio")? * 1e6) as u64,
             min_compaction_lag_ms: source.get_i64("min.compaction.lag.ms")?,
             max_compaction_lag_ms: source.get_i64("max.compaction.lag.ms")?,
             delete_retention_ms: source.get_i64("delete.retention.ms")?,
             file_delete_delay_ms: source.get_i64("file.delete.delay.ms")?,
-            key_schema_validation: source
-                .get_string("confluent.key.schema.validation")
-                .eq_ignore_ascii_case("true"),
-            value_schema_validation: source
-                .get_string("confluent.value.schema.validation")
-                .eq_ignore_ascii_case("true"),
-            remote_log: if source.get_bool("remote.storage.enable") {
+            key_schema_validation: source.get_bool("confluent.key.schema.validation"),
+            value_schema_validation: source.get_bool("confluent.value.schema.validation"),
+            remote_log: if is_tiered {
                 Some(source.remote_log()?)
             } else {
                 None
             },
-            remote_delete_on_disable: source.get_bool("remote.log.delete.on.disable")
-                && !source.get_bool("remote.storage.enable"),
-            is_restoring: RestoreSource::backup_id(&source.get_string(RestoreSource::CONFIG_NAME))
-                .is_some(),
+            remote_delete_on_disable: !is_tiered && source.get_bool("remote.log.delete.on.disable"),
+            is_restoring: RestoreSource::backup_id(&restore_source).is_some(),
         })
     }
 }
 
-struct TopicConfigLookup<'a> {
-    node: &'a dyn Fn(&str) -> Option<String>,
-    overrides: &'a BTreeMap<String, String>,
+/// Looks up a topic config in the topic's overrides, then in the node's configs, and then in the defaults.
+pub(crate) struct TopicConfigLookup<'a> {
+    pub(crate) node: &'a dyn Fn(&str) -> Option<String>,
+    pub(crate) overrides: &'a BTreeMap<String, String>,
 }
 
 impl TopicConfigLookup<'_> {
-    fn get_string(&self, name: &str) -> String {
+    pub(crate) fn get_string(&self, name: &str) -> String {
         if let Some(value) = self.overrides.get(name) {
             return value.trim().to_owned();
         }
+
         for synonym in node_synonyms(name) {
             if let Some(value) = (self.node)(synonym) {
                 return to_topic_config_unit(synonym, &value);
             }
         }
+
         topic_row(name)
             .and_then(|row| row.default)
             .unwrap_or_default()
             .to_owned()
     }
 
-    fn get_bool(&self, name: &str) -> bool {
+    pub(crate) fn get_bool(&self, name: &str) -> bool {
         self.get_string(name).eq_ignore_ascii_case("true")
+    }
+
+    fn compression(&self) -> Result<CompressionType, ConfigError> {
+        let name = self.get_string("compression.type");
+
+        let level = match name.as_str() {
+            "producer" => return Ok(CompressionType::Producer),
+            // A negative level selects gzip's default.
+            "gzip" => Some(self.get_i64("compression.gzip.level")?).filter(|level| *level >= 0),
+            "zstd" => Some(self.get_i64("compression.zstd.level")?),
+            "lz4" => Some(self.get_i64("compression.lz4.level")?),
+            _ => None,
+        };
+
+        Ok(CompressionType::Codec {
+            name,
+            level: level.map(|level| level as i32),
+        })
     }
 
     fn durability_and_flush_policy(
@@ -231,12 +240,12 @@ impl TopicConfigLookup<'_> {
             messages: self.get_i64("flush.messages")?,
             interval_ms: self.get_i64("flush.ms")?,
         };
-        if self.get_string("durability") != "pagecache"
-            || flush.messages <= 1
-            || flush.interval_ms <= 0
-        {
+
+        let flushes_every_record = flush.messages <= 1 || flush.interval_ms <= 0;
+        if self.get_string("durability") != "pagecache" || flushes_every_record {
             return Ok((Durability::Fsync, None));
         }
+
         let has_limit = flush.messages < i64::MAX || flush.interval_ms < i64::MAX;
         Ok((Durability::PageCache, has_limit.then_some(flush)))
     }
@@ -244,25 +253,41 @@ impl TopicConfigLookup<'_> {
     /// Returns a tiered topic's settings with special values resolved. For example, a `local.retention.ms` of -2 is
     /// replaced by the value of `retention.ms`.
     fn remote_log(&self) -> Result<RemoteLogConfig, ConfigError> {
-        let or = |name: &str, sentinel: i64, other: i64| {
-            self.get_i64(name)
-                .map(|number| if number == sentinel { other } else { number })
+        let retention_ms = self.get_i64("retention.ms")?;
+        let local_retention_ms = match self.get_i64("local.retention.ms")? {
+            SAME_AS_RETENTION => retention_ms,
+            ms => ms,
         };
-        let local_retention_ms = or("local.retention.ms", -2, self.get_i64("retention.ms")?)?;
-        let local_retention_bytes = or(
-            "local.retention.bytes",
-            -2,
-            self.get_i64("retention.bytes")?,
-        )?;
+
+        let retention_bytes = self.get_i64("retention.bytes")?;
+        let local_retention_bytes = match self.get_i64("local.retention.bytes")? {
+            SAME_AS_RETENTION => retention_bytes,
+            bytes => bytes,
+        };
+
+        let copy_lag_ms = match self.get_i64("remote.copy.lag.ms")? {
+            SAME_AS_LOCAL_RETENTION => local_retention_ms,
+            ms => ms,
+        };
+        let copy_lag_bytes = match self.get_i64("remote.copy.lag.bytes")? {
+            SAME_AS_LOCAL_RETENTION => local_retention_bytes,
+            bytes => bytes,
+        };
+
         let origin = self.get_string(RestoreSource::CONFIG_NAME);
         Ok(RemoteLogConfig {
             local_retention_ms,
             local_retention_bytes,
             copy_enabled: !self.get_bool("remote.log.copy.disable"),
-            copy_lag_ms: or("remote.copy.lag.ms", -1, local_retention_ms)?,
-            copy_lag_bytes: or("remote.copy.lag.bytes", -1, local_retention_bytes)?,
+            copy_lag_ms,
+            copy_lag_bytes,
             restore_source: RestoreSource::deleted_topic_id(&origin),
         })
+    }
+
+    /// Returns a size in bytes, or 0 if it is negative.
+    fn get_size(&self, name: &str) -> Result<u64, ConfigError> {
+        Ok(u64::try_from(self.get_i64(name)?).unwrap_or(0))
     }
 
     fn get_f64(&self, name: &str) -> Result<f64, ConfigError> {
@@ -272,7 +297,7 @@ impl TopicConfigLookup<'_> {
         })
     }
 
-    fn get_i64(&self, name: &str) -> Result<i64, ConfigError> {
+    pub(crate) fn get_i64(&self, name: &str) -> Result<i64, ConfigError> {
         let text = self.get_string(name);
         text.parse().map_err(|_| {
             format!("Invalid value {text} for configuration {name}: Not a whole number").into()
@@ -309,15 +334,15 @@ pub fn validate_topic(overrides: &BTreeMap<String, String>) -> Result<(), Config
             .get(name)
             .and_then(|value| value.trim().parse::<i64>().ok())
     };
-    if let (Some(min), Some(max)) = (
-        number("min.compaction.lag.ms"),
-        number("max.compaction.lag.ms"),
-    ) && min > max
+    if let Some(min) = number("min.compaction.lag.ms")
+        && let Some(max) = number("max.compaction.lag.ms")
+        && min > max
     {
         return Err(format!(
             "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"
         )
         .into());
     }
+
     Ok(())
 }

@@ -118,31 +118,39 @@ impl TopicPolicy {
         before: Option<&TopicConfig>,
         after: &TopicConfig,
     ) -> Result<(), ConfigError> {
-        let check = |range: Range, name: &str, value_of: &dyn Fn(&TopicConfig) -> Option<i64>| {
-            match value_of(after) {
-                Some(value) if before.and_then(value_of) != Some(value) => range.check(name, value),
-                _ => Ok(()),
-            }
-        };
-        check(self.insync_replicas, "min.insync.replicas", &|topic| {
-            Some(topic.min_insync_replicas.into())
-        })?;
-        check(self.retention_ms, "retention.ms", &|topic| {
-            effective_retention(topic, topic.retention_ms)
-        })?;
-        check(self.retention_bytes, "retention.bytes", &|topic| {
-            effective_retention(topic, topic.retention_bytes)
-        })
+        let insync_replicas = i64::from(after.min_insync_replicas);
+        if before.map(|topic| topic.min_insync_replicas) != Some(after.min_insync_replicas) {
+            self.insync_replicas
+                .check("min.insync.replicas", insync_replicas)?;
+        }
+
+        let old_ms = before.and_then(|topic| effective_retention(topic, topic.retention_ms));
+        if let Some(new_ms) = effective_retention(after, after.retention_ms)
+            && old_ms != Some(new_ms)
+        {
+            self.retention_ms.check("retention.ms", new_ms)?;
+        }
+
+        let old_bytes = before.and_then(|topic| effective_retention(topic, topic.retention_bytes));
+        if let Some(new_bytes) = effective_retention(after, after.retention_bytes)
+            && old_bytes != Some(new_bytes)
+        {
+            self.retention_bytes.check("retention.bytes", new_bytes)?;
+        }
+
+        Ok(())
     }
 }
 
 /// Returns the retention that applies to a topic, given the value of a retention config. Returns `None` for a topic
 /// that is only compacted. A topic with an empty `cleanup.policy` retains everything.
 fn effective_retention(topic: &TopicConfig, configured: i64) -> Option<i64> {
-    match (topic.delete, topic.is_compacted) {
-        (true, _) => Some(configured.max(UNLIMITED)),
-        (false, true) => None,
-        (false, false) => Some(UNLIMITED),
+    if topic.delete {
+        Some(configured.max(UNLIMITED))
+    } else if topic.is_compacted {
+        None
+    } else {
+        Some(UNLIMITED)
     }
 }
 
@@ -156,6 +164,7 @@ impl Pattern {
         if text.is_empty() {
             return Ok(None);
         }
+
         let regex = compile_full_match(&text)
             .map_err(|error| format!("{name} is not a valid pattern: {error}"))?;
         Ok(Some(Pattern { text, regex }))
@@ -167,23 +176,36 @@ impl Range {
         node: &dyn Fn(&str) -> Option<String>,
         suffix: &'static str,
     ) -> Result<Range, ConfigError> {
-        let limit = |bound: &str| {
-            let name = format!("{TOPIC_POLICY_PREFIX}{bound}.{suffix}");
-            let Some(text) = crate::node_row(&name).and_then(|_| node(&name)) else {
-                return Ok(None);
-            };
-            let number = text
-                .trim()
-                .parse::<i64>()
-                .map_err(|_| format!("{name} is `{text}`, which is not a number"));
-            number.map(|number| Some(number).filter(|number| *number != UNLIMITED))
+        let min_name = format!("{TOPIC_POLICY_PREFIX}min.{suffix}");
+        let max_name = format!("{TOPIC_POLICY_PREFIX}max.{suffix}");
+        let min = Self::resolve_limit(node, &min_name)?;
+        let max = Self::resolve_limit(node, &max_name)?;
+
+        if let (Some(min), Some(max)) = (min, max)
+            && min > max
+        {
+            return Err(format!("{min_name} ({min}) is greater than {max_name} ({max})").into());
+        }
+
+        Ok(Range { suffix, min, max })
+    }
+
+    /// Returns the limit in the config `name`, or `None` if that config does not exist, is not set or is unlimited.
+    fn resolve_limit(
+        node: &dyn Fn(&str) -> Option<String>,
+        name: &str,
+    ) -> Result<Option<i64>, ConfigError> {
+        if crate::node_row(name).is_none() {
+            return Ok(None);
+        }
+        let Some(text) = node(name) else {
+            return Ok(None);
         };
-        match (limit("min")?, limit("max")?) {
-            (Some(min), Some(max)) if min > max => Err(format!(
-                "{TOPIC_POLICY_PREFIX}min.{suffix} ({min}) is greater than {TOPIC_POLICY_PREFIX}max.{suffix} ({max})"
-            )
-            .into()),
-            (min, max) => Ok(Range { suffix, min, max }),
+
+        match text.trim().parse() {
+            Ok(UNLIMITED) => Ok(None),
+            Ok(limit) => Ok(Some(limit)),
+            Err(_) => Err(format!("{name} is `{text}`, which is not a number").into()),
         }
     }
 
@@ -194,6 +216,7 @@ impl Range {
             (_, Some(max)) if value == UNLIMITED || value > max => ("at most", "max", max),
             _ => return Ok(()),
         };
+
         let value = if value == UNLIMITED {
             "unlimited".to_owned()
         } else {

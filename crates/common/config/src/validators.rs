@@ -1,6 +1,6 @@
 //! Validators for constraints that a config definition cannot express. Each mirrors Kafka's validator for that config.
 
-use crate::list::{check_unique_items, list_items};
+use crate::list::{check_unique_items, has_duplicates, list_items};
 use regex::{Regex, RegexBuilder};
 use types::ConfigError;
 
@@ -22,19 +22,36 @@ const CLEANER_BYTES_MIN: i64 = 1 << 20;
 /// Validates a value with its config's additional validator, if there is one.
 pub(crate) fn run_extra_validator(name: &str, value: &str) -> Result<(), &'static str> {
     match name {
-        "follower.replication.throttled.replicas" | "leader.replication.throttled.replicas" => validate_throttled_replicas(value),
-        "group.consumer.assignors" => validate_consumer_assignors(value),
-        "log.cleaner.dedupe.buffer.size" => {
-            let is_too_small = value.parse::<i64>().is_ok_and(|bytes| bytes < CLEANER_BYTES_MIN);
-            if is_too_small { Err("the value must be at least 1048576, because each cleaner thread needs 1 MiB") } else { Ok(()) }
+        "follower.replication.throttled.replicas" | "leader.replication.throttled.replicas" => {
+            validate_throttled_replicas(value)
         }
+        "group.consumer.assignors" => validate_consumer_assignors(value),
+        "log.cleaner.dedupe.buffer.size" => validate_dedupe_buffer_size(value),
         "share.auto.offset.reset" => offset_reset(value),
-        "match" => parse_client_patterns(value).map(drop).map_err(|_| {
-            "the value must be a list of KEY=EXPRESSION, where KEY is client_id, client_instance_id, client_software_name, client_software_version or client_source_address"
-        }),
+        "match" => validate_client_patterns(value),
         "streams.rack.aware.assignment.tags" => check_unique_items(value),
         _ => Ok(()),
     }
+}
+
+fn validate_dedupe_buffer_size(value: &str) -> Result<(), &'static str> {
+    match value.parse::<i64>() {
+        Ok(bytes) if bytes < CLEANER_BYTES_MIN => {
+            Err("the value must be at least 1048576, because each cleaner thread needs 1 MiB")
+        }
+        _ => Ok(()),
+    }
+}
+
+fn validate_client_patterns(value: &str) -> Result<(), &'static str> {
+    if parse_client_patterns(value).is_err() {
+        return Err(
+            "the value must be a list of KEY=EXPRESSION, where KEY is client_id, client_instance_id, \
+             client_software_name, client_software_version or client_source_address",
+        );
+    }
+
+    Ok(())
 }
 
 /// Returns the assignor names in a `group.consumer.assignors` value, which may also list class names, as in Kafka.
@@ -50,22 +67,21 @@ pub fn consumer_assignor_names(value: &str) -> impl Iterator<Item = &'static str
 
 fn validate_consumer_assignors(value: &str) -> Result<(), &'static str> {
     check_unique_items(value)?;
-    let names: Vec<_> = consumer_assignor_names(value).collect();
-    if names.is_empty() && list_items(value).next().is_none() {
+
+    let item_count = list_items(value).count();
+    if item_count == 0 {
         return Err("the list is empty: remove the config, or specify uniform, range or both");
     }
-    if names.len() < list_items(value).count() {
+
+    let names: Vec<_> = consumer_assignor_names(value).collect();
+    if names.len() < item_count {
         return Err("this node cannot load assignor classes: specify uniform, range or both");
     }
-    let repeated = names
-        .iter()
-        .enumerate()
-        .any(|(at, name)| names[..at].contains(name));
-    if repeated {
-        Err("an assignor is listed by both its name and its class: list it once")
-    } else {
-        Ok(())
+    if has_duplicates(&names) {
+        return Err("an assignor is listed by both its name and its class: list it once");
     }
+
+    Ok(())
 }
 
 /// Validates a throttled replicas list: empty, `*`, or comma-separated `PARTITION:BROKER` pairs.
@@ -75,8 +91,9 @@ fn validate_throttled_replicas(value: &str) -> Result<(), &'static str> {
         pair.split_once(':')
             .is_some_and(|(left, right)| is_number(left) && is_number(right))
     };
-    let fits = value.is_empty() || value == "*" || value.split(',').map(str::trim).all(is_pair);
-    if fits {
+
+    let is_valid = value.is_empty() || value == "*" || value.split(',').map(str::trim).all(is_pair);
+    if is_valid {
         Ok(())
     } else {
         Err("the value must be the literal '*' or a list of PARTITION:BROKER")
@@ -84,11 +101,12 @@ fn validate_throttled_replicas(value: &str) -> Result<(), &'static str> {
 }
 
 fn offset_reset(value: &str) -> Result<(), &'static str> {
-    let fits = match value.strip_prefix("by_duration:") {
+    let is_valid = match value.strip_prefix("by_duration:") {
         Some(duration) => is_duration(duration),
         None => value == "latest" || value == "earliest",
     };
-    if fits {
+
+    if is_valid {
         Ok(())
     } else {
         Err(
@@ -103,16 +121,15 @@ fn is_duration(text: &str) -> bool {
     let Some(rest) = upper.strip_prefix('P') else {
         return false;
     };
-    let (days, time) = rest
-        .split_once('T')
-        .map_or((rest, None), |(days, time)| (days, Some(time)));
-    let no_time = time.is_none();
-    matches_duration_units(days, &['D'])
-        && (no_time
-            || time.is_some_and(|time| {
-                matches_duration_units(time, &['H', 'M', 'S']) && !time.is_empty()
-            }))
-        && !(days.is_empty() && no_time)
+
+    match rest.split_once('T') {
+        Some((days, time)) => {
+            !time.is_empty()
+                && matches_duration_units(days, &['D'])
+                && matches_duration_units(time, &['H', 'M', 'S'])
+        }
+        None => !rest.is_empty() && matches_duration_units(rest, &['D']),
+    }
 }
 
 /// Parses a duration such as `PT1H30M` into milliseconds. Returns `None` if it is invalid.
@@ -124,44 +141,54 @@ pub fn duration_ms(text: &str) -> Option<i64> {
         ('M', 60_000),
         ('S', 1_000),
     ];
-    let upper = text.to_ascii_uppercase();
-    let (mut rest, mut total) = (
-        upper
-            .strip_prefix('P')
-            .filter(|_| is_duration(text))?
-            .replace('T', ""),
-        0_i64,
-    );
-    for (unit, ms) in MILLIS_PER_DURATION_UNIT {
-        let Some((number, after)) = rest
-            .split_once(unit)
-            .map(|(number, after)| (number.to_owned(), after.to_owned()))
-        else {
+
+    if !is_duration(text) {
+        return None;
+    }
+
+    let components = text.to_ascii_uppercase().replace(['P', 'T'], "");
+    let mut rest = components.as_str();
+    let mut total_ms = 0_i64;
+    for (unit, unit_ms) in MILLIS_PER_DURATION_UNIT {
+        let Some((number, after)) = rest.split_once(unit) else {
             continue;
         };
-        let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));
-        let thousandths: String = fraction.chars().chain("000".chars()).take(3).collect();
-        total = total.saturating_add(whole.parse::<i64>().ok()?.saturating_mul(ms));
-        total = total.saturating_add(thousandths.parse::<i64>().ok()? * ms / 1_000);
         rest = after;
+
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        let thousandths: String = fraction.chars().chain("000".chars()).take(3).collect();
+        let whole_ms = whole.parse::<i64>().ok()?.saturating_mul(unit_ms);
+        let fraction_ms = thousandths.parse::<i64>().ok()? * unit_ms / 1_000;
+        total_ms = total_ms
+            .saturating_add(whole_ms)
+            .saturating_add(fraction_ms);
     }
-    Some(total)
+
+    Some(total_ms)
 }
 
 /// Returns whether `text` is a sequence of numbers that are each followed by a unit letter, such as `1H30M`. The
 /// letters must appear in the same order as in `units`. Only seconds may have a fraction.
 fn matches_duration_units(mut text: &str, units: &[char]) -> bool {
     for unit in units {
-        if let Some((number, rest)) = text.split_once(*unit) {
-            let allowed = |c: char| c.is_ascii_digit() || (*unit == 'S' && c == '.');
-            let fits =
-                number.starts_with(|c: char| c.is_ascii_digit()) && number.chars().all(allowed);
-            if !fits || number.matches('.').count() > 1 {
-                return false;
-            }
-            text = rest;
+        let Some((number, rest)) = text.split_once(*unit) else {
+            continue;
+        };
+        text = rest;
+
+        let (whole, fraction) = match number.split_once('.') {
+            Some(parts) if *unit == 'S' => parts,
+            _ => (number, ""),
+        };
+        let has_only_digits = whole
+            .chars()
+            .chain(fraction.chars())
+            .all(|c| c.is_ascii_digit());
+        if whole.is_empty() || !has_only_digits {
+            return false;
         }
     }
+
     text.is_empty()
 }
 
@@ -171,35 +198,32 @@ fn matches_duration_units(mut text: &str, units: &[char]) -> bool {
 ///
 /// Fails if an entry is not a valid `KEY=EXPRESSION`, or there are too many entries.
 pub fn parse_client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, ConfigError> {
-    let pattern = |word: &str| {
-        let known = |key: &str| {
-            MATCHABLE_CLIENT_ATTRIBUTES
-                .into_iter()
-                .find(|known| *known == key.trim())
-        };
-        let Some((key, expression)) = word
-            .split_once('=')
-            .and_then(|(key, rest)| Some((known(key)?, rest)))
-        else {
-            return Err(format!(
-                "a client match pattern must be KEY=EXPRESSION, where KEY is one of {}",
-                MATCHABLE_CLIENT_ATTRIBUTES.join(", ")
-            ));
-        };
-        let built = compile_full_match(expression.trim());
-        built
-            .map(|regex| (key, regex))
-            .map_err(|_| format!("the pattern for {key} is not a valid regular expression"))
-    };
     if list_items(value).count() > MAX_CLIENT_MATCH_PATTERNS {
         return Err(format!(
             "a subscription can have at most {MAX_CLIENT_MATCH_PATTERNS} client match patterns"
         )
         .into());
     }
-    Ok(list_items(value)
-        .map(pattern)
-        .collect::<Result<_, String>>()?)
+
+    list_items(value).map(parse_client_pattern).collect()
+}
+
+/// Parses one `KEY=EXPRESSION`.
+fn parse_client_pattern(entry: &str) -> Result<(&'static str, Regex), ConfigError> {
+    let invalid_entry = || {
+        let keys = MATCHABLE_CLIENT_ATTRIBUTES.join(", ");
+        format!("a client match pattern must be KEY=EXPRESSION, where KEY is one of {keys}")
+    };
+
+    let (key, expression) = entry.split_once('=').ok_or_else(invalid_entry)?;
+    let key = MATCHABLE_CLIENT_ATTRIBUTES
+        .into_iter()
+        .find(|attribute| *attribute == key.trim())
+        .ok_or_else(invalid_entry)?;
+
+    let regex = compile_full_match(expression.trim())
+        .map_err(|_| format!("the pattern for {key} is not a valid regular expression"))?;
+    Ok((key, regex))
 }
 
 /// Compiles a regular expression that must match a whole string, within [`MAX_REGEX_BYTES`] of memory.

@@ -1,5 +1,6 @@
 //! Raw access to a node's config values during parsing, and the node's roles.
 
+use crate::list::list_items;
 use crate::node_row;
 use std::collections::BTreeMap;
 
@@ -32,6 +33,16 @@ impl<'a> RawConfigValues<'a> {
             .filter(|value| !value.is_empty())
     }
 
+    /// Returns the items of a list config that is set explicitly.
+    pub(crate) fn explicit_items(&self, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        list_items(self.get_explicit(name).unwrap_or_default())
+    }
+
+    /// Returns a size or count, or 0 if it is invalid or negative.
+    pub(crate) fn get_usize(&self, name: &str) -> usize {
+        usize::try_from(self.get_i64(name)).unwrap_or(0)
+    }
+
     /// Returns whether neither a controller quorum nor a controller listener is configured. A combined broker and
     /// controller then runs as a single-node quorum that no other node can join, and opens no controller port. Kafka
     /// does not allow this configuration.
@@ -59,11 +70,14 @@ impl<'a> RawConfigValues<'a> {
 
 /// Converts a node config's value to the unit of the topic config: hours and minutes become milliseconds.
 pub(crate) fn to_topic_config_unit(synonym: &str, value: &str) -> String {
-    let factor = match synonym {
-        _ if synonym.ends_with(".hours") => 3_600_000,
-        _ if synonym.ends_with(".minutes") => 60_000,
-        _ => return value.trim().to_owned(),
+    let factor = if synonym.ends_with(".hours") {
+        3_600_000
+    } else if synonym.ends_with(".minutes") {
+        60_000
+    } else {
+        return value.trim().to_owned();
     };
+
     match value.trim().parse::<i64>() {
         // A negative time means unlimited in any unit.
         Ok(number) if number < 0 => "-1".to_owned(),

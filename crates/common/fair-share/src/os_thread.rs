@@ -59,29 +59,30 @@ impl OsThread {
             sched_deadline: 0,
             sched_period: 0,
         };
+
         // SAFETY: the pointer refers to a live value whose size field is set. The kernel does not retain it.
-        if unsafe {
+        let status = unsafe {
             libc::syscall(
                 libc::SYS_sched_setattr,
                 self.id,
                 &raw const attributes,
                 0_u32,
             )
-        } == 0
-        {
+        };
+        if status == 0 {
             return Ok(());
         }
 
         // Some sandboxes allow only the older call.
         // SAFETY: the call takes no pointers.
-        if unsafe {
+        let status = unsafe {
             libc::setpriority(
                 libc::PRIO_PROCESS,
                 self.id.unsigned_abs(),
                 LOW_PRIORITY_NICE,
             )
-        } != 0
-        {
+        };
+        if status != 0 {
             return Err(io::Error::last_os_error());
         }
 

@@ -172,7 +172,10 @@ impl PoolThreads {
 
         for (thread, measured) in &mut self.cpu_times {
             match thread.cpu_time() {
-                Ok(now) => used += now.saturating_sub(std::mem::replace(measured, now)),
+                Ok(total) => {
+                    used += total.saturating_sub(*measured);
+                    *measured = total;
+                }
                 Err(error) => tracing::debug!(%error, "failed to read the CPU time of a thread"),
             }
         }
@@ -234,7 +237,7 @@ impl Monitor {
     }
 
     fn retire(&self) {
-        let Some((pools, pool)) = self.pools.upgrade().zip(self.pool.upgrade()) else {
+        let (Some(pools), Some(pool)) = (self.pools.upgrade(), self.pool.upgrade()) else {
             return;
         };
 

@@ -185,14 +185,18 @@ impl OpenConnections {
         self.open
             .borrow_mut()
             .retain(|(task, _)| !task.is_finished());
-        if self.count(|other| other.address_for_limits() == address)
-            >= self.limits.max_connections_per_address + OVER_LIMIT_CONNECTION_SLACK
-        {
+
+        let from_address = self.count(|other| other.address_for_limits() == address);
+        if from_address >= self.limits.max_connections_per_address + OVER_LIMIT_CONNECTION_SLACK {
             return self.evict_idle(Some(address));
         }
-        let is_full =
-            self.open.borrow().len() >= self.limits.connections + OVER_LIMIT_CONNECTION_SLACK;
-        !is_full || self.evict_idle(None)
+
+        let total = self.open.borrow().len();
+        if total >= self.limits.connections + OVER_LIMIT_CONNECTION_SLACK {
+            return self.evict_idle(None);
+        }
+
+        true
     }
 
     pub(crate) fn add(&self, task: AbortHandle, connection: Connection) {
@@ -202,26 +206,35 @@ impl OpenConnections {
     /// Closes the oldest idle connection from `address`. If `address` is `None`, uses the address that has the most
     /// idle connections. Returns false if there is no idle connection to close.
     pub(crate) fn evict_idle(&self, address: Option<IpAddr>) -> bool {
-        let mut open = self.open.borrow_mut();
-        let idle = || {
-            open.iter()
-                .enumerate()
-                .filter(|(_, (_, connection))| !connection.is_busy())
+        let Some(address) = address.or_else(|| self.address_with_most_idle()) else {
+            return false;
         };
-        let address = address.or_else(|| {
-            let mut counts: HashMap<IpAddr, usize> = HashMap::new();
-            idle().for_each(|(_, (_, connection))| {
-                *counts.entry(connection.address_for_limits()).or_default() += 1
-            });
-            counts
-                .into_iter()
-                .max_by_key(|(_, count)| *count)
-                .map(|(address, _)| address)
+
+        let mut open = self.open.borrow_mut();
+        let oldest = open.iter().position(|(_, connection)| {
+            !connection.is_busy() && connection.address_for_limits() == address
         });
-        let oldest = idle()
-            .find(|(_, (_, connection))| Some(connection.address_for_limits()) == address)
-            .map(|(index, _)| index);
-        oldest.map(|index| open.remove(index).0.abort()).is_some()
+        let Some(index) = oldest else {
+            return false;
+        };
+
+        let (task, _connection) = open.remove(index);
+        task.abort();
+        true
+    }
+
+    fn address_with_most_idle(&self) -> Option<IpAddr> {
+        let mut counts: HashMap<IpAddr, usize> = HashMap::new();
+        for (_, connection) in self.open.borrow().iter() {
+            if !connection.is_busy() {
+                *counts.entry(connection.address_for_limits()).or_default() += 1;
+            }
+        }
+
+        counts
+            .into_iter()
+            .max_by_key(|(_, count)| *count)
+            .map(|(address, _)| address)
     }
 
     fn count(&self, filter: impl Fn(&Connection) -> bool) -> usize {
@@ -238,23 +251,27 @@ impl OpenConnections {
             max_connections_per_address,
             ..
         } = self.limits;
+
         if self.open.borrow().len() <= connections.min(max_connections_per_address) {
             return Ok(());
         }
-        if self.count(|other| other.is_busy() && other.address_for_limits() == address)
-            >= max_connections_per_address
-        {
+
+        let busy_from_address =
+            self.count(|other| other.is_busy() && other.address_for_limits() == address);
+        if busy_from_address >= max_connections_per_address {
             let message = format!(
                 "{address} already has {max_connections_per_address} active connections; close some and retry"
             );
             return Err(LimitError::new(429, message));
         }
+
         if self.count(Connection::is_busy) >= connections {
             return Err(LimitError::new(
                 503,
                 format!("the server already has {connections} active connections; retry later"),
             ));
         }
+
         Ok(())
     }
 

@@ -86,26 +86,26 @@ impl Listener {
             ("https", None) => return Err(ListenError::NoCertificate(address.to_owned())),
             _ => return Err(ListenError::UnsupportedScheme(address.to_owned())),
         };
-        let resolved = resolve_address(authority.trim_end_matches('/'));
-        let resolved = resolved.map_err(|error| ListenError::Address(address.to_owned(), error))?;
+
+        let resolved = resolve_address(authority.trim_end_matches('/'))
+            .map_err(|error| ListenError::Address(address.to_owned(), error))?;
         let is_local = resolved.iter().all(|address| address.ip().is_loopback());
         if !is_local && !options.has_authentication && !options.allow_unauthenticated_remote {
             return Err(ListenError::Unauthenticated(address.to_owned()));
         }
-        let socket = TcpListener::bind(resolved.as_slice());
-        let listener =
-            socket.and_then(|socket| Listener::from_socket(socket, tls, options.limits.clone()));
-        let listener = listener.map_err(|error| ListenError::Bind(address.to_owned(), error))?;
-        if !is_local
-            && options.has_authentication
-            && !listener.is_secure()
-            && !options.protocol_protects_passwords
-        {
+
+        let listener = TcpListener::bind(resolved.as_slice())
+            .and_then(|socket| Listener::from_socket(socket, tls, options.limits.clone()))
+            .map_err(|error| ListenError::Bind(address.to_owned(), error))?;
+
+        let protects_passwords = listener.is_secure() || options.protocol_protects_passwords;
+        if !is_local && options.has_authentication && !protects_passwords {
             tracing::warn!(
                 address,
                 "passwords are sent in cleartext; use https:// unless a proxy terminates TLS"
             );
         }
+
         Ok(listener)
     }
 
@@ -177,8 +177,10 @@ impl Listener {
             Ok(socket) => socket,
             Err(error) => return error,
         };
+
         let connections = OpenConnections::new(self.limits);
         spawn_local(Rc::clone(&connections).enforce_deadlines());
+
         loop {
             let (socket, client) = match socket.accept().await {
                 Ok((socket, client)) => (socket, client.ip().to_canonical()),
@@ -189,11 +191,15 @@ impl Listener {
                     continue;
                 }
             };
-            if configure_socket(&socket).is_err()
-                || !connections.try_free_slot(address_group(client))
-            {
+
+            if configure_socket(&socket).is_err() {
                 continue;
             }
+            let has_slot = connections.try_free_slot(address_group(client));
+            if !has_slot {
+                continue;
+            }
+
             let connection = Connection::new(client, Rc::downgrade(&connections));
             let served = serve(ConnectionStream::new(socket, connection.clone()));
             let task = spawn_local(async move {
@@ -202,6 +208,7 @@ impl Listener {
                 }
             });
             connections.add(task.abort_handle(), connection);
+
             // Yield so that the new connection can read its request. Until it does, it counts as idle and could be
             // closed to make room for the next connection.
             tokio::task::yield_now().await;

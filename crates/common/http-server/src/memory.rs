@@ -57,29 +57,35 @@ impl MemoryBudget {
         bytes: usize,
     ) -> Result<(), LimitError> {
         let share = self.total_bytes / 4;
-        if usage.bytes_by_owner.get(owner).copied().unwrap_or(0) + bytes > share {
+        let owner_bytes = usage.bytes_by_owner.get(owner).copied().unwrap_or(0);
+        if owner_bytes + bytes > share {
             let message = format!(
-                "this client's pending requests and unread responses have reached the per-client memory limit ({} MiB); retry later",
+                "this client's pending requests and unread responses have reached the per-client memory limit \
+                 ({} MiB); retry later",
                 share >> 20
             );
             return Err(LimitError::new(429, message));
         }
+
+        if usage.total + bytes <= self.total_bytes {
+            return Ok(());
+        }
+
         // A client can exceed its share of the budget, because the memory of a response that already exists cannot be
         // refused. Leave such excess out of the total, so that it does not cause other clients' requests to be
         // rejected.
-        let within_shares = || {
-            usage
-                .bytes_by_owner
-                .values()
-                .map(|used| share.min(*used))
-                .sum::<usize>()
-        };
-        if usage.total + bytes > self.total_bytes && within_shares() + bytes > self.total_bytes {
+        let within_shares: usize = usage
+            .bytes_by_owner
+            .values()
+            .map(|used| share.min(*used))
+            .sum();
+        if within_shares + bytes > self.total_bytes {
             return Err(LimitError::new(
                 503,
                 "the server has no memory left for requests; retry later",
             ));
         }
+
         Ok(())
     }
 }
@@ -115,6 +121,7 @@ impl MemoryReservation {
             );
             return Err(LimitError::new(413, message));
         }
+
         let mut usage = self.budget.usage.lock();
         self.budget.check_can_reserve(&usage, &self.owner, bytes)?;
         usage.update_reservation(&self.owner, self.bytes, self.bytes + bytes);

@@ -185,18 +185,21 @@ impl Request {
     /// Returns a cookie by name (RFC 6265).
     #[must_use]
     pub fn cookie(&self, name: &str) -> Option<&str> {
-        let cookies = self
-            .0
-            .headers
-            .get_all(COOKIE)
-            .into_iter()
-            .filter_map(|header| header.to_str().ok());
-        let mut pairs = cookies
-            .flat_map(|header| header.split(';'))
-            .filter_map(|pair| pair.trim().split_once('='));
-        pairs
-            .find(|(known, _)| *known == name)
-            .map(|(_, value)| value)
+        for header in self.0.headers.get_all(COOKIE) {
+            let Ok(cookies) = header.to_str() else {
+                continue;
+            };
+
+            for cookie in cookies.split(';') {
+                if let Some((key, value)) = cookie.trim().split_once('=')
+                    && key == name
+                {
+                    return Some(value);
+                }
+            }
+        }
+
+        None
     }
 
     /// Marks the request as authenticated, which raises the body size limit from 16 KiB to 16 MiB. The request's memory
@@ -325,13 +328,18 @@ impl Request {
     /// Checks the `Host` and `Origin` headers, to reject requests that a browser sends on behalf of another website. A
     /// loopback listener requires a loopback name in both headers. A public listener accepts any `Host`, and requires
     /// the `Origin` to be either a loopback name or equal to the `Host`.
-    pub(crate) fn has_valid_host_and_origin(&self, is_for_others: bool) -> bool {
-        let origin = self
-            .header(ORIGIN.as_str())
-            .map(|origin| origin.split_once("://").map_or(origin, |(_, host)| host));
-        let is_own = |origin: &str| is_for_others && self.host() == Some(origin);
-        (is_for_others || self.host().is_none_or(is_loopback_host))
-            && origin.is_none_or(|origin| is_loopback_host(origin) || is_own(origin))
+    pub(crate) fn has_valid_host_and_origin(&self, allows_any_host: bool) -> bool {
+        let host = self.host();
+        if !allows_any_host && host.is_some_and(|host| !is_loopback_host(host)) {
+            return false;
+        }
+
+        let Some(origin) = self.header(ORIGIN.as_str()) else {
+            return true;
+        };
+        let origin_host = origin.split_once("://").map_or(origin, |(_, host)| host);
+
+        is_loopback_host(origin_host) || (allows_any_host && host == Some(origin_host))
     }
 }
 
@@ -339,14 +347,16 @@ impl Request {
 fn read_credentials(header: &str) -> Option<Credentials> {
     let (scheme, rest) = header.split_once(' ')?;
     let rest = rest.trim();
-    if scheme.eq_ignore_ascii_case("bearer") {
-        return (!rest.is_empty()).then(|| Credentials::Bearer(Secret::new(rest)));
+
+    if scheme.eq_ignore_ascii_case("bearer") && !rest.is_empty() {
+        return Some(Credentials::Bearer(Secret::new(rest)));
     }
-    let decoded = BASE64_STANDARD
-        .decode(rest)
-        .ok()
-        .filter(|_| scheme.eq_ignore_ascii_case("basic"));
-    let text = String::from_utf8(decoded?).ok()?;
+    if !scheme.eq_ignore_ascii_case("basic") {
+        return None;
+    }
+
+    let decoded = BASE64_STANDARD.decode(rest).ok()?;
+    let text = String::from_utf8(decoded).ok()?;
     let (user, password) = text.split_once(':')?;
     Some(Credentials::Password {
         user: user.to_owned(),

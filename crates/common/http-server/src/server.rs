@@ -73,18 +73,20 @@ pub async fn serve(listener: Listener, router: Router) -> io::Error {
         if let Some(tls) = tls {
             stream = stream.upgrade_to_tls(&tls).await?;
         }
+
         let connection = stream.connection().clone();
         server
             .serve(&mut stream, connection)
             .await
             .map_err(io::Error::other)?;
-        tokio::time::timeout(
-            CLOSE_LINGER_TIMEOUT,
-            tokio::io::copy(&mut stream, &mut tokio::io::sink()),
-        )
-        .await?
-        .map(drop)
+
+        let mut sink = tokio::io::sink();
+        let discard_input = tokio::io::copy(&mut stream, &mut sink);
+        tokio::time::timeout(CLOSE_LINGER_TIMEOUT, discard_input)
+            .await?
+            .map(drop)
     };
+
     listener
         .accept_loop(move |stream| serve_client.clone()(stream))
         .await
@@ -106,12 +108,9 @@ pub async fn serve_connection(
         is_secure: false,
         forwarding_secret: None,
     };
-    server
-        .serve(
-            stream,
-            Connection::new(Ipv4Addr::LOCALHOST.into(), Weak::new()),
-        )
-        .await
+
+    let connection = Connection::new(Ipv4Addr::LOCALHOST.into(), Weak::new());
+    server.serve(stream, connection).await
 }
 
 impl Server {
@@ -125,17 +124,10 @@ impl Server {
             let response = self
                 .respond(request, connection)
                 .await
-                .unwrap_or_else(|rejected| {
-                    let mut response = Response::from(rejected).into_response();
-                    finish_headers(&mut response, None);
-                    response.map(|body| InFlightBody {
-                        body,
-                        memory: BodyMemory::Exempt,
-                        _busy_guard: None,
-                    })
-                });
+                .unwrap_or_else(rejection_response);
             Ok::<_, Infallible>(response)
         });
+
         let mut builder = hyper::server::conn::http1::Builder::new();
         // Disable hyper's header timeout, because the listener enforces its own.
         builder
@@ -154,10 +146,11 @@ impl Server {
         };
 
         let (address, secret) = forwarded.split_once(' ')?;
-        address
-            .parse()
-            .ok()
-            .filter(|_| self.forwarding_secret == Some(Secret::new(secret)))
+        if self.forwarding_secret != Some(Secret::new(secret)) {
+            return None;
+        }
+
+        address.parse().ok()
     }
 
     async fn respond(
@@ -204,6 +197,18 @@ impl Server {
             _busy_guard: Some(busy),
         }))
     }
+}
+
+/// Builds the response to a request that has exceeded a limit.
+fn rejection_response(rejected: LimitError) -> hyper::Response<InFlightBody> {
+    let mut response = Response::from(rejected).into_response();
+    finish_headers(&mut response, None);
+
+    response.map(|body| InFlightBody {
+        body,
+        memory: BodyMemory::Exempt,
+        _busy_guard: None,
+    })
 }
 
 /// Sets the headers that follow from a response's status and content type. `origin` is that of the request.

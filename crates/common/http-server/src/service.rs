@@ -31,37 +31,25 @@ impl RunningService {
         listener: Listener,
         serve: impl FnOnce(Listener) -> F + Send + 'static,
     ) -> std::io::Result<RunningService> {
-        let (address, url) = (listener.address(), listener.to_string());
+        let address = listener.address();
+        let url = listener.to_string();
+
         let (probes, mut received_probes) = mpsc::channel(1);
         let run = move || {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build();
-            let serving = async move {
+            run_to_completion(name, async move {
                 let stopped = async { while received_probes.recv().await.is_some() {} };
 
                 tokio::select! {
                     () = stopped => {}
                     error = serve(listener) => tracing::error!(%error, "the {name} stopped"),
                 }
-            };
-            match runtime {
-                // Run the server in a separate task. If it were passed to `block_on` directly, it would be polled
-                // whenever any other task wakes up.
-                Ok(runtime) => {
-                    let served =
-                        LocalSet::new().block_on(&runtime, async { spawn_local(serving).await });
-                    if let Err(error) = served {
-                        tracing::error!(%error, "the {name} failed");
-                    }
-                }
-                Err(error) => tracing::error!(%error, "the {name} failed to start"),
-            }
+            });
         };
         let thread = std::thread::Builder::new()
             .name(name.to_owned())
             .stack_size(THREAD_STACK_BYTES)
             .spawn(run)?;
+
         Ok(RunningService {
             name,
             address,
@@ -103,12 +91,33 @@ impl RunningService {
 impl Drop for RunningService {
     fn drop(&mut self) {
         drop(self.probes.take());
-        if self
-            .thread
-            .take()
-            .is_some_and(|thread| thread.join().is_err())
-        {
+
+        let Some(thread) = self.thread.take() else {
+            return;
+        };
+        if thread.join().is_err() {
             tracing::error!("the {} panicked", self.name);
         }
+    }
+}
+
+/// Runs a service on a new runtime on the calling thread, and logs a failure.
+fn run_to_completion(name: &str, service: impl Future<Output = ()> + 'static) {
+    let runtime = match tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+    {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            tracing::error!(%error, "the {name} failed to start");
+            return;
+        }
+    };
+
+    // Run the server in a separate task. If it were passed to `block_on` directly, it would be polled whenever any
+    // other task wakes up.
+    let result = LocalSet::new().block_on(&runtime, async { spawn_local(service).await });
+    if let Err(error) = result {
+        tracing::error!(%error, "the {name} failed");
     }
 }

@@ -23,17 +23,22 @@ struct IdleBuffers {
     bytes: usize,
 }
 
+impl IdleBuffers {
+    fn size_class(&mut self, capacity: usize) -> &mut Vec<Vec<u8>> {
+        if capacity > BUFFER_BYTES {
+            &mut self.large_buffers
+        } else {
+            &mut self.small_buffers
+        }
+    }
+}
+
 impl BufferPool {
     /// Returns an empty buffer with a capacity of [`BUFFER_BYTES`], or a larger one if `min_capacity` is larger and the
     /// pool has one. It is the most recently used buffer of its size class, which is likely still in the CPU cache.
     pub(crate) fn acquire(&self, min_capacity: usize) -> Vec<u8> {
         let idle = &mut *self.0.borrow_mut();
-        let kind = if min_capacity > BUFFER_BYTES {
-            &mut idle.large_buffers
-        } else {
-            &mut idle.small_buffers
-        };
-        match kind.pop() {
+        match idle.size_class(min_capacity).pop() {
             Some(buffer) => {
                 idle.bytes -= buffer.capacity();
                 buffer
@@ -45,18 +50,14 @@ impl BufferPool {
     /// Returns a buffer to the pool, discarding its content.
     pub(crate) fn release(&self, mut buffer: Vec<u8>) {
         let idle = &mut *self.0.borrow_mut();
-        let bytes = buffer.capacity();
-        if (BUFFER_BYTES..=MAX_POOLED_BUFFER_BYTES).contains(&bytes)
-            && idle.bytes + bytes <= MAX_POOL_BYTES
-        {
-            buffer.clear();
-            idle.bytes += bytes;
-            let kind = if bytes > BUFFER_BYTES {
-                &mut idle.large_buffers
-            } else {
-                &mut idle.small_buffers
-            };
-            kind.push(buffer);
+        let capacity = buffer.capacity();
+        let is_poolable = (BUFFER_BYTES..=MAX_POOLED_BUFFER_BYTES).contains(&capacity);
+        if !is_poolable || idle.bytes + capacity > MAX_POOL_BYTES {
+            return;
         }
+
+        buffer.clear();
+        idle.bytes += capacity;
+        idle.size_class(capacity).push(buffer);
     }
 }

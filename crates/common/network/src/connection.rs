@@ -92,7 +92,8 @@ impl FrameTimeBudget {
     fn can_handle_frame(&mut self) -> bool {
         if self.frames > 0 && !self.is_exhausted {
             let now = Instant::now();
-            self.is_exhausted = now - *self.started_at.get_or_insert(now) > FRAME_TIME_BEFORE_YIELD;
+            let started_at = *self.started_at.get_or_insert(now);
+            self.is_exhausted = now - started_at > FRAME_TIME_BEFORE_YIELD;
         }
         !self.is_exhausted
     }
@@ -106,9 +107,9 @@ struct Connection<S: Service> {
     response_slots: VecDeque<ResponseSlot>,
     /// The pending reply to a request that later requests depend on. No further frames are handled until it resolves.
     blocking_reply: Option<BlockingReply>,
-    /// Wire size of the ready responses in `replies`, in bytes.
+    /// Wire size of the ready responses in `response_slots`, in bytes.
     ready_bytes: usize,
-    /// Memory used by the ready responses in `replies`, in bytes.
+    /// Memory used by the ready responses in `response_slots`, in bytes.
     ready_memory_bytes: usize,
     output: SendQueue,
     unsent_response_reservation: ResponseReservation,
@@ -128,69 +129,39 @@ pub(crate) async fn run<S: Service>(
     peer: ConnectionInfo,
     resources: ConnectionResources<S>,
 ) {
-    let session = resources.service.create_session(&peer);
-    let request_bytes_max = resources.request_bytes_max(&session);
-    let input = ReceiveBuffer::new(
-        Rc::clone(&resources.pool),
-        RequestReservation::new(&resources.options.request_memory),
-        request_bytes_max,
-    );
     let mut shutdown = resources.shutdown.clone();
-    let unsent_response_reservation = ResponseReservation::new(&resources.options.response_memory);
-    let mut connection = Connection {
-        transport,
-        cx: ConnectionContext {
-            peer,
-            client: ClientSoftware::default(),
-            session,
-            throttle: ConnectionThrottle::default(),
-            has_next_frame: false,
-            queue_time: Duration::ZERO,
-        },
-        resources,
-        input,
-        response_slots: VecDeque::new(),
-        blocking_reply: None,
-        ready_bytes: 0,
-        ready_memory_bytes: 0,
-        output: SendQueue::default(),
-        unsent_response_reservation,
-        time_budget: FrameTimeBudget::default(),
-        last_active_at: Instant::now(),
-        last_received_at: Instant::now(),
-        is_closing: false,
-        throttle_timer: None,
-    };
-    let mut ending = pin!(shutdown.wait_started());
-    let (mut is_registered, mut ending_seen) = (false, false);
-    let mut idle = pin!(tokio::time::sleep(
-        connection
-            .resources
-            .options
-            .idle_max
-            .unwrap_or(Duration::ZERO)
-    ));
-    let end = std::future::poll_fn(|cx| {
+    let mut connection = Connection::new(transport, peer, resources);
+    let mut shutdown_started = pin!(shutdown.wait_started());
+    let idle_max = connection.resources.options.idle_max;
+    let mut idle_timer = pin!(tokio::time::sleep(idle_max.unwrap_or(Duration::ZERO)));
+
+    let mut is_waker_registered = false;
+    let mut is_shutting_down = false;
+    let close_reason = std::future::poll_fn(|cx| {
         // Each poll of the shutdown future takes a lock shared by all connections. So poll it only once to register the
         // task's waker, which never changes, and then again when shutdown starts. If Tokio's cooperative scheduling
         // budget has run out, the first poll does not register the waker and must be repeated.
-        let may_end = !is_registered || connection.resources.shutdown.has_unobserved_start();
-        is_registered = is_registered || tokio::task::coop::has_budget_remaining();
-        if may_end && !ending_seen && ending.as_mut().poll(cx).is_ready() {
-            ending_seen = true;
+        let should_poll_shutdown =
+            !is_waker_registered || connection.resources.shutdown.has_unobserved_start();
+        is_waker_registered = is_waker_registered || tokio::task::coop::has_budget_remaining();
+        if should_poll_shutdown
+            && !is_shutting_down
+            && shutdown_started.as_mut().poll(cx).is_ready()
+        {
+            is_shutting_down = true;
             connection.is_closing = true;
         }
-        let turned = connection.poll_connection(cx);
-        connection
-            .unsent_response_reservation
-            .set_reserved_bytes(connection.output.memory_bytes() + connection.ready_memory_bytes);
-        match turned {
-            Poll::Ready(end) => Poll::Ready(end),
-            Poll::Pending => connection.poll_idle(cx, idle.as_mut()),
+
+        let turn = connection.poll_connection(cx);
+        connection.update_response_reservation();
+        match turn {
+            Poll::Ready(reason) => Poll::Ready(reason),
+            Poll::Pending => connection.poll_idle(cx, idle_timer.as_mut()),
         }
     })
     .await;
-    if let CloseReason::Abnormal(reason) = end {
+
+    if let CloseReason::Abnormal(reason) = close_reason {
         connection.log_close(&reason);
     }
     std::future::poll_fn(|cx| {
@@ -198,7 +169,8 @@ pub(crate) async fn run<S: Service>(
         Poll::Ready(())
     })
     .await;
-    if ending_seen {
+
+    if is_shutting_down {
         // Box the `linger` future so that its buffer does not increase the size of every connection's future (S13 in
         // docs/internals/attacks.md).
         Box::pin(linger_until_peer_closes(connection.transport.socket())).await;
@@ -221,6 +193,7 @@ async fn linger_until_peer_closes(stream: &TcpStream) {
     if socket.shutdown(std::net::Shutdown::Write).is_err() {
         return;
     }
+
     let drained = async {
         let mut discarded = [0; DISCARD_BUFFER_BYTES];
         while stream.readable().await.is_ok() {
@@ -231,71 +204,127 @@ async fn linger_until_peer_closes(stream: &TcpStream) {
             }
         }
     };
+
     // The timeout ensures that a peer that keeps sending cannot keep the connection open.
     let _in_time = tokio::time::timeout(CLOSE_LINGER_TIMEOUT, drained).await;
 }
 
 impl<S: Service> Connection<S> {
+    fn new(transport: Transport, peer: ConnectionInfo, resources: ConnectionResources<S>) -> Self {
+        let session = resources.service.create_session(&peer);
+        let request_bytes_max = resources.request_bytes_max(&session);
+        let input = ReceiveBuffer::new(
+            Rc::clone(&resources.pool),
+            RequestReservation::new(&resources.options.request_memory),
+            request_bytes_max,
+        );
+        let unsent_response_reservation =
+            ResponseReservation::new(&resources.options.response_memory);
+
+        Connection {
+            transport,
+            cx: ConnectionContext {
+                peer,
+                client: ClientSoftware::default(),
+                session,
+                throttle: ConnectionThrottle::default(),
+                has_next_frame: false,
+                queue_time: Duration::ZERO,
+            },
+            resources,
+            input,
+            response_slots: VecDeque::new(),
+            blocking_reply: None,
+            ready_bytes: 0,
+            ready_memory_bytes: 0,
+            output: SendQueue::default(),
+            unsent_response_reservation,
+            time_budget: FrameTimeBudget::default(),
+            last_active_at: Instant::now(),
+            last_received_at: Instant::now(),
+            is_closing: false,
+            throttle_timer: None,
+        }
+    }
+
+    /// Counts the responses that are still unsent against the node's response memory.
+    fn update_response_reservation(&mut self) {
+        let unsent_bytes = self.output.memory_bytes() + self.ready_memory_bytes;
+        self.unsent_response_reservation
+            .set_reserved_bytes(unsent_bytes);
+    }
+
     /// Reads requests and sends responses until no more progress is possible or the task should yield to other
     /// connections.
     fn poll_connection(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         self.time_budget = FrameTimeBudget::default();
-        let mut should_yield = false;
+        let mut has_sent_file_slice = false;
+
         for _ in 0..IO_ROUNDS_BEFORE_YIELD {
-            let mut progress = false;
-            match self.receive(cx) {
-                Ok(moved) => progress |= moved,
-                Err(end) => return Poll::Ready(end),
-            }
-            progress |= self.queue_ready_responses(cx);
+            let has_received = match self.receive(cx) {
+                Ok(has_received) => has_received,
+                Err(reason) => return Poll::Ready(reason),
+            };
+            let has_queued = self.queue_ready_responses(cx);
+
             // Send at most one chunk of file data before yielding. If only a response's trailing in-memory bytes
             // remain, send them before yielding too, because the peer cannot use the response until it is complete.
-            if should_yield && !self.output.is_empty() && !self.output.all_ranges_sent() {
+            if has_sent_file_slice && !self.output.is_empty() && !self.output.all_ranges_sent() {
                 break;
             }
-            match self
+
+            let has_sent = match self
                 .output
                 .send(&mut self.transport, &*self.resources.service, cx)
             {
-                Ok(SendOutcome::NoProgress) => {}
+                Ok(SendOutcome::NoProgress) => false,
                 Ok(SendOutcome::Sent {
                     bytes,
                     completes_file_slice,
                 }) => {
                     self.resources.options.observer.bytes_sent(bytes);
                     self.last_active_at = Instant::now();
-                    (progress, should_yield) = (true, should_yield || completes_file_slice);
+                    has_sent_file_slice |= completes_file_slice;
+                    true
                 }
-                Err(reason) => {
-                    return Poll::Ready(reason.map_or(CloseReason::Normal, CloseReason::Abnormal));
-                }
+                Err(None) => return Poll::Ready(CloseReason::Normal),
+                Err(Some(reason)) => return Poll::Ready(CloseReason::Abnormal(reason)),
+            };
+
+            if let Some(reason) = self.take_close_reason() {
+                return Poll::Ready(reason);
             }
-            if self.output.is_empty() && !self.transport.has_buffered_output() {
-                match self.response_slots.front() {
-                    Some(ResponseSlot::Close(_)) => return Poll::Ready(self.take_close_reason()),
-                    None if self.is_closing && self.blocking_reply.is_none() => {
-                        return Poll::Ready(CloseReason::Normal);
-                    }
-                    _ => {}
-                }
-            }
+
             // Yield between the slices of a large response, since other connections may have received requests.
-            if self.time_budget.is_exhausted || (should_yield && self.output.is_sending_file()) {
+            if self.time_budget.is_exhausted
+                || (has_sent_file_slice && self.output.is_sending_file())
+            {
                 wake_after_io_poll(cx);
                 return Poll::Pending;
             }
-            if !progress {
+            if !(has_received || has_queued || has_sent) {
                 return Poll::Pending;
             }
         }
+
         cx.waker().wake_by_ref();
         Poll::Pending
     }
 
-    fn take_close_reason(&mut self) -> CloseReason {
-        match self.response_slots.pop_front() {
-            Some(ResponseSlot::Close(reason)) => CloseReason::Abnormal(reason),
-            _ => CloseReason::Normal,
+    /// Returns the reason to close the connection, once everything that must precede the close has been sent.
+    fn take_close_reason(&mut self) -> Option<CloseReason> {
+        if !self.output.is_empty() || self.transport.has_buffered_output() {
+            return None;
+        }
+
+        match self.response_slots.front_mut() {
+            Some(ResponseSlot::Close(reason)) => {
+                let reason = std::mem::take(reason);
+                self.response_slots.pop_front();
+                Some(CloseReason::Abnormal(reason))
+            }
+            None if self.is_closing && self.blocking_reply.is_none() => Some(CloseReason::Normal),
+            Some(ResponseSlot::Ready(_) | ResponseSlot::Waiting(_)) | None => None,
         }
     }
 
@@ -320,81 +349,101 @@ impl<S: Service> Connection<S> {
         if let Some(until) = self.cx.throttle.take_deadline() {
             self.throttle_timer = Some(Box::pin(tokio::time::sleep_until(until)));
         }
-        if self
-            .throttle_timer
-            .as_mut()
-            .is_some_and(|end| end.as_mut().poll(cx).is_ready())
+
+        if let Some(timer) = &mut self.throttle_timer
+            && timer.as_mut().poll(cx).is_ready()
         {
             self.throttle_timer = None;
         }
+
         self.throttle_timer.is_some()
     }
 
     /// Handles the frames that are already buffered, and then reads from the socket once if the connection can accept
     /// more frames. Returns whether any progress was made.
     fn receive(&mut self, cx: &mut Context<'_>) -> Result<bool, CloseReason> {
-        let mut moved = self.poll_blocking_reply(cx);
-        moved |= self.handle_frames(cx)?;
+        let has_resolved_reply = self.poll_blocking_reply(cx);
+        let has_handled_frames = self.handle_frames(cx);
+        let has_progressed = has_resolved_reply || has_handled_frames;
+
         if self.time_budget.is_exhausted || !self.can_accept_frames() || self.is_muted(cx) {
             self.input.release_if_empty();
-            return Ok(moved);
+            return Ok(has_progressed);
         }
-        let starved_before = self.input.is_waiting_for_memory();
+
+        let was_waiting_for_memory = self.input.is_waiting_for_memory();
         match self.input.receive(&mut self.transport, cx) {
-            Ok(ReceiveOutcome::WouldBlock) => {}
-            Ok(ReceiveOutcome::WaitingForMemory) if starved_before => {}
+            Ok(ReceiveOutcome::WouldBlock) => Ok(has_progressed),
             Ok(ReceiveOutcome::WaitingForMemory) => {
-                self.resources.options.observer.request_memory_blocked()
+                if !was_waiting_for_memory {
+                    self.resources.options.observer.request_memory_blocked();
+                }
+                Ok(has_progressed)
             }
             Ok(ReceiveOutcome::Bytes(bytes)) => {
                 self.resources.options.observer.bytes_received(bytes);
                 self.last_received_at = Instant::now();
                 self.last_active_at = self.last_received_at;
-                self.handle_frames(cx)?;
-                moved = true;
+                self.handle_frames(cx);
+                Ok(true)
             }
             Ok(ReceiveOutcome::End) => {
-                // The peer has disconnected: send the ready responses and drop the rest.
-                self.is_closing = true;
-                self.queue_ready_responses(cx);
-                self.response_slots.clear();
-                self.blocking_reply = None;
-                (self.ready_bytes, self.ready_memory_bytes) = (0, 0);
-                moved = true;
+                self.handle_disconnect(cx);
+                Ok(true)
             }
-            Err(_) => return Err(CloseReason::Normal),
+            Err(_) => Err(CloseReason::Normal),
         }
-        Ok(moved)
     }
 
-    fn handle_frames(&mut self, cx: &mut Context<'_>) -> Result<bool, CloseReason> {
-        let mut moved = false;
-        while self.can_accept_frames()
-            && !self.is_muted(cx)
-            && (self.input.is_drained() || self.time_budget.can_handle_frame())
-        {
+    /// Queues the ready responses for a peer that has closed its side, and drops the rest.
+    fn handle_disconnect(&mut self, cx: &mut Context<'_>) {
+        self.is_closing = true;
+        self.queue_ready_responses(cx);
+
+        self.response_slots.clear();
+        self.blocking_reply = None;
+        self.ready_bytes = 0;
+        self.ready_memory_bytes = 0;
+    }
+
+    /// Passes the complete frames in the buffer to the service, for as long as the connection may accept frames.
+    /// Returns whether any progress was made.
+    fn handle_frames(&mut self, cx: &mut Context<'_>) -> bool {
+        let mut has_progressed = false;
+
+        while self.can_accept_frames() && !self.is_muted(cx) {
+            // Checking the time budget reads the clock, which is not worth it without another frame.
+            if !self.input.is_drained() && !self.time_budget.can_handle_frame() {
+                break;
+            }
+
             let frame = match self.input.next_frame() {
                 Ok(Some(frame)) => frame,
                 Ok(None) => break,
                 Err(reason) => {
                     self.enqueue(ResponseSlot::Close(reason.into()));
-                    return Ok(true);
+                    return true;
                 }
             };
-            moved = true;
+
+            has_progressed = true;
             self.time_budget.frames += 1;
             self.cx.has_next_frame = !self.input.is_drained();
             self.cx.queue_time = self.last_received_at.elapsed();
+
             let reply = self
                 .resources
                 .service
                 .call(&mut self.cx, self.input.frame_bytes(frame));
             self.handle_reply(reply, cx);
+
+            // The request may have authenticated the client, which raises the limit.
             self.input
                 .set_frame_bytes_max(self.resources.request_bytes_max(&self.cx.session));
         }
+
         self.input.compact();
-        Ok(moved)
+        has_progressed
     }
 
     /// Processes the service's reply to a frame.
@@ -408,8 +457,8 @@ impl<S: Service> Connection<S> {
                 }
                 Poll::Pending => self.enqueue(ResponseSlot::Waiting(pending)),
             },
-            Reply::Blocking(undecided) => {
-                self.blocking_reply = Some(undecided);
+            Reply::Blocking(pending) => {
+                self.blocking_reply = Some(pending);
                 self.poll_blocking_reply(cx);
             }
             Reply::NoResponse => {}
@@ -424,12 +473,13 @@ impl<S: Service> Connection<S> {
     /// Polls the pending `Reply::Blocking`, if any, which must resolve before later frames are handled. Returns `true`
     /// if it has just resolved.
     fn poll_blocking_reply(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some(undecided) = &mut self.blocking_reply else {
+        let Some(pending) = &mut self.blocking_reply else {
             return false;
         };
-        let Poll::Ready(reply) = undecided.as_mut().poll(cx) else {
+        let Poll::Ready(reply) = pending.as_mut().poll(cx) else {
             return false;
         };
+
         self.blocking_reply = None;
         self.handle_reply(reply, cx);
         true
@@ -439,6 +489,7 @@ impl<S: Service> Connection<S> {
         if matches!(slot, ResponseSlot::Close(_)) {
             self.is_closing = true;
         }
+
         match slot {
             // If a response is ready and no earlier response is pending, move it straight to the send queue, where it
             // immediately counts toward `max_response_bytes`.
@@ -456,7 +507,8 @@ impl<S: Service> Connection<S> {
 
     /// Moves the ready responses to the output, in order. Returns whether any were moved.
     fn queue_ready_responses(&mut self, cx: &mut Context<'_>) -> bool {
-        let mut moved = false;
+        let mut has_moved = false;
+
         while let Some(slot) = self.response_slots.front_mut() {
             let outgoing = match slot {
                 ResponseSlot::Close(_) => break,
@@ -475,95 +527,127 @@ impl<S: Service> Connection<S> {
                     }
                 },
             };
+
             self.response_slots.pop_front();
             self.output.push(outgoing, &*self.resources.service);
-            moved = true;
+            has_moved = true;
         }
-        moved
+
+        has_moved
     }
 
     /// Closes the connection if it has been idle for too long, or if its peer is too slow while holding memory that
     /// other connections need. A connection does not count as idle while the service is preparing a response for it.
-    fn poll_idle(&mut self, cx: &mut Context<'_>, mut idle: Pin<&mut Sleep>) -> Poll<CloseReason> {
+    fn poll_idle(&mut self, cx: &mut Context<'_>, mut timer: Pin<&mut Sleep>) -> Poll<CloseReason> {
         let idle_max = self.resources.options.idle_max;
-        let hold_deadline = self.slow_peer_deadline();
-        if hold_deadline
-            .is_some_and(|hold_deadline| idle_max.is_none() || hold_deadline < idle.deadline())
-        {
-            idle.as_mut()
-                .reset(hold_deadline.unwrap_or_else(Instant::now));
-        } else if idle_max.is_none() {
-            return Poll::Pending;
+
+        // Without an idle timeout, the timer is used only for slow peers.
+        match self.slow_peer_deadline() {
+            Some(deadline) if idle_max.is_none() || deadline < timer.deadline() => {
+                timer.as_mut().reset(deadline)
+            }
+            None if idle_max.is_none() => return Poll::Pending,
+            _ => {}
         }
-        while idle.as_mut().poll(cx).is_ready() {
+
+        while timer.as_mut().poll(cx).is_ready() {
             let now = Instant::now();
             if let Some(reason) = self.slow_close_reason(now) {
                 self.resources.options.observer.slow_request_closed();
                 return Poll::Ready(CloseReason::Abnormal(reason.to_owned()));
             }
-            // Schedule another slow-peer check even if no other connection is waiting for memory now, because one may
-            // start waiting later.
-            let hold_deadline = self
-                .slow_peer_deadline()
-                .map(|hold_deadline| hold_deadline.max(now + CONTENDED_GRACE_PERIOD));
-            let deadline = idle_max.map(|idle_max| self.idle_deadline(now, idle_max));
-            if deadline.is_some_and(|deadline| deadline <= now) {
+
+            let idle_deadline = idle_max.map(|idle_max| self.idle_deadline(now, idle_max));
+            if idle_deadline.is_some_and(|deadline| deadline <= now) {
                 tracing::debug!(connection = self.cx.peer.id, "closed idle connection");
                 return Poll::Ready(CloseReason::Normal);
             }
-            let Some(next) = hold_deadline.into_iter().chain(deadline).min() else {
+
+            // Schedule another slow-peer check even if no other connection is waiting for memory now, because one may
+            // start waiting later.
+            let slow_peer_check = self
+                .slow_peer_deadline()
+                .map(|deadline| deadline.max(now + CONTENDED_GRACE_PERIOD));
+            let Some(next_check) = earliest(slow_peer_check, idle_deadline) else {
                 return Poll::Pending;
             };
-            idle.as_mut().reset(next);
+            timer.as_mut().reset(next_check);
         }
+
         Poll::Pending
     }
 
     /// Returns the deadline after which this connection is closed as too slow, provided that other connections need its
     /// memory.
     fn slow_peer_deadline(&self) -> Option<Instant> {
-        self.input
-            .slow_peer_deadline()
-            .into_iter()
-            .chain(self.peer_read_deadline())
-            .min()
+        earliest(self.input.slow_peer_deadline(), self.peer_read_deadline())
     }
 
     /// Returns the time by which the peer must read some of its pending responses. Responses that are queued behind an
     /// unfinished response are ignored, because the peer cannot read them yet.
     fn peer_read_deadline(&self) -> Option<Instant> {
-        (self.output.memory_bytes() > 0).then(|| self.last_active_at + CONTENDED_GRACE_PERIOD)
+        if self.output.memory_bytes() == 0 {
+            return None;
+        }
+
+        Some(self.last_active_at + CONTENDED_GRACE_PERIOD)
     }
 
     /// Returns the reason to close the connection if it has spent too long holding memory that other connections need.
     fn slow_close_reason(&self, now: Instant) -> Option<&'static str> {
-        let is_over = |until: Option<Instant>| until.is_some_and(|until| until <= now);
-        if is_over(self.input.slow_peer_deadline()) && self.input.is_memory_contended() {
+        let is_sending_too_slowly = self
+            .input
+            .slow_peer_deadline()
+            .is_some_and(|deadline| deadline <= now);
+        if is_sending_too_slowly && self.input.is_memory_contended() {
             return Some(
-                "a request arrived too slowly while other connections were waiting for memory (queued.max.request.bytes)",
+                "a request arrived too slowly while other connections were waiting for memory \
+                 (queued.max.request.bytes)",
             );
         }
-        let reason = "the client did not read its responses while unsent responses were at the memory limit (queued.max.request.bytes)";
-        (is_over(self.peer_read_deadline()) && self.unsent_response_reservation.is_exhausted())
-            .then_some(reason)
+
+        let has_stopped_reading = self
+            .peer_read_deadline()
+            .is_some_and(|deadline| deadline <= now);
+        if has_stopped_reading && self.unsent_response_reservation.is_exhausted() {
+            return Some(
+                "the client did not read its responses while unsent responses were at the memory limit \
+                 (queued.max.request.bytes)",
+            );
+        }
+
+        None
     }
 
     fn idle_deadline(&self, now: Instant, idle_max: Duration) -> Instant {
-        let waiting = !self.response_slots.is_empty() && self.output.is_empty();
-        let deadline = if waiting {
+        let is_waiting_for_service = !self.response_slots.is_empty() && self.output.is_empty();
+        let deadline = if is_waiting_for_service {
             now + idle_max
         } else {
             self.last_active_at + idle_max
         };
-        self.input
-            .frame_deadline(idle_max)
-            .map_or(deadline, |slow| slow.min(deadline))
+
+        match self.input.frame_deadline(idle_max) {
+            Some(frame_deadline) => frame_deadline.min(deadline),
+            None => deadline,
+        }
     }
 
     fn log_close(&self, reason: &str) {
         if let Some(suppressed) = self.resources.log.admit(Instant::now()) {
-            let peer = &self.cx.peer;
-            tracing::warn!(listener = %peer.listener, remote = %peer.remote, suppressed, "closed a connection: {}", sanitize_for_log(reason));
+            let ConnectionInfo {
+                listener, remote, ..
+            } = &self.cx.peer;
+            let reason = sanitize_for_log(reason);
+            tracing::warn!(%listener, %remote, suppressed, "closed a connection: {reason}");
         }
+    }
+}
+
+/// Returns the earlier of two optional deadlines.
+fn earliest(first: Option<Instant>, second: Option<Instant>) -> Option<Instant> {
+    match (first, second) {
+        (Some(first), Some(second)) => Some(first.min(second)),
+        (deadline, None) | (None, deadline) => deadline,
     }
 }

@@ -38,14 +38,15 @@ impl DescriptorUsage {
         let reserve = (self.limit / 8)
             .clamp(MIN_RESERVE, MAX_RESERVE)
             .min(self.limit / 4);
-        let usable = self.limit
-            - match priority {
-                DescriptorPriority::Client => reserve,
-                DescriptorPriority::InterBrokerListener => reserve * 3 / 4,
-                DescriptorPriority::Node => reserve / 4,
-            };
-        self.descriptor < usable
-            && self.connections + self.for_segments.min(self.limit / 2) < usable
+        let kept_free = match priority {
+            DescriptorPriority::Client => reserve,
+            DescriptorPriority::InterBrokerListener => reserve * 3 / 4,
+            DescriptorPriority::Node => reserve / 4,
+        };
+        let usable = self.limit - kept_free;
+
+        let for_segments = self.for_segments.min(self.limit / 2);
+        self.descriptor < usable && self.connections + for_segments < usable
     }
 }
 

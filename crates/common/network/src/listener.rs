@@ -70,6 +70,7 @@ impl Listener {
             socket2::Type::STREAM,
             None,
         )?;
+
         if address.is_ipv6() && address.ip().is_unspecified() {
             // Like Java's sockets, accept both IPv4 and IPv6 regardless of the system default.
             socket.set_only_v6(false)?;
@@ -79,6 +80,7 @@ impl Listener {
         if let Some(bytes) = options.receive_buffer_bytes {
             socket.set_recv_buffer_size(bytes)?;
         }
+
         socket.bind(&address.into())?;
         let congestion_control = disable_pacing(&socket);
         Ok(Listener {
@@ -98,8 +100,8 @@ impl Listener {
         port: u16,
         options: ListenerOptions,
     ) -> io::Result<Listener> {
-        let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
-        match Listener::bind_without_listening(both, options.clone()) {
+        let dual_stack = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
+        match Listener::bind_without_listening(dual_stack, options.clone()) {
             Err(error) if is_ipv6_unavailable(&error) => {
                 Listener::bind_without_listening((Ipv4Addr::UNSPECIFIED, port).into(), options)
             }
@@ -135,31 +137,28 @@ impl Listener {
     #[must_use]
     pub fn split(self, loops: usize) -> (Acceptor, Vec<ConnectionLoop>) {
         assert!(loops > 0, "at least one connection loop is required");
+
         let log = Arc::new(LogRateLimiter::new());
-        let (senders, receivers): (Vec<_>, Vec<_>) = (0..loops)
-            .map(|_| mpsc::channel(ACCEPT_QUEUE_CAPACITY))
-            .unzip();
-        let connection_loop = |incoming| ConnectionLoop {
-            incoming,
-            options: Arc::clone(&self.options),
-            log: Arc::clone(&log),
+        let mut loop_senders = Vec::with_capacity(loops);
+        let mut connection_loops = Vec::with_capacity(loops);
+        for _ in 0..loops {
+            let (sender, incoming) = mpsc::channel(ACCEPT_QUEUE_CAPACITY);
+            loop_senders.push(sender);
+            connection_loops.push(ConnectionLoop {
+                incoming,
+                options: Arc::clone(&self.options),
+                log: Arc::clone(&log),
+            });
+        }
+
+        let acceptor = Acceptor {
+            socket: self.socket,
+            options: self.options,
+            loop_senders,
+            log,
+            congestion_control: self.congestion_control,
         };
-        let loops = receivers.into_iter().map(connection_loop).collect();
-        let Self {
-            socket,
-            options,
-            congestion_control,
-        } = self;
-        (
-            Acceptor {
-                socket,
-                options,
-                loop_senders: senders,
-                log,
-                congestion_control,
-            },
-            loops,
-        )
+        (acceptor, connection_loops)
     }
 }
 
@@ -202,29 +201,25 @@ pub struct Acceptor {
 /// as sending the segment (docs/internals/hot-path.md). Pacing cannot be turned off once a connection has started it,
 /// so the algorithm must be changed before connections are accepted.
 fn disable_pacing(socket: &socket2::Socket) -> Option<Arc<[u8]>> {
-    let name = socket.tcp_congestion().ok()?;
-    let name = name
-        .split(|byte| *byte == 0)
-        .next()
-        .filter(|name| name.starts_with(BBR_CONGESTION_CONTROL_PREFIX))?;
-    socket
-        .set_tcp_congestion(UNPACED_CONGESTION_CONTROL)
-        .ok()
-        .map(|()| Arc::from(name))
+    let padded_name = socket.tcp_congestion().ok()?;
+    let name = padded_name.split(|byte| *byte == 0).next()?;
+    if !name.starts_with(BBR_CONGESTION_CONTROL_PREFIX) {
+        return None;
+    }
+
+    socket.set_tcp_congestion(UNPACED_CONGESTION_CONTROL).ok()?;
+    Some(Arc::from(name))
 }
 
 /// Returns whether `error` means that IPv6 is disabled or not supported by the kernel. Returns `false` for other
 /// errors, such as a port in use.
 fn is_ipv6_unavailable(error: &io::Error) -> bool {
     use rustix::io::Errno;
-    let none = [
-        Errno::AFNOSUPPORT,
-        Errno::ADDRNOTAVAIL,
-        Errno::PROTONOSUPPORT,
-    ];
-    error
-        .raw_os_error()
-        .is_some_and(|raw| none.contains(&Errno::from_raw_os_error(raw)))
+
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::AFNOSUPPORT | Errno::ADDRNOTAVAIL | Errno::PROTONOSUPPORT)
+    )
 }
 
 /// Converts an IPv4-mapped IPv6 address to IPv4.
@@ -245,32 +240,38 @@ impl Acceptor {
     /// Fails if the socket cannot be registered with the runtime.
     pub async fn run(self, mut shutdown: ShutdownSignal) -> io::Result<()> {
         let socket = TcpListener::from_std(self.socket.try_clone()?)?;
-        let accepting = async {
-            let mut loop_index = 0_usize;
-            loop {
-                match socket.accept().await {
-                    Ok((stream, remote)) => {
-                        if let Err(error) = self.dispatch(stream, remote, loop_index).await {
-                            self.warn_rate_limited(&format!(
-                                "failed to set up a connection from {remote}: {error}"
-                            ));
-                        }
-                        loop_index = loop_index.wrapping_add(1);
-                    }
-                    Err(error) => {
-                        self.warn_rate_limited(&format!("failed to accept a connection: {error}"));
-                        tokio::time::sleep(ACCEPT_BACKOFF).await;
-                    }
-                }
-            }
-        };
+
         tokio::select! {
-            () = accepting => {}
+            () = self.accept_forever(&socket) => {}
             _ = shutdown.wait_started() => {}
         }
         Ok(())
     }
 
+    async fn accept_forever(&self, socket: &TcpListener) {
+        let mut loop_index = 0_usize;
+
+        loop {
+            let (stream, remote) = match socket.accept().await {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    self.warn_rate_limited(&format!("failed to accept a connection: {error}"));
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
+                    continue;
+                }
+            };
+
+            if let Err(error) = self.dispatch(stream, remote, loop_index).await {
+                self.warn_rate_limited(&format!(
+                    "failed to set up a connection from {remote}: {error}"
+                ));
+            }
+            loop_index = loop_index.wrapping_add(1);
+        }
+    }
+
+    /// Admits and configures a new connection, and hands it to an event loop. A rejected connection is closed, which is
+    /// not an error.
     async fn dispatch(
         &self,
         stream: TcpStream,
@@ -286,6 +287,7 @@ impl Acceptor {
                 return Ok(());
             }
         };
+
         // Deregister the socket from this runtime's reactor, since it moves to the event loop's runtime.
         let stream = stream.into_std()?;
         stream.set_nodelay(true)?;
@@ -295,10 +297,9 @@ impl Acceptor {
             socket.set_send_buffer_size(bytes)?;
         }
         let local = to_canonical_addr(stream.local_addr()?);
-        if let Some(name) = self
-            .congestion_control
-            .as_ref()
-            .filter(|_| !is_local(remote, local))
+
+        if let Some(name) = &self.congestion_control
+            && !is_local(remote, local)
             && let Err(error) = socket.set_tcp_congestion(name)
         {
             // Only log the failure, because a sandbox may forbid changing the congestion control algorithm. The
@@ -307,6 +308,7 @@ impl Acceptor {
                 "failed to set the system's congestion control on the connection from {remote}; continuing: {error}"
             ));
         }
+
         let listener = Arc::clone(&self.options.name);
         let peer = ConnectionInfo {
             id: next_connection_id(),
@@ -315,13 +317,15 @@ impl Acceptor {
             listener,
             certificate: None,
         };
+
         let target = &self.loop_senders[loop_index % self.loop_senders.len()];
+        let accepted = AcceptedConnection {
+            stream,
+            peer,
+            permit,
+        };
         target
-            .send(AcceptedConnection {
-                stream,
-                peer,
-                permit,
-            })
+            .send(accepted)
             .await
             .map_err(|_| io::Error::other("the connection loop has stopped"))
     }
@@ -332,29 +336,18 @@ impl Acceptor {
         stream: &TcpStream,
         remote: SocketAddr,
     ) -> Result<ConnectionPermit, String> {
-        let ListenerOptions {
-            quotas,
-            role,
-            segment_descriptors,
-            ..
-        } = &*self.options;
+        let quotas = &self.options.quotas;
         let usage = DescriptorUsage {
             limit: descriptor_limit(),
-            for_segments: *segment_descriptors,
+            for_segments: self.options.segment_descriptors,
             connections: quotas.connection_count(),
             descriptor: usize::try_from(stream.as_raw_fd()).unwrap_or(0),
         };
-        let priority = || match role {
-            ListenerRole::Controller => DescriptorPriority::Node,
-            ListenerRole::Shared | ListenerRole::InterBroker
-                if quotas.is_broker_address(remote.ip()) =>
-            {
-                DescriptorPriority::Node
-            }
-            ListenerRole::InterBroker => DescriptorPriority::InterBrokerListener,
-            ListenerRole::Shared | ListenerRole::Client => DescriptorPriority::Client,
-        };
-        if !usage.admits(DescriptorPriority::Client) && !usage.admits(priority()) {
+
+        // Clients have the lowest priority, so the connection's own priority matters only if descriptors are scarce.
+        let has_descriptor = usage.admits(DescriptorPriority::Client)
+            || usage.admits(self.descriptor_priority(remote));
+        if !has_descriptor {
             let DescriptorUsage {
                 connections, limit, ..
             } = usage;
@@ -363,7 +356,21 @@ impl Acceptor {
                  is {limit}); raise the limit"
             ));
         }
-        Ok(quotas.admit(remote, *role).await?)
+
+        Ok(quotas.admit(remote, self.options.role).await?)
+    }
+
+    fn descriptor_priority(&self, remote: SocketAddr) -> DescriptorPriority {
+        match self.options.role {
+            ListenerRole::Controller => DescriptorPriority::Node,
+            ListenerRole::Shared | ListenerRole::InterBroker
+                if self.options.quotas.is_broker_address(remote.ip()) =>
+            {
+                DescriptorPriority::Node
+            }
+            ListenerRole::InterBroker => DescriptorPriority::InterBrokerListener,
+            ListenerRole::Shared | ListenerRole::Client => DescriptorPriority::Client,
+        }
     }
 
     fn warn_rate_limited(&self, message: &str) {
@@ -393,6 +400,7 @@ impl ConnectionLoop {
         let pool = Rc::new(BufferPool::default());
         let mut tasks = JoinSet::new();
         let signal = shutdown.clone();
+
         let deadline = loop {
             tokio::select! {
                 deadline = shutdown.wait_started() => break deadline,
@@ -403,13 +411,18 @@ impl ConnectionLoop {
                 },
             }
         };
+
         let drained = async {
             while let Some(ended) = tasks.join_next().await {
                 log_task_panic(ended);
             }
         };
         if tokio::time::timeout_at(deadline, drained).await.is_err() {
-            tracing::info!(listener = %self.options.name, connections = tasks.len(), "timed out waiting for pending responses; closing connections");
+            tracing::info!(
+                listener = %self.options.name,
+                connections = tasks.len(),
+                "timed out waiting for pending responses; closing connections"
+            );
             tasks.shutdown().await;
         }
     }
@@ -429,29 +442,32 @@ impl ConnectionLoop {
                 return;
             }
         };
-        let wiring = ConnectionResources {
+
+        let resources = ConnectionResources {
             service: Rc::clone(service),
             pool: Rc::clone(pool),
             options: Arc::clone(&self.options),
             log: Arc::clone(&self.log),
             shutdown: shutdown.clone(),
         };
-        let open = ConnectionGuard::new(&self.options, accepted.permit);
+        let guard = ConnectionGuard::new(&self.options, accepted.permit);
+
         tasks.spawn_local(async move {
-            let _open = open;
-            let Some(tls) = wiring.options.tls.clone() else {
-                return connection::run(Transport::Plain(stream), accepted.peer, wiring).await;
+            let _guard = guard;
+            let Some(tls) = resources.options.tls.clone() else {
+                return connection::run(Transport::Plain(stream), accepted.peer, resources).await;
             };
+
             // Box the handshake future so that TLS does not increase the size of every plaintext connection's future
             // (S13 in docs/internals/attacks.md).
             if let Some(transport) =
-                Box::pin(tls_handshake(&tls, stream, &accepted.peer, &wiring)).await
+                Box::pin(tls_handshake(&tls, stream, &accepted.peer, &resources)).await
             {
                 let peer = ConnectionInfo {
                     certificate: transport.peer_certificate(),
                     ..accepted.peer
                 };
-                Box::pin(connection::run(transport, peer, wiring)).await;
+                Box::pin(connection::run(transport, peer, resources)).await;
             }
         });
     }
@@ -462,39 +478,46 @@ async fn tls_handshake<S>(
     tls: &TlsServer,
     stream: TcpStream,
     peer: &ConnectionInfo,
-    wiring: &ConnectionResources<S>,
+    resources: &ConnectionResources<S>,
 ) -> Option<Transport> {
-    let mut shutdown = wiring.shutdown.clone();
-    let shaken = tokio::select! {
-        shaken = Transport::accept_tls(tls, stream) => shaken,
+    let mut shutdown = resources.shutdown.clone();
+    let result = tokio::select! {
+        result = Transport::accept_tls(tls, stream) => result,
         _ = shutdown.wait_started() => return None,
     };
-    match shaken {
+
+    match result {
         Ok(transport) => Some(transport),
+        Err(error) => {
+            log_handshake_failure(&error, peer, &resources.log);
+            None
+        }
+    }
+}
+
+fn log_handshake_failure(error: &io::Error, peer: &ConnectionInfo, log: &LogRateLimiter) {
+    let ConnectionInfo {
+        listener, remote, ..
+    } = peer;
+
+    match error.kind() {
         // Log only at debug level, because handshake timeouts are expected. If a controller does not have the brokers'
         // certificates, it monitors each broker by opening a connection and sending nothing.
-        Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
-            tracing::debug!(listener = %peer.listener, remote = %peer.remote, "closed a connection: TLS handshake timed out");
-            None
+        io::ErrorKind::TimedOut => {
+            tracing::debug!(%listener, %remote, "closed a connection: TLS handshake timed out");
         }
         // Health checks, and clients that exit while they connect to another broker, leave without an error. A client
         // that rejects the certificate sends an alert instead.
-        Err(error)
-            if matches!(
-                error.kind(),
-                io::ErrorKind::UnexpectedEof
-                    | io::ErrorKind::ConnectionReset
-                    | io::ErrorKind::BrokenPipe
-            ) =>
-        {
-            tracing::debug!(listener = %peer.listener, remote = %peer.remote, "the client left during the TLS handshake");
-            None
+        io::ErrorKind::UnexpectedEof
+        | io::ErrorKind::ConnectionReset
+        | io::ErrorKind::BrokenPipe => {
+            tracing::debug!(%listener, %remote, "the client left during the TLS handshake");
         }
-        Err(error) => {
-            if let Some(suppressed) = wiring.log.admit(tokio::time::Instant::now()) {
-                tracing::warn!(listener = %peer.listener, remote = %peer.remote, suppressed, "closed a connection: TLS failed: {}", sanitize_for_log(&error.to_string()));
+        _ => {
+            if let Some(suppressed) = log.admit(tokio::time::Instant::now()) {
+                let reason = sanitize_for_log(&error.to_string());
+                tracing::warn!(%listener, %remote, suppressed, "closed a connection: TLS failed: {reason}");
             }
-            None
         }
     }
 }
@@ -515,11 +538,11 @@ struct ConnectionGuard {
 }
 
 impl ConnectionGuard {
-    fn new(options: &Arc<ListenerOptions>, slot: ConnectionPermit) -> Self {
+    fn new(options: &Arc<ListenerOptions>, permit: ConnectionPermit) -> Self {
         options.observer.connection_opened(&options.name);
         Self {
             options: Arc::clone(options),
-            _permit: slot,
+            _permit: permit,
         }
     }
 }

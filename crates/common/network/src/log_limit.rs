@@ -35,17 +35,19 @@ impl LogRateLimiter {
     /// number of lines that were suppressed since the last line was written.
     pub(crate) fn admit(&self, now: Instant) -> Option<u64> {
         let mut window = self.0.lock();
-        if window
+        let is_window_over = window
             .start
-            .is_none_or(|start| now.duration_since(start) >= RATE_LIMIT_WINDOW)
-        {
+            .is_none_or(|start| now.duration_since(start) >= RATE_LIMIT_WINDOW);
+        if is_window_over {
             window.start = Some(now);
             window.lines = 0;
         }
+
         if window.lines >= LINES_PER_WINDOW {
             window.suppressed_lines += 1;
             return None;
         }
+
         window.lines += 1;
         Some(std::mem::take(&mut window.suppressed_lines))
     }

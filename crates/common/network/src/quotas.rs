@@ -104,11 +104,11 @@ impl ConnectionQuotas {
     #[must_use]
     pub fn new(limits: QuotaLimits) -> Arc<Self> {
         limits.prefetch_override_hosts();
-        let (limits, (broker_counts, controller_counts)) = (Mutex::new(limits), Default::default());
+
         Arc::new(Self {
-            limits,
-            broker_counts,
-            controller_counts,
+            limits: Mutex::new(limits),
+            broker_counts: Mutex::default(),
+            controller_counts: Mutex::default(),
             slot_freed: Notify::new(),
             started_at: Instant::now(),
         })
@@ -149,10 +149,13 @@ impl ConnectionQuotas {
         role: ListenerRole,
     ) -> Result<ConnectionPermit, &'static str> {
         let ip = remote.ip().to_canonical();
+
         loop {
-            let closed = self.slot_freed.notified();
-            tokio::pin!(closed);
-            closed.as_mut().enable();
+            // Subscribe before the check, so that no freed slot falls between the two.
+            let slot_freed = self.slot_freed.notified();
+            tokio::pin!(slot_freed);
+            slot_freed.as_mut().enable();
+
             match self.try_admit(ip, role) {
                 AdmissionDecision::Admitted => {
                     return Ok(ConnectionPermit {
@@ -162,44 +165,43 @@ impl ConnectionQuotas {
                     });
                 }
                 AdmissionDecision::Rejected(reason) => return Err(reason),
-                AdmissionDecision::NodeAtLimit => closed.await,
+                AdmissionDecision::NodeAtLimit => slot_freed.await,
                 AdmissionDecision::Throttled(wait) => tokio::time::sleep(wait).await,
             }
         }
     }
 
+    /// Checks a new connection against every limit, and counts it if it is admitted.
     fn try_admit(&self, ip: IpAddr, role: ListenerRole) -> AdmissionDecision {
         let limits = self.limits.lock();
         let mut counts = self.counts(role).lock();
+
         let from_ip = counts.per_ip.get(&ip).copied().unwrap_or(0);
         if from_ip >= limits.max_connections_from(ip) {
             return AdmissionDecision::Rejected("its address has reached max.connections.per.ip");
         }
+
         let now = MonotonicTime(0).plus(self.started_at.elapsed());
-        let quota = limits.creation_rates.ip_quota(&ip.to_string());
-        if let Some(quota) = quota
-            && !counts
-                .creation_rate(now, limits.window, ip)
-                .throttle_time(now, limits.window, quota)
-                .is_zero()
-        {
-            return AdmissionDecision::Rejected(
-                "its address has exceeded its connection_creation_rate quota",
-            );
+        let ip_quota = limits.creation_rates.ip_quota(&ip.to_string());
+        if let Some(quota) = ip_quota {
+            let ip_rate = counts.creation_rate(now, limits.window, ip);
+            if !ip_rate.throttle_time(now, limits.window, quota).is_zero() {
+                return AdmissionDecision::Rejected(
+                    "its address has exceeded its connection_creation_rate quota",
+                );
+            }
         }
+
         let is_exempt = role == ListenerRole::InterBroker;
         if counts.total >= limits.connections_max && !is_exempt {
             if role != ListenerRole::Shared || limits.broker_hosts.is_empty() {
                 return AdmissionDecision::NodeAtLimit;
             }
-            let extra_max = EXTRA_CONNECTIONS_PER_BROKER * limits.broker_hosts.len();
-            // The second condition admits a broker while clients exceed a limit that was just lowered.
-            let has_room = counts.total - limits.connections_max < extra_max
-                || from_ip < EXTRA_CONNECTIONS_PER_BROKER;
-            if !(has_room && limits.is_broker_address(ip)) {
+            if !limits.admits_extra_broker_connection(ip, counts.total, from_ip) {
                 return AdmissionDecision::Rejected("the broker has reached max.connections");
             }
         }
+
         if limits.creation_rate_max.is_finite() && !is_exempt {
             let wait = counts
                 .rate
@@ -209,7 +211,8 @@ impl ConnectionQuotas {
             }
             counts.rate.record(now, limits.window, 1.0);
         }
-        if quota.is_some() {
+
+        if ip_quota.is_some() {
             counts
                 .creation_rate(now, limits.window, ip)
                 .record(now, limits.window, 1.0);
@@ -228,18 +231,28 @@ impl QuotaLimits {
     }
 
     fn max_connections_from(&self, ip: IpAddr) -> usize {
-        let for_host = || {
-            let found = self
-                .per_host_overrides
-                .iter()
-                .find(|(host, _)| NameCache::system().has_address(host, ip));
-            found.map(|(_, max)| *max)
-        };
-        self.per_ip_overrides
-            .get(&ip)
-            .copied()
-            .or_else(for_host)
-            .unwrap_or(self.max_connections_per_ip)
+        if let Some(max) = self.per_ip_overrides.get(&ip) {
+            return *max;
+        }
+
+        for (host, max) in &self.per_host_overrides {
+            if NameCache::system().has_address(host, ip) {
+                return *max;
+            }
+        }
+
+        self.max_connections_per_ip
+    }
+
+    /// Returns whether `ip` is another broker that may connect although the `total` connections have reached
+    /// `max.connections`. `from_ip` of them are from `ip`.
+    fn admits_extra_broker_connection(&self, ip: IpAddr, total: usize, from_ip: usize) -> bool {
+        let extra_max = EXTRA_CONNECTIONS_PER_BROKER * self.broker_hosts.len();
+
+        // The second condition admits a broker while clients exceed a limit that was just lowered.
+        let has_capacity =
+            total - self.connections_max < extra_max || from_ip < EXTRA_CONNECTIONS_PER_BROKER;
+        has_capacity && self.is_broker_address(ip)
     }
 
     fn is_broker_address(&self, ip: IpAddr) -> bool {
@@ -284,6 +297,7 @@ impl Drop for ConnectionPermit {
                 counts.per_ip.remove(&self.ip);
             }
         }
+
         drop(counts);
         self.quotas.slot_freed.notify_waiters();
     }

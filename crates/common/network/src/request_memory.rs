@@ -42,6 +42,12 @@ struct RequestMemoryState {
     next_waiter_seq: u64,
 }
 
+impl RequestMemoryState {
+    fn first_waiter(&self) -> Option<WaitQueuePosition> {
+        self.waiters.keys().next().copied()
+    }
+}
+
 impl RequestMemory {
     /// Creates a budget of `limit` bytes.
     #[must_use]
@@ -134,57 +140,77 @@ impl RequestReservation {
         if bytes <= self.bytes {
             return ReserveOutcome::Granted;
         }
-        let more = bytes - self.bytes;
+
+        let extra_bytes = bytes - self.bytes;
         let state = &mut *memory.state.lock();
+        let is_large_frame = frame > SMALL_FRAME_BYTES;
         let position = self
             .queue_position
-            .unwrap_or((frame > SMALL_FRAME_BYTES, state.next_waiter_seq));
-        let is_first = state
-            .waiters
-            .keys()
-            .next()
-            .is_none_or(|first| position <= *first);
-        if self.may_exceed_limit
-            || (is_first && state.used_bytes.saturating_add(more) <= memory.limit)
-        {
-            self.acquire(&memory, state, more);
+            .unwrap_or((is_large_frame, state.next_waiter_seq));
+
+        let is_first = state.first_waiter().is_none_or(|first| position <= first);
+        let fits = state.used_bytes.saturating_add(extra_bytes) <= memory.limit;
+        if self.may_exceed_limit || (is_first && fits) {
+            self.acquire(&memory, state, extra_bytes);
             return ReserveOutcome::Granted;
         }
+
         let Some(cx) = wait else {
             return ReserveOutcome::Unavailable;
         };
-        if self.queue_position.is_none() {
-            state.next_waiter_seq += 1;
-            state.active -= usize::from(self.bytes > 0);
-            self.queue_position = Some(position);
-        }
-        state.waiters.insert(position, cx.waker().clone());
+        self.join_wait_queue(state, position, cx);
         if state.active > 0 {
             memory
                 .waiter_count
                 .store(state.waiters.len(), Ordering::Relaxed);
             return ReserveOutcome::Unavailable;
         }
+
         // Every connection that holds memory is waiting for more, so none would ever release any. Break the deadlock by
         // letting the first waiter exceed the limit.
-        if state.waiters.keys().next() == Some(&position) {
+        if state.first_waiter() == Some(position) {
             self.may_exceed_limit = true;
-            self.acquire(&memory, state, more);
+            self.acquire(&memory, state, extra_bytes);
             return ReserveOutcome::Granted;
         }
+
         memory.wake_first_waiter(state);
         ReserveOutcome::Unavailable
     }
 
-    fn acquire(&mut self, memory: &RequestMemory, state: &mut RequestMemoryState, more: usize) {
+    /// Adds this connection to the wait queue, or updates its waker if it is already there.
+    fn join_wait_queue(
+        &mut self,
+        state: &mut RequestMemoryState,
+        position: WaitQueuePosition,
+        cx: &Context<'_>,
+    ) {
+        if self.queue_position.is_none() {
+            state.next_waiter_seq += 1;
+            if self.bytes > 0 {
+                state.active -= 1;
+            }
+            self.queue_position = Some(position);
+        }
+
+        state.waiters.insert(position, cx.waker().clone());
+    }
+
+    fn acquire(
+        &mut self,
+        memory: &RequestMemory,
+        state: &mut RequestMemoryState,
+        extra_bytes: usize,
+    ) {
         if let Some(position) = self.queue_position.take() {
             state.waiters.remove(&position);
             state.active += 1;
-        } else {
-            state.active += usize::from(self.bytes == 0);
+        } else if self.bytes == 0 {
+            state.active += 1;
         }
-        self.bytes += more;
-        state.used_bytes += more;
+
+        self.bytes += extra_bytes;
+        state.used_bytes += extra_bytes;
         memory.wake_first_waiter(state);
     }
 
@@ -196,13 +222,20 @@ impl RequestReservation {
 
     /// Releases the memory held beyond `bytes`.
     pub(crate) fn shrink(&mut self, bytes: usize) {
-        let Some(memory) = self.memory.as_ref().filter(|_| bytes < self.bytes) else {
+        let Some(memory) = &self.memory else {
             return;
         };
+        if bytes >= self.bytes {
+            return;
+        }
+
         let state = &mut *memory.state.lock();
         state.used_bytes -= self.bytes - bytes;
-        state.active -= usize::from(bytes == 0 && self.queue_position.is_none());
+        if bytes == 0 && !self.is_waiting() {
+            state.active -= 1;
+        }
         self.bytes = bytes;
+
         memory.wake_first_waiter(state);
     }
 }
@@ -214,10 +247,13 @@ impl Drop for RequestReservation {
             state.waiters.remove(&position);
             // Count the connection as active again, since it has left the wait queue. This keeps `active` correct,
             // because the `shrink` call below decrements it when it releases the memory.
-            state.active += usize::from(self.bytes > 0);
+            if self.bytes > 0 {
+                state.active += 1;
+            }
             self.queue_position = None;
             memory.wake_first_waiter(state);
         }
+
         self.shrink(0);
     }
 }

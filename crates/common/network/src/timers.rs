@@ -29,12 +29,14 @@ impl TimerPool {
         let deadline = Instant::now() + time;
         let mut event = pin!(event);
         let mut timer = None;
-        poll_fn(|cx| match event.as_mut().poll(cx) {
-            Poll::Ready(happened) => Poll::Ready(Some(happened)),
-            Poll::Pending => timer
-                .get_or_insert_with(|| self.acquire(deadline))
-                .poll(cx)
-                .map(|()| None),
+
+        poll_fn(|cx| {
+            if let Poll::Ready(output) = event.as_mut().poll(cx) {
+                return Poll::Ready(Some(output));
+            }
+
+            let timer = timer.get_or_insert_with(|| self.acquire(deadline));
+            timer.poll(cx).map(|()| None)
         })
         .await
     }
@@ -45,6 +47,7 @@ impl TimerPool {
         if sleep.deadline() > deadline || sleep.is_elapsed() {
             sleep.as_mut().reset(deadline);
         }
+
         TimerGuard {
             timers: self,
             sleep: Some(sleep),
@@ -66,12 +69,14 @@ impl TimerGuard<'_> {
         let Some(sleep) = &mut self.sleep else {
             return Poll::Ready(());
         };
+
         while sleep.as_mut().poll(cx).is_ready() {
             if sleep.deadline() >= self.deadline {
                 return Poll::Ready(());
             }
             sleep.as_mut().reset(self.deadline);
         }
+
         Poll::Pending
     }
 }

@@ -108,15 +108,18 @@ impl Transport {
             ready!(stream.as_mut().poll_flush(cx))?;
             return stream.poll_write_vectored(cx, slices);
         }
+
         let stream = self.socket();
         loop {
             ready!(stream.poll_write_ready(cx))?;
+
             // For a single buffer, send(2) is cheaper than writev(2).
-            let written = if let [one] = slices {
-                stream.try_write(one)
+            let written = if let [single] = slices {
+                stream.try_write(single)
             } else {
                 stream.try_write_vectored(slices)
             };
+
             match written {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 written => return Poll::Ready(written),

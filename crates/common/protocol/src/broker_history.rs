@@ -57,38 +57,14 @@ impl BrokerHistory {
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = VERSION.to_be_bytes().to_vec();
         bytes.extend(self.step_ms.to_be_bytes());
-        bytes.extend(
-            self.latency_bounds_us
-                .into_iter()
-                .flat_map(u64::to_be_bytes),
-        );
-        for sample in &self.samples {
-            bytes.extend(sample.at_ms.to_be_bytes());
-            let counters = [
-                sample.bytes_in,
-                sample.bytes_out,
-                sample.records_in,
-                sample.records_out,
-            ];
-            let gauges = [
-                sample.lag_records,
-                sample.disk_used_ppm,
-                sample.brokers_online,
-            ];
-            bytes.extend(
-                counters
-                    .into_iter()
-                    .chain(gauges)
-                    .flat_map(u64::to_be_bytes),
-            );
-            bytes.extend(
-                sample
-                    .produce_latency
-                    .into_iter()
-                    .chain(sample.fetch_latency)
-                    .flat_map(u32::to_be_bytes),
-            );
+        for bound in self.latency_bounds_us {
+            bytes.extend(bound.to_be_bytes());
         }
+
+        for sample in &self.samples {
+            sample.encode_to(&mut bytes);
+        }
+
         bytes
     }
 
@@ -102,30 +78,57 @@ impl BrokerHistory {
 
         let step_ms = reader.i64().ok().filter(|step_ms| *step_ms > 0)?;
         let latency_bounds_us = read_array(reader, u64::from_be_bytes)?;
+
         let mut samples = Vec::new();
         while reader.remaining() > 0 {
-            let at_ms = reader.i64().ok().filter(|at_ms| *at_ms >= 0)?;
-            let [bytes_in, bytes_out, records_in, records_out] =
-                read_array(reader, u64::from_be_bytes)?;
-            let [lag_records, disk_used_ppm, brokers_online] =
-                read_array(reader, u64::from_be_bytes)?;
-            samples.push(BrokerSample {
-                at_ms,
-                bytes_in,
-                bytes_out,
-                records_in,
-                records_out,
-                lag_records,
-                disk_used_ppm,
-                brokers_online,
-                produce_latency: read_array(reader, u32::from_be_bytes)?,
-                fetch_latency: read_array(reader, u32::from_be_bytes)?,
-            });
+            samples.push(BrokerSample::decode(reader)?);
         }
+
         Some(BrokerHistory {
             step_ms,
             latency_bounds_us,
             samples,
+        })
+    }
+}
+
+impl BrokerSample {
+    fn encode_to(&self, bytes: &mut Vec<u8>) {
+        bytes.extend(self.at_ms.to_be_bytes());
+
+        let counters = [
+            self.bytes_in,
+            self.bytes_out,
+            self.records_in,
+            self.records_out,
+        ];
+        let gauges = [self.lag_records, self.disk_used_ppm, self.brokers_online];
+        for value in counters.into_iter().chain(gauges) {
+            bytes.extend(value.to_be_bytes());
+        }
+
+        for count in self.produce_latency.into_iter().chain(self.fetch_latency) {
+            bytes.extend(count.to_be_bytes());
+        }
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Option<BrokerSample> {
+        let at_ms = reader.i64().ok().filter(|at_ms| *at_ms >= 0)?;
+        let [bytes_in, bytes_out, records_in, records_out] =
+            read_array(reader, u64::from_be_bytes)?;
+        let [lag_records, disk_used_ppm, brokers_online] = read_array(reader, u64::from_be_bytes)?;
+
+        Some(BrokerSample {
+            at_ms,
+            bytes_in,
+            bytes_out,
+            records_in,
+            records_out,
+            lag_records,
+            disk_used_ppm,
+            brokers_online,
+            produce_latency: read_array(reader, u32::from_be_bytes)?,
+            fetch_latency: read_array(reader, u32::from_be_bytes)?,
         })
     }
 }

@@ -7,6 +7,10 @@ use crate::wire::{
 use std::borrow::Cow;
 use std::fmt;
 
+/// The length of the size prefix before every frame.
+const SIZE_BYTES: usize = 4;
+const CORRELATION_ID_BYTES: usize = 4;
+
 /// The header of a request, version 1 or 2.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader<'a> {
@@ -74,24 +78,29 @@ impl From<DecodeError> for HeaderError {
 pub fn decode_request_header<'a>(
     reader: &mut Reader<'a>,
 ) -> Result<RequestHeader<'a>, HeaderError> {
-    let (key, version, correlation_id) = (reader.i16()?, reader.i16()?, reader.i32()?);
+    let key = reader.i16()?;
+    let version = reader.i16()?;
+    let correlation_id = reader.i32()?;
+
     let api = ApiKey::from_code(key).ok_or(HeaderError::UnknownKey { key })?;
-    if !api
+    let is_supported = api
         .stable_versions()
-        .is_some_and(|versions| versions.contains(&version))
-    {
+        .is_some_and(|versions| versions.contains(&version));
+    if !is_supported {
         return Err(HeaderError::UnsupportedVersion {
             key,
             version,
             correlation_id,
         });
     }
+
     // The client ID is never encoded as a compact string, even in header version 2, so that a broker can read it
     // regardless of the header version (KIP-482).
     let client_id = reader.nullable_string(false)?;
     if api.request_header_version(version) >= 2 {
         reader.tagged(&mut UnknownTags::default(), |_, _| Ok(false))?;
     }
+
     Ok(RequestHeader {
         key,
         version,
@@ -112,31 +121,19 @@ pub fn encode_request(
     client_id: Option<&str>,
     body: &impl Encode,
 ) -> Result<Vec<u8>, EncodeError> {
-    let flexible = key.request_header_version(version) >= 2;
     let mut header = LengthSink::default();
-    write_request_header(
-        &mut header,
-        key,
-        version,
-        correlation_id,
-        client_id,
-        flexible,
-    )?;
+    write_request_header(&mut header, key, version, correlation_id, client_id)?;
     let size = header.len() + body.encoded_len(version)?;
+    let wire_size = i32::try_from(size).map_err(|_| EncodeError::TooLong(size))?;
+
     let mut writer = Writer {
-        buf: Vec::with_capacity(4 + size),
+        buf: Vec::with_capacity(SIZE_BYTES + size),
         ..Writer::default()
     };
-    writer.i32(i32::try_from(size).map_err(|_| EncodeError::TooLong(size))?);
-    write_request_header(
-        &mut writer,
-        key,
-        version,
-        correlation_id,
-        client_id,
-        flexible,
-    )?;
+    writer.i32(wire_size);
+    write_request_header(&mut writer, key, version, correlation_id, client_id)?;
     body.encode_to(&mut writer, version)?;
+
     Ok(writer.buf)
 }
 
@@ -146,13 +143,14 @@ fn write_request_header<S: Sink>(
     version: i16,
     correlation_id: i32,
     client_id: Option<&str>,
-    flexible: bool,
 ) -> Result<(), EncodeError> {
     sink.i16(key.code());
     sink.i16(version);
     sink.i32(correlation_id);
     sink.string(false, client_id)?;
-    if flexible {
+
+    // A flexible header ends with its number of tagged fields.
+    if key.request_header_version(version) >= 2 {
         sink.uvarint(0);
     }
     Ok(())
@@ -171,15 +169,23 @@ pub fn encode_response(
     body: &impl Encode,
     writer: &mut Writer,
 ) -> Result<(), EncodeError> {
-    let flexible = key.response_header_version(version) >= 1;
-    let size = 4 + usize::from(flexible) + body.encoded_len(version)?;
+    // A flexible header ends with its number of tagged fields, which is zero and takes one byte.
+    let is_flexible = key.response_header_version(version) >= 1;
+    let header_bytes = if is_flexible {
+        CORRELATION_ID_BYTES + 1
+    } else {
+        CORRELATION_ID_BYTES
+    };
+    let size = header_bytes + body.encoded_len(version)?;
     let wire_size = i32::try_from(size).map_err(|_| EncodeError::TooLong(size))?;
-    writer.buf.reserve(4 + size);
+
+    writer.buf.reserve(SIZE_BYTES + size);
     writer.i32(wire_size);
     writer.i32(correlation_id);
-    if flexible {
+    if is_flexible {
         writer.uvarint(0);
     }
+
     body.encode_to(writer, version)
 }
 

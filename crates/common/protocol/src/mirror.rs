@@ -242,20 +242,21 @@ pub struct MirrorLag {
 impl MirrorLag {
     /// Combines the lag of `partitions`.
     pub fn of<'a>(partitions: impl IntoIterator<Item = &'a MirroredPartition<'a>>) -> MirrorLag {
-        partitions
-            .into_iter()
-            .fold(MirrorLag::default(), |total, one| {
-                let missing = one
-                    .source_end_offset
-                    .saturating_sub(one.mirrored_end_offset)
-                    .max(0);
-                MirrorLag {
-                    records: total.records.saturating_add(missing.unsigned_abs()),
-                    time_ms: total.time_ms.max(one.time_lag_ms),
-                    failed_partitions: total.failed_partitions
-                        + usize::from(one.state == MirrorPartitionState::Failed.name()),
-                }
-            })
+        let mut total = MirrorLag::default();
+        for partition in partitions {
+            let missing = partition
+                .source_end_offset
+                .saturating_sub(partition.mirrored_end_offset)
+                .max(0);
+            total.records = total.records.saturating_add(missing.unsigned_abs());
+            total.time_ms = total.time_ms.max(partition.time_lag_ms);
+
+            if partition.state == MirrorPartitionState::Failed.name() {
+                total.failed_partitions += 1;
+            }
+        }
+
+        total
     }
 }
 
@@ -304,15 +305,16 @@ impl TopicLink<'_> {
             return None;
         }
 
+        let is_selected = |topic: &str| selection.contains(topic);
         let may_go_first =
             |topic| kind == CutoverKind::Promotion && self.may_go_first.contains(topic);
-        let mut selected = self.topics.iter().filter(|one| selection.contains(&***one));
 
-        let selected = selected.find(|one| !may_go_first(*one))?;
-        let left_out = self
+        let selected = self
             .topics
             .iter()
-            .find(|one| !selection.contains(&***one))?;
+            .find(|topic| is_selected(topic) && !may_go_first(*topic))?;
+        let left_out = self.topics.iter().find(|topic| !is_selected(topic))?;
+
         Some(format!(
             "{} both {selected} and {left_out}, so they must move together. Add {left_out} to --topics",
             self.reason

@@ -191,28 +191,18 @@ impl ReplicaStatus {
     /// Encodes the status. A long detail is truncated.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let ReplicaProgress {
-            lag_records,
-            bytes_per_second,
-            lag_decrease_per_minute,
-            idle_ms,
-        } = self.progress;
-        let detail: String = self.detail.chars().take(MAX_DETAIL_CHARS).collect();
+        let progress = &self.progress;
         let mut bytes = vec![self.state as u8];
-        for number in [
-            lag_records,
-            bytes_per_second,
-            lag_decrease_per_minute,
-            idle_ms,
-        ] {
-            bytes.extend(number.to_be_bytes());
-        }
-        bytes.extend(
-            i16::try_from(detail.len())
-                .unwrap_or(i16::MAX)
-                .to_be_bytes(),
-        );
+        bytes.extend(progress.lag_records.to_be_bytes());
+        bytes.extend(progress.bytes_per_second.to_be_bytes());
+        bytes.extend(progress.lag_decrease_per_minute.to_be_bytes());
+        bytes.extend(progress.idle_ms.to_be_bytes());
+
+        let detail: String = self.detail.chars().take(MAX_DETAIL_CHARS).collect();
+        let detail_len = i16::try_from(detail.len()).unwrap_or(i16::MAX);
+        bytes.extend(detail_len.to_be_bytes());
         bytes.extend(detail.as_bytes());
+
         bytes
     }
 

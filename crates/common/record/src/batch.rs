@@ -108,11 +108,13 @@ impl<'a> BatchView<'a> {
         if codec == Codec::None {
             return Ok(RecordIter::new(&self.header, self.payload()));
         }
+
         let mut records = std::mem::take(&mut scratch.records);
         records.clear();
-        let done = scratch.decompress(codec, self.payload(), bytes_max, &mut records);
+        let result = scratch.decompress(codec, self.payload(), bytes_max, &mut records);
         scratch.records = records;
-        done?;
+        result?;
+
         Ok(RecordIter::new(&self.header, &scratch.records))
     }
 
@@ -131,7 +133,8 @@ impl<'a> BatchView<'a> {
         visit: impl FnMut(&RecordView<'_>) -> ControlFlow<()>,
     ) -> Result<(), BatchError> {
         let codec = self.header.codec().ok_or(CompressError::UnknownCodec)?;
-        let done = crate::batch::records::visit_records(
+
+        let result = crate::batch::records::visit_records(
             &self.header,
             codec,
             self.payload(),
@@ -139,8 +142,9 @@ impl<'a> BatchView<'a> {
             record_bytes_max,
             visit,
         );
+
         scratch.trim();
-        done
+        result
     }
 
     /// Calls `visit` with each record's timestamp and offset in order, until `visit` returns `Break`. This method never
@@ -157,7 +161,8 @@ impl<'a> BatchView<'a> {
         visit: impl FnMut(Timestamp, Offset) -> ControlFlow<()>,
     ) -> Result<(), BatchError> {
         let codec = self.header.codec().ok_or(CompressError::UnknownCodec)?;
-        let done = crate::batch::records::visit_timestamps(
+
+        let result = crate::batch::records::visit_timestamps(
             &self.header,
             codec,
             self.payload(),
@@ -165,8 +170,9 @@ impl<'a> BatchView<'a> {
             record_bytes_max,
             visit,
         );
+
         scratch.trim();
-        done
+        result
     }
 
     /// Returns the offset of the first record whose timestamp equals the batch's maximum timestamp. Returns `None` if
@@ -181,15 +187,16 @@ impl<'a> BatchView<'a> {
         scratch: &mut CompressionScratch,
         record_bytes_max: usize,
     ) -> Result<Option<Offset>, BatchError> {
-        let mut found = None;
+        let mut first_match = None;
         self.for_each_timestamp(scratch, record_bytes_max, |timestamp, offset| {
             if timestamp == self.header.max_timestamp {
-                found = Some(offset);
+                first_match = Some(offset);
                 return ControlFlow::Break(());
             }
             ControlFlow::Continue(())
         })?;
-        Ok(found)
+
+        Ok(first_match)
     }
 }
 

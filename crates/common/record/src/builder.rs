@@ -5,11 +5,13 @@ use crate::crc::crc32c;
 use crate::header::{
     BATCH_OVERHEAD, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute_bits,
 };
-use crate::varint::{get_i64, len_i64, put_i32, put_i64};
+use crate::varint::{MAX_I32_BYTES, get_i64, len_i64, put_i32, put_i64};
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// The size of a record's attributes, which are unused.
-const ATTRIBUTES_BYTES: usize = 1;
+pub(crate) const ATTRIBUTES_BYTES: usize = 1;
+/// The value of a record's attributes.
+pub(crate) const NO_ATTRIBUTES: u8 = 0;
 
 /// A header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,20 +112,24 @@ impl BatchBuilder {
         if self.count == 0 {
             self.base_timestamp = record.timestamp;
         }
+
         let timestamp_delta = record.timestamp.0.wrapping_sub(self.base_timestamp.0);
         let size = body_len(record, timestamp_delta, delta);
-        self.records.reserve(size + 5);
+        self.records.reserve(MAX_I32_BYTES + size);
+
         put_i64(&mut self.records, size as i64);
-        self.records.push(0);
+        self.records.push(NO_ATTRIBUTES);
         put_i64(&mut self.records, timestamp_delta);
         put_i32(&mut self.records, delta);
         put_bytes(&mut self.records, record.key);
         put_bytes(&mut self.records, record.value);
+
         put_i64(&mut self.records, record.headers.len() as i64);
         for header in record.headers {
             put_bytes(&mut self.records, Some(header.key.as_bytes()));
             put_bytes(&mut self.records, header.value);
         }
+
         self.count = self
             .count
             .checked_add(1)
@@ -138,8 +144,11 @@ impl BatchBuilder {
     ///
     /// See [`BatchBuilder::append`].
     pub fn try_append(&mut self, record: &NewRecord<'_>, bytes_max: usize) -> Option<i32> {
-        (self.is_empty() || self.size_after_append(record) <= bytes_max)
-            .then(|| self.append(record))
+        if !self.is_empty() && self.size_after_append(record) > bytes_max {
+            return None;
+        }
+
+        Some(self.append(record))
     }
 
     /// Clears the builder for the next batch, keeping its allocation.
@@ -180,7 +189,12 @@ impl BatchBuilder {
             let _offset_delta = take_varint(&mut fields);
 
             let timestamp = Timestamp(self.base_timestamp.0.wrapping_add(timestamp_delta));
-            halves[usize::from(index >= first_count)].append_encoded(timestamp, fields);
+            let half = if index < first_count {
+                &mut halves[0]
+            } else {
+                &mut halves[1]
+            };
+            half.append_encoded(timestamp, fields);
         }
 
         halves
@@ -196,7 +210,7 @@ impl BatchBuilder {
         let length = ATTRIBUTES_BYTES + deltas_len + contents.len();
 
         put_i64(&mut self.records, length as i64);
-        self.records.push(0);
+        self.records.push(NO_ATTRIBUTES);
         put_i64(&mut self.records, timestamp_delta);
         put_i32(&mut self.records, self.count);
         self.records.extend_from_slice(contents);
@@ -229,12 +243,13 @@ impl BatchBuilder {
     /// Returns the uncompressed size in bytes that the batch would have after adding `record`.
     #[must_use]
     pub fn size_after_append(&self, record: &NewRecord<'_>) -> usize {
-        let delta = record.timestamp.0.wrapping_sub(if self.count == 0 {
-            record.timestamp.0
+        let timestamp_delta = if self.is_empty() {
+            0
         } else {
-            self.base_timestamp.0
-        });
-        let body = body_len(record, delta, self.count);
+            record.timestamp.0.wrapping_sub(self.base_timestamp.0)
+        };
+
+        let body = body_len(record, timestamp_delta, self.count);
         self.uncompressed_size() + body + len_i64(body as i64)
     }
 
@@ -268,6 +283,7 @@ impl BatchBuilder {
     #[must_use]
     pub fn build_with_scratch(&self, scratch: &mut CompressionScratch) -> Vec<u8> {
         assert!(self.count > 0, "a batch must contain at least one record");
+
         let options = &self.options;
         let capacity = if options.compression.codec == Codec::None {
             self.records.len()
@@ -277,17 +293,15 @@ impl BatchBuilder {
         let mut bytes = Vec::with_capacity(BATCH_OVERHEAD + capacity);
         bytes.resize(BATCH_OVERHEAD, 0);
         scratch.compress(options.compression, &self.records, &mut bytes);
+
         let mut attributes = options.compression.codec as i16;
-        attributes |= if options.transactional {
-            attribute_bits::TRANSACTIONAL_FLAG
-        } else {
-            0
-        };
-        attributes |= if options.control {
-            attribute_bits::CONTROL_FLAG
-        } else {
-            0
-        };
+        if options.transactional {
+            attributes |= attribute_bits::TRANSACTIONAL_FLAG;
+        }
+        if options.control {
+            attributes |= attribute_bits::CONTROL_FLAG;
+        }
+
         let mut header = BatchHeader {
             base_offset: options.base_offset,
             size: bytes.len(),
@@ -303,6 +317,8 @@ impl BatchBuilder {
             record_count: self.count,
         };
         assert_eq!(header.timestamp_type(), TimestampType::CreateTime);
+
+        // The checksum covers most of the header, so the header is written before and after computing it.
         bytes[..BATCH_OVERHEAD].copy_from_slice(&header.to_bytes());
         header.crc = crc32c(&bytes[CRC_COVERAGE_START..]);
         bytes[..BATCH_OVERHEAD].copy_from_slice(&header.to_bytes());
@@ -331,11 +347,14 @@ fn take_varint(bytes: &mut &[u8]) -> i64 {
     value
 }
 
-fn bytes_len(bytes: Option<&[u8]>) -> usize {
+/// Returns the number of bytes that [`put_bytes`] appends.
+#[inline]
+pub(crate) fn bytes_len(bytes: Option<&[u8]>) -> usize {
     bytes.map_or(1, |bytes| len_i64(bytes.len() as i64) + bytes.len())
 }
 
-fn put_bytes(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
+/// Appends a length-prefixed field. Null has the length -1.
+pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     match bytes {
         None => put_i64(out, -1),
         Some(bytes) => {

@@ -9,6 +9,9 @@ use crate::batch::records::RecordView;
 use crate::builder::{BatchBuilder, BatchOptions, NewRecord};
 use types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid};
 
+/// The maximum decompressed size of a transaction marker's batch.
+const MAX_MARKER_BATCH_BYTES: usize = 1 << 20;
+
 /// The type of a control record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(i16)]
@@ -117,11 +120,16 @@ impl ControlRecord {
         let Some(kind) = record.key.and_then(ControlType::from_key) else {
             return Ok(None);
         };
-        let value = record.value.ok_or(MalformedControlRecord(kind))?;
-        let marker = || EndTxnMarker::decode(value).ok_or(MalformedControlRecord(kind));
-        Ok(Some(match kind {
-            ControlType::Abort => ControlRecord::Abort(marker()?),
-            ControlType::Commit => ControlRecord::Commit(marker()?),
+        let malformed = MalformedControlRecord(kind);
+        let value = record.value.ok_or(malformed)?;
+
+        let decoded = match kind {
+            ControlType::Abort => {
+                ControlRecord::Abort(EndTxnMarker::decode(value).ok_or(malformed)?)
+            }
+            ControlType::Commit => {
+                ControlRecord::Commit(EndTxnMarker::decode(value).ok_or(malformed)?)
+            }
             ControlType::LeaderChange => ControlRecord::LeaderChange(LeaderChange::decode(value)?),
             ControlType::SnapshotHeader => {
                 ControlRecord::SnapshotHeader(SnapshotHeader::decode(value)?)
@@ -129,7 +137,9 @@ impl ControlRecord {
             ControlType::SnapshotFooter => ControlRecord::SnapshotFooter(SnapshotFooter),
             ControlType::KRaftVersion => ControlRecord::KRaftVersion(KRaftVersion::decode(value)?),
             ControlType::KRaftVoters => ControlRecord::KRaftVoters(Voters::decode(value)?),
-        }))
+        };
+
+        Ok(Some(decoded))
     }
 }
 
@@ -181,7 +191,8 @@ fn build_control_batch(
 ) -> Vec<u8> {
     let mut builder = BatchBuilder::new(options);
     for record in records {
-        let (key, value) = (record.control_type().key(), record.encode_value());
+        let key = record.control_type().key();
+        let value = record.encode_value();
         builder.append(&NewRecord {
             timestamp,
             key: Some(&key),
@@ -189,6 +200,7 @@ fn build_control_batch(
             headers: &[],
         });
     }
+
     builder.build()
 }
 
@@ -248,6 +260,7 @@ impl LeaderChange {
         let mut out = FlexibleEncoder::default();
         out.i16(self.version);
         out.i32(self.leader.0);
+
         for list in [&self.voters, &self.granting] {
             out.put_compact_len(list.len());
             for voter in list {
@@ -258,6 +271,7 @@ impl LeaderChange {
                 out.write_empty_tags();
             }
         }
+
         out.write_empty_tags();
         out.0
     }
@@ -272,30 +286,36 @@ impl LeaderChange {
             .ok_or(MalformedControlRecord(ControlType::LeaderChange))
     }
 
-    fn read(from: &mut FlexibleDecoder<'_>) -> Option<LeaderChange> {
-        let version = from.i16().filter(|version| (0..=1).contains(version))?;
-        let leader = NodeId(from.i32()?);
-        let mut list = || {
-            let count = from.read_compact_len()?;
-            (0..count)
-                .map(|_| {
-                    let node = NodeId(from.i32()?);
-                    let directory_id = if version >= 1 {
-                        from.uuid()?
-                    } else {
-                        Uuid::ZERO
-                    };
-                    from.skip_tagged_fields()?;
-                    Some(LeaderVoter { node, directory_id })
-                })
-                .collect::<Option<Vec<_>>>()
-        };
+    fn read(decoder: &mut FlexibleDecoder<'_>) -> Option<LeaderChange> {
+        let version = decoder.i16()?;
+        if !(0..=1).contains(&version) {
+            return None;
+        }
+
         Some(LeaderChange {
             version,
-            leader,
-            voters: list()?,
-            granting: list()?,
+            leader: NodeId(decoder.i32()?),
+            voters: Self::read_voters(decoder, version)?,
+            granting: Self::read_voters(decoder, version)?,
         })
+    }
+
+    fn read_voters(decoder: &mut FlexibleDecoder<'_>, version: i16) -> Option<Vec<LeaderVoter>> {
+        let count = decoder.read_compact_len()?;
+
+        let mut voters = Vec::new();
+        for _ in 0..count {
+            let node = NodeId(decoder.i32()?);
+            let directory_id = if version >= 1 {
+                decoder.uuid()?
+            } else {
+                Uuid::ZERO
+            };
+            decoder.skip_tagged_fields()?;
+            voters.push(LeaderVoter { node, directory_id });
+        }
+
+        Some(voters)
     }
 }
 
@@ -323,9 +343,11 @@ impl SnapshotHeader {
     ///
     /// Fails if the value is malformed.
     pub fn decode(bytes: &[u8]) -> Result<SnapshotHeader, MalformedControlRecord> {
-        let mut from = FlexibleDecoder(bytes);
-        let read = from.i16().and_then(|_| from.i64());
-        let timestamp = read.ok_or(MalformedControlRecord(ControlType::SnapshotHeader))?;
+        let malformed = MalformedControlRecord(ControlType::SnapshotHeader);
+        let mut decoder = FlexibleDecoder(bytes);
+        let _version = decoder.i16().ok_or(malformed)?;
+        let timestamp = decoder.i64().ok_or(malformed)?;
+
         Ok(SnapshotHeader {
             last_contained_log_timestamp: Timestamp(timestamp),
         })
@@ -368,11 +390,12 @@ impl KRaftVersion {
     ///
     /// Fails if the value is malformed.
     pub fn decode(bytes: &[u8]) -> Result<KRaftVersion, MalformedControlRecord> {
-        let mut from = FlexibleDecoder(bytes);
-        let level = from.i16().and_then(|_| from.i16());
-        Ok(KRaftVersion {
-            level: level.ok_or(MalformedControlRecord(ControlType::KRaftVersion))?,
-        })
+        let malformed = MalformedControlRecord(ControlType::KRaftVersion);
+        let mut decoder = FlexibleDecoder(bytes);
+        let _version = decoder.i16().ok_or(malformed)?;
+        let level = decoder.i16().ok_or(malformed)?;
+
+        Ok(KRaftVersion { level })
     }
 }
 
@@ -416,9 +439,11 @@ impl Voters {
         let mut out = FlexibleEncoder::default();
         out.i16(0);
         out.put_compact_len(self.voters.len());
+
         for voter in &self.voters {
             out.i32(voter.node.0);
             out.uuid(voter.directory_id);
+
             out.put_compact_len(voter.endpoints.len());
             for endpoint in &voter.endpoints {
                 out.string(&endpoint.name);
@@ -426,11 +451,15 @@ impl Voters {
                 out.i16(endpoint.port as i16);
                 out.write_empty_tags();
             }
+
+            // The supported versions are a nested struct, which has its own tagged fields.
             out.i16(voter.min_kraft_version);
             out.i16(voter.max_kraft_version);
             out.write_empty_tags();
+
             out.write_empty_tags();
         }
+
         out.write_empty_tags();
         out.0
     }
@@ -445,33 +474,45 @@ impl Voters {
             .ok_or(MalformedControlRecord(ControlType::KRaftVoters))
     }
 
-    fn read(from: &mut FlexibleDecoder<'_>) -> Option<Voters> {
-        from.i16()?;
-        let count = from.read_compact_len()?;
+    fn read(decoder: &mut FlexibleDecoder<'_>) -> Option<Voters> {
+        let _version = decoder.i16()?;
+        let count = decoder.read_compact_len()?;
+
         let mut voters = Vec::new();
         for _ in 0..count {
-            let (node, directory_id) = (NodeId(from.i32()?), from.uuid()?);
-            let mut endpoints = Vec::new();
-            for _ in 0..from.read_compact_len()? {
-                endpoints.push(VoterEndpoint {
-                    name: from.string()?,
-                    host: from.string()?,
-                    port: from.i16()? as u16,
-                });
-                from.skip_tagged_fields()?;
-            }
-            let (min_kraft_version, max_kraft_version) = (from.i16()?, from.i16()?);
-            from.skip_tagged_fields()?;
-            from.skip_tagged_fields()?;
-            voters.push(Voter {
-                node,
-                directory_id,
-                endpoints,
-                min_kraft_version,
-                max_kraft_version,
-            });
+            voters.push(Self::read_voter(decoder)?);
         }
+
         Some(Voters { voters })
+    }
+
+    fn read_voter(decoder: &mut FlexibleDecoder<'_>) -> Option<Voter> {
+        let node = NodeId(decoder.i32()?);
+        let directory_id = decoder.uuid()?;
+
+        let mut endpoints = Vec::new();
+        for _ in 0..decoder.read_compact_len()? {
+            endpoints.push(VoterEndpoint {
+                name: decoder.string()?,
+                host: decoder.string()?,
+                port: decoder.i16()? as u16,
+            });
+            decoder.skip_tagged_fields()?;
+        }
+
+        // The supported versions are a nested struct, which has its own tagged fields.
+        let min_kraft_version = decoder.i16()?;
+        let max_kraft_version = decoder.i16()?;
+        decoder.skip_tagged_fields()?;
+
+        decoder.skip_tagged_fields()?;
+        Some(Voter {
+            node,
+            directory_id,
+            endpoints,
+            min_kraft_version,
+            max_kraft_version,
+        })
     }
 }
 
@@ -553,7 +594,7 @@ impl<'a> FlexibleDecoder<'a> {
     }
     fn skip_tagged_fields(&mut self) -> Option<()> {
         for _ in 0..self.uvarint()? {
-            self.uvarint()?;
+            let _tag = self.uvarint()?;
             let size = self.uvarint()?;
             self.take(size)?;
         }
@@ -569,13 +610,16 @@ impl BatchView<'_> {
         if !self.header.is_control() {
             return None;
         }
+
         let mut scratch = Vec::new();
-        let record = self.records(&mut scratch, 1 << 20).ok()?.next()?.ok()?;
+        let mut records = self.records(&mut scratch, MAX_MARKER_BATCH_BYTES).ok()?;
+        let record = records.next()?.ok()?;
         let commits = match ControlType::from_key(record.key?)? {
             ControlType::Commit => true,
             ControlType::Abort => false,
             _ => return None,
         };
+
         let marker = EndTxnMarker::decode(record.value?)?;
         Some((marker.coordinator_epoch, commits))
     }

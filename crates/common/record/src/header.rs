@@ -15,6 +15,8 @@ pub const LOG_OVERHEAD: usize = 12;
 /// Position of the first byte covered by the checksum.
 pub(crate) const CRC_COVERAGE_START: usize = 21;
 const MAGIC: u8 = 2;
+/// The position of the magic byte, which is the same in every message format.
+pub(crate) const MAGIC_POSITION: usize = 16;
 
 pub(crate) mod attribute_bits {
     pub(crate) const CODEC_MASK: i16 = 0x07;
@@ -107,92 +109,75 @@ impl BatchHeader {
     ///
     /// Fails if the input is too short, the length is invalid or the message format is not 2.
     pub fn parse(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
-        let short = BatchError::Truncated {
+        let truncated = BatchError::Truncated {
             needed_bytes: BATCH_OVERHEAD,
             available_bytes: bytes.len(),
         };
-        let Some(length) = bytes.get(8..12) else {
-            return Err(short);
-        };
-        let length = i32::from_be_bytes(length.try_into().expect("the slice should be 4 bytes"));
+
         // Check the magic byte before the other fields. It is at the same position in every message format, while the
         // rest of the layout differs.
-        let Some(&magic) = bytes.get(16) else {
-            return Err(short);
+        let Some(&magic) = bytes.get(MAGIC_POSITION) else {
+            return Err(truncated);
         };
         if magic != MAGIC {
             return Err(BatchError::UnsupportedMagic(magic));
         }
-        let size = usize::try_from(length)
-            .ok()
-            .and_then(|length| length.checked_add(LOG_OVERHEAD));
-        let size = size
-            .filter(|&size| size >= BATCH_OVERHEAD)
-            .ok_or(BatchError::InvalidLength(length))?;
+
+        // The length field precedes the magic byte, so it is present.
+        let length = i32::from_be_bytes(field_at(bytes, 8));
+        let Ok(counted_bytes) = usize::try_from(length) else {
+            return Err(BatchError::InvalidLength(length));
+        };
+        let size = LOG_OVERHEAD + counted_bytes;
+        if size < BATCH_OVERHEAD {
+            return Err(BatchError::InvalidLength(length));
+        }
+
         let Some(header) = bytes.first_chunk::<BATCH_OVERHEAD>() else {
-            return Err(short);
+            return Err(truncated);
         };
         Ok(Self::from_header_bytes(header, size))
     }
 
-    fn from_header_bytes(h: &[u8; BATCH_OVERHEAD], size: usize) -> BatchHeader {
-        let i64_at = |at: usize| {
-            i64::from_be_bytes(
-                h[at..at + 8]
-                    .try_into()
-                    .expect("the slice should be 8 bytes"),
-            )
-        };
-        let i32_at = |at: usize| {
-            i32::from_be_bytes(
-                h[at..at + 4]
-                    .try_into()
-                    .expect("the slice should be 4 bytes"),
-            )
-        };
-        let i16_at = |at: usize| {
-            i16::from_be_bytes(
-                h[at..at + 2]
-                    .try_into()
-                    .expect("the slice should be 2 bytes"),
-            )
-        };
+    fn from_header_bytes(bytes: &[u8; BATCH_OVERHEAD], size: usize) -> BatchHeader {
         BatchHeader {
-            base_offset: Offset(i64_at(0)),
+            base_offset: Offset(i64::from_be_bytes(field_at(bytes, 0))),
             size,
-            leader_epoch: LeaderEpoch(i32_at(12)),
-            crc: i32_at(17) as u32,
-            attributes: i16_at(21),
-            last_offset_delta: i32_at(23),
-            base_timestamp: Timestamp(i64_at(27)),
-            max_timestamp: Timestamp(i64_at(35)),
-            producer_id: ProducerId(i64_at(43)),
-            producer_epoch: ProducerEpoch(i16_at(51)),
-            base_sequence: i32_at(53),
-            record_count: i32_at(57),
+            leader_epoch: LeaderEpoch(i32::from_be_bytes(field_at(bytes, 12))),
+            crc: u32::from_be_bytes(field_at(bytes, 17)),
+            attributes: i16::from_be_bytes(field_at(bytes, 21)),
+            last_offset_delta: i32::from_be_bytes(field_at(bytes, 23)),
+            base_timestamp: Timestamp(i64::from_be_bytes(field_at(bytes, 27))),
+            max_timestamp: Timestamp(i64::from_be_bytes(field_at(bytes, 35))),
+            producer_id: ProducerId(i64::from_be_bytes(field_at(bytes, 43))),
+            producer_epoch: ProducerEpoch(i16::from_be_bytes(field_at(bytes, 51))),
+            base_sequence: i32::from_be_bytes(field_at(bytes, 53)),
+            record_count: i32::from_be_bytes(field_at(bytes, 57)),
         }
     }
 
     /// Serializes the header.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; BATCH_OVERHEAD] {
-        let mut h = [0; BATCH_OVERHEAD];
         let length =
             i32::try_from(self.size - LOG_OVERHEAD).expect("a batch should be smaller than 2 GiB");
-        h[0..8].copy_from_slice(&self.base_offset.0.to_be_bytes());
-        h[8..12].copy_from_slice(&length.to_be_bytes());
-        h[12..16].copy_from_slice(&self.leader_epoch.0.to_be_bytes());
-        h[16] = MAGIC;
-        h[17..21].copy_from_slice(&self.crc.to_be_bytes());
-        h[21..23].copy_from_slice(&self.attributes.to_be_bytes());
-        h[23..27].copy_from_slice(&self.last_offset_delta.to_be_bytes());
-        h[27..35].copy_from_slice(&self.base_timestamp.0.to_be_bytes());
-        h[35..43].copy_from_slice(&self.max_timestamp.0.to_be_bytes());
-        h[43..51].copy_from_slice(&self.producer_id.0.to_be_bytes());
-        h[51..53].copy_from_slice(&self.producer_epoch.0.to_be_bytes());
-        h[53..57].copy_from_slice(&self.base_sequence.to_be_bytes());
-        h[57..61].copy_from_slice(&self.record_count.to_be_bytes());
-        h
+
+        let mut bytes = [0; BATCH_OVERHEAD];
+        bytes[0..8].copy_from_slice(&self.base_offset.0.to_be_bytes());
+        bytes[8..12].copy_from_slice(&length.to_be_bytes());
+        bytes[12..16].copy_from_slice(&self.leader_epoch.0.to_be_bytes());
+        bytes[MAGIC_POSITION] = MAGIC;
+        bytes[17..21].copy_from_slice(&self.crc.to_be_bytes());
+        bytes[21..23].copy_from_slice(&self.attributes.to_be_bytes());
+        bytes[23..27].copy_from_slice(&self.last_offset_delta.to_be_bytes());
+        bytes[27..35].copy_from_slice(&self.base_timestamp.0.to_be_bytes());
+        bytes[35..43].copy_from_slice(&self.max_timestamp.0.to_be_bytes());
+        bytes[43..51].copy_from_slice(&self.producer_id.0.to_be_bytes());
+        bytes[51..53].copy_from_slice(&self.producer_epoch.0.to_be_bytes());
+        bytes[53..57].copy_from_slice(&self.base_sequence.to_be_bytes());
+        bytes[57..61].copy_from_slice(&self.record_count.to_be_bytes());
+
+        bytes
     }
 
     /// Returns the offset of the last record.
@@ -257,7 +242,17 @@ impl BatchHeader {
         if self.base_sequence < 0 {
             return -1;
         }
-        ((i64::from(self.base_sequence) + i64::from(self.last_offset_delta))
-            % (i64::from(i32::MAX) + 1)) as i32
+
+        let sequence_count = i64::from(i32::MAX) + 1;
+        let unwrapped = i64::from(self.base_sequence) + i64::from(self.last_offset_delta);
+        (unwrapped % sequence_count) as i32
     }
+}
+
+/// Returns the `N` bytes at `position`, which must be present.
+#[inline(always)]
+fn field_at<const N: usize>(bytes: &[u8], position: usize) -> [u8; N] {
+    bytes[position..position + N]
+        .try_into()
+        .expect("the slice should be N bytes")
 }

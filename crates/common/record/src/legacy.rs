@@ -11,14 +11,13 @@ use crate::compress::{
 };
 use crate::crc::crc32c;
 use crate::header::{
-    BATCH_OVERHEAD, BatchError, BatchHeader, CRC_COVERAGE_START, LOG_OVERHEAD, attribute_bits,
+    BATCH_OVERHEAD, BatchError, BatchHeader, CRC_COVERAGE_START, LOG_OVERHEAD, MAGIC_POSITION,
+    attribute_bits,
 };
 use crc_fast::{CrcAlgorithm, checksum};
 use std::borrow::Cow;
 use types::{Offset, Timestamp};
 
-/// The position of the magic byte, which is the same in every message format.
-const MAGIC_POSITION: usize = 16;
 /// The size of a v0 message without a key and a value.
 const MIN_MESSAGE_BYTES: usize = 26;
 
@@ -165,10 +164,10 @@ impl<'a> LegacyMessage<'a> {
         // Compaction may have left gaps between the offsets.
         let mut last_offset_delta = -1;
         for (index, message) in messages.iter().enumerate() {
-            last_offset_delta = i32::try_from(message.offset.saturating_sub(first.offset))
-                .ok()
-                .filter(|delta| *delta > last_offset_delta)
-                .ok_or(malformed(index, "its offset is out of order"))?;
+            last_offset_delta = match i32::try_from(message.offset.saturating_sub(first.offset)) {
+                Ok(delta) if delta > last_offset_delta => delta,
+                _ => return Err(malformed(index, "its offset is out of order")),
+            };
 
             let timestamp_source = if has_append_time { self } else { message };
             let record = NewRecord {

@@ -206,6 +206,7 @@ impl ValidBatch<'_> {
                 available_bytes: bytes.len(),
             });
         }
+
         batch.verify_crc()?;
         Ok(ValidBatch {
             header: batch.header,
@@ -231,6 +232,7 @@ pub fn validate<'a>(
             "a Produce request must contain exactly one record batch per partition",
         ));
     }
+
     if batch.header.base_offset != Offset::ZERO {
         let reason = format!(
             "the base offset of a produced batch must be 0, not {}",
@@ -238,15 +240,28 @@ pub fn validate<'a>(
         );
         return Err(BatchRejection::invalid_record(reason));
     }
-    if batch.header.size > policy.batch_bytes_max {
-        return Err(too_large_rejection(batch.header.size, policy));
-    }
+
+    check_batch_size(batch.header.size, policy)?;
+
     batch.verify_crc()?;
     let codec = check_header(&batch.header)?;
-    let done = scan_records(&batch, codec, policy, scratch)
-        .and_then(|walked| build_valid_batch(&batch, codec, walked, policy, scratch));
+
+    let result = match scan_records(&batch, codec, policy, scratch) {
+        Ok(summary) => build_valid_batch(&batch, codec, summary, policy, scratch),
+        Err(rejection) => Err(rejection),
+    };
     scratch.trim();
-    done
+
+    result
+}
+
+#[inline]
+fn check_batch_size(size: usize, policy: &BatchValidationConfig) -> Result<(), BatchRejection> {
+    if size > policy.batch_bytes_max {
+        return Err(too_large_rejection(size, policy));
+    }
+
+    Ok(())
 }
 
 fn too_large_rejection(size: usize, policy: &BatchValidationConfig) -> BatchRejection {
@@ -257,6 +272,7 @@ fn too_large_rejection(size: usize, policy: &BatchValidationConfig) -> BatchReje
     BatchRejection::new(ErrorCode::MessageTooLarge, reason)
 }
 
+/// Checks the header of a produced batch, and returns the batch's codec.
 fn check_header(header: &BatchHeader) -> Result<Codec, BatchRejection> {
     if header.is_control() {
         return Err(BatchRejection::invalid_record(
@@ -274,6 +290,7 @@ fn check_header(header: &BatchHeader) -> Result<Codec, BatchRejection> {
             "a producer may not set a delete horizon",
         ));
     }
+
     if header.record_count <= 0 || header.last_offset_delta != header.record_count - 1 {
         let reason = format!(
             "record count {} does not match last offset delta {}",
@@ -281,6 +298,7 @@ fn check_header(header: &BatchHeader) -> Result<Codec, BatchRejection> {
         );
         return Err(BatchRejection::invalid_record(reason));
     }
+
     if header.has_producer_id() {
         if header.base_sequence < 0 || header.producer_epoch.0 < 0 {
             let reason = format!(
@@ -294,6 +312,7 @@ fn check_header(header: &BatchHeader) -> Result<Codec, BatchRejection> {
             "a transactional batch requires a producer ID",
         ));
     }
+
     header
         .codec()
         .ok_or_else(|| CompressError::UnknownCodec.into())
@@ -306,53 +325,63 @@ struct RecordScanSummary {
     records_bytes: usize,
 }
 
+/// Checks the structure, key and timestamp of every record, and finds the batch's max timestamp.
 fn scan_records(
     batch: &BatchView<'_>,
     codec: Codec,
     policy: &BatchValidationConfig,
     scratch: &mut CompressionScratch,
 ) -> Result<RecordScanSummary, BatchRejection> {
-    let mut checks = RecordValidator::new(policy);
-    let base = batch.header.base_timestamp.0;
+    let mut validator = RecordValidator::new(policy);
+    let base_timestamp = batch.header.base_timestamp.0;
+    let needs_key = policy.is_compacted_topic;
+    let valid_timestamps = validator.timestamp_min..=validator.timestamp_max;
+
     // Start the maximum timestamp at -1 ("no timestamp"), so that timestamps below -1 are ignored, as in Kafka. The
     // maximum is a local variable rather than a struct field so that it stays in a CPU register.
-    let mut largest = Timestamp::NONE.0;
-    let (needs_key, timestamps) = (
-        policy.is_compacted_topic,
-        checks.timestamp_min..=checks.timestamp_max,
-    );
-    let mut check = |record: ScannedRecord| {
-        let timestamp = base.wrapping_add(record.timestamp_delta);
-        largest = largest.max(timestamp);
-        if (needs_key && !record.has_key)
-            || (!timestamps.contains(&timestamp) && timestamp != Timestamp::NONE.0)
-        {
-            checks.add_record_error(record.index, record.has_key, timestamp);
+    let mut max_timestamp = Timestamp::NONE.0;
+    let mut check_record = |record: ScannedRecord| {
+        let timestamp = base_timestamp.wrapping_add(record.timestamp_delta);
+        max_timestamp = max_timestamp.max(timestamp);
+
+        let lacks_key = needs_key && !record.has_key;
+        let is_out_of_range =
+            !valid_timestamps.contains(&timestamp) && timestamp != Timestamp::NONE.0;
+        if lacks_key || is_out_of_range {
+            validator.add_record_error(record.index, record.has_key, timestamp);
         }
     };
-    let (payload, count) = (batch.payload(), batch.header.record_count);
-    let records_bytes = match codec {
-        Codec::None => {
-            scan::scan_slice(payload, count, check).map_err(scan_error_to_rejection)?;
-            payload.len()
-        }
-        codec => {
-            let limits = DecompressionLimits {
-                record: policy.max_decompressed_record_bytes,
-                total: policy.max_decompressed_batch_bytes,
-            };
-            let source = scratch.contexts.reader(codec, payload, limits.total)?;
-            let (decompressed, walked) =
-                scan::scan_stream(source, limits, &mut scratch.window, count, &mut check);
-            scratch.decompressed_byte_count =
-                scratch.decompressed_byte_count.saturating_add(decompressed);
-            walked.map_err(scan_error_to_rejection)?;
-            decompressed
-        }
+
+    let payload = batch.payload();
+    let count = batch.header.record_count;
+    let records_bytes = if codec == Codec::None {
+        scan::scan_slice(payload, count, check_record).map_err(scan_error_to_rejection)?;
+        payload.len()
+    } else {
+        let limits = DecompressionLimits {
+            record: policy.max_decompressed_record_bytes,
+            total: policy.max_decompressed_batch_bytes,
+        };
+        let source = scratch.contexts.reader(codec, payload, limits.total)?;
+        let (decompressed_bytes, result) = scan::scan_stream(
+            source,
+            limits,
+            &mut scratch.window,
+            count,
+            &mut check_record,
+        );
+
+        // A rejected batch counts too, because decompressing it was just as much work.
+        scratch.decompressed_byte_count = scratch
+            .decompressed_byte_count
+            .saturating_add(decompressed_bytes);
+        result.map_err(scan_error_to_rejection)?;
+        decompressed_bytes
     };
-    checks.finish()?;
+
+    validator.finish()?;
     Ok(RecordScanSummary {
-        max_timestamp: Timestamp(largest),
+        max_timestamp: Timestamp(max_timestamp),
         records_bytes,
     })
 }
@@ -383,19 +412,18 @@ const RECORD_ERRORS_MAX: usize = 1_000;
 
 impl<'p> RecordValidator<'p> {
     fn new(config: &'p BatchValidationConfig) -> Self {
-        let bounded = config.timestamp_type == TimestampType::CreateTime;
+        let (timestamp_min, timestamp_max) = match config.timestamp_type {
+            TimestampType::CreateTime => (
+                config.now.0.saturating_sub(config.timestamp_before_max_ms),
+                config.now.0.saturating_add(config.timestamp_after_max_ms),
+            ),
+            TimestampType::LogAppendTime => (i64::MIN, i64::MAX),
+        };
+
         RecordValidator {
             config,
-            timestamp_min: if bounded {
-                config.now.0.saturating_sub(config.timestamp_before_max_ms)
-            } else {
-                i64::MIN
-            },
-            timestamp_max: if bounded {
-                config.now.0.saturating_add(config.timestamp_after_max_ms)
-            } else {
-                i64::MAX
-            },
+            timestamp_min,
+            timestamp_max,
             errors: Vec::new(),
             code: None,
         }
@@ -412,17 +440,20 @@ impl<'p> RecordValidator<'p> {
                 "Compacted topic cannot accept message without key".to_owned(),
             )
         } else {
-            let (min, max) = (self.timestamp_min, self.timestamp_max);
+            let min = self.timestamp_min;
+            let max = self.timestamp_max;
             let reason = format!(
                 "Timestamp {timestamp} of message with offset {index} is out of range. The timestamp should be within [{min}, {max}]"
             );
             (ErrorCode::InvalidTimestamp, reason)
         };
+
         // If any record has an invalid timestamp, the error code of the whole batch is INVALID_TIMESTAMP, so never
         // overwrite that code.
         if self.code != Some(ErrorCode::InvalidTimestamp) {
             self.code = Some(code);
         }
+
         if self.errors.len() < RECORD_ERRORS_MAX {
             self.errors
                 .push((u32::try_from(index).unwrap_or(0), reason));
@@ -431,14 +462,16 @@ impl<'p> RecordValidator<'p> {
 
     fn finish(self) -> Result<(), BatchRejection> {
         let Some(code) = self.code else { return Ok(()) };
+
         let reason = match code {
             ErrorCode::InvalidTimestamp => "invalid timestamp".to_owned(),
-            _ => format!(
-                "{} record errors in total, the first of them: {}",
-                self.errors.len(),
-                self.errors[0].1
-            ),
+            _ => {
+                let count = self.errors.len();
+                let (_, first_reason) = &self.errors[0];
+                format!("{count} record errors in total, the first of them: {first_reason}")
+            }
         };
+
         let message = format!("One or more records have been rejected due to {reason}");
         Err(BatchRejection {
             code,
@@ -448,37 +481,44 @@ impl<'p> RecordValidator<'p> {
     }
 }
 
+/// Applies the topic's timestamp type and compression to a scanned batch. The payload stays borrowed unless the codec
+/// changes.
 fn build_valid_batch<'a>(
     batch: &BatchView<'a>,
     codec: Codec,
-    walked: RecordScanSummary,
+    summary: RecordScanSummary,
     policy: &BatchValidationConfig,
     scratch: &mut CompressionScratch,
 ) -> Result<ValidBatch<'a>, BatchRejection> {
     let mut header = batch.header;
-    header.max_timestamp = walked.max_timestamp;
+    header.max_timestamp = summary.max_timestamp;
+
     if policy.timestamp_type == TimestampType::LogAppendTime {
         header.attributes |= attribute_bits::LOG_APPEND_TIME;
         header.max_timestamp = policy.now;
     }
+
     let mut payload = Cow::Borrowed(batch.payload());
     if let Some(target) = policy.compression
         && target.codec != codec
     {
-        payload = Cow::Owned(recompress(
+        let recompressed = recompress(
             batch.payload(),
             codec,
-            walked.records_bytes,
+            summary.records_bytes,
             target,
             policy,
             scratch,
-        )?);
+        )?;
+        payload = Cow::Owned(recompressed);
         header.attributes = (header.attributes & !attribute_bits::CODEC_MASK) | target.codec as i16;
         header.size = BATCH_OVERHEAD + payload.len();
     }
+
     if header != batch.header {
         header.crc = crc32c_concat(&header.to_bytes()[CRC_COVERAGE_START..], &payload);
     }
+
     Ok(ValidBatch { header, payload })
 }
 
@@ -493,6 +533,7 @@ fn recompress(
     scratch: &mut CompressionScratch,
 ) -> Result<Vec<u8>, BatchRejection> {
     let mut out = Vec::new();
+
     // Use separate contexts for compressing. Decompression and compression run at the same time here, and the
     // block-based codecs would otherwise share one buffer.
     let mut target = std::mem::take(&mut scratch.target);
@@ -502,21 +543,21 @@ fn recompress(
         .reader(from, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;
     let window = &mut scratch.window;
     window.resize(scan::WINDOW_BYTES, 0);
+
     loop {
-        let n = source.read(window)?;
-        if n == 0 {
+        let read_bytes = source.read(window)?;
+        if read_bytes == 0 {
             break;
         }
-        writer.write(&window[..n], &mut out);
-        if out.len() + BATCH_OVERHEAD > policy.batch_bytes_max {
-            return Err(too_large_rejection(out.len() + BATCH_OVERHEAD, policy));
-        }
+
+        writer.write(&window[..read_bytes], &mut out);
+        check_batch_size(BATCH_OVERHEAD + out.len(), policy)?;
     }
+
     writer.finish(&mut out);
     scratch.target = target;
-    if out.len() + BATCH_OVERHEAD > policy.batch_bytes_max {
-        return Err(too_large_rejection(out.len() + BATCH_OVERHEAD, policy));
-    }
+
+    check_batch_size(BATCH_OVERHEAD + out.len(), policy)?;
     Ok(out)
 }
 

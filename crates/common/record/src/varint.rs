@@ -3,6 +3,11 @@
 //! As in Kafka, a 32-bit varint has at most 5 bytes. A longer encoding of the same number is rejected, because Java
 //! consumers would fail to read it once it was stored.
 
+/// The maximum length of a 32-bit varint in bytes.
+pub(crate) const MAX_I32_BYTES: usize = 5;
+/// The maximum length of a 64-bit varint in bytes.
+pub(crate) const MAX_I64_BYTES: usize = 10;
+
 /// Appends a zigzag varint.
 pub(crate) fn put_i64(out: &mut Vec<u8>, value: i64) {
     let mut rest = ((value << 1) ^ (value >> 63)) as u64;
@@ -45,7 +50,7 @@ pub(crate) fn get_i64(bytes: &[u8]) -> Option<(i64, usize)> {
 #[inline]
 pub(crate) fn get_i32(bytes: &[u8]) -> Option<(i32, usize)> {
     let (value, len) = get_i64(bytes)?;
-    if len > 5 {
+    if len > MAX_I32_BYTES {
         return None;
     }
     Some((i32::try_from(value).ok()?, len))
@@ -54,15 +59,18 @@ pub(crate) fn get_i32(bytes: &[u8]) -> Option<(i32, usize)> {
 #[inline(never)]
 fn get_i64_slow(bytes: &[u8]) -> Option<(i64, usize)> {
     let mut value = 0_u64;
-    for (i, &byte) in bytes.iter().take(10).enumerate() {
-        if i == 9 && byte > 1 {
+    for (index, &byte) in bytes.iter().take(MAX_I64_BYTES).enumerate() {
+        // The first nine bytes hold 63 bits, which leaves one bit for the tenth.
+        if index == MAX_I64_BYTES - 1 && byte > 1 {
             return None;
         }
-        value |= u64::from(byte & 0x7f) << (7 * i);
+
+        value |= u64::from(byte & 0x7f) << (7 * index);
         if byte & 0x80 == 0 {
-            return Some((unzigzag(value), i + 1));
+            return Some((unzigzag(value), index + 1));
         }
     }
+
     None
 }
 

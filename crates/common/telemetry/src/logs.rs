@@ -103,33 +103,21 @@ impl LogLevels {
     /// Fails if the logger or level is unknown, or if too many loggers have their own level.
     pub fn set(&mut self, logger: &str, level: &str) -> Result<(), ConfigError> {
         check_logger(logger)?;
-        let parsed = match level.trim().to_ascii_lowercase().as_str() {
-            // `tracing` has no level more severe than error, so "fatal" disables logging.
-            "off" | "fatal" => LevelFilter::OFF,
-            "error" => LevelFilter::ERROR,
-            "warn" => LevelFilter::WARN,
-            "info" => LevelFilter::INFO,
-            "debug" => LevelFilter::DEBUG,
-            "trace" => LevelFilter::TRACE,
-            _ => {
-                return Err(format!(
-                    "`{}` is not a valid log level: use off, error, warn, info, debug or trace",
-                    truncate_and_escape(level)
-                )
-                .into());
-            }
-        };
+        let level = parse_level(level)?;
+
         if logger == ROOT_LOGGER {
-            self.root = parsed;
-        } else if self.overrides.len() < MAX_LEVEL_OVERRIDES || self.overrides.contains_key(logger)
-        {
-            self.overrides.insert(logger.to_owned(), parsed);
-        } else {
+            self.root = level;
+            return Ok(());
+        }
+
+        if self.overrides.len() >= MAX_LEVEL_OVERRIDES && !self.overrides.contains_key(logger) {
             return Err(format!(
                 "at most {MAX_LEVEL_OVERRIDES} loggers can have a level override: remove some first"
             )
             .into());
         }
+
+        self.overrides.insert(logger.to_owned(), level);
         Ok(())
     }
 
@@ -153,22 +141,29 @@ impl LogLevels {
     /// Returns every logger with its effective level, using Kafka's level names.
     #[must_use]
     pub fn effective_levels(&self) -> BTreeMap<String, &'static str> {
-        let known = LOGGERS
-            .iter()
-            .map(|logger| (*logger).to_owned())
-            .chain(self.overrides.keys().cloned());
-        let levels = known.map(|logger| {
-            let level = kafka_level_name(self.effective_level(&logger));
-            (logger, level)
-        });
+        let mut levels = BTreeMap::new();
+        for logger in self.loggers() {
+            levels.insert(
+                logger.to_owned(),
+                kafka_level_name(self.effective_level(logger)),
+            );
+        }
+        levels.insert(ROOT_LOGGER.to_owned(), kafka_level_name(self.root));
+
         levels
-            .chain([(ROOT_LOGGER.to_owned(), kafka_level_name(self.root))])
-            .collect()
+    }
+
+    /// Returns the crates' loggers, and then those with a level of their own.
+    fn loggers(&self) -> impl Iterator<Item = &str> {
+        LOGGERS
+            .iter()
+            .copied()
+            .chain(self.overrides.keys().map(String::as_str))
     }
 
     /// Returns a logger's effective level: its own, or that of its nearest ancestor.
     fn effective_level(&self, logger: &str) -> LevelFilter {
-        let around = |module: &str| {
+        let contains_logger = |module: &str| {
             logger
                 .strip_prefix(module)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
@@ -176,23 +171,22 @@ impl LogLevels {
         let nearest = self
             .overrides
             .iter()
-            .filter(|(module, _)| around(module))
+            .filter(|(module, _)| contains_logger(module))
             .max_by_key(|(module, _)| module.len());
         nearest.map_or(self.root, |(_, level)| *level)
     }
 
     fn to_target_filter(&self) -> Targets {
-        let always = (STATE_DUMP_LOG_TARGET.to_owned(), LevelFilter::INFO);
         // Give every known logger an explicit level. `tracing` matches targets by string prefix, so a level set for
         // `thalweg` would otherwise apply to `thalweg_client` too.
-        let known = LOGGERS
-            .iter()
-            .map(|logger| (*logger).to_owned())
-            .chain(self.overrides.keys().cloned());
-        let levels = known.map(|logger| (logger.clone(), self.effective_level(&logger)));
+        let levels = self
+            .loggers()
+            .map(|logger| (logger, self.effective_level(logger)));
+
         Targets::new()
             .with_default(self.root)
-            .with_targets(levels.chain([always]))
+            .with_targets(levels)
+            .with_target(STATE_DUMP_LOG_TARGET, LevelFilter::INFO)
     }
 }
 
@@ -203,6 +197,23 @@ impl std::fmt::Display for LogLevels {
         self.overrides
             .iter()
             .try_for_each(|(logger, level)| write!(f, ",{logger}={level}"))
+    }
+}
+
+fn parse_level(level: &str) -> Result<LevelFilter, ConfigError> {
+    match level.trim().to_ascii_lowercase().as_str() {
+        // `tracing` has no level more severe than error, so "fatal" disables logging.
+        "off" | "fatal" => Ok(LevelFilter::OFF),
+        "error" => Ok(LevelFilter::ERROR),
+        "warn" => Ok(LevelFilter::WARN),
+        "info" => Ok(LevelFilter::INFO),
+        "debug" => Ok(LevelFilter::DEBUG),
+        "trace" => Ok(LevelFilter::TRACE),
+        _ => Err(format!(
+            "`{}` is not a valid log level: use off, error, warn, info, debug or trace",
+            truncate_and_escape(level)
+        )
+        .into()),
     }
 }
 
@@ -245,17 +256,18 @@ pub fn init_logs(format: LogFormat, levels: &LogLevels) {
         LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).boxed(),
         LogFormat::Json => lines.json().boxed(),
     };
-    if tracing_subscriber::registry()
+
+    let installed = tracing_subscriber::registry()
         .with(filter)
         .with(crate::rate_limit::RateLimitLayer)
         .with(lines)
-        .try_init()
-        .is_ok()
-    {
+        .try_init();
+    if installed.is_ok() {
         // Setting the handle cannot fail, because only the call that installed the subscriber reaches this line.
         drop(FILTER_RELOAD_HANDLE.set(handle));
     }
-    change_log_levels(|in_force| in_force.clone_from(levels));
+
+    change_log_levels(|current| current.clone_from(levels));
 }
 
 /// Applies the `change` closure to this process's log levels at runtime, and returns the closure's result.
@@ -265,14 +277,16 @@ pub fn change_log_levels<T>(change: impl FnOnce(&mut LogLevels) -> T) -> T {
         .unwrap_or_else(PoisonError::into_inner);
     let levels = levels.get_or_insert_default();
     let before = levels.clone();
-    let done = change(levels);
+
+    let result = change(levels);
     if *levels != before
         && let Some(log) = FILTER_RELOAD_HANDLE.get()
         && let Err(error) = log.reload(levels.to_target_filter())
     {
         tracing::error!(%error, "failed to change the log levels");
     }
-    done
+
+    result
 }
 
 /// Sanitizes untrusted text for display: truncates it to 64 characters and escapes it (S15 in

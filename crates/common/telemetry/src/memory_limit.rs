@@ -58,6 +58,29 @@ struct LimitedCgroup {
     limit_bytes: u64,
 }
 
+impl LimitedCgroup {
+    fn usage(&self, read: &dyn Fn(&Path) -> Option<String>) -> MemoryUsage {
+        // A cgroup whose usage cannot be read counts as full.
+        let used_bytes =
+            read_number(&self.dir.join(self.files.usage), read).unwrap_or(self.limit_bytes);
+        let free_bytes = self.limit_bytes.saturating_sub(used_bytes);
+
+        let stat = read(&self.dir.join("memory.stat")).unwrap_or_default();
+        let cache_bytes: u64 = self
+            .files
+            .cache_keys
+            .iter()
+            .filter_map(|key| number_after(&stat, key))
+            .sum();
+
+        MemoryUsage {
+            limit_bytes: self.limit_bytes,
+            free_bytes,
+            available_bytes: free_bytes.saturating_add(cache_bytes),
+        }
+    }
+}
+
 fn lowest_limit(read: &dyn Fn(&Path) -> Option<String>) -> u64 {
     let ram =
         read(Path::new("/proc/meminfo")).and_then(|meminfo| meminfo_bytes(&meminfo, "MemTotal:"));
@@ -76,27 +99,14 @@ fn lowest_usage(read: &dyn Fn(&Path) -> Option<String>) -> Option<MemoryUsage> {
         free_bytes: meminfo_bytes(&meminfo, "MemFree:")?,
         available_bytes: meminfo_bytes(&meminfo, "MemAvailable:")?,
     };
-    for LimitedCgroup {
-        dir,
-        files,
-        limit_bytes,
-    } in limited_cgroups(read)
-    {
-        // A cgroup whose usage cannot be read counts as full.
-        let used_bytes = read_number(&dir.join(files.usage), read).unwrap_or(limit_bytes);
-        let free_bytes = limit_bytes.saturating_sub(used_bytes);
-        let stat = read(&dir.join("memory.stat")).unwrap_or_default();
-        let cache_bytes: u64 = files
-            .cache_keys
-            .iter()
-            .filter_map(|key| number_after(&stat, key))
-            .sum();
-        lowest.limit_bytes = lowest.limit_bytes.min(limit_bytes);
-        lowest.free_bytes = lowest.free_bytes.min(free_bytes);
-        lowest.available_bytes = lowest
-            .available_bytes
-            .min(free_bytes.saturating_add(cache_bytes));
+
+    for cgroup in limited_cgroups(read) {
+        let usage = cgroup.usage(read);
+        lowest.limit_bytes = lowest.limit_bytes.min(usage.limit_bytes);
+        lowest.free_bytes = lowest.free_bytes.min(usage.free_bytes);
+        lowest.available_bytes = lowest.available_bytes.min(usage.available_bytes);
     }
+
     Some(lowest)
 }
 
@@ -121,8 +131,9 @@ fn read_number(path: &Path, read: &dyn Fn(&Path) -> Option<String>) -> Option<u6
 }
 
 fn limited_cgroups(read: &dyn Fn(&Path) -> Option<String>) -> Vec<LimitedCgroup> {
-    let text = |path: &str| read(Path::new(path)).unwrap_or_default();
-    let (groups, mounts) = (text("/proc/self/cgroup"), text("/proc/self/mountinfo"));
+    let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
+    let mounts = read(Path::new("/proc/self/mountinfo")).unwrap_or_default();
+
     mounts
         .lines()
         .filter_map(|mount| limited_cgroups_of_mount(mount, &groups, read))
@@ -137,40 +148,86 @@ fn limited_cgroups_of_mount(
     groups: &str,
     read: &dyn Fn(&Path) -> Option<String>,
 ) -> Option<Vec<LimitedCgroup>> {
-    let (location, file_system) = mount.split_once(" - ")?;
-    let (mut location, mut file_system) = (location.split(' '), file_system.split(' '));
-    let (root, mount_point) = (location.nth(3)?, Path::new(location.next()?));
-    let has = |list: &str, item: &str| list.split(',').any(|listed| listed == item);
-    // In cgroup v2, the controller list is empty.
-    let (controller, files): (&str, &'static CgroupFiles) =
-        match (file_system.next()?, file_system.nth(1)?) {
-            ("cgroup2", _) => ("", &CGROUP_V2),
-            ("cgroup", options) if has(options, "memory") => ("memory", &CGROUP_V1),
-            _ => return None,
-        };
-    let group = groups.lines().find_map(|line| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        has(controllers, controller).then_some(group)
-    })?;
+    let mount = CgroupMount::parse(mount)?;
+    let group = process_cgroup(groups, mount.controller)?;
+
     // A container often mounts only its own part of the hierarchy, which starts at `root`.
-    let own_dir = mount_point.join(Path::new(group).strip_prefix(root).ok()?);
-    let dirs = own_dir
+    let group_dir = mount
+        .point
+        .join(Path::new(group).strip_prefix(mount.root).ok()?);
+
+    let mut limited = Vec::new();
+    for dir in group_dir
         .ancestors()
-        .take_while(|dir| dir.starts_with(mount_point));
-    let limited = dirs.filter_map(|dir| {
+        .take_while(|dir| dir.starts_with(mount.point))
+    {
         // The value `max` does not parse, and means that there is no limit.
-        let limit_bytes = files
+        let limits = mount
+            .files
             .limits
             .iter()
-            .filter_map(|file| read_number(&dir.join(file), read))
-            .min()?;
-        Some(LimitedCgroup {
-            dir: dir.to_owned(),
+            .filter_map(|file| read_number(&dir.join(file), read));
+        if let Some(limit_bytes) = limits.min() {
+            limited.push(LimitedCgroup {
+                dir: dir.to_owned(),
+                files: mount.files,
+                limit_bytes,
+            });
+        }
+    }
+
+    Some(limited)
+}
+
+/// A mounted cgroup hierarchy that accounts for memory.
+struct CgroupMount<'a> {
+    /// The cgroup that is mounted at `point`.
+    root: &'a str,
+    point: &'a Path,
+    /// The controller under which `/proc/self/cgroup` lists the hierarchy.
+    controller: &'static str,
+    files: &'static CgroupFiles,
+}
+
+impl CgroupMount<'_> {
+    /// Parses a line of the form `ID PARENT DEVICE ROOT MOUNT_POINT ... - TYPE SOURCE OPTIONS`.
+    fn parse(line: &str) -> Option<CgroupMount<'_>> {
+        let (location, file_system) = line.split_once(" - ")?;
+
+        let mut location = location.split(' ');
+        let root = location.nth(3)?;
+        let point = Path::new(location.next()?);
+
+        let mut file_system = file_system.split(' ');
+        let file_system_type = file_system.next()?;
+        let options = file_system.nth(1)?;
+        let (controller, files) = match file_system_type {
+            // In cgroup v2, the controller list is empty.
+            "cgroup2" => ("", &CGROUP_V2),
+            "cgroup" if list_contains(options, "memory") => ("memory", &CGROUP_V1),
+            _ => return None,
+        };
+
+        Some(CgroupMount {
+            root,
+            point,
+            controller,
             files,
-            limit_bytes,
         })
-    });
-    Some(limited.collect())
+    }
+}
+
+/// Returns this process's cgroup for `controller`. Each line of `groups` has the form `ID:CONTROLLERS:CGROUP`.
+fn process_cgroup<'a>(groups: &'a str, controller: &str) -> Option<&'a str> {
+    groups.lines().find_map(|line| {
+        let (_id, rest) = line.split_once(':')?;
+        let (controllers, group) = rest.split_once(':')?;
+        list_contains(controllers, controller).then_some(group)
+    })
+}
+
+fn list_contains(list: &str, item: &str) -> bool {
+    list.split(',').any(|listed| listed == item)
 }
 
 #[cfg(test)]

@@ -22,6 +22,12 @@ const MAX_LABELS: usize = 16;
 /// OpenTelemetry's enum value for delta aggregation temporality.
 const DELTA_TEMPORALITY: u64 = 1;
 
+/// Protobuf's wire types, which are the low three bits of a field's tag.
+const WIRE_VARINT: u64 = 0;
+const WIRE_FIXED_64: u64 = 1;
+const WIRE_LENGTH_DELIMITED: u64 = 2;
+const WIRE_FIXED_32: u64 = 5;
+
 /// The input is not a valid `MetricsData` message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MalformedMetrics;
@@ -44,11 +50,16 @@ pub fn read_points(
     })
 }
 
+/// Calls `see` for each data point of a `Metric` that is a gauge or a sum.
 fn read_metric(metric: &[u8], see: &mut dyn FnMut(&DataPoint<'_>)) -> Result<(), MalformedMetrics> {
     const NAME_FIELD: u64 = 1;
     const GAUGE_FIELD: u64 = 5;
     const SUM_FIELD: u64 = 7;
-    let (mut name, mut data) = ("", None);
+    const DATA_POINTS_FIELD: u64 = 1;
+    const TEMPORALITY_FIELD: u64 = 2;
+
+    let mut name = "";
+    let mut data = None;
     for_each_field(metric, &mut |number, field| {
         match (number, field) {
             (NAME_FIELD, FieldValue::Bytes(bytes)) => name = parse_utf8(bytes)?,
@@ -58,14 +69,22 @@ fn read_metric(metric: &[u8], see: &mut dyn FnMut(&DataPoint<'_>)) -> Result<(),
         Ok(())
     })?;
     let Some(data) = data else { return Ok(()) };
+
+    // The temporality may follow the data points, so find it in a pass of its own.
     let mut is_delta = false;
     for_each_field(data, &mut |number, field| {
-        is_delta |= number == 2 && field == FieldValue::Varint(DELTA_TEMPORALITY);
+        if number == TEMPORALITY_FIELD && field == FieldValue::Varint(DELTA_TEMPORALITY) {
+            is_delta = true;
+        }
         Ok(())
     })?;
-    for_each_message(data, 1, &mut |point| read_point(point, name, is_delta, see))
+
+    for_each_message(data, DATA_POINTS_FIELD, &mut |point| {
+        read_point(point, name, is_delta, see)
+    })
 }
 
+/// Calls `see` for a `NumberDataPoint`, unless it has no value.
 fn read_point(
     point: &[u8],
     name: &str,
@@ -75,7 +94,9 @@ fn read_point(
     const AS_DOUBLE_FIELD: u64 = 4;
     const AS_INT_FIELD: u64 = 6;
     const ATTRIBUTES_FIELD: u64 = 7;
-    let (mut labels, mut value) = (Vec::new(), None);
+
+    let mut labels = Vec::new();
+    let mut value = None;
     for_each_field(point, &mut |number, field| {
         match (number, field) {
             (AS_DOUBLE_FIELD, FieldValue::FixedWidth(bits)) => value = Some(f64::from_bits(bits)),
@@ -87,6 +108,7 @@ fn read_point(
         }
         Ok(())
     })?;
+
     if let Some(value) = value {
         see(&DataPoint {
             name,
@@ -100,20 +122,26 @@ fn read_point(
 
 /// Parses a `KeyValue`. Returns `None` if its value is not a string.
 fn parse_label(bytes: &[u8]) -> Result<Option<(&str, &str)>, MalformedMetrics> {
-    let (mut key, mut value) = ("", None);
+    const KEY_FIELD: u64 = 1;
+    const VALUE_FIELD: u64 = 2;
+    const STRING_VALUE_FIELD: u64 = 1;
+
+    let mut key = "";
+    let mut value = None;
     for_each_field(bytes, &mut |number, field| {
         match (number, field) {
-            (1, FieldValue::Bytes(bytes)) => key = parse_utf8(bytes)?,
-            (2, FieldValue::Bytes(any)) => for_each_field(any, &mut |number, field| {
-                if let (1, FieldValue::Bytes(bytes)) = (number, field) {
-                    value = Some(parse_utf8(bytes)?);
-                }
-                Ok(())
-            })?,
+            (KEY_FIELD, FieldValue::Bytes(bytes)) => key = parse_utf8(bytes)?,
+            (VALUE_FIELD, FieldValue::Bytes(any_value)) => {
+                for_each_message(any_value, STRING_VALUE_FIELD, &mut |text| {
+                    value = Some(parse_utf8(text)?);
+                    Ok(())
+                })?;
+            }
             _ => {}
         }
         Ok(())
     })?;
+
     Ok(value.map(|value| (key, value)))
 }
 
@@ -141,32 +169,38 @@ fn for_each_message<'a>(
     })
 }
 
+/// Calls `see` with the number and value of each field of a message. 32-bit fields are skipped.
 fn for_each_field<'a>(
     mut bytes: &'a [u8],
     see: &mut dyn FnMut(u64, FieldValue<'a>) -> Result<(), MalformedMetrics>,
 ) -> Result<(), MalformedMetrics> {
     while !bytes.is_empty() {
         let tag = read_varint(&mut bytes)?;
-        let field = match tag & 7 {
-            0 => FieldValue::Varint(read_varint(&mut bytes)?),
-            1 => FieldValue::FixedWidth(u64::from_le_bytes(
-                take(&mut bytes, 8)?
+        let field_number = tag >> 3;
+        let wire_type = tag & 0b111;
+
+        let field = match wire_type {
+            WIRE_VARINT => FieldValue::Varint(read_varint(&mut bytes)?),
+            WIRE_FIXED_64 => {
+                let bits = take(&mut bytes, 8)?
                     .try_into()
-                    .map_err(|_| MalformedMetrics)?,
-            )),
-            2 => {
+                    .map_err(|_| MalformedMetrics)?;
+                FieldValue::FixedWidth(u64::from_le_bytes(bits))
+            }
+            WIRE_LENGTH_DELIMITED => {
                 let len =
                     usize::try_from(read_varint(&mut bytes)?).map_err(|_| MalformedMetrics)?;
                 FieldValue::Bytes(take(&mut bytes, len)?)
             }
-            5 => {
+            WIRE_FIXED_32 => {
                 take(&mut bytes, 4)?;
                 continue;
             }
             _ => return Err(MalformedMetrics),
         };
-        see(tag >> 3, field)?;
+        see(field_number, field)?;
     }
+
     Ok(())
 }
 

@@ -44,31 +44,32 @@ struct Window {
 impl Limiter {
     /// Returns whether `statement` may write `line`, and counts the line as suppressed if not.
     fn admit(&mut self, now: Instant, statement: &'static str, line: String) -> bool {
-        let new = || Window {
+        let window = self.windows.entry(statement).or_insert_with(|| Window {
             start: now,
             written: BTreeMap::new(),
             suppressed: 0,
             last_suppressed: String::new(),
-        };
-        let window = self.windows.entry(statement).or_insert_with(new);
+        });
+
         // A window with suppressed lines stays until they are reported, unless no thread could be started to do that.
-        if now.duration_since(window.start) >= WINDOW
-            && (window.suppressed == 0 || !self.has_reporter)
-        {
+        let has_ended = now.duration_since(window.start) >= WINDOW;
+        let awaits_report = window.suppressed > 0 && self.has_reporter;
+        if has_ended && !awaits_report {
             window.start = now;
             window.written.clear();
         }
-        let is_admitted = window.written.values().sum::<u32>() < MAX_LINES_PER_STATEMENT
-            && window
-                .written
-                .get(&line)
-                .is_none_or(|count| *count < MAX_IDENTICAL_LINES);
+
+        let total_lines: u32 = window.written.values().sum();
+        let identical_lines = window.written.get(&line).copied().unwrap_or(0);
+        let is_admitted =
+            total_lines < MAX_LINES_PER_STATEMENT && identical_lines < MAX_IDENTICAL_LINES;
         if is_admitted {
             *window.written.entry(line).or_default() += 1;
         } else {
             window.suppressed += 1;
             window.last_suppressed = line;
         }
+
         is_admitted
     }
 
@@ -91,6 +92,7 @@ impl<S: Subscriber> Layer<S> for RateLimitLayer {
         if *metadata.level() > Level::WARN || metadata.target() == module_path!() {
             return true;
         }
+
         let line = format_fields(event);
         let mut limiter = lock_limiter();
         let is_admitted = limiter.admit(now(), metadata.name(), line);
@@ -101,6 +103,7 @@ impl<S: Subscriber> Layer<S> for RateLimitLayer {
                 .spawn(run_reporter)
                 .is_ok();
         }
+
         is_admitted
     }
 }
@@ -128,6 +131,7 @@ fn run_reporter() {
     loop {
         std::thread::sleep(REPORT_INTERVAL);
         report_suppressed(now());
+
         let mut limiter = lock_limiter();
         if limiter
             .windows

@@ -68,20 +68,24 @@ fn enqueue(line: &[u8]) {
         // directly to standard error.
         let _optional = std::thread::Builder::new()
             .name("log-writer".into())
-            .spawn(|| {
-                loop {
-                    drop(LINE_QUEUED.wait_while(lock_queue(), |queue| queue.lines.is_empty()));
-                    flush_queue();
-                }
-            });
+            .spawn(run_writer);
     });
+
     let mut queue = lock_queue();
     if queue.lines.len() + line.len() <= QUEUE_BYTES_MAX {
         queue.lines.extend_from_slice(line);
     } else {
         queue.dropped_lines += 1;
     }
+
     LINE_QUEUED.notify_one();
+}
+
+fn run_writer() {
+    loop {
+        drop(LINE_QUEUED.wait_while(lock_queue(), |queue| queue.lines.is_empty()));
+        flush_queue();
+    }
 }
 
 /// The destination of log lines. Each call of `write` receives one complete line.

@@ -11,16 +11,10 @@ impl SeededRng {
     /// Creates a generator. The same seed always produces the same sequence.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        let mut x = seed;
-        let mut next = || {
-            x = x.wrapping_add(0x9e37_79b9_7f4a_7c15);
-            let mut z = x;
-            z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-            z ^ (z >> 31)
-        };
+        let mut splitmix_state = seed;
+
         Self {
-            state: [next(), next(), next(), next()],
+            state: std::array::from_fn(|_| splitmix64(&mut splitmix_state)),
         }
     }
 
@@ -45,14 +39,26 @@ impl SeededRng {
     /// Panics if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         assert!(bound > 0, "the bound must be greater than 0");
-        let zone = u64::MAX - (u64::MAX % bound);
+
+        // Reject the incomplete last multiple of `bound`, which would favor small results.
+        let unbiased_end = u64::MAX - (u64::MAX % bound);
         loop {
-            let x = self.next_u64();
-            if x < zone {
-                return x % bound;
+            let value = self.next_u64();
+            if value < unbiased_end {
+                return value % bound;
             }
         }
     }
+}
+
+/// Advances a SplitMix64 generator and returns its next output.
+fn splitmix64(state: &mut u64) -> u64 {
+    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+
+    let mut z = *state;
+    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    z ^ (z >> 31)
 }
 
 #[cfg(test)]

@@ -10,6 +10,12 @@ pub struct Uuid(pub u128);
 
 const BASE64_URL_ALPHABET: &[u8; 64] =
     b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+/// The number of base64 characters in an ID. They hold 132 bits, so the last one has only the ID's final 2 bits,
+/// followed by 4 zero bits.
+const TEXT_LEN: usize = 22;
+/// The fields that mark a UUID as random (RFC 9562, section 5.4).
+const VERSION_AND_VARIANT_MASK: u128 = (0xf << 76) | (0b11 << 62);
+const VERSION_4_AND_VARIANT: u128 = (0x4 << 76) | (0b10 << 62);
 
 impl Uuid {
     /// "No id".
@@ -45,12 +51,8 @@ impl Uuid {
     pub fn random(rng: &mut SeededRng) -> Uuid {
         loop {
             let raw = (u128::from(rng.next_u64()) << 64) | u128::from(rng.next_u64());
-            let id = Uuid(
-                (raw & !(0xf_u128 << 76) & !(0b11_u128 << 62))
-                    | (0x4_u128 << 76)
-                    | (0b10_u128 << 62),
-            );
-            if id.0 >= 100 && !id.to_string().starts_with('-') {
+            let id = Uuid((raw & !VERSION_AND_VARIANT_MASK) | VERSION_4_AND_VARIANT);
+            if !id.is_reserved_dir() && !id.to_string().starts_with('-') {
                 return id;
             }
         }
@@ -71,17 +73,16 @@ impl Uuid {
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut text = [0_u8; 22];
-        for (i, slot) in text.iter_mut().enumerate() {
-            // The 22 base64 characters hold 132 bits, but the ID has only 128. The last character holds the ID's final
-            // 2 bits, followed by 4 zero bits.
-            let group = if i < 21 {
-                self.0 >> (122 - 6 * i)
+        let mut text = [0_u8; TEXT_LEN];
+        for (index, slot) in text.iter_mut().enumerate() {
+            let group = if index < TEXT_LEN - 1 {
+                self.0 >> (122 - 6 * index)
             } else {
                 self.0 << 4
             };
             *slot = BASE64_URL_ALPHABET[(group & 0x3f) as usize];
         }
+
         f.pad(std::str::from_utf8(&text).expect("the alphabet is ASCII"))
     }
 }
@@ -114,21 +115,25 @@ impl FromStr for Uuid {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parse_error = || ParseUuidError(text.chars().take(64).collect());
         let digits = text.strip_suffix("==").unwrap_or(text).as_bytes();
-        if digits.len() != 22 {
+        if digits.len() != TEXT_LEN {
             return Err(parse_error());
         }
+
         let mut value = 0_u128;
-        for (i, digit) in digits.iter().enumerate() {
+        for (index, digit) in digits.iter().enumerate() {
             let group = BASE64_URL_ALPHABET
                 .iter()
                 .position(|c| c == digit)
                 .ok_or_else(parse_error)? as u128;
-            value |= if i < 21 {
-                group << (122 - 6 * i)
+
+            // Each digit adds 6 bits, except the last, which adds only its upper 2.
+            value = if index < TEXT_LEN - 1 {
+                (value << 6) | group
             } else {
-                group >> 4
+                (value << 2) | (group >> 4)
             };
         }
+
         Ok(Uuid(value))
     }
 }

@@ -76,12 +76,14 @@ impl Channel {
     /// Returns [`ChannelError::AuthenticationFailed`] if the broker is not a Thalweg broker.
     pub async fn principal(&self) -> Result<String, ChannelError> {
         let identity = self.send_identity_request(String::new()).await?;
-        Ok(identity
-            .split_once(' ')
-            .map_or(&*identity, |(_, principal)| principal)
-            .to_owned())
+
+        match identity.split_once(' ') {
+            Some((_host, principal)) => Ok(principal.to_owned()),
+            None => Ok(identity),
+        }
     }
 
+    /// Sends `value` in [`IDENTITY_TAG`], and returns the identity that the connection has afterward.
     async fn send_identity_request(&self, value: String) -> Result<String, ChannelError> {
         let options = &self.shared.options;
         let request = ApiVersionsRequest {
@@ -90,21 +92,20 @@ impl Channel {
             unknown_tags: UnknownTags::single(IDENTITY_TAG, value.into_bytes()),
             ..ApiVersionsRequest::default()
         };
-        let frame = self
-            .send(
-                &request,
-                self.negotiate_version::<ApiVersionsRequest<'_>>(3..=i16::MAX)?,
-            )
-            .await?;
-        let identity = frame
-            .decode()?
-            .unknown_tags
-            .get(IDENTITY_TAG)
-            .map(|text| String::from_utf8_lossy(text).into_owned());
-        let reason = "cannot act on behalf of a user: this requires a Thalweg broker, and CLUSTER_ACTION for the node's principal";
-        identity.ok_or_else(|| ChannelError::AuthenticationFailed {
-            address: self.address(),
-            reason: reason.into(),
-        })
+
+        // Version 3 is the first with tagged fields.
+        let version = self.negotiate_version::<ApiVersionsRequest<'_>>(3..=i16::MAX)?;
+        let frame = self.send(&request, version).await?;
+        let response = frame.decode()?;
+
+        let Some(identity) = response.unknown_tags.get(IDENTITY_TAG) else {
+            let reason = "cannot act on behalf of a user: this requires a Thalweg broker, \
+                          and CLUSTER_ACTION for the node's principal";
+            return Err(ChannelError::AuthenticationFailed {
+                address: self.address(),
+                reason: reason.into(),
+            });
+        };
+        Ok(String::from_utf8_lossy(identity).into_owned())
     }
 }

@@ -23,6 +23,7 @@ pub(super) async fn relay_requests(
     let progress = Arc::new(Notify::new());
     let reported = Arc::clone(&progress);
     let on_progress = ProgressCallback::new(move || reported.notify_one());
+
     loop {
         let command = tokio::select! {
             biased;
@@ -32,49 +33,76 @@ pub(super) async fn relay_requests(
             }
             command = commands.recv() => command,
         };
-        let Some(SendCommand {
-            frame,
-            correlation_id,
-            completion,
-        }) = command
-        else {
+        let Some(command) = command else {
             return;
         };
+
+        let frame = &command.frame;
         let mut reader = Reader::new(&frame[SIZE_BYTES..]);
         let header = frame::decode_request_header(&mut reader)
             .expect("a channel always writes complete request headers");
         let key = ApiKey::from_code(header.key).expect("a channel only sends known API keys");
         let body = frame[frame.len() - reader.remaining()..].to_vec();
-        let version = header.version;
-        let state = Arc::clone(&state);
-        let on_response =
-            move |response: Result<ResponseBody, PeerError>| match (response, completion) {
-                (Ok(body), CompletionSender::OnResponse(reply, _)) => {
-                    let mut writer = Writer::default();
-                    let written = frame::encode_response(
-                        correlation_id,
-                        key,
-                        version,
-                        &EncodedBody(&body),
-                        &mut writer,
-                    );
-                    written.expect("a received response fits in a frame");
-                    // Ignore a send error, because the caller may have timed out and dropped the receiver.
-                    let _ = reply.send(writer.buf);
-                }
-                (Ok(_), CompletionSender::OnWrite(written)) => drop(written.send(())),
-                (Err(error), _) => {
-                    // Ignore the error if a close reason is already set, so that the first reason is kept.
-                    let _ = state.close_reason.set(Arc::from(error.to_string()));
-                }
-            };
+
+        let pending = RelayedRequest {
+            key,
+            version: header.version,
+            correlation_id: command.correlation_id,
+            completion: command.completion,
+            state: Arc::clone(&state),
+        };
         let request = PeerRequest {
             key,
-            version,
+            version: header.version,
             body,
             timeout,
             on_progress: Some(on_progress.clone()),
         };
-        peers.send(&to, request, Box::new(on_response));
+        peers.send(
+            &to,
+            request,
+            Box::new(|response| pending.complete(response)),
+        );
+    }
+}
+
+/// A request that awaits its response from the transport.
+struct RelayedRequest {
+    key: ApiKey,
+    version: i16,
+    correlation_id: i32,
+    completion: CompletionSender,
+    state: Arc<ConnectionState>,
+}
+
+impl RelayedRequest {
+    /// Passes the response to the caller as a frame, or closes the channel if the request failed.
+    fn complete(self, response: Result<ResponseBody, PeerError>) {
+        let body = match response {
+            Ok(body) => body,
+            Err(error) => {
+                // Ignore the error if a close reason is already set, so that the first reason is kept.
+                let _ = self.state.close_reason.set(Arc::from(error.to_string()));
+                return;
+            }
+        };
+
+        match self.completion {
+            CompletionSender::OnResponse(reply, _) => {
+                let mut writer = Writer::default();
+                frame::encode_response(
+                    self.correlation_id,
+                    self.key,
+                    self.version,
+                    &EncodedBody(&body),
+                    &mut writer,
+                )
+                .expect("a received response fits in a frame");
+
+                // Ignore a send error, because the caller may have timed out and dropped the receiver.
+                let _ = reply.send(writer.buf);
+            }
+            CompletionSender::OnWrite(written) => drop(written.send(())),
+        }
     }
 }

@@ -59,13 +59,16 @@ async fn authenticate_with_kerberos(
     initiator: &Arc<kerberos::Initiator>,
     host: &str,
 ) -> Result<Option<Duration>, ChannelError> {
-    let failed = |error: kerberos::KerberosError| match error.is_retriable {
-        true => ChannelError::Connect {
-            address: channel.address().to_string(),
-            reason: error.message,
-            is_connection_refused: false,
-        },
-        false => authentication_failed(channel, &error.message),
+    let failed = |error: kerberos::KerberosError| {
+        if error.is_retriable {
+            ChannelError::Connect {
+                address: channel.address().to_string(),
+                reason: error.message,
+                is_connection_refused: false,
+            }
+        } else {
+            authentication_failed(channel, &error.message)
+        }
     };
 
     let (mut exchange, mut message) = initiator.start(host).await.map_err(failed)?;

@@ -151,58 +151,69 @@ impl ConnectionTask {
 
     pub(super) async fn run(mut self) {
         let state = Arc::clone(&self.state);
-        let mut give_up = pin!(state.abort.notified());
+        let mut aborted = pin!(state.abort.notified());
+
         let reason = std::future::poll_fn(|cx| {
-            if give_up.as_mut().poll(cx).is_ready() {
+            if aborted.as_mut().poll(cx).is_ready() {
                 return Poll::Ready("a request timed out".to_owned());
             }
             self.poll(cx)
         })
         .await;
+
         // Set the close reason before dropping the reply senders, so that callers woken by the drop can see it.
         let _ = state.close_reason.set(Arc::from(reason));
     }
 
+    /// Sends requests and receives responses until no more progress is possible. Resolves to the reason why the
+    /// connection has closed.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
         loop {
-            let progressed = self.take_commands(cx);
-            let sent = match self.write_queued_frames(cx) {
-                Ok(sent) => sent,
+            let has_progressed = match self.transfer(cx) {
+                Ok(has_progressed) => has_progressed,
                 Err(error) => return Poll::Ready(error.to_string()),
             };
-            let received = match self.receive_responses(cx) {
-                Ok(received) => received,
-                Err(error) => return Poll::Ready(error.to_string()),
-            };
-            if self.closing
-                && self.in_flight.is_empty()
-                && self.send_queue.is_empty()
-                && !self.socket.has_buffered_output()
-            {
+
+            if self.closing && self.is_idle() && !self.socket.has_buffered_output() {
                 self.socket.shut_down(cx);
                 return Poll::Ready("closed by the client".to_owned());
             }
-            if !(progressed || sent || received) {
-                self.poll_upload(cx);
-                if self.closing || !self.is_idle_expired(cx) {
-                    return Poll::Pending;
-                }
-                // Stop accepting new requests. Requests that are already in the queue are still sent.
-                self.commands.close();
+            if has_progressed {
+                continue;
             }
+
+            self.poll_upload(cx);
+            if self.closing || !self.is_idle_expired(cx) {
+                return Poll::Pending;
+            }
+
+            // Stop accepting new requests. Requests that are already in the queue are still sent.
+            self.commands.close();
         }
+    }
+
+    /// Accepts new requests, writes the queued ones and reads once. Returns whether any of these made progress.
+    fn transfer(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+        let has_accepted = self.take_commands(cx);
+        let has_sent = self.write_queued_frames(cx)?;
+        let has_received = self.receive_responses(cx)?;
+
+        Ok(has_accepted || has_sent || has_received)
     }
 
     /// Records progress if the peer has acknowledged more of the oldest in-flight request.
     fn poll_upload(&mut self, cx: &mut Context<'_>) {
-        if let Some(oldest) = self.in_flight.front()
-            && self.upload.poll_progress(
-                cx,
-                self.socket.tcp(),
-                self.written_bytes,
-                oldest.end_position,
-            )
-        {
+        let Some(oldest) = self.in_flight.front() else {
+            return;
+        };
+
+        let has_progressed = self.upload.poll_progress(
+            cx,
+            self.socket.tcp(),
+            self.written_bytes,
+            oldest.end_position,
+        );
+        if has_progressed {
             self.state.record_progress(Instant::now());
         }
     }
@@ -211,10 +222,13 @@ impl ConnectionTask {
     fn on_bytes_received(&mut self) {
         let now = Instant::now();
         self.state.record_progress(now);
+
+        let is_receiving = !self.input.is_drained();
         self.state
             .is_receiving
-            .store(!self.input.is_drained(), Ordering::Relaxed);
-        if !self.input.is_drained() && now >= self.next_progress_report_at {
+            .store(is_receiving, Ordering::Relaxed);
+
+        if is_receiving && now >= self.next_progress_report_at {
             self.next_progress_report_at = now + PROGRESS_INTERVAL;
             self.in_flight
                 .iter()
@@ -229,13 +243,25 @@ impl ConnectionTask {
         }
     }
 
-    fn is_idle_expired(&mut self, cx: &mut Context<'_>) -> bool {
-        let is_idle = self.in_flight.is_empty() && self.send_queue.is_empty();
-        is_idle && self.idle.as_mut().is_some_and(|idle| idle.poll_expired(cx))
+    fn is_idle(&self) -> bool {
+        self.in_flight.is_empty() && self.send_queue.is_empty()
     }
 
+    fn is_idle_expired(&mut self, cx: &mut Context<'_>) -> bool {
+        if !self.is_idle() {
+            return false;
+        }
+
+        match &mut self.idle {
+            Some(timer) => timer.poll_expired(cx),
+            None => false,
+        }
+    }
+
+    /// Moves requests to the send queue, up to the limits. Returns whether it moved any.
     fn take_commands(&mut self, cx: &mut Context<'_>) -> bool {
-        let mut received = false;
+        let mut has_accepted = false;
+
         while !self.closing
             && self.unsent_bytes < MAX_UNSENT_BYTES
             && self.in_flight.len() < self.max_in_flight
@@ -244,70 +270,80 @@ impl ConnectionTask {
                 Poll::Pending => break,
                 Poll::Ready(None) => self.closing = true,
                 Poll::Ready(Some(command)) => {
-                    received = true;
-                    self.record_activity();
-                    self.unsent_bytes += command.frame.len();
-                    let on_write = match command.completion {
-                        CompletionSender::OnResponse(reply, on_progress) => {
-                            let correlation_id = command.correlation_id;
-                            let end_position = self.written_bytes + self.unsent_bytes as u64;
-                            self.in_flight.push_back(AwaitedResponse {
-                                correlation_id,
-                                end_position,
-                                reply,
-                                on_progress,
-                            });
-                            None
-                        }
-                        CompletionSender::OnWrite(on_write) => Some(on_write),
-                    };
-                    self.send_queue.push_back(QueuedFrame {
-                        frame: command.frame,
-                        on_write,
-                    });
+                    has_accepted = true;
+                    self.enqueue(command);
                 }
             }
         }
-        received
+
+        has_accepted
     }
 
+    fn enqueue(&mut self, command: SendCommand) {
+        self.record_activity();
+        self.unsent_bytes += command.frame.len();
+
+        let on_write = match command.completion {
+            CompletionSender::OnResponse(reply, on_progress) => {
+                self.in_flight.push_back(AwaitedResponse {
+                    correlation_id: command.correlation_id,
+                    end_position: self.written_bytes + self.unsent_bytes as u64,
+                    reply,
+                    on_progress,
+                });
+                None
+            }
+            CompletionSender::OnWrite(on_write) => Some(on_write),
+        };
+
+        self.send_queue.push_back(QueuedFrame {
+            frame: command.frame,
+            on_write,
+        });
+    }
+
+    /// Writes until the send queue is empty or the socket is full. Returns whether it wrote anything.
     fn write_queued_frames(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
-        let mut moved = false;
+        let mut has_sent = false;
+
         while !self.send_queue.is_empty() {
             let mut slices = [IoSlice::new(&[]); MAX_FRAMES_PER_WRITE];
-            let mut start = self.front_frame_sent_bytes;
-            let mut count = 0;
-            for outbound in self.send_queue.iter().take(MAX_FRAMES_PER_WRITE) {
-                slices[count] = IoSlice::new(&outbound.frame[start..]);
-                (start, count) = (0, count + 1);
+            let count = self.send_queue.len().min(MAX_FRAMES_PER_WRITE);
+            for (slice, queued) in slices.iter_mut().zip(&self.send_queue) {
+                *slice = IoSlice::new(&queued.frame);
             }
-            match self.socket.poll_write(cx, &slices[..count]) {
-                Poll::Pending => return Ok(moved),
-                Poll::Ready(sent) => {
-                    moved = true;
-                    self.advance_send_queue(sent?);
-                }
-            }
+            slices[0].advance(self.front_frame_sent_bytes);
+
+            let Poll::Ready(sent) = self.socket.poll_write(cx, &slices[..count])? else {
+                return Ok(has_sent);
+            };
+            has_sent = true;
+            self.advance_send_queue(sent);
         }
+
         match self.socket.poll_flush(cx) {
             Poll::Ready(Err(error)) => Err(error),
-            Poll::Ready(Ok(())) | Poll::Pending => Ok(moved),
+            Poll::Ready(Ok(())) | Poll::Pending => Ok(has_sent),
         }
     }
 
     fn advance_send_queue(&mut self, mut sent: usize) {
         self.unsent_bytes -= sent;
         self.written_bytes += sent as u64;
+
         while let Some(front) = self.send_queue.front_mut() {
             let left = front.frame.len() - self.front_frame_sent_bytes;
             if sent < left {
                 self.front_frame_sent_bytes += sent;
                 return;
             }
+
             sent -= left;
             self.front_frame_sent_bytes = 0;
-            // Ignore a send error, which only means that the caller was canceled and dropped the receiver.
-            let _ = front.on_write.take().map(|written| written.send(()));
+            if let Some(on_write) = front.on_write.take() {
+                // Ignore a send error, which only means that the caller was canceled and dropped the receiver.
+                let _ = on_write.send(());
+            }
             self.send_queue.pop_front();
         }
     }

@@ -34,6 +34,7 @@ pub(super) async fn fetch_supported_apis(channel: &Channel) -> Result<SupportedA
         client_software_version: Cow::Borrowed(&options.software_version),
         ..ApiVersionsRequest::default()
     };
+
     let newest = ApiKey::ApiVersions
         .stable_versions()
         .map_or(0, |versions| *versions.end());
@@ -42,13 +43,17 @@ pub(super) async fn fetch_supported_apis(channel: &Channel) -> Result<SupportedA
     if response.error_code != ErrorCode::UnsupportedVersion.code() {
         return parse_response(channel, &response);
     }
-    let known = response
+
+    // KIP-511: the error response lists the versions of ApiVersions that the broker supports.
+    let supported = response
         .api_keys
         .iter()
-        .find(|known| known.api_key == ApiKey::ApiVersions.code());
-    let version = known
-        .map_or(0, |known| known.max_version.min(newest))
-        .max(0);
+        .find(|api| api.api_key == ApiKey::ApiVersions.code());
+    let version = match supported {
+        Some(api) => api.max_version.min(newest).max(0),
+        None => 0,
+    };
+
     let frame = channel.send(&request, version).await?;
     parse_response(channel, &decode_api_versions(frame.body(), version)?)
 }
@@ -61,11 +66,13 @@ fn decode_api_versions(body: &[u8], version: i16) -> Result<ApiVersionsResponse<
         error,
     };
     let error_code = Reader::new(body).i16().map_err(failed)?;
+
     let version = if error_code == ErrorCode::UnsupportedVersion.code() {
         0
     } else {
         version
     };
+
     ApiVersionsResponse::decode(&mut Reader::new(body), version).map_err(failed)
 }
 
@@ -82,20 +89,21 @@ fn parse_response(
             reason,
         });
     }
-    let range = |served: &protocol::messages::api_versions_response::ApiVersion| {
-        (
-            served.api_key,
-            VersionRange {
-                min: served.min_version,
-                max: served.max_version,
-            },
-        )
-    };
-    let features = response.finalized_features.iter();
-    Ok(SupportedApis {
-        apis: response.api_keys.iter().map(range).collect(),
-        features: features
-            .map(|feature| ((*feature.name).into(), feature.max_version_level))
-            .collect(),
-    })
+
+    let mut apis = Vec::with_capacity(response.api_keys.len());
+    for api in &response.api_keys {
+        let range = VersionRange {
+            min: api.min_version,
+            max: api.max_version,
+        };
+        apis.push((api.api_key, range));
+    }
+
+    let features = response
+        .finalized_features
+        .iter()
+        .map(|feature| ((*feature.name).into(), feature.max_version_level))
+        .collect();
+
+    Ok(SupportedApis { apis, features })
 }

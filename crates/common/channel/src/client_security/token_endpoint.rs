@@ -36,50 +36,47 @@ impl TokenEndpoint {
             .transpose()
             .map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
         let option = |name: &str| Some(module.as_ref()?.option(name)?.to_owned());
+
         // Kafka 4.1 added dedicated configs for the OAuth client settings (KIP-1139). Fall back to the older JAAS
         // options if those configs are not set.
-        let either = |config: &str, older: &str| {
-            get_config(config)
-                .filter(|get_config| !get_config.is_empty())
-                .or_else(|| option(older))
+        let setting = |config: &str, jaas_option: &str| match get_config(config) {
+            Some(value) if !value.is_empty() => Some(value),
+            _ => option(jaas_option),
         };
-        let id = either("sasl.oauthbearer.client.credentials.client.id", "clientId");
-        let secret = either(
+
+        let id = setting("sasl.oauthbearer.client.credentials.client.id", "clientId");
+        let secret = setting(
             "sasl.oauthbearer.client.credentials.client.secret",
             "clientSecret",
         );
         let (Some(id), Some(secret)) = (id, secret) else {
-            return Err("set both sasl.oauthbearer.client.credentials.client.id and sasl.oauthbearer.client.credentials.client.secret".into());
+            return Err(
+                "set both sasl.oauthbearer.client.credentials.client.id and \
+                        sasl.oauthbearer.client.credentials.client.secret"
+                    .into(),
+            );
         };
-        let scope = either("sasl.oauthbearer.scope", "scope").map(|scope| ("scope", scope));
-        let tls = Arc::new(TlsClient::new(TlsSettings::from_configs(&option)?)?);
-        let authorization = Secret::new(format!(
-            "Basic {}",
-            STANDARD.encode(format!("{id}:{secret}"))
-        ));
+        let encoded_credentials = STANDARD.encode(format!("{id}:{secret}"));
+        let authorization = Secret::new(format!("Basic {encoded_credentials}"));
+
         let mut form = form_urlencoded::Serializer::new(String::new());
-        let body = form
-            .append_pair("grant_type", "client_credentials")
-            .extend_pairs(scope)
-            .finish();
-        let timeout = |name: &str, default: Duration| match get_config(name)
-            .filter(|millis| !millis.trim().is_empty())
-        {
-            None => Ok(default),
-            Some(millis) => match millis.trim().parse::<u32>() {
-                Ok(millis @ 1..) => Ok(Duration::from_millis(millis.into())),
-                _ => Err(format!(
-                    "{name} is {millis}: expected a positive number of milliseconds"
-                )),
-            },
-        };
+        form.append_pair("grant_type", "client_credentials");
+        if let Some(scope) = setting("sasl.oauthbearer.scope", "scope") {
+            form.append_pair("scope", &scope);
+        }
+        let body = form.finish();
+
+        let tls = Arc::new(TlsClient::new(TlsSettings::from_configs(&option)?)?);
+        let defaults = HttpTimeouts::default();
         let timeouts = HttpTimeouts {
-            connect: timeout(
+            connect: parse_timeout(
+                get_config,
                 "sasl.login.connect.timeout.ms",
-                HttpTimeouts::default().connect,
+                defaults.connect,
             )?,
-            read: timeout("sasl.login.read.timeout.ms", HttpTimeouts::default().read)?,
+            read: parse_timeout(get_config, "sasl.login.read.timeout.ms", defaults.read)?,
         };
+
         Ok(TokenEndpoint {
             url,
             tls,
@@ -93,43 +90,63 @@ impl TokenEndpoint {
     /// Returns a new OAuth token. If the identity provider is slow or fails, returns the previous token as long as it
     /// is still valid. This lets nodes stay connected to each other during an outage of the provider.
     pub(super) async fn token(&self) -> Result<Secret, String> {
-        let last = self
-            .cached_token
-            .lock()
-            .clone()
-            .filter(|(_, expires)| Instant::now() + TOKEN_REFRESH_TIMEOUT < *expires);
-        let Some((last, _)) = last else {
-            return self.fetch_token().await;
+        let cached = self.cached_token.lock().clone();
+        let fallback = match cached {
+            Some((token, expires_at)) if Instant::now() + TOKEN_REFRESH_TIMEOUT < expires_at => {
+                token
+            }
+            _ => return self.fetch_token().await,
         };
-        let fetched = tokio::time::timeout(TOKEN_REFRESH_TIMEOUT, self.fetch_token()).await;
-        Ok(fetched.ok().and_then(Result::ok).unwrap_or(last))
+
+        match tokio::time::timeout(TOKEN_REFRESH_TIMEOUT, self.fetch_token()).await {
+            Ok(Ok(token)) => Ok(token),
+            Ok(Err(_)) | Err(_) => Ok(fallback),
+        }
     }
 
+    /// Requests a token from the identity provider, and caches it if the response says when it expires.
     async fn fetch_token(&self) -> Result<Secret, String> {
-        let (form, requested) = (
-            PostForm {
-                authorization: self.authorization.expose_secret(),
-                body: &self.body,
-            },
-            Instant::now(),
-        );
+        let requested_at = Instant::now();
+        let form = PostForm {
+            authorization: self.authorization.expose_secret(),
+            body: &self.body,
+        };
         let response = fetch_from_identity_provider_with_timeouts(
             &self.tls,
             &self.url,
             Some(form),
             self.timeouts,
         )
-        .await;
-        let response = response
-            .map_err(|error| format!("failed to get a token from {}: {error}", self.url))?;
+        .await
+        .map_err(|error| format!("failed to get a token from {}: {error}", self.url))?;
+
         let response: serde_json::Value = serde_json::from_slice(&response).unwrap_or_default();
         let token = response["access_token"]
             .as_str()
             .ok_or_else(|| format!("the response from {} has no access_token", self.url))?;
-        let expires = response["expires_in"]
+
+        let expires_at = response["expires_in"]
             .as_u64()
-            .and_then(|secs| requested.checked_add(Duration::from_secs(secs)));
-        *self.cached_token.lock() = expires.map(|expires| (Secret::new(token), expires));
+            .and_then(|secs| requested_at.checked_add(Duration::from_secs(secs)));
+        *self.cached_token.lock() = expires_at.map(|expires_at| (Secret::new(token), expires_at));
+
         Ok(Secret::new(token))
+    }
+}
+
+/// Parses the config `name` as a positive number of milliseconds. Returns `default` if it is unset or blank.
+fn parse_timeout(
+    get_config: &dyn Fn(&str) -> Option<String>,
+    name: &str,
+    default: Duration,
+) -> Result<Duration, ConfigError> {
+    let text = get_config(name).unwrap_or_default();
+    if text.trim().is_empty() {
+        return Ok(default);
+    }
+
+    match text.trim().parse::<u32>() {
+        Ok(millis @ 1..) => Ok(Duration::from_millis(millis.into())),
+        _ => Err(format!("{name} is {text}: expected a positive number of milliseconds").into()),
     }
 }

@@ -121,6 +121,7 @@ impl ReceiveBuffer {
         let Some((size, _)) = self.buffer[self.start..].split_first_chunk::<SIZE_BYTES>() else {
             return Ok(None);
         };
+
         let size = i32::from_be_bytes(*size);
         match usize::try_from(size) {
             Ok(bytes) if bytes > 0 && bytes <= self.frame_bytes_max => Ok(Some(bytes)),
@@ -142,10 +143,12 @@ impl ReceiveBuffer {
         let Some(bytes) = self.first_frame_size()? else {
             return Ok(None);
         };
+
         let body_start = self.start + SIZE_BYTES;
         if self.buffer.len() - body_start < bytes {
             return Ok(None);
         }
+
         self.start = body_start + bytes;
         self.last_frame_bytes = SIZE_BYTES + bytes;
         self.partial_frame_started_at = None;
@@ -157,17 +160,23 @@ impl ReceiveBuffer {
     /// that holds only a few bytes is released. An empty buffer is also released if other connections are waiting for
     /// memory.
     pub(crate) fn compact(&mut self) {
-        let left = self.buffer.len() - self.start;
-        if left == 0 {
+        let unhandled_bytes = self.buffer.len() - self.start;
+        if unhandled_bytes == 0 {
             self.buffer.clear();
             self.start = 0;
         }
-        let sparse = self.buffer.capacity() > SHRINK_THRESHOLD_BYTES && left > 0;
-        if left <= BUFFER_BYTES && (sparse || (self.share.bytes() > 0 && self.share.has_waiters()))
-        {
-            let mut small = Vec::with_capacity(if left > 0 { BUFFER_BYTES } else { 0 });
+        if unhandled_bytes > BUFFER_BYTES {
+            return;
+        }
+
+        let is_sparse = self.buffer.capacity() > SHRINK_THRESHOLD_BYTES && unhandled_bytes > 0;
+        let is_contended = self.share.bytes() > 0 && self.share.has_waiters();
+        if is_sparse || is_contended {
+            let capacity = if unhandled_bytes > 0 { BUFFER_BYTES } else { 0 };
+            let mut small = Vec::with_capacity(capacity);
             small.extend_from_slice(&self.buffer[self.start..]);
             self.start = 0;
+
             self.pool
                 .release(std::mem::replace(&mut self.buffer, small));
             self.share.shrink(0);
@@ -187,14 +196,13 @@ impl ReceiveBuffer {
         if self.share.bytes() == 0 || self.share.is_waiting() {
             return None;
         }
-        let earned = Duration::from_secs(
-            self.receive_progress.received_bytes / MIN_CONTENDED_BYTES_PER_SECOND,
-        );
-        Some(
-            (self.receive_progress.memory_held_since + earned)
-                .min(self.receive_progress.last_received_at)
-                + CONTENDED_GRACE_PERIOD,
-        )
+
+        let progress = &self.receive_progress;
+        let earned_time =
+            Duration::from_secs(progress.received_bytes / MIN_CONTENDED_BYTES_PER_SECOND);
+        let on_schedule_until = progress.memory_held_since + earned_time;
+
+        Some(on_schedule_until.min(progress.last_received_at) + CONTENDED_GRACE_PERIOD)
     }
 
     /// Returns whether other connections are waiting for memory.
@@ -227,10 +235,12 @@ impl ReceiveBuffer {
             self.release_if_empty();
             return Ok(ReceiveOutcome::WouldBlock);
         }
+
         let Some(space) = self.reserve_for_read(cx)? else {
             return Ok(ReceiveOutcome::WaitingForMemory);
         };
         let mut limited = (&mut self.buffer).limit(space);
+
         // Use `read_buf` rather than `try_read_buf`. After a short read, `read_buf` treats the socket as drained, which
         // saves a system call that would return no data.
         let read = match transport {
@@ -238,16 +248,12 @@ impl ReceiveBuffer {
             Transport::Tls(stream) => read_records(stream, &mut limited, cx),
             Transport::KernelTls(tls) => read_ktls(&tls.socket, &mut limited, cx),
         };
+
         match read {
             Poll::Ready(Ok(0)) => Ok(ReceiveOutcome::End),
             Poll::Ready(Ok(bytes)) => {
                 self.adapt_read_size(bytes, space);
-                self.partial_frame_started_at
-                    .get_or_insert_with(Instant::now);
-                if self.share.bytes() > 0 {
-                    self.receive_progress.received_bytes += bytes as u64;
-                    self.receive_progress.last_received_at = Instant::now();
-                }
+                self.record_progress(bytes);
                 Ok(ReceiveOutcome::Bytes(bytes))
             }
             // Treat a close without TLS's close_notify as a normal end of stream. This is safe because frames are
@@ -260,6 +266,18 @@ impl ReceiveBuffer {
                 self.release_if_empty();
                 Ok(ReceiveOutcome::WouldBlock)
             }
+        }
+    }
+
+    /// Updates the times and counts by which slow peers are detected, after a read of `bytes`.
+    #[inline]
+    fn record_progress(&mut self, bytes: usize) {
+        self.partial_frame_started_at
+            .get_or_insert_with(Instant::now);
+
+        if self.share.bytes() > 0 {
+            self.receive_progress.received_bytes += bytes as u64;
+            self.receive_progress.last_received_at = Instant::now();
         }
     }
 
@@ -289,44 +307,63 @@ impl ReceiveBuffer {
     fn reserve_for_read(&mut self, cx: &Context<'_>) -> io::Result<Option<usize>> {
         let buffered = self.buffer.len() - self.start;
         if buffered == 0 {
-            let desired = self.last_frame_bytes.clamp(self.read_bytes, READ_BYTES_MAX);
-            self.buffer.clear();
-            self.start = 0;
-            if self.buffer.capacity() == 0 {
-                self.acquire_pooled_buffer(desired);
-            }
-            // Try to grow the buffer without waiting. If the memory is unavailable, read into the existing capacity.
-            self.grow(desired, desired, None);
-            return Ok(Some(desired.min(self.buffer.capacity())));
+            return Ok(Some(self.reserve_in_empty_buffer()));
         }
+
         if self.start > 0 {
             self.buffer.drain(..self.start);
             self.start = 0;
         }
+
         // `next_frame` has already validated the frame size. If the size prefix has not fully arrived, treat the size
         // as 0, because only a little space is needed to read it.
-        let frame = SIZE_BYTES
-            + self
-                .first_frame_size()
-                .map_err(io::Error::other)?
-                .unwrap_or(0);
-        let missing = frame.saturating_sub(buffered);
-        let space = missing.max(self.read_bytes);
-        let spare = self.buffer.capacity() - self.buffer.len();
-        let is_short = missing <= self.read_bytes;
-        if is_short && spare < self.read_bytes || spare == 0 {
-            let more = if is_short {
+        let body_bytes = self
+            .first_frame_size()
+            .map_err(io::Error::other)?
+            .unwrap_or(0);
+        let frame_bytes = SIZE_BYTES + body_bytes;
+        let missing_bytes = frame_bytes.saturating_sub(buffered);
+
+        let spare_bytes = self.spare_bytes();
+        let is_full = spare_bytes == 0;
+        let ends_within_one_read = missing_bytes <= self.read_bytes;
+        if is_full || (ends_within_one_read && spare_bytes < self.read_bytes) {
+            let growth_bytes = if ends_within_one_read {
                 self.read_bytes
             } else {
-                missing.min(buffered.max(BUFFER_BYTES))
+                missing_bytes.min(buffered.max(BUFFER_BYTES))
             };
+
             // Wait for memory only if the buffer is full. Otherwise, the rest of the frame may still fit in the
             // existing capacity.
-            let wait = (spare == 0).then_some(cx);
-            self.grow(self.buffer.len() + more, frame, wait);
+            let wait = if is_full { Some(cx) } else { None };
+            self.grow(self.buffer.len() + growth_bytes, frame_bytes, wait);
         }
-        let spare = self.buffer.capacity() - self.buffer.len();
-        Ok((spare > 0).then(|| space.min(spare)))
+
+        let desired_bytes = missing_bytes.max(self.read_bytes);
+        match self.spare_bytes() {
+            0 => Ok(None),
+            available_bytes => Ok(Some(desired_bytes.min(available_bytes))),
+        }
+    }
+
+    /// Prepares a buffer without unhandled bytes for the next read, and returns the number of bytes to read.
+    #[inline]
+    fn reserve_in_empty_buffer(&mut self) -> usize {
+        let desired = self.last_frame_bytes.clamp(self.read_bytes, READ_BYTES_MAX);
+        self.buffer.clear();
+        self.start = 0;
+        if self.buffer.capacity() == 0 {
+            self.acquire_pooled_buffer(desired);
+        }
+
+        // Try to grow the buffer without waiting. If the memory is unavailable, read into the existing capacity.
+        self.grow(desired, desired, None);
+        desired.min(self.buffer.capacity())
+    }
+
+    fn spare_bytes(&self) -> usize {
+        self.buffer.capacity() - self.buffer.len()
     }
 
     /// Takes a buffer from the pool. If the memory budget cannot cover that buffer's capacity, allocates a small buffer
@@ -341,9 +378,12 @@ impl ReceiveBuffer {
 
     /// Grows the buffer to `capacity` bytes if the memory budget allows it.
     fn grow(&mut self, capacity: usize, frame: usize, wait: Option<&Context<'_>>) {
-        if capacity > self.buffer.capacity()
-            && self.reserve_request_memory(capacity, frame, wait) == ReserveOutcome::Granted
-        {
+        if capacity <= self.buffer.capacity() {
+            return;
+        }
+
+        let outcome = self.reserve_request_memory(capacity, frame, wait);
+        if outcome == ReserveOutcome::Granted {
             self.buffer.reserve_exact(capacity - self.buffer.len());
         }
     }
@@ -360,25 +400,15 @@ impl ReceiveBuffer {
         if bytes <= self.share.bytes() {
             return ReserveOutcome::Granted;
         }
+
         let had_reservation = self.share.bytes() > 0;
-        let grant = self.share.grow(bytes, frame, wait);
+        let outcome = self.share.grow(bytes, frame, wait);
         let now = Instant::now();
-        match grant {
+
+        match outcome {
             ReserveOutcome::Granted => {
-                // Extend the peer's deadlines by the time that this connection spent waiting for memory, because it
-                // could not receive anything during that time.
-                let starved = self
-                    .receive_progress
-                    .memory_wait_since
-                    .take()
-                    .map_or(Duration::ZERO, |since| now - since);
-                self.partial_frame_started_at = self
-                    .partial_frame_started_at
-                    .map(|partial| partial + starved);
-                if had_reservation {
-                    self.receive_progress.memory_held_since += starved;
-                    self.receive_progress.last_received_at += starved;
-                } else {
+                self.end_memory_wait(now);
+                if !had_reservation {
                     self.receive_progress = ReceiveProgress::starting_at(now);
                 }
             }
@@ -387,7 +417,23 @@ impl ReceiveBuffer {
             }
             ReserveOutcome::Unavailable => {}
         }
-        grant
+
+        outcome
+    }
+
+    /// Extends the peer's deadlines by the time that this connection spent waiting for memory, because it could not
+    /// receive anything during that time.
+    fn end_memory_wait(&mut self, now: Instant) {
+        let Some(wait_started_at) = self.receive_progress.memory_wait_since.take() else {
+            return;
+        };
+        let waited = now - wait_started_at;
+
+        if let Some(started_at) = &mut self.partial_frame_started_at {
+            *started_at += waited;
+        }
+        self.receive_progress.memory_held_since += waited;
+        self.receive_progress.last_received_at += waited;
     }
 }
 
@@ -397,16 +443,17 @@ fn read_records(
     space: &mut Limit<&mut Vec<u8>>,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<usize>> {
-    let mut all = 0;
+    let mut total_bytes = 0;
     while space.has_remaining_mut() {
         match pin!(stream.read_buf(space)).poll(cx) {
-            Poll::Ready(Ok(bytes)) if bytes > 0 => all += bytes,
+            Poll::Ready(Ok(bytes)) if bytes > 0 => total_bytes += bytes,
             // The next read will report the EOF or error again.
-            _ if all > 0 => break,
-            nothing => return nothing,
+            _ if total_bytes > 0 => break,
+            result => return result,
         }
     }
-    Poll::Ready(Ok(all))
+
+    Poll::Ready(Ok(total_bytes))
 }
 
 /// Reads data that the kernel has decrypted. A short read may stop before an alert, so it does not mean that the socket

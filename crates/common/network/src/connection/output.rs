@@ -4,7 +4,7 @@
 //! that precede them are sent with MSG_MORE. With TLS, file data is instead read into this process in chunks to be
 //! encrypted, unless kernel TLS is in use.
 
-use crate::service::{OutgoingResponse, PrefetchFuture, SendFile, Service};
+use crate::service::{FileSplice, OutgoingResponse, PrefetchFuture, SendFile, Service};
 use crate::transport::Transport;
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 use std::cell::RefCell;
@@ -112,14 +112,16 @@ impl SendQueue {
         if outgoing.wire_len() == 0 {
             return;
         }
-        let small = !outgoing.files.is_empty() && file_bytes <= MAX_INLINE_FILE_BYTES;
-        if small
+
+        let has_small_files = !outgoing.files.is_empty() && file_bytes <= MAX_INLINE_FILE_BYTES;
+        if has_small_files
             && are_files_resident(&outgoing, service)
             && let Some(bytes) = inline_file_ranges(&outgoing)
         {
             outgoing.bytes = bytes;
             outgoing.files.clear();
         }
+
         self.unsent_bytes += outgoing.wire_len();
         self.memory_bytes += outgoing.bytes_in_memory();
         self.queue.push_back(outgoing);
@@ -133,31 +135,26 @@ impl SendQueue {
         service: &impl Service,
         cx: &mut Context<'_>,
     ) -> Result<SendOutcome, Option<String>> {
-        if let Some(offloaded) = &mut self.offloaded_send {
-            let Poll::Ready(sent) = Pin::new(offloaded).poll(cx) else {
+        if self.offloaded_send.is_some() {
+            let Poll::Ready(bytes) = self.poll_offloaded_send(cx)? else {
                 return Ok(SendOutcome::NoProgress);
             };
-            self.offloaded_send = None;
-            match sent {
-                Ok(0) => {}
-                Ok(bytes) => {
-                    self.advance_file_bytes(bytes);
-                    count_tls_key_usage(transport, bytes)?;
-                    return Ok(SendOutcome::Sent {
-                        bytes,
-                        completes_file_slice: true,
-                    });
-                }
-                // The offloaded send was canceled before it started.
-                Err(error) if error.is_cancelled() => {}
-                Err(error) => return Err(Some(format!("failed to send a response: {error}"))),
+            if bytes > 0 {
+                self.advance_file_bytes(bytes);
+                count_tls_key_usage(transport, bytes)?;
+                return Ok(SendOutcome::Sent {
+                    bytes,
+                    completes_file_slice: true,
+                });
             }
         }
+
         while !self.is_empty() {
             let in_file = self.is_at_file_range();
             if in_file && !self.poll_file_resident(service, cx) {
                 break;
             }
+
             let sent = match transport {
                 Transport::Plain(_) | Transport::KernelTls(_) => {
                     let stream = transport.socket();
@@ -165,19 +162,14 @@ impl SendQueue {
                         return Ok(SendOutcome::NoProgress);
                     };
                     ready.map_err(|_| None)?;
-                    // After each send, forget which file data was known to be in memory. The socket may stay full for a
-                    // long time, and the data may be evicted in the meantime.
+
                     let sent = if in_file {
                         self.send_file(stream)
                     } else {
                         self.send_bytes(stream)
                     };
                     if let Ok(bytes) = sent {
-                        self.reset_resident_file_bytes();
-                        count_tls_key_usage(transport, bytes)?;
-                        if in_file && bytes == MAX_MEMORY_BYTES_BEFORE_YIELD {
-                            self.offloaded_send = self.offload_send(transport.socket(), service);
-                        }
+                        self.finish_socket_send(transport, service, in_file, bytes)?;
                     }
                     sent
                 }
@@ -189,6 +181,7 @@ impl SendQueue {
                     Poll::Ready(sent) => sent,
                 },
             };
+
             match sent {
                 Ok(bytes) => {
                     return Ok(SendOutcome::Sent {
@@ -199,18 +192,54 @@ impl SendQueue {
                 Err(SendError::SocketFull) => {}
                 Err(SendError::Peer) => return Err(None),
                 Err(SendError::File(reason)) => {
-                    let range = &self.queue[0].files[self.ranges_sent];
-                    let position = range.position + self.range_bytes_sent as u64;
-                    range.file.on_read_failed(position);
+                    let range = self.current_range();
+                    range.splice.file.on_read_failed(range.position);
 
                     return Err(Some(reason));
                 }
             }
         }
+
         match transport.poll_flush(cx) {
             Poll::Ready(Err(_)) => Err(None),
             Poll::Ready(Ok(())) | Poll::Pending => Ok(SendOutcome::NoProgress),
         }
+    }
+
+    /// Waits for the offloaded send and returns the number of bytes that it sent.
+    fn poll_offloaded_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, String>> {
+        let Some(offloaded) = &mut self.offloaded_send else {
+            return Poll::Ready(Ok(0));
+        };
+        let result = ready!(Pin::new(offloaded).poll(cx));
+        self.offloaded_send = None;
+
+        Poll::Ready(match result {
+            Ok(bytes) => Ok(bytes),
+            // The offloaded send was canceled before it started.
+            Err(error) if error.is_cancelled() => Ok(0),
+            Err(error) => Err(format!("failed to send a response: {error}")),
+        })
+    }
+
+    /// Accounts for `bytes` that were sent directly to the socket, and prepares the next send.
+    #[inline]
+    fn finish_socket_send(
+        &mut self,
+        transport: &mut Transport,
+        service: &impl Service,
+        in_file: bool,
+        bytes: usize,
+    ) -> Result<(), String> {
+        // After each send, forget which file data was known to be in memory. The socket may stay full for a
+        // long time, and the data may be evicted in the meantime.
+        self.reset_resident_file_bytes();
+        count_tls_key_usage(transport, bytes)?;
+
+        if in_file && bytes == MAX_MEMORY_BYTES_BEFORE_YIELD {
+            self.offloaded_send = self.offload_send(transport.socket(), service);
+        }
+        Ok(())
     }
 
     /// Offloads the next send to another thread if the next bytes are a large range held in this process's memory. That
@@ -221,31 +250,34 @@ impl SendQueue {
         stream: &TcpStream,
         service: &impl Service,
     ) -> Option<JoinHandle<usize>> {
-        let range = self
-            .is_sending_file()
-            .then(|| &self.queue[0].files[self.ranges_sent])?;
-        let position = range.position + self.range_bytes_sent as u64;
-        let len = range
+        if !self.is_sending_file() {
+            return None;
+        }
+
+        let UnsentRange {
+            splice,
+            position,
+            len: unsent_bytes,
+        } = self.current_range();
+        let len = splice
             .file
             .bytes_in_memory(position)?
             .len()
-            .min(range.len - self.range_bytes_sent);
+            .min(unsent_bytes);
         if len < MIN_OFFLOAD_BYTES {
             return None;
         }
+
         // Duplicate the socket's file descriptor, because the connection may close during the offloaded send and the
         // descriptor number could then be reused.
-        let (socket, file) = (
-            stream.as_fd().try_clone_to_owned().ok()?,
-            Arc::clone(&range.file),
-        );
+        let socket = stream.as_fd().try_clone_to_owned().ok()?;
+        let file = Arc::clone(&splice.file);
+
         service.offload_send(Box::new(move || {
-            send_until_full(
-                socket.as_fd(),
-                file.bytes_in_memory(position)
-                    .and_then(|bytes| bytes.get(..len))
-                    .unwrap_or_default(),
-            )
+            let bytes = file
+                .bytes_in_memory(position)
+                .and_then(|bytes| bytes.get(..len));
+            send_until_full(socket.as_fd(), bytes.unwrap_or_default())
         }))
     }
 
@@ -268,31 +300,48 @@ impl SendQueue {
             .is_some_and(|range| range.insert_at == self.bytes_sent)
     }
 
+    /// Returns the unsent part of the file range that is being sent.
+    #[inline]
+    fn current_range(&self) -> UnsentRange<'_> {
+        let splice = &self.queue[0].files[self.ranges_sent];
+
+        UnsentRange {
+            splice,
+            position: splice.position + self.range_bytes_sent as u64,
+            len: splice.len - self.range_bytes_sent,
+        }
+    }
+
+    /// Returns whether the next slice of the current file range is in memory. If it is not, starts to load it, and the
+    /// task is woken when it has been loaded.
     fn poll_file_resident(&mut self, service: &impl Service, cx: &mut Context<'_>) -> bool {
         if self.resident_file_bytes > 0 {
             return true;
         }
-        let left = self.queue[0].files[self.ranges_sent].len - self.range_bytes_sent;
+
+        let range = self.current_range();
+        let slice_bytes = range.len.min(MAX_FILE_BYTES_BEFORE_YIELD);
         if self.pending_prefetch.is_none() {
-            let range = &self.queue[0].files[self.ranges_sent];
-            let position = range.position + self.range_bytes_sent as u64;
-            let len = (range.len - self.range_bytes_sent).min(MAX_FILE_BYTES_BEFORE_YIELD);
-            self.pending_prefetch = service.prefetch(&range.file, position, len);
+            self.pending_prefetch =
+                service.prefetch(&range.splice.file, range.position, slice_bytes);
         }
-        if let Some(warming) = &mut self.pending_prefetch {
-            if warming.as_mut().poll(cx).is_pending() {
+
+        if let Some(prefetch) = &mut self.pending_prefetch {
+            if prefetch.as_mut().poll(cx).is_pending() {
                 return false;
             }
             self.completed_prefetch = self.pending_prefetch.take();
         }
-        self.resident_file_bytes = left.min(MAX_FILE_BYTES_BEFORE_YIELD);
+
+        self.resident_file_bytes = slice_bytes;
         true
     }
 
     /// Clears the cached count of file bytes known to be in memory, so that the file is checked again before the next
     /// send.
     fn reset_resident_file_bytes(&mut self) {
-        (self.resident_file_bytes, self.completed_prefetch) = (0, None);
+        self.resident_file_bytes = 0;
+        self.completed_prefetch = None;
     }
 
     /// Sends through TLS, like [`SendQueue::send_bytes`] and [`SendQueue::send_file`]. Bytes that TLS has accepted
@@ -303,101 +352,113 @@ impl SendQueue {
         in_file: bool,
         cx: &mut Context<'_>,
     ) -> Poll<Result<usize, SendError>> {
-        if !in_file {
-            let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
-            let (count, _) = self.gather_io_slices(&mut slices);
-            let written = ready!(transport.poll_write(cx, &slices[..count]));
-            return Poll::Ready(
-                written
-                    .map_err(socket_error)
-                    .inspect(|sent| self.advance_memory_bytes(*sent)),
-            );
+        if in_file {
+            return self.send_file_tls(transport, cx);
         }
+
+        let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
+        let (count, _) = self.gather_io_slices(&mut slices);
+        let sent = ready!(transport.poll_write(cx, &slices[..count])).map_err(socket_error)?;
+
+        self.advance_memory_bytes(sent);
+        Poll::Ready(Ok(sent))
+    }
+
+    /// Reads the next chunk of the current file range and passes it to TLS.
+    fn send_file_tls(
+        &mut self,
+        transport: &mut Transport,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<usize, SendError>> {
         // Flush before reading the file, because the read would have to be repeated if the socket is full.
-        if let Err(error) = ready!(transport.poll_flush(cx)) {
-            return Poll::Ready(Err(socket_error(error)));
-        }
-        let range = &self.queue[0].files[self.ranges_sent];
-        let position = range.position + self.range_bytes_sent as u64;
-        let left = range.len - self.range_bytes_sent;
-        let chunk_len = left.min(COPY_BUFFER_BYTES + self.extra_tls_bytes);
-        let sent = ready!(FILE_BYTES.with_borrow_mut(|buffer| {
+        ready!(transport.poll_flush(cx)).map_err(socket_error)?;
+
+        let range = self.current_range();
+        let chunk_len = range.len.min(COPY_BUFFER_BYTES + self.extra_tls_bytes);
+        let result = ready!(FILE_BYTES.with_borrow_mut(|buffer| {
             buffer.resize(TLS_BUFFER_PAGE_OFFSET + MAX_TLS_CHUNK_BYTES, 0);
-            let buffer = &mut buffer[TLS_BUFFER_PAGE_OFFSET..][..chunk_len];
-            match range.file.read_at(position, buffer) {
-                Ok(0) => Poll::Ready(Err(unexpected_eof_error(position, left))),
-                Ok(read) => {
-                    let written = transport.poll_write(cx, &[IoSlice::new(&buffer[..read])]);
-                    written.map(|written| written.map_err(socket_error))
-                }
-                Err(error) => Poll::Ready(Err(file_read_error(position, &error))),
-            }
+            let chunk = &mut buffer[TLS_BUFFER_PAGE_OFFSET..][..chunk_len];
+            range.copy_to_tls(chunk, transport, cx)
         }));
-        let more = if transport.has_buffered_output() {
+
+        // Grow the chunks while the socket keeps up, and return to the smallest size under backpressure.
+        self.extra_tls_bytes = if transport.has_buffered_output() {
             0
         } else {
-            self.extra_tls_bytes + COPY_BUFFER_BYTES
+            (self.extra_tls_bytes + COPY_BUFFER_BYTES).min(MAX_TLS_CHUNK_BYTES - COPY_BUFFER_BYTES)
         };
-        self.extra_tls_bytes = more.min(MAX_TLS_CHUNK_BYTES - COPY_BUFFER_BYTES);
-        Poll::Ready(sent.inspect(|sent| self.advance_file_bytes(*sent)))
+
+        let sent = result?;
+        self.advance_file_bytes(sent);
+        Poll::Ready(Ok(sent))
     }
 
     /// Fills `slices` with the queued in-memory buffers that precede the next file range. Returns the number of slices
     /// filled and whether a file range follows them.
     fn gather_io_slices<'s>(&'s self, slices: &mut [IoSlice<'s>]) -> (usize, bool) {
         let mut count = 0;
-        let mut more = false;
         let mut start = self.bytes_sent;
         let mut next_range = self.ranges_sent;
+
         for outgoing in &self.queue {
             if count == slices.len() {
                 break;
             }
-            let end = outgoing.files.get(next_range).map(|range| range.insert_at);
-            slices[count] =
-                IoSlice::new(&outgoing.bytes[start..end.unwrap_or(outgoing.bytes.len())]);
+
+            let range = outgoing.files.get(next_range);
+            let end = range.map_or(outgoing.bytes.len(), |range| range.insert_at);
+            slices[count] = IoSlice::new(&outgoing.bytes[start..end]);
             count += 1;
-            if end.is_some() {
-                more = true;
-                break;
+            if range.is_some() {
+                return (count, true);
             }
-            (start, next_range) = (0, 0);
+
+            // Only the first response can be partially sent.
+            start = 0;
+            next_range = 0;
         }
-        (count, more)
+
+        (count, false)
     }
 
+    /// Sends the in-memory bytes that precede the next file range.
     fn send_bytes(&mut self, stream: &TcpStream) -> Result<usize, SendError> {
         let slices: &mut [IoSlice<'_>] = match self.queue.len() {
             1 => &mut [IoSlice::new(&[])],
             _ => &mut [IoSlice::new(&[]); MAX_IO_SLICES],
         };
-        let (count, more) = self.gather_io_slices(slices);
-        let flags = if more {
+        let (count, is_file_next) = self.gather_io_slices(slices);
+        let flags = if is_file_next {
             SendFlags::MORE | SendFlags::NOSIGNAL
         } else {
             SendFlags::NOSIGNAL
         };
-        let sent = stream.try_io(Interest::WRITABLE, || {
+
+        let result = stream.try_io(Interest::WRITABLE, || {
             let sent = match &slices[..count] {
                 // A single buffer does not need sendmsg.
-                [one] => rustix::net::send(stream, one, flags),
+                [single] => rustix::net::send(stream, single, flags),
                 many => {
                     rustix::net::sendmsg(stream, many, &mut SendAncillaryBuffer::default(), flags)
                 }
             };
             sent.map_err(io::Error::from)
         });
-        let sent = sent.map_err(socket_error)?;
+
+        let sent = result.map_err(socket_error)?;
         self.advance_memory_bytes(sent);
         Ok(sent)
     }
 
+    /// Records that `sent` in-memory bytes have been sent, and removes the responses that are now complete.
     fn advance_memory_bytes(&mut self, mut sent: usize) {
         self.unsent_bytes -= sent;
+
         loop {
             let Some(front) = self.queue.front() else {
                 return;
             };
+
             let end = front
                 .files
                 .get(self.ranges_sent)
@@ -405,6 +466,7 @@ impl SendQueue {
             let consumed = sent.min(end - self.bytes_sent);
             self.bytes_sent += consumed;
             sent -= consumed;
+
             if self.bytes_sent < end || self.ranges_sent < front.files.len() {
                 return;
             }
@@ -418,57 +480,37 @@ impl SendQueue {
             .pop_front()
             .expect("the response that was sent is in the queue");
         self.memory_bytes -= sent.bytes_in_memory();
-        (self.bytes_sent, self.ranges_sent, self.range_bytes_sent) = (0, 0, 0);
+        self.bytes_sent = 0;
+        self.ranges_sent = 0;
+        self.range_bytes_sent = 0;
 
         if let Some(observer) = sent.send_observer {
             observer.on_sent();
         }
     }
 
+    /// Sends the next slice of the current file range, with sendfile if the file has a descriptor.
     fn send_file(&mut self, stream: &TcpStream) -> Result<usize, SendError> {
-        let front = &self.queue[0];
-        let range = &front.files[self.ranges_sent];
-        let position = range.position + self.range_bytes_sent as u64;
-        let left = range.len - self.range_bytes_sent;
-        let by_the_kernel = range.file.with_fd(&mut |fd| {
-            let (mut position, slice) = (position, left.min(MAX_FILE_BYTES_BEFORE_YIELD));
-            stream.try_io(Interest::WRITABLE, || {
-                rustix::fs::sendfile(stream, fd, Some(&mut position), slice)
-                    .map_err(io::Error::from)
-            })
-        });
-        let sent = by_the_kernel.unwrap_or_else(|| {
-            // Set MSG_MORE if more bytes of this response follow, so that the kernel does not send a small TCP segment
-            // early.
-            let more = |len: usize| {
-                if left > len || front.bytes.len() > self.bytes_sent {
-                    SendFlags::MORE
-                } else {
-                    SendFlags::empty()
-                }
-            };
-            match range.file.bytes_in_memory(position) {
-                Some(bytes) => {
-                    let bytes = &bytes[..bytes.len().min(left).min(MAX_MEMORY_BYTES_BEFORE_YIELD)];
-                    send_with_flags(stream, bytes, more(bytes.len()))
-                }
-                None => send_by_copy(
-                    stream,
-                    &*range.file,
-                    position,
-                    left,
-                    more(COPY_BUFFER_BYTES),
-                ),
+        let range = self.current_range();
+        let position = range.position;
+
+        let result = match range.send_with_sendfile(stream) {
+            Some(result) => result,
+            None => {
+                let has_trailing_bytes = self.queue[0].bytes.len() > self.bytes_sent;
+                range.send_from_user_space(stream, has_trailing_bytes)
             }
-        });
-        let sent = match sent {
-            Ok(0) => return Err(unexpected_eof_error(position, left)),
+        };
+
+        let sent = match result {
+            Ok(0) => return Err(unexpected_eof_error(position, range.len)),
             Ok(sent) => sent,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock || is_disconnect(&error) => {
                 return Err(socket_error(error));
             }
             Err(error) => return Err(file_read_error(position, &error)),
         };
+
         self.advance_file_bytes(sent);
         Ok(sent)
     }
@@ -479,14 +521,91 @@ impl SendQueue {
         if self.resident_file_bytes == 0 {
             self.completed_prefetch = None;
         }
+
         self.range_bytes_sent += sent;
         let front = &self.queue[0];
-        if self.range_bytes_sent == front.files[self.ranges_sent].len {
-            self.ranges_sent += 1;
-            self.range_bytes_sent = 0;
-            if self.ranges_sent == front.files.len() && self.bytes_sent == front.bytes.len() {
-                self.finish_front_response();
+        if self.range_bytes_sent != front.files[self.ranges_sent].len {
+            return;
+        }
+
+        self.ranges_sent += 1;
+        self.range_bytes_sent = 0;
+        if self.ranges_sent == front.files.len() && self.bytes_sent == front.bytes.len() {
+            self.finish_front_response();
+        }
+    }
+}
+
+/// The part of a file range that has not been sent yet.
+#[derive(Clone, Copy)]
+struct UnsentRange<'a> {
+    splice: &'a FileSplice,
+    /// The position in the file of the first unsent byte.
+    position: u64,
+    len: usize,
+}
+
+impl UnsentRange<'_> {
+    /// Sends the next slice with sendfile. Returns `None` if the file has no descriptor.
+    fn send_with_sendfile(self, stream: &TcpStream) -> Option<io::Result<usize>> {
+        let slice_bytes = self.len.min(MAX_FILE_BYTES_BEFORE_YIELD);
+
+        self.splice.file.with_fd(&mut |fd| {
+            let mut position = self.position;
+            stream.try_io(Interest::WRITABLE, || {
+                rustix::fs::sendfile(stream, fd, Some(&mut position), slice_bytes)
+                    .map_err(io::Error::from)
+            })
+        })
+    }
+
+    /// Sends the next slice from the file's memory, or else through a temporary buffer. `has_trailing_bytes` is whether
+    /// the response has in-memory bytes after this range.
+    fn send_from_user_space(
+        self,
+        stream: &TcpStream,
+        has_trailing_bytes: bool,
+    ) -> io::Result<usize> {
+        let file = &*self.splice.file;
+
+        // Set MSG_MORE if more bytes of this response follow, so that the kernel does not send a small TCP segment
+        // early.
+        let flags_for = |slice_bytes: usize| {
+            if self.len > slice_bytes || has_trailing_bytes {
+                SendFlags::MORE
+            } else {
+                SendFlags::empty()
             }
+        };
+
+        match file.bytes_in_memory(self.position) {
+            Some(bytes) => {
+                let slice_bytes = bytes.len().min(self.len).min(MAX_MEMORY_BYTES_BEFORE_YIELD);
+                send_with_flags(stream, &bytes[..slice_bytes], flags_for(slice_bytes))
+            }
+            None => send_by_copy(
+                stream,
+                file,
+                self.position,
+                self.len,
+                flags_for(COPY_BUFFER_BYTES),
+            ),
+        }
+    }
+
+    /// Reads the start of the range into `chunk` and passes it to TLS.
+    fn copy_to_tls(
+        self,
+        chunk: &mut [u8],
+        transport: &mut Transport,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<usize, SendError>> {
+        match self.splice.file.read_at(self.position, chunk) {
+            Ok(0) => Poll::Ready(Err(unexpected_eof_error(self.position, self.len))),
+            Ok(read) => transport
+                .poll_write(cx, &[IoSlice::new(&chunk[..read])])
+                .map_err(socket_error),
+            Err(error) => Poll::Ready(Err(file_read_error(self.position, &error))),
         }
     }
 }
@@ -575,6 +694,7 @@ fn send_until_full(socket: BorrowedFd<'_>, bytes: &[u8]) -> usize {
             break;
         }
     }
+
     sent
 }
 
@@ -590,23 +710,30 @@ fn are_files_resident(outgoing: &OutgoingResponse, service: &impl Service) -> bo
 /// error is reported later, when that range is sent.
 fn inline_file_ranges(outgoing: &OutgoingResponse) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(outgoing.wire_len());
-    let mut done = 0;
+    let mut copied_end = 0;
+
     for range in &outgoing.files {
-        bytes.extend_from_slice(&outgoing.bytes[done..range.insert_at]);
-        done = range.insert_at;
+        bytes.extend_from_slice(&outgoing.bytes[copied_end..range.insert_at]);
+        copied_end = range.insert_at;
+
         let start = bytes.len();
         bytes.resize(start + range.len, 0);
-        let mut filled = 0;
-        while filled < range.len {
-            match range
-                .file
-                .read_at(range.position + filled as u64, &mut bytes[start + filled..])
-            {
-                Ok(read) if read > 0 => filled += read,
-                _ => return None,
-            }
+        read_exact_at(&*range.file, range.position, &mut bytes[start..])?;
+    }
+
+    bytes.extend_from_slice(&outgoing.bytes[copied_end..]);
+    Some(bytes)
+}
+
+/// Fills `buffer` from `position` in `file`. Returns `None` if the file ends first or cannot be read.
+fn read_exact_at(file: &dyn SendFile, position: u64, buffer: &mut [u8]) -> Option<()> {
+    let mut filled = 0;
+    while filled < buffer.len() {
+        match file.read_at(position + filled as u64, &mut buffer[filled..]) {
+            Ok(0) | Err(_) => return None,
+            Ok(read) => filled += read,
         }
     }
-    bytes.extend_from_slice(&outgoing.bytes[done..]);
-    Some(bytes)
+
+    Some(())
 }

@@ -58,28 +58,27 @@ impl KernelTls {
     /// Passes the keys of a completed handshake to the kernel. rustls must not have buffered any part of a later
     /// record.
     pub(super) fn from_handshake(
-        below: ReadAheadSocket,
+        socket: ReadAheadSocket,
         connection: ServerConnection,
     ) -> io::Result<KernelTls> {
-        let socket = below.into_socket();
+        let socket = socket.into_socket();
         let peer_certificate = tls::peer_certificate(&connection);
         let version = match connection.protocol_version() {
             Some(ProtocolVersion::TLSv1_2) => libc::TLS_1_2_VERSION,
             _ => libc::TLS_1_3_VERSION,
         };
+
         let secrets = connection
             .dangerous_extract_secrets()
             .map_err(io::Error::other)?;
-        for (direction, (sequence, secrets)) in
+        for (direction, (sequence, keys)) in
             [(libc::TLS_TX, secrets.tx), (libc::TLS_RX, secrets.rx)]
         {
-            set_option(&socket, libc::SOL_TLS, direction, &encode_crypto_info(version, sequence, &secrets)?).map_err(
-                |error| {
-                    let fix = "choose other ciphers in ssl.cipher.suites, or set thalweg.ssl.kernel.enable=false";
-                    io::Error::new(error.kind(), format!("the kernel rejected the cipher ({error}): {fix}"))
-                },
-            )?;
+            let crypto_info = encode_crypto_info(version, sequence, &keys)?;
+            set_option(&socket, libc::SOL_TLS, direction, &crypto_info)
+                .map_err(cipher_rejected_error)?;
         }
+
         Ok(KernelTls {
             socket,
             peer_certificate,
@@ -113,21 +112,27 @@ impl KernelTls {
         /// A socket control message (cmsg) whose one-byte payload is the TLS record type.
         #[repr(C)]
         struct RecordType(libc::cmsghdr, u8);
+
         let mut alert = CLOSE_NOTIFY_ALERT;
         let mut bytes = libc::iovec {
             iov_base: alert.as_mut_ptr().cast(),
             iov_len: alert.len(),
         };
+
         // SAFETY: all-zero bytes are valid for both header structs. The message points to values that outlive the call,
         // with their correct sizes, and the kernel retains no pointers to them.
         unsafe {
             let mut record = RecordType(std::mem::zeroed(), ALERT_RECORD_TYPE);
-            (record.0.cmsg_level, record.0.cmsg_type) = (libc::SOL_TLS, libc::TLS_SET_RECORD_TYPE);
+            record.0.cmsg_level = libc::SOL_TLS;
+            record.0.cmsg_type = libc::TLS_SET_RECORD_TYPE;
             record.0.cmsg_len = libc::CMSG_LEN(1) as _;
+
             let mut message: libc::msghdr = std::mem::zeroed();
-            (message.msg_iov, message.msg_iovlen) = (&raw mut bytes, 1);
-            (message.msg_control, message.msg_controllen) =
-                ((&raw mut record).cast(), size_of::<RecordType>() as _);
+            message.msg_iov = &raw mut bytes;
+            message.msg_iovlen = 1;
+            message.msg_control = (&raw mut record).cast();
+            message.msg_controllen = size_of::<RecordType>() as _;
+
             libc::sendmsg(
                 self.socket.as_raw_fd(),
                 &raw const message,
@@ -135,6 +140,14 @@ impl KernelTls {
             );
         }
     }
+}
+
+fn cipher_rejected_error(error: io::Error) -> io::Error {
+    let fix = "choose other ciphers in ssl.cipher.suites, or set thalweg.ssl.kernel.enable=false";
+    io::Error::new(
+        error.kind(),
+        format!("the kernel rejected the cipher ({error}): {fix}"),
+    )
 }
 
 /// Encodes the keys for one direction (sending or receiving) as a `tls12_crypto_info_*` struct from linux/tls.h. The
@@ -160,6 +173,7 @@ fn encode_crypto_info(
             ));
         }
     };
+
     let (salt, iv) = nonce.as_ref().split_at(salt_bytes);
     Ok([
         &version.to_ne_bytes(),

@@ -127,11 +127,13 @@ impl<'a> Reader<'a> {
     /// `bytes`.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
-        let dense = bytes.len().min(HIGH_ALLOC_BUDGET_PREFIX_LEN);
-        let further = (bytes.len() - dense).saturating_mul(ALLOC_BUDGET_PER_TAIL_BYTE);
+        let prefix_len = bytes.len().min(HIGH_ALLOC_BUDGET_PREFIX_LEN);
+        let prefix_budget = prefix_len * ALLOC_BUDGET_PER_BYTE;
+        let tail_budget = (bytes.len() - prefix_len).saturating_mul(ALLOC_BUDGET_PER_TAIL_BYTE);
+
         Self {
             rest: bytes,
-            alloc_budget: dense * ALLOC_BUDGET_PER_BYTE + further + BASE_ALLOC_BUDGET,
+            alloc_budget: prefix_budget + tail_budget + BASE_ALLOC_BUDGET,
         }
     }
 
@@ -217,14 +219,17 @@ impl<'a> Reader<'a> {
         let mut value = 0_u32;
         for shift in [0, 7, 14, 21, 28] {
             let [byte] = self.take_array()?;
+            // The first four bytes hold 28 bits, which leaves four bits for the fifth.
             if shift == 28 && byte > 0x0f {
                 return Err(DecodeError::InvalidVarint);
             }
+
             value |= u32::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
                 return Ok(value);
             }
         }
+
         Err(DecodeError::InvalidVarint)
     }
 
@@ -235,6 +240,7 @@ impl<'a> Reader<'a> {
             let plus_one = self.uvarint()?;
             return Ok(plus_one.checked_sub(1).map(|len| len as usize));
         }
+
         let len = self.i32()?;
         match len {
             -1 => Ok(None),
@@ -254,18 +260,17 @@ impl<'a> Reader<'a> {
         let len = if compact {
             self.read_length_prefix(true)?
         } else {
-            let len = self.i16()?;
-            match len {
+            match self.i16()? {
                 -1 => None,
-                _ => Some(
-                    usize::try_from(len).map_err(|_| DecodeError::InvalidLength(i64::from(len)))?,
-                ),
+                len @ 0.. => Some(len as usize),
+                len => return Err(DecodeError::InvalidLength(i64::from(len))),
             }
         };
         let Some(len) = len else { return Ok(None) };
         if len > STRING_BYTES_MAX {
             return Err(DecodeError::InvalidLength(len as i64));
         }
+
         let text = std::str::from_utf8(self.take(len)?).map_err(|_| DecodeError::InvalidUtf8)?;
         Ok(Some(Cow::Borrowed(text)))
     }
@@ -321,6 +326,7 @@ impl<'a> Reader<'a> {
             return Ok(None);
         };
         self.charge_allocation(count, size_of::<T>())?;
+
         // Every element takes at least one byte, so a count greater than the number of remaining bytes is invalid.
         // Kafka makes the same check.
         if count > self.remaining() {
@@ -329,12 +335,14 @@ impl<'a> Reader<'a> {
                 remaining_bytes: self.remaining(),
             });
         }
+
         // Allocate the full capacity up front. It has already been charged to the allocation budget, and growing the
         // vector instead would briefly use up to three times as much memory.
         let mut elements = Vec::with_capacity(count);
         for _ in 0..count {
             elements.push(element(self)?);
         }
+
         Ok(Some(elements))
     }
 
@@ -358,10 +366,12 @@ impl<'a> Reader<'a> {
         if count > MAX_ARRAY_ELEMENTS {
             return Err(DecodeError::TooManyElements(count));
         }
-        let left = self
+
+        let bytes = count.saturating_mul(size.max(1));
+        self.alloc_budget = self
             .alloc_budget
-            .checked_sub(count.saturating_mul(size.max(1)));
-        self.alloc_budget = left.ok_or(DecodeError::AllocationLimit)?;
+            .checked_sub(bytes)
+            .ok_or(DecodeError::AllocationLimit)?;
         Ok(())
     }
 
@@ -394,6 +404,7 @@ impl<'a> Reader<'a> {
         if count > MAX_TAGGED_FIELDS {
             return Err(DecodeError::TooManyTags(count));
         }
+
         let mut previous = None;
         for _ in 0..count {
             let tag = self.uvarint()?;
@@ -401,21 +412,24 @@ impl<'a> Reader<'a> {
                 return Err(DecodeError::UnorderedTag(tag));
             }
             previous = Some(tag);
+
             let size = self.uvarint()? as usize;
             let mut value = Reader {
                 rest: self.take(size)?,
                 alloc_budget: self.alloc_budget,
             };
-            if known(&mut value, tag)? {
-                if value.remaining() > 0 {
-                    return Err(DecodeError::TrailingBytes(value.remaining()));
-                }
-            } else {
+            let is_known = known(&mut value, tag)?;
+            if !is_known {
                 value.charge_allocation(1, value.remaining() + size_of::<(u32, Vec<u8>)>())?;
                 unknown.push(tag, value.rest.to_vec());
+            } else if value.remaining() > 0 {
+                return Err(DecodeError::TrailingBytes(value.remaining()));
             }
+
+            // The value has its own reader, but shares the frame's allocation budget.
             self.alloc_budget = value.alloc_budget;
         }
+
         Ok(())
     }
 }

@@ -130,6 +130,7 @@ pub trait Sink {
             None => -1,
             Some(len) => i32::try_from(len).map_err(|_| EncodeError::TooLong(len))?,
         };
+
         if compact {
             self.uvarint(signed.wrapping_add(1) as u32);
         } else {
@@ -149,11 +150,13 @@ pub trait Sink {
         {
             return Err(EncodeError::TooLong(len));
         }
+
         if compact {
             self.length(true, len)?;
         } else {
             self.i16(len.map_or(-1, |len| len as i16));
         }
+
         self.put(text.unwrap_or_default().as_bytes());
         Ok(())
     }

@@ -6,11 +6,12 @@ mod rewrite;
 
 pub use rewrite::{DeleteHorizon, FilterResult, RecordFilter};
 
+use crate::builder::ATTRIBUTES_BYTES;
 use crate::compress::{
     Codec, CompressError, CompressionScratch, MAX_DECOMPRESSED_BATCH_BYTES, Reader,
 };
 use crate::header::{BatchError, BatchHeader, TimestampType};
-use crate::varint::{get_i32, get_i64};
+use crate::varint::{MAX_I32_BYTES, MAX_I64_BYTES, get_i32, get_i64};
 use std::borrow::Cow;
 use std::ops::ControlFlow;
 use types::{Offset, Timestamp};
@@ -50,14 +51,16 @@ impl<'a> RecordView<'a> {
     #[inline]
     fn read(header: &BatchHeader, body: &'a [u8]) -> Result<RecordView<'a>, &'static str> {
         let mut fields = FieldCursor(body);
-        fields.take(1)?;
+        fields.take(ATTRIBUTES_BYTES)?;
         let timestamp_delta = fields.read_varlong()?;
         let offset_delta = fields.read_varint()?;
         let key = fields.read_nullable_bytes()?;
         let value = fields.read_nullable_bytes()?;
+
         let header_count = fields.read_varint()?;
         let headers = fields.0;
         fields.check_headers(header_count)?;
+
         let (timestamp, offset) = timestamp_and_offset(header, timestamp_delta, offset_delta);
         Ok(RecordView {
             offset,
@@ -129,25 +132,25 @@ impl<'a> Iterator for RecordIter<'a> {
             if self.rest.0.is_empty() {
                 return None;
             }
+
             self.rest = FieldCursor(&[]);
             return Some(Err(BatchError::Record {
                 index: self.index,
                 reason: "unexpected bytes after the last record",
             }));
         }
-        let record = self.read_record().map_err(|reason| BatchError::Record {
-            index: self.index,
-            reason,
-        });
-        self.index = if record.is_ok() {
-            self.index + 1
+
+        let index = self.index;
+        let record = self.read_record();
+        if record.is_ok() {
+            self.index += 1;
         } else {
-            i32::MAX
-        };
-        if record.is_err() {
+            // End the iteration, because the position of the next record cannot be trusted.
+            self.index = i32::MAX;
             self.rest = FieldCursor(&[]);
         }
-        Some(record)
+
+        Some(record.map_err(|reason| BatchError::Record { index, reason }))
     }
 }
 
@@ -169,31 +172,27 @@ pub(crate) fn visit_records(
         }
         return Ok(());
     }
-    let source = scratch
-        .contexts
-        .reader(codec, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;
-    let mut stream = DecompressionWindow {
-        source,
-        window: &mut scratch.window,
-        start: 0,
-        end: 0,
-        consumed_bytes: 0,
-    };
+
+    let mut stream = DecompressionWindow::new(codec, payload, scratch)?;
     for index in 0..header.record_count {
         let malformed = |reason| BatchError::Record { index, reason };
         let body = stream
             .next_record_bytes(record_bytes_max)?
             .map_err(malformed)?;
-        if visit(&RecordView::read(header, body).map_err(malformed)?).is_break() {
+        let record = RecordView::read(header, body).map_err(malformed)?;
+        if visit(&record).is_break() {
             return Ok(());
         }
     }
-    if stream.fill_at_least(1)? {
+
+    let has_trailing_bytes = stream.fill_at_least(1)?;
+    if has_trailing_bytes {
         return Err(BatchError::Record {
             index: header.record_count,
             reason: "unexpected bytes after the last record",
         });
     }
+
     Ok(())
 }
 
@@ -217,16 +216,8 @@ pub(crate) fn visit_timestamps(
         }
         return Ok(());
     }
-    let source = scratch
-        .contexts
-        .reader(codec, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;
-    let mut stream = DecompressionWindow {
-        source,
-        window: &mut scratch.window,
-        start: 0,
-        end: 0,
-        consumed_bytes: 0,
-    };
+
+    let mut stream = DecompressionWindow::new(codec, payload, scratch)?;
     for index in 0..header.record_count {
         let malformed = |reason| BatchError::Record { index, reason };
         let (timestamp_delta, offset_delta) = stream
@@ -237,6 +228,7 @@ pub(crate) fn visit_timestamps(
             break;
         }
     }
+
     Ok(())
 }
 
@@ -253,14 +245,14 @@ fn timestamp_and_offset(
             Timestamp(header.base_timestamp.0.wrapping_add(timestamp_delta))
         }
     };
-    (
-        timestamp,
-        Offset(header.base_offset.0.saturating_add(i64::from(offset_delta))),
-    )
+    let offset = Offset(header.base_offset.0.saturating_add(i64::from(offset_delta)));
+
+    (timestamp, offset)
 }
 
 /// Maximum size of a record's leading fields: length, attributes, timestamp delta and offset delta.
-const MAX_RECORD_PREFIX_BYTES: usize = 5 + 1 + 10 + 5;
+const MAX_RECORD_PREFIX_BYTES: usize =
+    MAX_I32_BYTES + ATTRIBUTES_BYTES + MAX_I64_BYTES + MAX_I32_BYTES;
 
 /// A sliding buffer over a stream of decompressed bytes. It grows as data is read, until it holds one complete record.
 struct DecompressionWindow<'a, 'w> {
@@ -271,37 +263,62 @@ struct DecompressionWindow<'a, 'w> {
     consumed_bytes: usize,
 }
 
+impl<'a> DecompressionWindow<'a, 'a> {
+    fn new(
+        codec: Codec,
+        payload: &'a [u8],
+        scratch: &'a mut CompressionScratch,
+    ) -> Result<Self, CompressError> {
+        let source = scratch
+            .contexts
+            .reader(codec, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;
+
+        Ok(Self {
+            source,
+            window: &mut scratch.window,
+            start: 0,
+            end: 0,
+            consumed_bytes: 0,
+        })
+    }
+}
+
 impl DecompressionWindow<'_, '_> {
+    /// Returns the next record without its length prefix. The inner error is the reason why the record is malformed.
     fn next_record_bytes(
         &mut self,
         record_bytes_max: usize,
     ) -> Result<Result<&[u8], &'static str>, CompressError> {
-        self.fill_at_least(5)?;
-        let Some((length, len)) = get_i32(&self.window[self.start..self.end]) else {
+        self.fill_at_least(MAX_I32_BYTES)?;
+        let Some((length, prefix_bytes)) = get_i32(&self.window[self.start..self.end]) else {
             return Ok(Err(BAD_VARINT));
         };
         let Ok(length) = usize::try_from(length) else {
             return Ok(Err("a negative length"));
         };
+
         if length > record_bytes_max {
             return Err(CompressError::TooLarge(record_bytes_max));
         }
-        if !self.fill_at_least(len + length)? {
+        if !self.fill_at_least(prefix_bytes + length)? {
             return Ok(Err("a length exceeds the remaining bytes"));
         }
-        let start = self.start + len;
-        self.start = start + length;
-        Ok(Ok(&self.window[start..self.start]))
+
+        let body_start = self.start + prefix_bytes;
+        let body_end = body_start + length;
+        self.start = body_end;
+        Ok(Ok(&self.window[body_start..body_end]))
     }
 
-    /// Returns the timestamp delta and offset delta of the next record, and skips the record's remaining fields.
+    /// Returns the timestamp delta and offset delta of the next record, and skips the record's remaining fields. The
+    /// inner error is the reason why the record is malformed.
     fn read_next_record_deltas(
         &mut self,
         record_bytes_max: usize,
     ) -> Result<Result<(i64, i32), &'static str>, CompressError> {
         self.fill_at_least(MAX_RECORD_PREFIX_BYTES)?;
         let window = &self.window[self.start..self.end];
-        let Some((length, len)) = get_i32(window) else {
+        let Some((length, prefix_bytes)) = get_i32(window) else {
             return Ok(Err(BAD_VARINT));
         };
         let Ok(length) = usize::try_from(length) else {
@@ -310,11 +327,13 @@ impl DecompressionWindow<'_, '_> {
         if length > record_bytes_max {
             return Err(CompressError::TooLarge(record_bytes_max));
         }
-        let mut head = FieldCursor(&window[len..window.len().min(len + length)]);
-        let deltas = head
-            .take(1)
-            .and_then(|_| Ok((head.read_varlong()?, head.read_varint()?)));
-        if !self.discard(len + length)? {
+
+        // The record may extend beyond the window, but its deltas do not.
+        let record_bytes = prefix_bytes + length;
+        let buffered_end = record_bytes.min(window.len());
+        let deltas = FieldCursor(&window[prefix_bytes..buffered_end]).read_deltas();
+
+        if !self.discard(record_bytes)? {
             return Ok(Err("a length exceeds the remaining bytes"));
         }
         Ok(deltas)
@@ -338,22 +357,27 @@ impl DecompressionWindow<'_, '_> {
     /// Fills the window with at least `len` bytes. Returns `false` if the stream ends first.
     fn fill_at_least(&mut self, len: usize) -> Result<bool, CompressError> {
         const WINDOW_BYTES: usize = 16 * 1024;
+
         while self.end - self.start < len {
             self.window.copy_within(self.start..self.end, 0);
-            (self.start, self.end) = (0, self.end - self.start);
+            self.end -= self.start;
+            self.start = 0;
             if self.end == self.window.len() {
                 self.window.resize((self.end * 2).max(WINDOW_BYTES), 0);
             }
-            let n = self.source.read(&mut self.window[self.end..])?;
-            if n == 0 {
+
+            let read_bytes = self.source.read(&mut self.window[self.end..])?;
+            if read_bytes == 0 {
                 return Ok(false);
             }
-            self.end += n;
-            self.consumed_bytes = self.consumed_bytes.saturating_add(n);
+
+            self.end += read_bytes;
+            self.consumed_bytes = self.consumed_bytes.saturating_add(read_bytes);
             if self.consumed_bytes > MAX_DECOMPRESSED_BATCH_BYTES {
                 return Err(CompressError::TooLarge(MAX_DECOMPRESSED_BATCH_BYTES));
             }
         }
+
         Ok(true)
     }
 }
@@ -389,14 +413,25 @@ impl<'a> FieldCursor<'a> {
         Ok(head)
     }
 
+    /// Reads the timestamp delta and offset delta at the start of a record's body.
+    #[inline(always)]
+    fn read_deltas(&mut self) -> Result<(i64, i32), &'static str> {
+        self.take(ATTRIBUTES_BYTES)?;
+        let timestamp_delta = self.read_varlong()?;
+        let offset_delta = self.read_varint()?;
+
+        Ok((timestamp_delta, offset_delta))
+    }
+
     /// Reads length-prefixed bytes. Returns `None` for null.
     #[inline(always)]
     pub(crate) fn read_nullable_bytes(&mut self) -> Result<Option<&'a [u8]>, &'static str> {
         match self.read_varint()? {
             -1 => Ok(None),
-            len => Ok(Some(
-                self.take(usize::try_from(len).map_err(|_| "a negative length")?)?,
-            )),
+            len => {
+                let len = usize::try_from(len).map_err(|_| "a negative length")?;
+                Ok(Some(self.take(len)?))
+            }
         }
     }
 
@@ -406,13 +441,14 @@ impl<'a> FieldCursor<'a> {
         if count != 0 {
             // Each header takes at least two bytes, so a count greater than the number of remaining bytes is invalid.
             // Reject it before looping over the headers (S23 in docs/internals/attacks.md).
-            if usize::try_from(count).map_or(true, |count| count > self.0.len()) {
+            if count < 0 || count as usize > self.0.len() {
                 return Err("invalid header count");
             }
             for _ in 0..count {
                 self.read_header()?;
             }
         }
+
         if self.0.is_empty() {
             Ok(())
         } else {
@@ -421,11 +457,12 @@ impl<'a> FieldCursor<'a> {
     }
 
     fn read_header(&mut self) -> Result<(&'a [u8], Option<&'a [u8]>), &'static str> {
-        Ok((
-            self.read_nullable_bytes()?
-                .ok_or("a header without a key")?,
-            self.read_nullable_bytes()?,
-        ))
+        let key = self
+            .read_nullable_bytes()?
+            .ok_or("a header without a key")?;
+        let value = self.read_nullable_bytes()?;
+
+        Ok((key, value))
     }
 }
 

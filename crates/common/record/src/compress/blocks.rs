@@ -5,11 +5,11 @@ pub(super) const CHUNK_BYTES: usize = 16 * 1024;
 
 /// Copies as many bytes as fit into `out`, advances `from` and returns the count.
 pub(super) fn copy_prefix(from: &mut &[u8], out: &mut [u8]) -> usize {
-    let n = from.len().min(out.len());
-    let (head, rest) = from.split_at(n);
-    out[..n].copy_from_slice(head);
+    let len = from.len().min(out.len());
+    let (head, rest) = from.split_at(len);
+    out[..len].copy_from_slice(head);
     *from = rest;
-    n
+    len
 }
 
 /// Splits written data into fixed-size blocks. Only the last block may be shorter.
@@ -24,28 +24,31 @@ impl<'a> BlockSplitter<'a> {
         Self { size, pending }
     }
 
-    pub(super) fn write(&mut self, mut input: &[u8], mut each: impl FnMut(&[u8])) {
+    pub(super) fn write(&mut self, mut input: &[u8], mut emit: impl FnMut(&[u8])) {
         while !input.is_empty() {
-            // If the input contains a whole block and nothing is buffered, pass the block to `each` without copying it.
+            // If the input contains a whole block and nothing is buffered, pass the block to `emit` without copying it.
             if self.pending.is_empty() && input.len() >= self.size {
                 let (block, rest) = input.split_at(self.size);
-                each(block);
+                emit(block);
                 input = rest;
                 continue;
             }
-            let (head, rest) = input.split_at(input.len().min(self.size - self.pending.len()));
+
+            let missing_bytes = self.size - self.pending.len();
+            let (head, rest) = input.split_at(input.len().min(missing_bytes));
             self.pending.extend_from_slice(head);
             input = rest;
+
             if self.pending.len() == self.size {
-                each(self.pending);
+                emit(self.pending);
                 self.pending.clear();
             }
         }
     }
 
-    pub(super) fn finish(self, each: impl FnOnce(&[u8])) {
+    pub(super) fn finish(self, emit: impl FnOnce(&[u8])) {
         if !self.pending.is_empty() {
-            each(self.pending);
+            emit(self.pending);
         }
     }
 }

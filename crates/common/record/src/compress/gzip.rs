@@ -38,10 +38,9 @@ impl GzipContexts {
 
     pub(super) fn writer(&mut self, level: i32, out: &mut Vec<u8>) -> Writer<'_> {
         out.extend_from_slice(&GZIP_HEADER);
-        if self
-            .compressor
-            .as_ref()
-            .is_some_and(|(cached_level, _)| *cached_level != level)
+
+        if let Some((cached_level, _)) = &self.compressor
+            && *cached_level != level
         {
             self.compressor = None;
         }
@@ -49,6 +48,7 @@ impl GzipContexts {
             let level = Compression::new(u32::try_from(level).unwrap_or(LEVEL_DEFAULT as u32));
             (level.level() as i32, Compress::new(level, false))
         });
+
         compressor.reset();
         self.checksum = MemberChecksum::default();
         Writer {
@@ -100,19 +100,18 @@ pub(crate) struct Reader<'a> {
 const CORRUPT_GZIP_ERROR: CompressError = CompressError::Corrupt("gzip");
 
 impl Reader<'_> {
+    /// Decompresses into `out` and returns the number of bytes written, which is 0 only after the last member.
     pub(super) fn read(&mut self, out: &mut [u8]) -> Result<usize, CompressError> {
         loop {
             if !self.in_member {
                 if self.rest.is_empty() && self.members > 0 {
                     return Ok(0);
                 }
-                self.rest = skip_header(self.rest).ok_or(CORRUPT_GZIP_ERROR)?;
-                self.decompressor.reset(false);
-                *self.checksum = MemberChecksum::default();
-                self.in_member = true;
+                self.start_member()?;
             }
-            let (read_before, written_before) =
-                (self.decompressor.total_in(), self.decompressor.total_out());
+
+            let read_before = self.decompressor.total_in();
+            let written_before = self.decompressor.total_out();
             let status = self
                 .decompressor
                 .decompress(self.rest, out, FlushDecompress::None)
@@ -121,43 +120,66 @@ impl Reader<'_> {
             let written = (self.decompressor.total_out() - written_before) as usize;
             self.rest = &self.rest[read..];
             self.checksum.add(&out[..written]);
+
             if status == Status::StreamEnd {
-                let (trailer, rest) = self
-                    .rest
-                    .split_first_chunk::<8>()
-                    .ok_or(CORRUPT_GZIP_ERROR)?;
-                if *trailer != self.checksum.trailer() {
-                    return Err(CORRUPT_GZIP_ERROR);
-                }
-                self.rest = rest;
-                self.in_member = false;
-                self.members += 1;
+                self.finish_member()?;
             } else if read == 0 && written == 0 {
+                // The input ends inside a member.
                 return Err(CORRUPT_GZIP_ERROR);
             }
+
             if written > 0 {
                 return Ok(written);
             }
         }
     }
+
+    fn start_member(&mut self) -> Result<(), CompressError> {
+        self.rest = skip_header(self.rest).ok_or(CORRUPT_GZIP_ERROR)?;
+        self.decompressor.reset(false);
+        *self.checksum = MemberChecksum::default();
+        self.in_member = true;
+        Ok(())
+    }
+
+    /// Verifies and consumes the member's trailer.
+    fn finish_member(&mut self) -> Result<(), CompressError> {
+        let (trailer, rest) = self
+            .rest
+            .split_first_chunk::<8>()
+            .ok_or(CORRUPT_GZIP_ERROR)?;
+        if *trailer != self.checksum.trailer() {
+            return Err(CORRUPT_GZIP_ERROR);
+        }
+
+        self.rest = rest;
+        self.in_member = false;
+        self.members += 1;
+        Ok(())
+    }
 }
 
+/// Returns the bytes after a member's header, or `None` if the header is invalid or truncated.
 fn skip_header(bytes: &[u8]) -> Option<&[u8]> {
     let (fixed, mut rest) = bytes.split_first_chunk::<10>()?;
     let flags = fixed[3];
     if fixed[..3] != GZIP_HEADER[..3] || flags & FLAGS_RESERVED != 0 {
         return None;
     }
+
     if flags & FLAG_EXTRA != 0 {
         let (len, after) = rest.split_first_chunk::<2>()?;
         rest = after.get(usize::from(u16::from_le_bytes(*len))..)?;
     }
+
+    // The name and the comment are zero-terminated strings.
     for flag in [FLAG_NAME, FLAG_COMMENT] {
         if flags & flag != 0 {
             let end = rest.iter().position(|&byte| byte == 0)?;
             rest = &rest[end + 1..];
         }
     }
+
     if flags & FLAG_HEADER_CRC != 0 {
         rest.get(2..)
     } else {
@@ -184,18 +206,20 @@ impl Writer<'_> {
     fn deflate_into(&mut self, mut input: &[u8], flush: FlushCompress, out: &mut Vec<u8>) {
         loop {
             out.reserve(CHUNK_BYTES.min(input.len() / 2 + 64));
+
             let before = self.compressor.total_in();
             let status = self
                 .compressor
                 .compress_vec(input, out, flush)
                 .expect("deflate should accept any input");
             input = &input[(self.compressor.total_in() - before) as usize..];
-            let full = out.len() == out.capacity();
-            let done = match flush {
+
+            let is_output_full = out.len() == out.capacity();
+            let is_done = match flush {
                 FlushCompress::Finish => status == Status::StreamEnd,
-                _ => input.is_empty() && !full,
+                _ => input.is_empty() && !is_output_full,
             };
-            if done {
+            if is_done {
                 return;
             }
         }

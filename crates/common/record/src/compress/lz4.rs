@@ -16,6 +16,8 @@ const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 const FRAME_HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
 const BLOCK_BYTES: usize = 64 * 1024;
 const UNCOMPRESSED_BLOCK_FLAG: u32 = 0x8000_0000;
+/// The block size field that ends a frame.
+const END_MARK: u32 = 0;
 const FIXED_FLAGS_MASK: u8 = 0b1110_0011;
 const REQUIRED_FLAGS: u8 = 0b0110_0000;
 const FLAG_BLOCK_CHECKSUM: u8 = 0b0001_0000;
@@ -37,12 +39,10 @@ impl<'a> Writer<'a> {
         out: &mut Vec<u8>,
     ) -> Self {
         out.extend_from_slice(&FRAME_HEADER);
-        compressed.resize(
-            compressed
-                .len()
-                .max(lz4_flex::block::get_maximum_output_size(BLOCK_BYTES)),
-            0,
-        );
+
+        let max_compressed_bytes = lz4_flex::block::get_maximum_output_size(BLOCK_BYTES);
+        compressed.resize(compressed.len().max(max_compressed_bytes), 0);
+
         Self {
             level,
             blocks: BlockSplitter::new(BLOCK_BYTES, block),
@@ -51,32 +51,33 @@ impl<'a> Writer<'a> {
     }
 
     pub(super) fn write(&mut self, input: &[u8], out: &mut Vec<u8>) {
-        let (level, packed) = (self.level, &mut *self.compressed);
-        self.blocks
-            .write(input, |block| put_block(level, block, packed, out));
+        self.blocks.write(input, |block| {
+            put_block(self.level, block, self.compressed, out)
+        });
     }
 
     pub(super) fn finish(self, out: &mut Vec<u8>) {
-        let (level, packed) = (self.level, self.compressed);
         self.blocks
-            .finish(|block| put_block(level, block, packed, out));
-        out.extend_from_slice(&[0; 4]);
+            .finish(|block| put_block(self.level, block, self.compressed, out));
+        out.extend_from_slice(&END_MARK.to_le_bytes());
     }
 }
 
-fn put_block(level: i32, block: &[u8], packed: &mut [u8], out: &mut Vec<u8>) {
-    // Store the block uncompressed if it does not shrink or the compressor runs out of buffer space.
-    let len = if level == LEVEL_DEFAULT {
-        lz4_flex::block::compress_into(block, packed).ok()
+fn put_block(level: i32, block: &[u8], compressed: &mut [u8], out: &mut Vec<u8>) {
+    let compressed_len = if level == LEVEL_DEFAULT {
+        lz4_flex::block::compress_into(block, compressed).ok()
     } else {
         let mode = ::lz4::block::CompressionMode::HIGHCOMPRESSION(level);
-        ::lz4::block::compress_to_buffer(block, Some(mode), false, packed).ok()
+        ::lz4::block::compress_to_buffer(block, Some(mode), false, compressed).ok()
     };
-    let (mark, bytes) = match len.filter(|&len| len < block.len()) {
-        Some(len) => (len as u32, &packed[..len]),
-        None => (block.len() as u32 | UNCOMPRESSED_BLOCK_FLAG, block),
+
+    // Store the block uncompressed if it does not shrink or the compressor runs out of buffer space.
+    let (size_field, bytes) = match compressed_len {
+        Some(len) if len < block.len() => (len as u32, &compressed[..len]),
+        _ => (block.len() as u32 | UNCOMPRESSED_BLOCK_FLAG, block),
     };
-    out.extend_from_slice(&mark.to_le_bytes());
+
+    out.extend_from_slice(&size_field.to_le_bytes());
     out.extend_from_slice(bytes);
 }
 
@@ -95,7 +96,12 @@ pub(crate) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(super) fn new(input: &'a [u8], block: &'a mut Vec<u8>) -> Result<Self, CompressError> {
-        let (flags, block_max, rest) = parse_frame_header(input).ok_or(CORRUPT_LZ4_ERROR)?;
+        let FrameHeader {
+            flags,
+            block_max,
+            rest,
+        } = parse_frame_header(input).ok_or(CORRUPT_LZ4_ERROR)?;
+
         Ok(Self {
             rest,
             flags,
@@ -113,11 +119,13 @@ impl<'a> Reader<'a> {
             if !self.stored.is_empty() {
                 return Ok(copy_prefix(&mut self.stored, out));
             }
+
             if self.start < self.end {
-                let n = copy_prefix(&mut &self.block[self.start..self.end], out);
-                self.start += n;
-                return Ok(n);
+                let copied_bytes = copy_prefix(&mut &self.block[self.start..self.end], out);
+                self.start += copied_bytes;
+                return Ok(copied_bytes);
             }
+
             if self.finished {
                 return if self.rest.is_empty() {
                     Ok(0)
@@ -125,13 +133,15 @@ impl<'a> Reader<'a> {
                     Err(CORRUPT_LZ4_ERROR)
                 };
             }
+
             self.next_block().ok_or(CORRUPT_LZ4_ERROR)?;
         }
     }
 
+    /// Makes the next block available to [`Reader::read`], or finishes the frame. Returns `None` if it is corrupt.
     fn next_block(&mut self) -> Option<()> {
-        let mark = u32::from_le_bytes(*self.take_chunk()?);
-        if mark == 0 {
+        let size_field = u32::from_le_bytes(*self.take_chunk()?);
+        if size_field == END_MARK {
             if self.flags & FLAG_CONTENT_CHECKSUM != 0 {
                 // Skip the frame's content checksum without verifying it, as Kafka does, because the batch has its own
                 // CRC.
@@ -140,29 +150,38 @@ impl<'a> Reader<'a> {
             self.finished = true;
             return Some(());
         }
-        let len = (mark & !UNCOMPRESSED_BLOCK_FLAG) as usize;
+
+        let len = (size_field & !UNCOMPRESSED_BLOCK_FLAG) as usize;
         if len > self.block_max {
             return None;
         }
         let (bytes, rest) = self.rest.split_at_checked(len)?;
         self.rest = rest;
-        if self.flags & FLAG_BLOCK_CHECKSUM != 0
-            && u32::from_le_bytes(*self.take_chunk()?) != XxHash32::oneshot(0, bytes)
-        {
-            return None;
+
+        if self.flags & FLAG_BLOCK_CHECKSUM != 0 {
+            let stored_checksum = u32::from_le_bytes(*self.take_chunk()?);
+            if stored_checksum != XxHash32::oneshot(0, bytes) {
+                return None;
+            }
         }
-        if mark & UNCOMPRESSED_BLOCK_FLAG != 0 {
+
+        if size_field & UNCOMPRESSED_BLOCK_FLAG != 0 {
             self.stored = bytes;
             return Some(());
         }
+
+        self.decompress_block(bytes)
+    }
+
+    fn decompress_block(&mut self, bytes: &[u8]) -> Option<()> {
         // Limit the allocation by the bytes actually received instead of trusting the declared block size. One byte of
         // LZ4 data expands to at most 255 bytes.
-        let capacity = self
-            .block_max
-            .min(len.saturating_mul(255).saturating_add(64));
+        let max_expanded_bytes = bytes.len().saturating_mul(255).saturating_add(64);
+        let capacity = self.block_max.min(max_expanded_bytes);
         if self.block.len() < capacity {
             self.block.resize(capacity, 0);
         }
+
         self.end = lz4_flex::block::decompress_into(bytes, &mut self.block[..capacity]).ok()?;
         self.start = 0;
         Some(())
@@ -200,13 +219,21 @@ fn header_checksum(descriptor: &[u8]) -> u8 {
     (XxHash32::oneshot(0, descriptor) >> 8) as u8
 }
 
-/// Parses the frame header. Returns the flags, the maximum block size and the remaining input.
-fn parse_frame_header(input: &[u8]) -> Option<(u8, usize, &[u8])> {
+struct FrameHeader<'a> {
+    flags: u8,
+    /// The maximum size of a block in bytes.
+    block_max: usize,
+    /// The input after the header.
+    rest: &'a [u8],
+}
+
+fn parse_frame_header(input: &[u8]) -> Option<FrameHeader<'_>> {
     let descriptor = input.strip_prefix(&MAGIC)?;
     let (&[flags, block], _) = descriptor.split_first_chunk::<2>()?;
     if flags & FIXED_FLAGS_MASK != REQUIRED_FLAGS {
         return None;
     }
+
     let block_max = match block {
         0x40 => 64 * 1024,
         0x50 => 256 * 1024,
@@ -214,7 +241,16 @@ fn parse_frame_header(input: &[u8]) -> Option<(u8, usize, &[u8])> {
         0x70 => 4 * 1024 * 1024,
         _ => return None,
     };
+
     let (described, rest) = descriptor.split_at_checked(descriptor_len(flags))?;
-    let (&sum, rest) = rest.split_first()?;
-    (sum == header_checksum(described)).then_some((flags, block_max, rest))
+    let (&stored_checksum, rest) = rest.split_first()?;
+    if stored_checksum != header_checksum(described) {
+        return None;
+    }
+
+    Some(FrameHeader {
+        flags,
+        block_max,
+        rest,
+    })
 }

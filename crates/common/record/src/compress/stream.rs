@@ -70,12 +70,12 @@ impl CompressionScratch {
         bytes_max: usize,
         out: &mut Vec<u8>,
     ) -> Result<(), CompressError> {
-        let done = self
+        let result = self
             .contexts
             .reader(codec, input, bytes_max)
             .and_then(|source| read_to_end(source, bytes_max, out));
         self.trim();
-        done
+        result
     }
 
     /// Returns the bytes held by the buffers and zstd contexts.
@@ -104,20 +104,24 @@ fn read_to_end(
     out: &mut Vec<u8>,
 ) -> Result<(), CompressError> {
     let start = out.len();
-    let mut chunk = CHUNK_BYTES;
+    let mut chunk_bytes = CHUNK_BYTES;
+
     loop {
-        let at = out.len();
-        // The chunk size grows with the output, so small batches stay cheap and large ones need few iterations.
-        out.resize(at + chunk, 0);
-        let read = source.read(&mut out[at..]);
-        out.truncate(at + *read.as_ref().unwrap_or(&0));
-        if read? == 0 {
+        let end = out.len();
+        out.resize(end + chunk_bytes, 0);
+        let result = source.read(&mut out[end..]);
+        out.truncate(end + result.unwrap_or(0));
+        if result? == 0 {
             return Ok(());
         }
-        if out.len() - start > bytes_max {
+
+        let total_bytes = out.len() - start;
+        if total_bytes > bytes_max {
             return Err(CompressError::TooLarge(bytes_max));
         }
-        chunk = (out.len() - start).clamp(CHUNK_BYTES, 16 * CHUNK_BYTES);
+
+        // The chunk size grows with the output, so small batches stay cheap and large ones need few iterations.
+        chunk_bytes = total_bytes.clamp(CHUNK_BYTES, 16 * CHUNK_BYTES);
     }
 }
 
@@ -178,10 +182,10 @@ impl CodecContexts {
         match compression.codec {
             Codec::None => Writer::None(PhantomData),
             #[cfg(feature = "gzip")]
-            Codec::Gzip => Writer::Gzip(
-                self.gzip
-                    .writer(compression.level_or(gzip::LEVEL_DEFAULT), out),
-            ),
+            Codec::Gzip => {
+                let level = compression.level_or(gzip::LEVEL_DEFAULT);
+                Writer::Gzip(self.gzip.writer(level, out))
+            }
             #[cfg(feature = "snappy")]
             Codec::Snappy => {
                 let encoder = self
@@ -205,10 +209,10 @@ impl CodecContexts {
                 ))
             }
             #[cfg(feature = "zstd")]
-            Codec::Zstd => Writer::Zstd(
-                self.zstd
-                    .writer(compression.level_or(zstandard::LEVEL_DEFAULT), size),
-            ),
+            Codec::Zstd => {
+                let level = compression.level_or(zstandard::LEVEL_DEFAULT);
+                Writer::Zstd(self.zstd.writer(level, size))
+            }
             #[allow(unreachable_patterns, reason = "reachable without some Cargo features")]
             codec => panic!("{}", CompressError::Unavailable(codec.name())),
         }

@@ -38,9 +38,9 @@ impl<'a> Writer<'a> {
     }
 
     pub(super) fn write(&mut self, input: &[u8], out: &mut Vec<u8>) {
-        let (encoder, packed) = (&mut *self.encoder, &mut *self.compressed_block);
-        self.blocks
-            .write(input, |block| put_block(encoder, block, packed, out));
+        self.blocks.write(input, |block| {
+            put_block(self.encoder, block, self.compressed_block, out)
+        });
     }
 
     pub(super) fn finish(self, out: &mut Vec<u8>) {
@@ -49,12 +49,12 @@ impl<'a> Writer<'a> {
     }
 }
 
-fn put_block(encoder: &mut Encoder, block: &[u8], packed: &mut [u8], out: &mut Vec<u8>) {
+fn put_block(encoder: &mut Encoder, block: &[u8], compressed: &mut [u8], out: &mut Vec<u8>) {
     let len = encoder
-        .compress(block, packed)
+        .compress(block, compressed)
         .expect("the buffer should be large enough for any block");
     out.extend_from_slice(&(len as u32).to_be_bytes());
-    out.extend_from_slice(&packed[..len]);
+    out.extend_from_slice(&compressed[..len]);
 }
 
 /// A reader for framed or raw Snappy.
@@ -81,11 +81,14 @@ impl<'a> Reader<'a> {
             block_end: 0,
             decoder: Decoder::new(),
         };
+
         if input.starts_with(MAGIC) {
             reader.rest = input.get(HEADER.len()..).ok_or(CORRUPT_SNAPPY_ERROR)?;
         } else {
+            // Raw Snappy is a single block without framing.
             reader.decode(input)?;
         }
+
         Ok(reader)
     }
 
@@ -94,12 +97,14 @@ impl<'a> Reader<'a> {
             if self.rest.is_empty() {
                 return Ok(0);
             }
+
             // Check for the start of a concatenated frame. This cannot be confused with a block, because the first four
             // bytes of the magic are not a valid block length.
             if self.rest.starts_with(MAGIC) {
                 self.rest = self.rest.get(HEADER.len()..).ok_or(CORRUPT_SNAPPY_ERROR)?;
                 continue;
             }
+
             let (len, rest) = self
                 .rest
                 .split_first_chunk::<4>()
@@ -110,24 +115,26 @@ impl<'a> Reader<'a> {
             self.rest = rest;
             self.decode(compressed)?;
         }
-        let n = copy_prefix(&mut &self.block[self.block_start..self.block_end], out);
-        self.block_start += n;
-        Ok(n)
+
+        let copied_bytes = copy_prefix(&mut &self.block[self.block_start..self.block_end], out);
+        self.block_start += copied_bytes;
+        Ok(copied_bytes)
     }
 
+    /// Decompresses one raw Snappy block into `self.block`.
     fn decode(&mut self, compressed: &[u8]) -> Result<(), CompressError> {
         let len = decompress_len(compressed).map_err(|_| CORRUPT_SNAPPY_ERROR)?;
-        if len
-            > compressed
-                .len()
-                .saturating_mul(MAX_COMPRESSION_RATIO)
-                .saturating_add(64)
-        {
+        let max_plausible_len = compressed
+            .len()
+            .saturating_mul(MAX_COMPRESSION_RATIO)
+            .saturating_add(64);
+        if len > max_plausible_len {
             return Err(CORRUPT_SNAPPY_ERROR);
         }
         if len > self.bytes_max {
             return Err(CompressError::TooLarge(self.bytes_max));
         }
+
         if self.block.len() < len {
             self.block.resize(len, 0);
         }

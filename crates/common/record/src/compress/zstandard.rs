@@ -27,6 +27,7 @@ impl ZstdContexts {
         context
             .set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX))
             .map_err(|_| CORRUPT_ZSTD_ERROR)?;
+
         Ok(Reader {
             context,
             input: InBuffer::around(input),
@@ -67,22 +68,27 @@ pub(crate) struct Reader<'a> {
 impl Reader<'_> {
     pub(super) fn read(&mut self, out: &mut [u8]) -> Result<usize, CompressError> {
         loop {
-            let exhausted = self.input.pos == self.input.src.len();
-            if exhausted && !self.in_frame {
+            let is_input_exhausted = self.input.pos == self.input.src.len();
+            if is_input_exhausted && !self.in_frame {
                 return Ok(0);
             }
-            let before = self.input.pos;
+
+            let position_before = self.input.pos;
             let mut output = OutBuffer::around(&mut *out);
             let hint = self
                 .context
                 .decompress_stream(&mut output, &mut self.input)
                 .map_err(|_| CORRUPT_ZSTD_ERROR)?;
+            // zstd returns 0 exactly when a frame is complete.
             self.in_frame = hint != 0;
+
             let written = output.pos();
             if written > 0 {
                 return Ok(written);
             }
-            if self.in_frame && self.input.pos == before {
+
+            // No progress inside a frame means that the frame is truncated.
+            if self.in_frame && self.input.pos == position_before {
                 return Err(CORRUPT_ZSTD_ERROR);
             }
         }
@@ -97,21 +103,22 @@ impl Writer<'_> {
     pub(super) fn write(&mut self, input: &[u8], out: &mut Vec<u8>) {
         let mut input = InBuffer::around(input);
         while input.pos < input.src.len() {
-            out.reserve(CHUNK_BYTES.min((input.src.len() - input.pos) / 2 + 64));
-            let at = out.len();
-            expect_ok(
-                self.context
-                    .compress_stream(&mut OutBuffer::around_pos(out, at), &mut input),
-            );
+            let remaining_bytes = input.src.len() - input.pos;
+            out.reserve(CHUNK_BYTES.min(remaining_bytes / 2 + 64));
+
+            let end = out.len();
+            let mut output = OutBuffer::around_pos(out, end);
+            expect_ok(self.context.compress_stream(&mut output, &mut input));
         }
     }
 
     pub(super) fn finish(self, out: &mut Vec<u8>) {
-        let mut left = 1;
-        while left > 0 {
-            out.reserve(left);
-            let at = out.len();
-            left = expect_ok(self.context.end_stream(&mut OutBuffer::around_pos(out, at)));
+        let mut unflushed_bytes = 1;
+        while unflushed_bytes > 0 {
+            out.reserve(unflushed_bytes);
+            let end = out.len();
+            let mut output = OutBuffer::around_pos(out, end);
+            unflushed_bytes = expect_ok(self.context.end_stream(&mut output));
         }
     }
 }

@@ -2,13 +2,12 @@
 //! is read through a small buffer.
 
 use crate::batch::records::FieldCursor;
+use crate::builder::ATTRIBUTES_BYTES;
 use crate::compress::{CompressError, Reader};
-use crate::varint::{get_i32, get_i64};
+use crate::varint::{MAX_I64_BYTES, get_i32, get_i64};
 
 /// Size of the buffer through which a decompressed stream is read, in bytes. It is large enough for the longest varint.
 pub(super) const WINDOW_BYTES: usize = 16 * 1024;
-/// Maximum length of a varint in bytes.
-const VARINT_MAX: usize = 10;
 
 /// The fields of a record that the scanner extracts for validation.
 #[derive(Debug, PartialEq, Eq)]
@@ -46,28 +45,29 @@ const BAD_OFFSET_DELTA_MESSAGE: &str = "its offset delta is not consecutive";
 const TRAILING_DATA_MESSAGE: &str = "unexpected bytes after the last record";
 const NEGATIVE_LENGTH: &str = "a negative length";
 
-/// Scans `count` records in `payload` and calls `each` for every record. Fails if a record is invalid or if bytes
+/// Scans `count` records in `payload` and calls `visit` for every record. Fails if a record is invalid or if bytes
 /// remain after the last one. The error includes the index of the invalid record.
 pub(super) fn scan_slice(
     payload: &[u8],
     count: i32,
-    mut each: impl FnMut(ScannedRecord),
+    mut visit: impl FnMut(ScannedRecord),
 ) -> Result<(), (i32, RecordScanError)> {
     let mut rest = payload;
     for index in 0..count {
-        // Call `each` separately in the fast-path and slow-path branches instead of once after them. This lets the fast
-        // path keep the record's fields in CPU registers. Passing the fields through memory would cost three times as
-        // much as parsing the record.
-        if let Some((walk, after)) = read_record_fast(rest, index) {
-            each(walk);
+        // Call `visit` separately in the fast-path and slow-path branches instead of once after them. This lets the
+        // fast path keep the record's fields in CPU registers. Passing the fields through memory would cost three times
+        // as much as parsing the record.
+        if let Some((record, after)) = read_record_fast(rest, index) {
+            visit(record);
             rest = after;
         } else {
-            let (walk, after) = read_record_slow(rest, index)
+            let (record, after) = read_record_slow(rest, index)
                 .map_err(|reason| (index, RecordScanError::Malformed(reason)))?;
-            each(walk);
+            visit(record);
             rest = after;
         }
     }
+
     if rest.is_empty() {
         Ok(())
     } else {
@@ -83,33 +83,46 @@ pub(super) fn scan_slice(
 /// is safe, because a field that extends past the end of this record fails the final check against the record's length.
 #[inline(always)]
 fn read_record_fast(bytes: &[u8], index: i32) -> Option<(ScannedRecord, &[u8])> {
+    // The varints stay zigzag-encoded until their values are needed.
     let head: &[u8; 16] = bytes.first_chunk()?;
-    let (length, body) = read_short_varint(head, 0)?;
-    let (timestamp, at) = read_short_varint(head, body + 1)?;
-    let (offset, at) = read_short_varint(head, at)?;
-    let (key, at) = read_short_varint(head, at)?;
-    let (record, after) = bytes.split_at_checked(body + decode_len(length)?)?;
-    let value_at = at + decode_nullable_len(key)?;
-    let (value, at) = read_short_varint(bytes.get(value_at..)?.first_chunk::<3>()?, 0)?;
-    let headers_at = value_at
-        .wrapping_add(at)
-        .wrapping_add(decode_nullable_len(value)?);
-    if offset != index.cast_unsigned() << 1 || record.get(headers_at..)? != [0] {
+    let (length, body_start) = read_short_varint(head, 0)?;
+    let (timestamp_delta, offset_delta_start) =
+        read_short_varint(head, body_start + ATTRIBUTES_BYTES)?;
+    let (offset_delta, key_len_start) = read_short_varint(head, offset_delta_start)?;
+    let (key_len, key_start) = read_short_varint(head, key_len_start)?;
+    let (record, after) = bytes.split_at_checked(body_start + decode_len(length)?)?;
+
+    let value_len_start = key_start + decode_nullable_len(key_len)?;
+    let value_head: &[u8; 3] = bytes.get(value_len_start..)?.first_chunk()?;
+    let (value_len, value_len_bytes) = read_short_varint(value_head, 0)?;
+    let value_start = value_len_start.wrapping_add(value_len_bytes);
+    let headers_start = value_start.wrapping_add(decode_nullable_len(value_len)?);
+
+    let zigzag_index = index.cast_unsigned() << 1;
+    if offset_delta != zigzag_index {
         return None;
     }
-    let timestamp_delta = i64::from(timestamp >> 1) ^ -i64::from(timestamp & 1);
-    Some((
-        ScannedRecord {
-            index,
-            timestamp_delta,
-            has_key: key != ZIGZAG_NULL,
-        },
-        after,
-    ))
+
+    // The record must end with a header count of zero.
+    if record.get(headers_start..)? != [0] {
+        return None;
+    }
+
+    let scanned = ScannedRecord {
+        index,
+        timestamp_delta: decode_zigzag(timestamp_delta),
+        has_key: key_len != ZIGZAG_NULL,
+    };
+    Some((scanned, after))
 }
 
 /// The zigzag encoding of -1.
 const ZIGZAG_NULL: u32 = 1;
+
+#[inline(always)]
+fn decode_zigzag(zigzag: u32) -> i64 {
+    i64::from(zigzag >> 1) ^ -i64::from(zigzag & 1)
+}
 
 /// Decodes a zigzag length. Returns `None` if it is negative.
 #[inline(always)]
@@ -130,10 +143,12 @@ fn read_short_varint<const N: usize>(bytes: &[u8; N], at: usize) -> Option<(u32,
     if first < 0x80 {
         return Some((first, at + 1));
     }
+
     let second = u32::from(*bytes.get(at + 1)?);
     if second < 0x80 {
         return Some((first & 0x7f | second << 7, at + 2));
     }
+
     let third = u32::from(*bytes.get(at + 2)?);
     (third < 0x80).then_some((first & 0x7f | (second & 0x7f) << 7 | third << 14, at + 3))
 }
@@ -151,15 +166,17 @@ fn read_record_slow(bytes: &[u8], index: i32) -> Result<(ScannedRecord, &[u8]), 
 /// Reads a record body, without the length prefix.
 fn read_record_body(body: &[u8], index: i32) -> Result<ScannedRecord, &'static str> {
     let mut fields = FieldCursor(body);
-    fields.take(1)?;
+    fields.take(ATTRIBUTES_BYTES)?;
     let timestamp_delta = fields.read_varlong()?;
     if fields.read_varint()? != index {
         return Err(BAD_OFFSET_DELTA_MESSAGE);
     }
+
     let has_key = fields.read_nullable_bytes()?.is_some();
-    fields.read_nullable_bytes()?;
-    let headers = fields.read_varint()?;
-    fields.check_headers(headers)?;
+    let _value = fields.read_nullable_bytes()?;
+    let header_count = fields.read_varint()?;
+    fields.check_headers(header_count)?;
+
     Ok(ScannedRecord {
         index,
         timestamp_delta,
@@ -174,7 +191,7 @@ pub(super) struct DecompressionLimits {
     pub(super) total: usize,
 }
 
-/// Scans `count` records from a decompressed stream and calls `each` for every record. The stream must end after the
+/// Scans `count` records from a decompressed stream and calls `visit` for every record. The stream must end after the
 /// last record. Returns the scan's result along with the number of bytes decompressed, which is reported even if the
 /// scan fails.
 pub(super) fn scan_stream(
@@ -182,7 +199,7 @@ pub(super) fn scan_stream(
     limits: DecompressionLimits,
     window: &mut Vec<u8>,
     count: i32,
-    mut each: impl FnMut(ScannedRecord),
+    mut visit: impl FnMut(ScannedRecord),
 ) -> (usize, Result<(), (i32, RecordScanError)>) {
     window.resize(WINDOW_BYTES, 0);
     let mut stream = StreamScanner {
@@ -194,8 +211,9 @@ pub(super) fn scan_stream(
         window_end: 0,
         record_bytes_left: 0,
     };
-    let walked = stream.scan(count, &mut each);
-    (stream.scanned_bytes, walked)
+
+    let result = stream.scan(count, &mut visit);
+    (stream.scanned_bytes, result)
 }
 
 struct StreamScanner<'a, 'w> {
@@ -213,12 +231,13 @@ impl StreamScanner<'_, '_> {
     fn scan(
         &mut self,
         count: i32,
-        each: &mut impl FnMut(ScannedRecord),
+        visit: &mut impl FnMut(ScannedRecord),
     ) -> Result<(), (i32, RecordScanError)> {
         for index in 0..count {
-            self.scan_record(index, each)
+            self.scan_record(index, visit)
                 .map_err(|error| (index, error))?;
         }
+
         match self.at_end() {
             Ok(true) => Ok(()),
             Ok(false) => Err((count, RecordScanError::Malformed(TRAILING_DATA_MESSAGE))),
@@ -226,71 +245,95 @@ impl StreamScanner<'_, '_> {
         }
     }
 
+    /// Scans the next record with the fastest method that can handle it, and passes it to `visit`.
     fn scan_record(
         &mut self,
         index: i32,
-        each: &mut impl FnMut(ScannedRecord),
+        visit: &mut impl FnMut(ScannedRecord),
     ) -> Result<(), RecordScanError> {
-        let bytes = &self.window[self.window_start..self.window_end];
-        if let Some((walk, after)) = read_record_fast(bytes, index)
-            && bytes.len() - after.len() <= self.limits.record
+        let buffered = &self.window[self.window_start..self.window_end];
+        if let Some((record, after)) = read_record_fast(buffered, index)
+            && buffered.len() - after.len() <= self.limits.record
         {
-            each(walk);
+            visit(record);
             self.window_start = self.window_end - after.len();
             return Ok(());
         }
+
+        // The length prefix does not count toward the record's length.
         self.record_bytes_left = usize::MAX;
         let length = usize::try_from(self.read_varint()?).map_err(|_| NEGATIVE_LENGTH)?;
         if length > self.limits.record {
             return Err(RecordScanError::RecordTooLarge(length));
         }
+
         // Most records fit entirely in the read buffer (`window`) and can be parsed directly from it.
         if let Some(body) = self.window[self.window_start..self.window_end].get(..length) {
-            each(read_record_body(body, index)?);
+            visit(read_record_body(body, index)?);
             self.window_start += length;
             return Ok(());
         }
+
+        visit(self.stream_record_body(index, length)?);
+        Ok(())
+    }
+
+    /// Reads a record body of `length` bytes that extends beyond the window, without holding all of it in memory.
+    fn stream_record_body(
+        &mut self,
+        index: i32,
+        length: usize,
+    ) -> Result<ScannedRecord, RecordScanError> {
         self.record_bytes_left = length;
-        self.skip(1)?;
+        self.skip(ATTRIBUTES_BYTES)?;
         let timestamp_delta = self.read_varlong()?;
         if self.read_varint()? != index {
             return Err(BAD_OFFSET_DELTA_MESSAGE.into());
         }
+
         let has_key = self.skip_bytes()?;
-        self.skip_bytes()?;
-        let headers = self.read_varint()?;
-        if usize::try_from(headers).map_or(true, |headers| headers > self.record_bytes_left) {
-            return Err("invalid header count".into());
-        }
-        for _ in 0..headers {
-            if !self.skip_bytes()? {
-                return Err("a header without a key".into());
-            }
-            self.skip_bytes()?;
-        }
+        let _has_value = self.skip_bytes()?;
+        self.skip_headers()?;
         if self.record_bytes_left != 0 {
             return Err("unexpected bytes after the last header".into());
         }
-        each(ScannedRecord {
+
+        Ok(ScannedRecord {
             index,
             timestamp_delta,
             has_key,
-        });
+        })
+    }
+
+    fn skip_headers(&mut self) -> Result<(), RecordScanError> {
+        let count = self.read_varint()?;
+        if count < 0 || count as usize > self.record_bytes_left {
+            return Err("invalid header count".into());
+        }
+
+        for _ in 0..count {
+            let has_key = self.skip_bytes()?;
+            if !has_key {
+                return Err("a header without a key".into());
+            }
+            let _has_value = self.skip_bytes()?;
+        }
+
         Ok(())
     }
 
     fn read_varint(&mut self) -> Result<i32, RecordScanError> {
         self.fill_for_varint()?;
-        let found = get_i32(&self.window[self.window_start..self.window_end]);
-        let (value, len) = found.ok_or("a variable-length integer is truncated or too long")?;
+        let parsed = get_i32(&self.window[self.window_start..self.window_end]);
+        let (value, len) = parsed.ok_or("a variable-length integer is truncated or too long")?;
         self.consume_record_bytes(len)?;
         Ok(value)
     }
 
     fn read_varlong(&mut self) -> Result<i64, RecordScanError> {
         self.fill_for_varint()?;
-        let found = get_i64(&self.window[self.window_start..self.window_end]);
-        let (value, len) = found.ok_or("a variable-length integer is truncated or too long")?;
+        let parsed = get_i64(&self.window[self.window_start..self.window_end]);
+        let (value, len) = parsed.ok_or("a variable-length integer is truncated or too long")?;
         self.consume_record_bytes(len)?;
         Ok(value)
     }
@@ -320,10 +363,12 @@ impl StreamScanner<'_, '_> {
             .record_bytes_left
             .checked_sub(len)
             .ok_or("its fields are longer than its declared length")?;
+
         loop {
             let available = len.min(self.window_end - self.window_start);
             self.window_start += available;
             len -= available;
+
             if len == 0 {
                 return Ok(());
             }
@@ -336,7 +381,12 @@ impl StreamScanner<'_, '_> {
     /// Reads from the stream until the buffer holds a complete varint or the stream ends.
     #[inline]
     fn fill_for_varint(&mut self) -> Result<(), RecordScanError> {
-        while self.window_end - self.window_start < VARINT_MAX && self.fill()? {}
+        while self.window_end - self.window_start < MAX_I64_BYTES {
+            if !self.fill()? {
+                break;
+            }
+        }
+
         Ok(())
     }
 
@@ -345,21 +395,29 @@ impl StreamScanner<'_, '_> {
     fn fill(&mut self) -> Result<bool, RecordScanError> {
         self.window
             .copy_within(self.window_start..self.window_end, 0);
-        (self.window_start, self.window_end) = (0, self.window_end - self.window_start);
+        self.window_end -= self.window_start;
+        self.window_start = 0;
         if self.window_end == self.window.len() {
             return Ok(false);
         }
-        let n = self.source.read(&mut self.window[self.window_end..])?;
-        self.window_end += n;
-        self.scanned_bytes = self.scanned_bytes.saturating_add(n);
+
+        let read_bytes = self.source.read(&mut self.window[self.window_end..])?;
+        self.window_end += read_bytes;
+        self.scanned_bytes = self.scanned_bytes.saturating_add(read_bytes);
         if self.scanned_bytes > self.limits.total {
             return Err(CompressError::TooLarge(self.limits.total).into());
         }
-        Ok(n > 0)
+
+        Ok(read_bytes > 0)
     }
 
     fn at_end(&mut self) -> Result<bool, RecordScanError> {
-        Ok(self.window_start == self.window_end && !self.fill()?)
+        if self.window_start != self.window_end {
+            return Ok(false);
+        }
+
+        let has_more = self.fill()?;
+        Ok(!has_more)
     }
 }
 

@@ -4,12 +4,13 @@
 
 use super::{RecordIter, RecordView};
 use crate::BatchView;
+use crate::builder::{ATTRIBUTES_BYTES, NO_ATTRIBUTES, bytes_len, put_bytes};
 use crate::compress::{Codec, Compression, CompressionScratch};
 use crate::crc::crc32c;
 use crate::header::{
     BATCH_OVERHEAD, BatchError, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute_bits,
 };
-use crate::varint::{len_i64, put_i32, put_i64};
+use crate::varint::{MAX_I32_BYTES, len_i64, put_i32, put_i64};
 use std::ops::ControlFlow;
 use types::Timestamp;
 
@@ -61,68 +62,107 @@ impl BatchView<'_> {
         filter: &mut impl RecordFilter,
         out: &mut Vec<u8>,
     ) -> Result<FilterResult, BatchError> {
-        let (mut at, mut tombstones) = (0, Vec::new());
-        let show = |record: &RecordView<'_>| {
-            filter.observe(record);
-            tombstones.extend(record.value.is_none().then_some(at));
-            at += 1;
-            ControlFlow::Continue(())
-        };
-        let positions = match self.header.codec() {
-            Some(Codec::None) => Some(self.visit_with_positions(show)?),
-            _ => {
-                self.for_each_record(scratch, record_bytes_max, show)?;
-                None
-            }
-        };
+        let observed = self.observe_records(scratch, record_bytes_max, filter)?;
         let retained = filter.retention_decisions();
-        let has_tombstone = tombstones
-            .into_iter()
-            .any(|at: usize| retained.get(at) == Some(&true));
-        let count = retained.iter().filter(|keep| **keep).count();
-        let needs_horizon = (has_tombstone || delete_horizon.applies_without_tombstones)
-            && !self.header.has_delete_horizon();
-        if count == 0 {
+        let retained_count = retained.iter().filter(|is_retained| **is_retained).count();
+        if retained_count == 0 {
             return Ok(FilterResult::Empty);
         }
-        if count == retained.len() && !needs_horizon {
+
+        let retains_tombstone = observed
+            .tombstone_indexes
+            .iter()
+            .any(|&index| retained.get(index) == Some(&true));
+        let needs_horizon = retains_tombstone || delete_horizon.applies_without_tombstones;
+        let adds_horizon = needs_horizon && !self.header.has_delete_horizon();
+        if retained_count == retained.len() && !adds_horizon {
             out.extend_from_slice(self.bytes());
             return Ok(FilterResult::Unchanged);
         }
+
         let delete_horizon = if self.header.has_delete_horizon() {
             Some(self.header.base_timestamp)
+        } else if adds_horizon {
+            Some(delete_horizon.timestamp)
         } else {
-            needs_horizon.then_some(delete_horizon.timestamp)
+            None
         };
-        let mut rewrite = BatchRewriter {
-            header: self.header,
-            delete_horizon,
-            records: Vec::new(),
-            base: None,
-            max: None,
+        let mut rewriter = BatchRewriter::new(self.header, delete_horizon);
+
+        match observed.positions {
+            Some(positions) => self.copy_by_position(&positions, &retained, &mut rewriter),
+            None => self.copy_by_scan(scratch, record_bytes_max, &retained, &mut rewriter)?,
+        }
+
+        let record_count = i32::try_from(retained_count).unwrap_or(i32::MAX);
+        rewriter.finish(record_count, scratch, out);
+        Ok(FilterResult::Rewritten(record_count))
+    }
+
+    /// Passes every record to `filter`.
+    fn observe_records(
+        &self,
+        scratch: &mut CompressionScratch,
+        record_bytes_max: usize,
+        filter: &mut impl RecordFilter,
+    ) -> Result<ObservedRecords, BatchError> {
+        let mut index = 0;
+        let mut tombstone_indexes = Vec::new();
+        let observe = |record: &RecordView<'_>| {
+            filter.observe(record);
+            if record.value.is_none() {
+                tombstone_indexes.push(index);
+            }
+            index += 1;
+            ControlFlow::Continue(())
         };
-        let mut retained = retained.into_iter();
-        if let Some(positions) = positions {
-            for position in positions
-                .into_iter()
-                .zip(retained)
-                .filter_map(|(position, keep)| keep.then_some(position))
-            {
+
+        let positions = if self.header.codec() == Some(Codec::None) {
+            Some(self.visit_with_positions(observe)?)
+        } else {
+            self.for_each_record(scratch, record_bytes_max, observe)?;
+            None
+        };
+
+        Ok(ObservedRecords {
+            tombstone_indexes,
+            positions,
+        })
+    }
+
+    /// Adds the retained records of an uncompressed batch to `rewriter`, without parsing the others.
+    fn copy_by_position(
+        &self,
+        positions: &[usize],
+        retained: &[bool],
+        rewriter: &mut BatchRewriter,
+    ) {
+        for (&position, &is_retained) in positions.iter().zip(retained) {
+            if is_retained {
                 let record =
                     RecordIter::new(&self.header, &self.payload()[position..]).read_record();
-                rewrite.add(&record.expect("the record was already parsed once"));
+                rewriter.add(&record.expect("the record was already parsed once"));
             }
-        } else {
-            self.for_each_record(scratch, record_bytes_max, |record| {
-                if retained.next() == Some(true) {
-                    rewrite.add(record);
-                }
-                ControlFlow::Continue(())
-            })?;
         }
-        let count = i32::try_from(count).unwrap_or(i32::MAX);
-        rewrite.finish(count, scratch, out);
-        Ok(FilterResult::Rewritten(count))
+    }
+
+    /// Adds the retained records of a compressed batch to `rewriter` by decompressing the batch again.
+    fn copy_by_scan(
+        &self,
+        scratch: &mut CompressionScratch,
+        record_bytes_max: usize,
+        retained: &[bool],
+        rewriter: &mut BatchRewriter,
+    ) -> Result<(), BatchError> {
+        let mut decisions = retained.iter();
+
+        self.for_each_record(scratch, record_bytes_max, |record| {
+            let decision = decisions.next();
+            if decision == Some(&true) {
+                rewriter.add(record);
+            }
+            ControlFlow::Continue(())
+        })
     }
 
     /// Visits the records of an uncompressed batch and returns each record's byte position in the payload. With these
@@ -134,6 +174,7 @@ impl BatchView<'_> {
         let payload = self.payload();
         let mut records = RecordIter::new(&self.header, payload);
         let mut positions = Vec::new();
+
         loop {
             let position = payload.len() - records.remaining_bytes();
             let Some(record) = records.next() else {
@@ -161,79 +202,78 @@ impl BatchView<'_> {
     }
 }
 
+/// The result of the first pass over a batch's records.
+struct ObservedRecords {
+    tombstone_indexes: Vec<usize>,
+    /// The byte position of each record in the payload, or `None` if the batch is compressed.
+    positions: Option<Vec<usize>>,
+}
+
 struct BatchRewriter {
     header: BatchHeader,
     delete_horizon: Option<Timestamp>,
     records: Vec<u8>,
-    base: Option<Timestamp>,
-    max: Option<Timestamp>,
+    base_timestamp: Option<Timestamp>,
+    max_timestamp: Option<Timestamp>,
 }
 
 impl BatchRewriter {
+    fn new(header: BatchHeader, delete_horizon: Option<Timestamp>) -> Self {
+        Self {
+            header,
+            delete_horizon,
+            records: Vec::new(),
+            base_timestamp: None,
+            max_timestamp: None,
+        }
+    }
+
+    /// Encodes a record with its original offset and timestamp.
     fn add(&mut self, record: &RecordView<'_>) {
-        let base = *self
-            .base
+        // KIP-534: the base timestamp holds the delete horizon, if there is one.
+        let base_timestamp = *self
+            .base_timestamp
             .get_or_insert(self.delete_horizon.unwrap_or(record.timestamp));
-        self.max = self.max.max(Some(record.timestamp));
-        let timestamp_delta = record.timestamp.0.wrapping_sub(base.0);
+        self.max_timestamp = self.max_timestamp.max(Some(record.timestamp));
+
+        let timestamp_delta = record.timestamp.0.wrapping_sub(base_timestamp.0);
         let offset_delta = record.offset.0 - self.header.base_offset.0;
-        let fields = |bytes: Option<&[u8]>| {
-            bytes.map_or(1, |bytes| len_i64(bytes.len() as i64) + bytes.len())
-        };
-        let size = 1
+        let size = ATTRIBUTES_BYTES
             + len_i64(timestamp_delta)
             + len_i64(offset_delta)
-            + fields(record.key)
-            + fields(record.value)
+            + bytes_len(record.key)
+            + bytes_len(record.value)
             + len_i64(i64::from(record.header_count))
             + record.headers.len();
+
         let out = &mut self.records;
-        out.reserve(size + 5);
+        out.reserve(MAX_I32_BYTES + size);
         put_i64(out, size as i64);
-        out.push(0);
+        out.push(NO_ATTRIBUTES);
         put_i64(out, timestamp_delta);
         put_i64(out, offset_delta);
-        for field in [record.key, record.value] {
-            match field {
-                None => put_i32(out, -1),
-                Some(bytes) => {
-                    put_i64(out, bytes.len() as i64);
-                    out.extend_from_slice(bytes);
-                }
-            }
-        }
+        put_bytes(out, record.key);
+        put_bytes(out, record.value);
         put_i32(out, record.header_count);
         out.extend_from_slice(record.headers);
     }
 
+    /// Appends the rewritten batch to `out`, compressed with the original codec.
     fn finish(self, record_count: i32, scratch: &mut CompressionScratch, out: &mut Vec<u8>) {
-        let BatchRewriter {
-            header,
-            delete_horizon,
-            records,
-            base,
-            max,
-        } = self;
-        let codec = header.codec().unwrap_or(Codec::None);
-        let max_timestamp = match header.timestamp_type() {
-            TimestampType::LogAppendTime => header.max_timestamp,
-            TimestampType::CreateTime => max.unwrap_or(Timestamp::NONE),
-        };
-        let header = BatchHeader {
-            attributes: header.attributes
-                | if delete_horizon.is_some() {
-                    attribute_bits::DELETE_HORIZON_FLAG
-                } else {
-                    0
-                },
-            base_timestamp: base.unwrap_or(Timestamp::NONE),
-            max_timestamp,
-            record_count,
-            ..header
-        };
+        let mut header = self.header;
+        header.record_count = record_count;
+        header.base_timestamp = self.base_timestamp.unwrap_or(Timestamp::NONE);
+        if header.timestamp_type() == TimestampType::CreateTime {
+            header.max_timestamp = self.max_timestamp.unwrap_or(Timestamp::NONE);
+        }
+        if self.delete_horizon.is_some() {
+            header.attributes |= attribute_bits::DELETE_HORIZON_FLAG;
+        }
+
+        let compression = Compression::new(header.codec().unwrap_or(Codec::None));
         write_batch(
             header,
-            |out| scratch.compress(Compression::new(codec), &records, out),
+            |out| scratch.compress(compression, &self.records, out),
             out,
         );
     }
@@ -241,11 +281,14 @@ impl BatchRewriter {
 
 /// Appends a batch, computing its size and checksum.
 fn write_batch(mut header: BatchHeader, put_records: impl FnOnce(&mut Vec<u8>), out: &mut Vec<u8>) {
-    let from = out.len();
-    out.resize(from + BATCH_OVERHEAD, 0);
+    let start = out.len();
+    out.resize(start + BATCH_OVERHEAD, 0);
     put_records(out);
-    header.size = out.len() - from;
-    out[from..from + BATCH_OVERHEAD].copy_from_slice(&header.to_bytes());
-    header.crc = crc32c(&out[from + CRC_COVERAGE_START..]);
-    out[from..from + BATCH_OVERHEAD].copy_from_slice(&header.to_bytes());
+
+    // The checksum covers most of the header, so the header is written before and after computing it.
+    let batch = &mut out[start..];
+    header.size = batch.len();
+    batch[..BATCH_OVERHEAD].copy_from_slice(&header.to_bytes());
+    header.crc = crc32c(&batch[CRC_COVERAGE_START..]);
+    batch[..BATCH_OVERHEAD].copy_from_slice(&header.to_bytes());
 }
