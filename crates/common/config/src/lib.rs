@@ -6,6 +6,7 @@
 mod acl_fence;
 mod certificate_only_users;
 mod client_metrics;
+mod definitions;
 mod describe;
 mod descriptions;
 mod dynamic_only;
@@ -23,6 +24,7 @@ mod not_applicable;
 mod properties;
 mod providers;
 mod repartition_topics;
+mod restore_source;
 mod row;
 mod synonyms;
 mod tiered_storage;
@@ -34,6 +36,10 @@ mod values;
 
 pub use acl_fence::AclFence;
 pub use certificate_only_users::{CERTIFICATE_ONLY_USERS, is_certificate_only_user};
+pub use definitions::{
+    broker_row, client_metrics_row, client_metrics_rows, dynamic_only_rows, group_row, group_rows,
+    is_ssl_store_config, node_row, node_rows, topic_row, topic_rows,
+};
 pub use describe::{
     ConfigEntry, ConfigOverrides, ConfigSource, Synonym, describe_broker, describe_client_metrics,
     describe_group, describe_topic,
@@ -41,7 +47,9 @@ pub use describe::{
 pub use descriptions::documentation;
 pub use group::DLQ_AUTHOR_CONFIG;
 pub use list::{append_or_subtract, list_items};
-pub use listener_configs::{check_listener_config, has_prefix as is_of_listener};
+pub use listener_configs::{
+    broker_config_def, check_listener_config, has_prefix as is_of_listener, is_sensitive,
+};
 pub use listeners::{Endpoint, Listener, SecurityProtocol};
 pub use memory_defaults::fit_defaults_to_memory;
 pub use mirror::{
@@ -53,11 +61,10 @@ pub use node_config::{ConfigWarning, NodeConfig, ParsedConfig, QuorumVoter, brok
 pub use properties::Properties;
 pub use providers::{EnvAndFileAccess, ProviderError, check_resolved, resolve_placeholders};
 pub use repartition_topics::is_repartition_topic;
+pub use restore_source::{RestoreOrigin, RestoreSource};
 pub use row::{ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode};
 pub use synonyms::{TOPIC_SYNONYMS, node_synonyms};
-pub use tiered_storage::{
-    RestoreOrigin, RestoreSource, TieredStorageConfig, validate_tiered_storage,
-};
+pub use tiered_storage::{TieredStorageConfig, validate_tiered_storage};
 pub use topic_config::{
     CompressionType, DERIVED_FROM_CONFIG, Durability, FlushPolicy, MAX_DERIVED_FROM_TOPICS,
     RemoteLogConfig, TopicConfig, validate_topic,
@@ -66,95 +73,6 @@ pub use topic_policy::{TOPIC_POLICY_PREFIX, TopicPolicy};
 pub use validators::parse_client_patterns;
 pub use validators::{consumer_assignor_names, duration_ms};
 pub use values::ProcessRoles;
-
-/// Returns the definition of a node config.
-#[must_use]
-pub fn node_row(name: &str) -> Option<&'static ConfigDef> {
-    node::NODE_CONFIG_DEFS
-        .binary_search_by_key(&name, |row| row.name)
-        .ok()
-        .map(|at| &node::NODE_CONFIG_DEFS[at])
-}
-
-/// Returns the definition of a broker config, including dynamic-only ones.
-#[must_use]
-pub fn broker_row(name: &str) -> Option<&'static ConfigDef> {
-    node_row(name).or_else(|| {
-        dynamic_only::DYNAMIC_ONLY_CONFIG_DEFS
-            .iter()
-            .find(|row| row.name == name)
-    })
-}
-
-/// Returns the definition of a broker config whose name may have a listener prefix.
-#[must_use]
-pub fn broker_config_def(name: &str) -> Option<&'static ConfigDef> {
-    broker_row(name).or_else(|| listener_configs::prefixed_config_def(name))
-}
-
-/// Returns whether a broker config's value must be hidden. Unknown configs are treated as sensitive.
-#[must_use]
-pub fn is_sensitive(name: &str) -> bool {
-    broker_config_def(name).is_none_or(|row| row.config_type == ConfigType::Password)
-}
-
-/// Returns whether a config belongs to a keystore or truststore. Kafka updates these only per listener.
-#[must_use]
-pub fn is_ssl_store_config(name: &str) -> bool {
-    name.starts_with("ssl.keystore.")
-        || name.starts_with("ssl.truststore.")
-        || name == "ssl.key.password"
-}
-
-/// Returns the definition of a topic config.
-#[must_use]
-pub fn topic_row(name: &str) -> Option<&'static ConfigDef> {
-    topic::TOPIC_CONFIG_DEFS.iter().find(|row| row.name == name)
-}
-
-/// Returns the definition of a group config.
-#[must_use]
-pub fn group_row(name: &str) -> Option<&'static ConfigDef> {
-    group::GROUP_CONFIG_DEFS.iter().find(|row| row.name == name)
-}
-
-/// Returns all topic configs, sorted by name.
-#[must_use]
-pub fn topic_rows() -> &'static [ConfigDef] {
-    topic::TOPIC_CONFIG_DEFS
-}
-
-/// Returns all group configs, sorted by name.
-#[must_use]
-pub fn group_rows() -> &'static [ConfigDef] {
-    group::GROUP_CONFIG_DEFS
-}
-
-/// Returns the definition of a client metrics subscription config.
-#[must_use]
-pub fn client_metrics_row(name: &str) -> Option<&'static ConfigDef> {
-    client_metrics::CLIENT_METRICS_CONFIG_DEFS
-        .iter()
-        .find(|row| row.name == name)
-}
-
-/// Returns all client metrics subscription configs, sorted by name.
-#[must_use]
-pub fn client_metrics_rows() -> &'static [ConfigDef] {
-    client_metrics::CLIENT_METRICS_CONFIG_DEFS
-}
-
-/// Returns the broker configs that can be set only dynamically, sorted by name.
-#[must_use]
-pub fn dynamic_only_rows() -> &'static [ConfigDef] {
-    dynamic_only::DYNAMIC_ONLY_CONFIG_DEFS
-}
-
-/// Returns all node configs, sorted by name.
-#[must_use]
-pub fn node_rows() -> &'static [ConfigDef] {
-    node::NODE_CONFIG_DEFS
-}
 
 #[cfg(test)]
 mod tests;

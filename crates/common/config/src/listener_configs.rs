@@ -4,8 +4,8 @@
 //! Only some configs can be set per listener. If any other config has a listener prefix, Thalweg rejects it. Kafka
 //! silently ignores it instead, yet still reports its value as effective.
 
+use crate::definitions::{broker_row, node_row};
 use crate::listeners::Listener;
-use crate::node_row;
 use crate::properties::Properties;
 use crate::row::{ConfigDef, ConfigSupport, ConfigType};
 use crate::values::RawConfigValues;
@@ -57,6 +57,18 @@ pub(crate) fn parse_listener_configs(
 /// Returns whether a config has any effect with a listener prefix.
 fn supports_listener_prefix(name: &str) -> bool {
     name.starts_with("ssl.") || name.starts_with("sasl.") || name == "connections.max.reauth.ms"
+}
+
+/// Returns the definition of a broker config whose name may have a listener prefix.
+#[must_use]
+pub fn broker_config_def(name: &str) -> Option<&'static ConfigDef> {
+    broker_row(name).or_else(|| prefixed_config_def(name))
+}
+
+/// Returns whether a broker config's value must be hidden. Unknown configs are treated as sensitive.
+#[must_use]
+pub fn is_sensitive(name: &str) -> bool {
+    broker_config_def(name).is_none_or(|row| row.config_type == ConfigType::Password)
 }
 
 /// Returns the definition of a listener-prefixed config, for any listener name.

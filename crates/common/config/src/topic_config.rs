@@ -2,7 +2,7 @@
 //! which take precedence over Kafka's defaults.
 
 use crate::list::list_items;
-use crate::RestoreSource;
+use crate::restore_source::RestoreSource;
 use crate::synonyms::node_synonyms;
 use crate::topic_row;
 use crate::values::to_topic_config_unit;

@@ -1,7 +1,7 @@
 //! Raw access to a node's config values during parsing, and the node's roles.
 
+use crate::definitions::node_row;
 use crate::list::list_items;
-use crate::node_row;
 use std::collections::BTreeMap;
 
 /// The roles of a node.

@@ -8,35 +8,12 @@
 //! 3. Asks the broker to authorize that connection's requests as if they came from the user, at the user's address. See
 //!    [`IDENTITY_TAG`].
 
-use super::{Channel, ChannelError, ChannelOptions};
-use crate::client_security::ClientSecurity;
+use super::error::ChannelError;
+use super::handle::Channel;
+use super::options::{ChannelOptions, ImpersonatedUser};
 use protocol::custom_tagged_fields::IDENTITY_TAG;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::wire::UnknownTags;
-use std::net::IpAddr;
-use std::sync::Arc;
-
-/// The user on whose behalf a connection is opened.
-#[derive(Clone, Debug)]
-pub enum ImpersonatedUser {
-    /// The user who logs in with the given credentials. They are verified each time a connection is opened, and the
-    /// connection expires when the user's own SASL session would.
-    Login {
-        /// The listener (`host:port`) that verifies the credentials.
-        login_address: String,
-        /// The user's credentials; `None` for a listener without authentication.
-        user_credentials: Option<Arc<ClientSecurity>>,
-        /// The user's address.
-        host: IpAddr,
-    },
-    /// A user whom the service has authenticated itself, or the author of work that outlasts a login.
-    Principal {
-        /// The principal, such as `User:alice`.
-        principal: String,
-        /// The user's address.
-        host: IpAddr,
-    },
-}
 
 impl Channel {
     /// Asks the broker to authorize this connection as `user`.

@@ -1,6 +1,7 @@
 //! The SASL exchange of a new connection.
 
-use super::{Channel, ChannelError};
+use super::error::ChannelError;
+use super::handle::Channel;
 use crate::client_security::{SaslLogin, random_hex};
 use auth::{Mechanism, SaslClient};
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;

@@ -1,6 +1,6 @@
 //! The task that owns a channel's socket.
 
-use super::ChannelOptions;
+use super::options::ChannelOptions;
 use super::response_buffer::{ResponseBuffer, SIZE_BYTES};
 use crate::progress::{PROGRESS_INTERVAL, ProgressCallback, UploadMonitor};
 use crate::socket::Socket;

@@ -1,7 +1,8 @@
 //! API version discovery (KIP-35). Also handles brokers that do not support the client's version of the ApiVersions
 //! request itself (KIP-511).
 
-use super::{Channel, ChannelError};
+use super::error::ChannelError;
+use super::handle::{Channel, SupportedApis, VersionRange};
 use protocol::ApiKey;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::ApiVersionsResponse;
@@ -9,23 +10,6 @@ use protocol::wire::{Decode, Reader};
 use std::borrow::Cow;
 use std::sync::Arc;
 use types::ErrorCode;
-
-/// The versions of one API that a broker supports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct VersionRange {
-    /// The lowest supported version.
-    pub min: i16,
-    /// The highest supported version.
-    pub max: i16,
-}
-
-/// The content of a broker's ApiVersions response.
-pub(super) struct SupportedApis {
-    /// The supported versions by API key.
-    pub(super) apis: Vec<(i16, VersionRange)>,
-    /// The cluster's finalized feature levels.
-    pub(super) features: Vec<(Box<str>, i16)>,
-}
 
 pub(super) async fn fetch_supported_apis(channel: &Channel) -> Result<SupportedApis, ChannelError> {
     let options = &channel.shared.options;

@@ -2,8 +2,8 @@
 //! library so that the decompression context (40 KiB) and the compression context (260 KiB) can be reused across
 //! batches.
 
-use super::CompressError;
 use super::blocks::CHUNK_BYTES;
+use super::codec::CompressError;
 use crc_fast::{CrcAlgorithm, Digest};
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, Status};
 

@@ -3,8 +3,8 @@
 //! The framing is implemented here rather than by a library for two reasons: the broker must reject what consumers
 //! cannot read, such as dependent blocks, and the block buffers are reused.
 
-use super::CompressError;
 use super::blocks::{BlockSplitter, copy_prefix};
+use super::codec::CompressError;
 use twox_hash::XxHash32;
 
 /// Kafka's default LZ4 compression level, which selects the fast compressor. All other levels select the

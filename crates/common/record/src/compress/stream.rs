@@ -1,6 +1,7 @@
 //! A common reader and writer for all codecs, and the contexts that they reuse across batches.
 
 use super::blocks::{CHUNK_BYTES, copy_prefix};
+use super::codec::{Codec, CompressError, Compression};
 #[cfg(feature = "gzip")]
 use super::gzip;
 #[cfg(feature = "lz4")]
@@ -9,7 +10,6 @@ use super::lz4;
 use super::xerial;
 #[cfg(feature = "zstd")]
 use super::zstandard;
-use super::{Codec, CompressError, Compression};
 use std::fmt;
 use std::marker::PhantomData;
 

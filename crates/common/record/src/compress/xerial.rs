@@ -1,8 +1,8 @@
 //! The framing that snappy-java adds to raw Snappy blocks: a 16-byte header, then blocks prefixed with an int32 length.
 //! Frames may be concatenated.
 
-use super::CompressError;
 use super::blocks::{BlockSplitter, copy_prefix};
+use super::codec::CompressError;
 use snap::raw::{Decoder, Encoder, decompress_len, max_compress_len};
 
 const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";

@@ -1,7 +1,7 @@
 //! Reads and writes zstd frames, including concatenated ones.
 
-use super::CompressError;
 use super::blocks::CHUNK_BYTES;
+use super::codec::CompressError;
 use zstd::zstd_safe::{
     CCtx, CParameter, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective, get_error_name,
 };
