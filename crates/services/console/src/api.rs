@@ -6,8 +6,11 @@
 use crate::access::{self, acls, quotas, users};
 use crate::caller::Caller;
 use crate::connect::{self, ConnectRequest};
+use crate::json_fields::non_empty_text;
 use crate::query::JsonBody;
-use crate::response::{HttpError, JSON_CONTENT_TYPE, NDJSON_CONTENT_TYPE, ok_json_response};
+use crate::response::{
+    HttpError, JSON_CONTENT_TYPE, NDJSON_CONTENT_TYPE, ok_empty_response, ok_json_response,
+};
 use crate::schemas::SchemaRequest;
 use crate::session::{SESSION_COOKIE, set_cookie_header};
 use crate::{
@@ -25,6 +28,7 @@ use axum::{Extension, Router};
 use http_server::{Request, Response};
 use schema_formats::openapi::{Endpoint, build_document as describe};
 use schema_registry::DocumentedRouter;
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::sync::{Arc, LazyLock};
 use tokio::time::Instant;
@@ -312,49 +316,80 @@ async fn credentials(
     service: &ConsoleService,
     request: &Request,
 ) -> Result<Option<Credentials>, HttpError> {
-    let named = match request.cookie(SESSION_COOKIE) {
-        Some(name) => {
-            login::refresh_session_token(service, name).await;
-            service.sessions.lock().credentials(Instant::now(), name)
+    if let Some(session) = request.cookie(SESSION_COOKIE) {
+        login::refresh_session_token(service, session).await;
+
+        let credentials = service.sessions.lock().credentials(Instant::now(), session);
+        if credentials.is_some() {
+            return Ok(credentials);
         }
-        None => None,
-    };
-    let malformed = |_| HttpError::new(401, "the Authorization header must be `Basic` or `Bearer`");
-    if named.is_some() {
-        Ok(named)
-    } else {
-        request.credentials().map_err(malformed)
     }
+
+    let malformed = |_| HttpError::new(401, "the Authorization header must be `Basic` or `Bearer`");
+    request.credentials().map_err(malformed)
 }
 
 async fn get_openapi_document() -> Response {
     static DOCUMENT: LazyLock<Value> = LazyLock::new(openapi_document);
 
-    ok_json_response(&DOCUMENT)
+    ok_json_response(&*DOCUMENT)
+}
+
+#[derive(Serialize)]
+struct ClusterList<'a> {
+    clusters: &'a [String],
 }
 
 /// Lists the clusters. Their names are public, because the login page offers the other clusters.
 pub(crate) async fn list_clusters(Extension(names): Extension<ClusterNames>) -> Response {
-    ok_json_response(&json!({"clusters": *names.0}))
+    ok_json_response(&ClusterList { clusters: &names.0 })
+}
+
+#[derive(Serialize)]
+struct LoginMethods {
+    password: bool,
+    provider: bool,
 }
 
 async fn list_login_methods(Extension(service): Extension<Arc<ConsoleService>>) -> Response {
-    let has_provider = service.settings.oidc.is_some();
-    ok_json_response(&json!({"password": service.accepts_passwords, "provider": has_provider}))
+    ok_json_response(&LoginMethods {
+        password: service.accepts_passwords,
+        provider: service.settings.oidc.is_some(),
+    })
+}
+
+#[derive(Serialize)]
+struct SessionView<'a> {
+    user: String,
+    can_log_in: bool,
+    has_sql: bool,
+    has_connect: bool,
+    cluster_name: Option<&'a str>,
+    read_only: bool,
+    /// The cluster ID.
+    cluster: Option<&'a str>,
+    version: &'static str,
 }
 
 async fn describe_session(Caller { service, ctx, .. }: Caller) -> Response {
     let metadata = ctx.client.metadata();
-    ok_json_response(&json!({
-        "user": ctx.user.to_string(),
-        "can_log_in": service.accepts_passwords || service.settings.oidc.is_some(),
-        "has_sql": service.settings.sql.is_some(),
-        "has_connect": service.settings.connect.is_some(),
-        "cluster_name": service.settings.cluster_name,
-        "read_only": service.settings.is_read_only,
-        "cluster": metadata.cluster_id,
-        "version": env!("CARGO_PKG_VERSION"),
-    }))
+    let settings = &service.settings;
+
+    ok_json_response(&SessionView {
+        user: ctx.user.to_string(),
+        can_log_in: service.accepts_passwords || settings.oidc.is_some(),
+        has_sql: settings.sql.is_some(),
+        has_connect: settings.connect.is_some(),
+        cluster_name: settings.cluster_name.as_deref(),
+        read_only: settings.is_read_only,
+        cluster: metadata.cluster_id.as_deref(),
+        version: env!("CARGO_PKG_VERSION"),
+    })
+}
+
+#[derive(Serialize)]
+struct LoggedIn {
+    user: String,
 }
 
 async fn log_in(
@@ -362,46 +397,49 @@ async fn log_in(
     request: Request,
     JsonBody(body): JsonBody,
 ) -> Result<impl IntoResponse, HttpError> {
-    let text = |name: &str| {
-        body[name]
-            .as_str()
-            .filter(|text| !text.is_empty())
-            .map(str::to_owned)
-    };
-    let (Some(user), Some(password)) = (text("user"), text("password").map(Secret::new)) else {
-        return Err(HttpError::bad_request("`user` and `password` are required"));
-    };
+    let credentials = password_credentials(&body)?;
     // Drop the parsed request body before waiting for the brokers, because its memory does not count against any limit.
     drop(body);
+
     if !service.accepts_passwords {
         return Err(HttpError::new(
             422,
             "this cluster has no listener that supports password authentication",
         ));
     }
-    let credentials = Credentials::Password {
-        user,
-        password,
-        is_token: false,
-    };
-    let found = service
+
+    let user = service
         .users
         .authenticate(Some(credentials.clone()), request.client_ip())
         .await?;
-    let name = service
+    let session = service
         .sessions
         .lock()
         .create(Instant::now(), credentials, None);
 
     let cookie = set_cookie_header(
         &service.settings.path_prefix(),
-        Some(&name),
+        Some(&session),
         request.is_secure(),
     );
-    Ok((
-        [cookie],
-        ok_json_response(&json!({"user": found.to_string()})),
-    ))
+    let response = ok_json_response(&LoggedIn {
+        user: user.to_string(),
+    });
+    Ok(([cookie], response))
+}
+
+fn password_credentials(body: &Value) -> Result<Credentials, HttpError> {
+    let user = non_empty_text(&body["user"]);
+    let password = non_empty_text(&body["password"]);
+    let (Some(user), Some(password)) = (user, password) else {
+        return Err(HttpError::bad_request("`user` and `password` are required"));
+    };
+
+    Ok(Credentials::Password {
+        user: user.to_owned(),
+        password: Secret::new(password),
+        is_token: false,
+    })
 }
 
 async fn log_out(
@@ -413,7 +451,7 @@ async fn log_out(
     }
 
     let cookie = set_cookie_header(&service.settings.path_prefix(), None, request.is_secure());
-    ([cookie], ok_json_response(&json!({})))
+    ([cookie], ok_empty_response())
 }
 
 #[cfg(test)]

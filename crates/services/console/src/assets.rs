@@ -105,24 +105,29 @@ pub(crate) fn serve_asset(request: &Request) -> axum::response::Response {
     let Some(asset) = ASSETS.iter().find(|asset| asset.path == path) else {
         return Response::text(404, "file not found").into_response();
     };
+
     let tag = format!("\"{:08x}\"", record::crc32c(asset.content));
     // The browser revalidates on every load, so an upgraded binary never runs with stale scripts.
     let headers = [
         ("cache-control", "no-cache".to_owned()),
         ("etag", tag.clone()),
     ];
-    let response = match request.header("if-none-match") {
-        Some(known) if known == tag => Response {
+
+    let is_cached = request.header("if-none-match") == Some(tag.as_str());
+    let response = if is_cached {
+        Response {
             status: 304,
             content_type: None,
             body: Body::from(String::new()),
-        },
-        _ => Response {
+        }
+    } else {
+        Response {
             status: 200,
             content_type: Some(asset.content_type().to_owned()),
             body: Body::Full(asset.content.into()),
-        },
+        }
     };
+
     (headers, response).into_response()
 }
 

@@ -2,54 +2,134 @@
 
 use crate::caller::Caller;
 use crate::query::JsonBody;
-use crate::response::{self, HandlerResult, HttpError, ok_json_response};
+use crate::response::{HandlerResult, HttpError, JsonInteger, Section, ok_json_response};
+use admin_tools::{ClusterHealth, HealthFinding};
 use client::{
-    Admin, BrokerNode, Error, LogDirDescription, PartitionMetadata, QuorumDescription,
+    Admin, BrokerNode, FeatureLevel, LogDirDescription, PartitionMetadata, QuorumDescription,
     QuorumReplica,
 };
-use serde_json::{Value, json};
+use serde::Serialize;
 
 /// Maximum number of health findings to list. The most serious come first.
 pub(crate) const MAX_LISTED_FINDINGS: usize = 200;
+
+#[derive(Serialize)]
+struct ClusterView {
+    id: String,
+    brokers: Vec<BrokerView>,
+    partitions: usize,
+    /// The number of partitions whose preferred leader can be elected.
+    electable: usize,
+    quorum: Section<QuorumView>,
+    problems: Section<HealthView>,
+    features: Section<Vec<FeatureView>>,
+}
+
+#[derive(Serialize)]
+struct BrokerView {
+    version: Option<String>,
+    id: i32,
+    address: String,
+    rack: Option<String>,
+    is_online: bool,
+    is_controller: bool,
+    log_dirs: Section<Vec<LogDirView>>,
+    replicas: usize,
+    leaders: usize,
+}
+
+#[derive(Serialize)]
+struct LogDirView {
+    path: String,
+    error: Option<String>,
+    replicas: usize,
+    bytes: i64,
+    /// The size of the disk in bytes, if the broker reports it.
+    disk: Option<i64>,
+    free: Option<i64>,
+}
+
+#[derive(Serialize)]
+struct QuorumView {
+    leader: Option<i32>,
+    epoch: i32,
+    committed: JsonInteger,
+    voters: Vec<QuorumReplicaView>,
+    observers: Vec<QuorumReplicaView>,
+}
+
+#[derive(Serialize)]
+struct QuorumReplicaView {
+    node: i32,
+    end: JsonInteger,
+    behind_ms: Option<i64>,
+}
+
+#[derive(Serialize)]
+struct HealthView {
+    /// The number of findings, including those that are not listed.
+    count: usize,
+    listed: Vec<FindingView>,
+    brokers: usize,
+    topics: usize,
+    partitions: usize,
+}
+
+#[derive(Serialize)]
+struct FindingView {
+    severity: &'static str,
+    subject: String,
+    reason: String,
+    fix: String,
+}
+
+#[derive(Serialize)]
+struct FeatureView {
+    name: String,
+    level: i16,
+}
+
+#[derive(Serialize)]
+struct LeadersElected {
+    elected: usize,
+}
 
 pub(crate) async fn get_cluster(Caller { ctx, .. }: Caller) -> HandlerResult {
     let admin = &ctx.admin;
     let described = admin.describe_cluster().await?;
     let topics = admin.list_topics().await?;
-    let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
+    let partitions: Vec<&PartitionMetadata> =
+        topics.iter().flat_map(|topic| &topic.partitions).collect();
+
     let mut brokers = Vec::new();
     for (node, is_fenced) in &described.brokers {
-        let mut broker = broker_json(admin, node, *is_fenced, described.controller_id).await;
-        broker["replicas"] = json!(
-            partitions()
-                .filter(|one| one.replicas.contains(&node.id))
-                .count()
-        );
-        broker["leaders"] = json!(partitions().filter(|one| one.leader == node.id).count());
+        let broker = describe_broker(
+            admin,
+            node,
+            *is_fenced,
+            described.controller_id,
+            &partitions,
+        )
+        .await;
         brokers.push(broker);
     }
-    let features = admin.features().await.map(|features| {
-        let level = |one: &client::FeatureLevel| json!({"name": one.name, "level": one.finalized});
-        Value::from(
-            features
-                .iter()
-                .filter(|one| one.finalized.is_some())
-                .map(level)
-                .collect::<Vec<_>>(),
-        )
-    });
-    let problems = admin_tools::check_health_with_mirrors(admin)
-        .await
-        .map(|health| health_problems(&health));
-    Ok(ok_json_response(&json!({
-        "id": described.cluster_id,
-        "brokers": brokers,
-        "partitions": partitions().count(),
-        "electable": partitions().filter(|one| can_elect_preferred_leader(one)).count(),
-        "quorum": value_or_error_json(admin.describe_quorum().await.map(|found| quorum_json(&found))),
-        "problems": value_or_error_json(problems),
-        "features": value_or_error_json(features),
-    })))
+
+    let features = admin.features().await;
+    let health = admin_tools::check_health_with_mirrors(admin).await;
+    let quorum = admin.describe_quorum().await;
+
+    let electable = partitions
+        .iter()
+        .filter(|partition| can_elect_preferred_leader(partition));
+    Ok(ok_json_response(&ClusterView {
+        id: described.cluster_id,
+        brokers,
+        partitions: partitions.len(),
+        electable: electable.count(),
+        quorum: quorum.map(quorum_view).into(),
+        problems: health.map(health_view).into(),
+        features: features.map(finalized_features).into(),
+    }))
 }
 
 fn can_elect_preferred_leader(partition: &PartitionMetadata) -> bool {
@@ -65,86 +145,134 @@ pub(crate) async fn elect_preferred_leaders(
 ) -> HandlerResult {
     let mut partitions = Vec::new();
     for topic in ctx.admin.list_topics().await? {
-        let electable = topic
-            .partitions
-            .iter()
-            .filter(|one| can_elect_preferred_leader(one));
-        partitions.extend(electable.map(|one| (topic.name.clone(), one.partition)));
+        for partition in &topic.partitions {
+            if can_elect_preferred_leader(partition) {
+                partitions.push((topic.name.clone(), partition.partition));
+            }
+        }
     }
+
     let failures = ctx.admin.elect_leaders(Some(&partitions), false).await?;
     client::PartitionFailure::check(failures).map_err(HttpError::from)?;
-    Ok(ok_json_response(&json!({"elected": partitions.len()})))
+
+    Ok(ok_json_response(&LeadersElected {
+        elected: partitions.len(),
+    }))
 }
 
-/// Returns the JSON for one section of a response. If the section could not be loaded, for example because the user is
-/// not authorized to see it, returns the error message instead.
-pub(crate) fn value_or_error_json(part: Result<Value, Error>) -> Value {
-    part.unwrap_or_else(|error| json!({"error_message": error.to_string()}))
-}
-
-async fn broker_json(admin: &Admin, node: &BrokerNode, is_fenced: bool, controller: i32) -> Value {
-    let dirs = match is_fenced {
-        true => json!({"error_message": "the broker is fenced and does not serve requests"}),
-        false => {
-            let dirs = admin.describe_log_dirs(node.id).await;
-            value_or_error_json(dirs.map(|dirs| dirs.iter().map(log_dir).collect()))
-        }
+/// Queries a broker's log directories and version, and counts its replicas among the cluster's `partitions`.
+async fn describe_broker(
+    admin: &Admin,
+    node: &BrokerNode,
+    is_fenced: bool,
+    controller_id: i32,
+    partitions: &[&PartitionMetadata],
+) -> BrokerView {
+    let log_dirs = if is_fenced {
+        Section::failed("the broker is fenced and does not serve requests")
+    } else {
+        let dirs = admin.describe_log_dirs(node.id).await;
+        Section::from(dirs.map(|dirs| dirs.into_iter().map(log_dir_view).collect()))
     };
+
     // Apache Kafka reports no version. If the request fails, `log_dirs` already shows that the broker is unreachable.
     let status = if is_fenced {
         None
     } else {
         admin.broker_status(node.id, 0).await.ok()
     };
-    json!({
-        "version": status.and_then(|status| status.version),
-        "id": node.id, "address": node.address(), "rack": node.rack, "is_online": !is_fenced,
-        "is_controller": node.id == controller, "log_dirs": dirs,
-    })
+
+    let hosted = partitions
+        .iter()
+        .filter(|partition| partition.replicas.contains(&node.id));
+    let led = partitions
+        .iter()
+        .filter(|partition| partition.leader == node.id);
+
+    BrokerView {
+        version: status.and_then(|status| status.version),
+        id: node.id,
+        address: node.address(),
+        rack: node.rack.clone(),
+        is_online: !is_fenced,
+        is_controller: node.id == controller_id,
+        log_dirs,
+        replicas: hosted.count(),
+        leaders: led.count(),
+    }
 }
 
-fn log_dir(dir: &LogDirDescription) -> Value {
-    let known = |bytes: i64| (bytes >= 0).then_some(bytes);
-    json!({
-        "path": dir.path, "error": dir.error, "replicas": dir.replicas.len(),
-        "bytes": dir.replicas.iter().map(|replica| replica.size_bytes).sum::<i64>(),
-        "disk": known(dir.total_bytes), "free": known(dir.usable_bytes),
-    })
+fn log_dir_view(dir: LogDirDescription) -> LogDirView {
+    let if_reported = |bytes: i64| (bytes >= 0).then_some(bytes);
+
+    LogDirView {
+        path: dir.path,
+        error: dir.error,
+        replicas: dir.replicas.len(),
+        bytes: dir.replicas.iter().map(|replica| replica.size_bytes).sum(),
+        disk: if_reported(dir.total_bytes),
+        free: if_reported(dir.usable_bytes),
+    }
 }
 
-fn quorum_json(found: &QuorumDescription) -> Value {
+fn quorum_view(quorum: QuorumDescription) -> QuorumView {
     // The response does not include the leader's current time, so use the latest last-caught-up timestamp of any voter.
     // That is the leader's own timestamp, because the leader always reports itself as caught up at the time of its
     // response.
-    let newest = found
-        .voters
-        .iter()
-        .map(|voter| voter.last_caught_up_ms)
-        .max()
-        .unwrap_or(-1);
-    let replica = |replica: &QuorumReplica| {
-        let known = replica.last_caught_up_ms > 0 && newest > 0;
-        json!({
-            "node": replica.node_id, "end": response::json_integer(replica.log_end_offset),
-            "behind_ms": known.then(|| (newest - replica.last_caught_up_ms).max(0)),
-        })
-    };
-    json!({
-        "leader": (found.leader_id >= 0).then_some(found.leader_id), "epoch": found.leader_epoch,
-        "committed": response::json_integer(found.high_watermark),
-        "voters": found.voters.iter().map(replica).collect::<Vec<_>>(),
-        "observers": found.observers.iter().map(replica).collect::<Vec<_>>(),
-    })
+    let caught_up_times = quorum.voters.iter().map(|voter| voter.last_caught_up_ms);
+    let leader_time_ms = caught_up_times.max().unwrap_or(-1);
+    let to_view = |replica| quorum_replica_view(replica, leader_time_ms);
+
+    QuorumView {
+        leader: (quorum.leader_id >= 0).then_some(quorum.leader_id),
+        epoch: quorum.leader_epoch,
+        committed: JsonInteger(quorum.high_watermark),
+        voters: quorum.voters.iter().map(to_view).collect(),
+        observers: quorum.observers.iter().map(to_view).collect(),
+    }
 }
 
-fn health_problems(health: &admin_tools::ClusterHealth) -> Value {
-    let findings = admin_tools::HealthFinding::group(&health.problems);
-    let finding = |one: &admin_tools::HealthFinding| {
-        let (severity, reason) = (one.severity.label(), one.text());
-        json!({"severity": severity, "subject": one.subject, "reason": reason, "fix": one.fix})
-    };
-    json!({
-        "count": findings.len(), "listed": findings.iter().take(MAX_LISTED_FINDINGS).map(finding).collect::<Vec<_>>(),
-        "brokers": health.brokers, "topics": health.topics, "partitions": health.partitions,
-    })
+fn quorum_replica_view(replica: &QuorumReplica, leader_time_ms: i64) -> QuorumReplicaView {
+    let are_times_known = replica.last_caught_up_ms > 0 && leader_time_ms > 0;
+
+    QuorumReplicaView {
+        node: replica.node_id,
+        end: JsonInteger(replica.log_end_offset),
+        behind_ms: are_times_known.then(|| (leader_time_ms - replica.last_caught_up_ms).max(0)),
+    }
+}
+
+fn health_view(health: ClusterHealth) -> HealthView {
+    let findings = HealthFinding::group(&health.problems);
+    let listed = findings.iter().take(MAX_LISTED_FINDINGS).map(finding_view);
+
+    HealthView {
+        count: findings.len(),
+        listed: listed.collect(),
+        brokers: health.brokers,
+        topics: health.topics,
+        partitions: health.partitions,
+    }
+}
+
+fn finding_view(finding: &HealthFinding) -> FindingView {
+    FindingView {
+        severity: finding.severity.label(),
+        subject: finding.subject.clone(),
+        reason: finding.text(),
+        fix: finding.fix.clone(),
+    }
+}
+
+fn finalized_features(features: Vec<FeatureLevel>) -> Vec<FeatureView> {
+    let mut finalized = Vec::new();
+    for feature in features {
+        if let Some(level) = feature.finalized {
+            finalized.push(FeatureView {
+                name: feature.name,
+                level,
+            });
+        }
+    }
+    finalized
 }

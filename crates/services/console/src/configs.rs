@@ -4,64 +4,107 @@
 use crate::UserContext;
 use crate::caller::Caller;
 use crate::query::JsonBody;
-use crate::response::{HandlerResult, HttpError, ok_json_response};
+use crate::response::{HandlerResult, HttpError, ok_empty_response, ok_json_response};
 use axum::extract::Path;
 use client::protocol::mirror::MIRROR_NAME_CONFIG;
 use client::{ConfigEntry, ConfigResource, ConfigSource};
 use config::{ConfigDef, DynamicUpdateMode};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 const DEFAULT_SOURCE: ConfigSource = ConfigSource(5);
+
+#[derive(Serialize)]
+struct ConfigList {
+    configs: Vec<ConfigView>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct ConfigView {
+    name: String,
+    value: Option<String>,
+    is_default: bool,
+    is_overridden: bool,
+    source: &'static str,
+    default_value: Option<String>,
+    is_secret: bool,
+    is_read_only: bool,
+    #[serde(rename = "type")]
+    type_name: Option<&'static str>,
+    valid_values: Option<&'static str>,
+    description: Option<&'static str>,
+    /// Whether a mirror manages the config.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_mirrored: bool,
+}
 
 pub(crate) async fn get_topic_configs(
     Caller { ctx, .. }: Caller,
     Path(topic): Path<String>,
 ) -> HandlerResult {
-    Ok(ok_json_response(
-        &json!({"configs": topic_configs(&ctx, &topic).await?}),
-    ))
+    let configs = topic_configs(&ctx, &topic).await?;
+    Ok(ok_json_response(&ConfigList { configs }))
 }
 
-pub(crate) async fn topic_configs(ctx: &UserContext, topic: &str) -> Result<Value, client::Error> {
+/// Describes a topic's configs with their defaults. Those that a mirror manages are read-only.
+pub(crate) async fn topic_configs(
+    ctx: &UserContext,
+    topic: &str,
+) -> Result<Vec<ConfigView>, client::Error> {
     let resource = ConfigResource::Topic(topic.to_owned());
     let entries = ctx.admin.describe_configs(&resource).await?;
-    let needs_broker = |entry: &ConfigEntry| {
-        inherited_value(entry, &resource).is_none()
-            && !config::node_synonyms(&entry.name).is_empty()
-    };
-    let broker = match entries
+
+    let needs_broker_configs = entries
         .iter()
-        .any(|entry| entry.source.is_set_on(&resource) && needs_broker(entry))
-    {
+        .any(|entry| entry.source.is_set_on(&resource) && needs_broker_default(entry, &resource));
+    let broker_configs = if needs_broker_configs {
         // A user who may not see the broker's configs still gets the topic's, with an unknown default.
-        true => any_broker_configs(ctx).await.unwrap_or_default(),
-        false => Vec::new(),
+        any_broker_configs(ctx).await.unwrap_or_default()
+    } else {
+        Vec::new()
     };
+
     let copied = match value_of(&entries, MIRROR_NAME_CONFIG) {
         Some(mirror) => crate::mirrors::copied_configs(ctx, mirror).await?,
         None => None,
     };
-    let to_json = |entry: &ConfigEntry| {
-        let definition = config::topic_row(&entry.name);
-        let default = match needs_broker(entry) {
-            true => broker_default(&entry.name, &broker),
-            false => {
-                inherited_value(entry, &resource).or_else(|| Some(definition?.default?.to_owned()))
-            }
-        };
-        let mut json = config_json(entry, &resource, definition, default);
-        if entry.name.starts_with("thalweg.mirror.")
-            || copied
-                .as_ref()
-                .is_some_and(|copied| copied.matches(&entry.name))
-        {
-            json["is_mirrored"] = json!(true);
-            json["is_read_only"] = json!(true);
+
+    let mut views = Vec::new();
+    for entry in &entries {
+        let mut view = topic_config_view(entry, &resource, &broker_configs);
+
+        let is_copied = copied
+            .as_ref()
+            .is_some_and(|copied| copied.matches(&entry.name));
+        if is_copied || entry.name.starts_with("thalweg.mirror.") {
+            view.is_mirrored = true;
+            view.is_read_only = true;
         }
-        json
+        views.push(view);
+    }
+    Ok(views)
+}
+
+/// Returns whether a topic config's default must be looked up in a broker's configs.
+fn needs_broker_default(entry: &ConfigEntry, topic: &ConfigResource) -> bool {
+    inherited_value(entry, topic).is_none() && !config::node_synonyms(&entry.name).is_empty()
+}
+
+fn topic_config_view(
+    entry: &ConfigEntry,
+    topic: &ConfigResource,
+    broker_configs: &[ConfigEntry],
+) -> ConfigView {
+    let definition = config::topic_row(&entry.name);
+    let default = if needs_broker_default(entry, topic) {
+        broker_default(&entry.name, broker_configs)
+    } else {
+        let built_in = definition.and_then(|definition| definition.default);
+        inherited_value(entry, topic).or_else(|| built_in.map(str::to_owned))
     };
-    Ok(entries.iter().map(to_json).collect())
+
+    config_view(entry, topic, definition, default)
 }
 
 /// Returns the configs of one broker, or the cluster-wide configs if `broker` is `default`.
@@ -74,18 +117,15 @@ pub(crate) async fn get_broker_configs(
     if resource == ConfigResource::Broker(None) {
         entries = cluster_wide_entries(entries, any_broker_configs(&ctx).await?);
     }
-    let to_json = |entry: &ConfigEntry| {
+
+    let mut configs = Vec::new();
+    for entry in &entries {
         let definition = config::broker_config_def(&entry.name);
-        config_json(
-            entry,
-            &resource,
-            definition,
-            inherited_value(entry, &resource),
-        )
-    };
-    Ok(ok_json_response(
-        &json!({"configs": entries.iter().map(to_json).collect::<Vec<_>>()}),
-    ))
+        let default = inherited_value(entry, &resource);
+        configs.push(config_view(entry, &resource, definition, default));
+    }
+
+    Ok(ok_json_response(&ConfigList { configs }))
 }
 
 pub(crate) async fn set_topic_configs(
@@ -93,15 +133,12 @@ pub(crate) async fn set_topic_configs(
     Path(topic): Path<String>,
     JsonBody(body): JsonBody,
 ) -> HandlerResult {
-    ctx.admin
-        .alter_configs(
-            &ConfigResource::Topic(topic.clone()),
-            &parse_changes(&body)?,
-        )
-        .await?;
-    Ok(ok_json_response(
-        &json!({"configs": topic_configs(&ctx, &topic).await?}),
-    ))
+    let resource = ConfigResource::Topic(topic.clone());
+    let changes = parse_changes(&body)?;
+    ctx.admin.alter_configs(&resource, &changes).await?;
+
+    let configs = topic_configs(&ctx, &topic).await?;
+    Ok(ok_json_response(&ConfigList { configs }))
 }
 
 pub(crate) async fn set_broker_configs(
@@ -112,7 +149,7 @@ pub(crate) async fn set_broker_configs(
     ctx.admin
         .alter_configs(&broker_resource(&broker)?, &parse_changes(&body)?)
         .await?;
-    Ok(ok_json_response(&json!({})))
+    Ok(ok_empty_response())
 }
 
 /// Returns the configs of the online broker with the lowest ID.
@@ -144,14 +181,12 @@ fn broker_resource(broker: &str) -> Result<ConfigResource, HttpError> {
     if broker == "default" {
         return Ok(ConfigResource::Broker(None));
     }
-    let invalid = |_| {
-        HttpError::bad_request(format!(
-            "invalid broker `{broker}`: use a broker ID or `default`"
-        ))
+
+    let Ok(id) = broker.parse() else {
+        let message = format!("invalid broker `{broker}`: use a broker ID or `default`");
+        return Err(HttpError::bad_request(message));
     };
-    Ok(ConfigResource::Broker(Some(
-        broker.parse().map_err(invalid)?,
-    )))
+    Ok(ConfigResource::Broker(Some(id)))
 }
 
 /// Parses config values by name. A null value resets a config to its default.
@@ -172,37 +207,49 @@ fn parse_changes(body: &Value) -> Result<BTreeMap<String, Option<String>>, HttpE
 /// Lists the configs that can be set for the whole cluster. Brokers describe only those that are `set`, so the others
 /// come from the configs of one broker, without that broker's own overrides.
 fn cluster_wide_entries(set: Vec<ConfigEntry>, of_broker: Vec<ConfigEntry>) -> Vec<ConfigEntry> {
-    let is_cluster_wide = |entry: &ConfigEntry| {
-        !entry.read_only
-            && config::broker_row(&entry.name)
-                .is_some_and(|row| row.update == DynamicUpdateMode::ClusterWide)
-    };
-    let any_broker = ConfigResource::Broker(Some(0));
     let mut entries = BTreeMap::new();
     for mut entry in of_broker.into_iter().filter(is_cluster_wide) {
-        entry.synonyms.retain(|one| {
-            !one.source.is_set_on(&any_broker)
-                && !one.source.is_set_on(&ConfigResource::Broker(None))
-        });
-        entry.source = entry
-            .synonyms
-            .first()
-            .map_or(DEFAULT_SOURCE, |one| one.source);
-        entry.value = entry
-            .synonyms
-            .first()
-            .and_then(|one| convert(&one.name, one.value.as_deref()?, &entry.name));
+        remove_dynamic_values(&mut entry);
         entries.insert(entry.name.clone(), entry);
     }
+
     for mut entry in set {
         entry.synonyms = entries
             .remove(&entry.name)
-            .map(|known| known.synonyms)
+            .map(|inherited| inherited.synonyms)
             .unwrap_or_default();
         entry.read_only = false;
         entries.insert(entry.name.clone(), entry);
     }
+
     entries.into_values().collect()
+}
+
+fn is_cluster_wide(entry: &ConfigEntry) -> bool {
+    !entry.read_only
+        && config::broker_row(&entry.name)
+            .is_some_and(|row| row.update == DynamicUpdateMode::ClusterWide)
+}
+
+/// Gives a broker config the value and the source that it would have without any dynamic setting.
+fn remove_dynamic_values(entry: &mut ConfigEntry) {
+    let any_broker = ConfigResource::Broker(Some(0));
+    let all_brokers = ConfigResource::Broker(None);
+    entry.synonyms.retain(|synonym| {
+        !synonym.source.is_set_on(&any_broker) && !synonym.source.is_set_on(&all_brokers)
+    });
+
+    let Some(synonym) = entry.synonyms.first() else {
+        entry.source = DEFAULT_SOURCE;
+        entry.value = None;
+        return;
+    };
+
+    entry.source = synonym.source;
+    entry.value = synonym
+        .value
+        .as_deref()
+        .and_then(|value| convert(&synonym.name, value, &entry.name));
 }
 
 /// Returns the value that applies if the config is not set on `resource`, if the broker has reported it.
@@ -210,6 +257,7 @@ fn inherited_value(entry: &ConfigEntry, resource: &ConfigResource) -> Option<Str
     if !entry.source.is_set_on(resource) {
         return entry.value.clone();
     }
+
     let synonym = entry
         .synonyms
         .iter()
@@ -226,44 +274,50 @@ fn broker_default(name: &str, broker: &[ConfigEntry]) -> Option<String> {
 
 /// Converts the value of the config `from` to the time unit of its synonym `to`. A negative value means unlimited.
 fn convert(from: &str, value: &str, to: &str) -> Option<String> {
-    let unit_ms = |name: &str| match name.rsplit('.').next() {
-        Some("hours") => 3_600_000,
-        Some("minutes") => 60_000,
-        _ => 1,
-    };
     if unit_ms(from) == unit_ms(to) {
         return Some(value.to_owned());
     }
+
     let number: i64 = value.trim().parse().ok()?;
-    Some(
-        (if number < 0 {
-            -1
-        } else {
-            number.saturating_mul(unit_ms(from)) / unit_ms(to)
-        })
-        .to_string(),
-    )
+    let converted = if number < 0 {
+        -1
+    } else {
+        number.saturating_mul(unit_ms(from)) / unit_ms(to)
+    };
+    Some(converted.to_string())
 }
 
-fn config_json(
+/// Returns the length in ms of the time unit that a config's name ends with, or 1 for any other name.
+fn unit_ms(name: &str) -> i64 {
+    match name.rsplit('.').next() {
+        Some("hours") => 3_600_000,
+        Some("minutes") => 60_000,
+        _ => 1,
+    }
+}
+
+fn config_view(
     entry: &ConfigEntry,
     resource: &ConfigResource,
     definition: Option<&ConfigDef>,
     default_value: Option<String>,
-) -> Value {
-    json!({
-        "name": entry.name,
-        "value": entry.value.as_ref().filter(|_| !entry.sensitive),
-        "is_default": entry.source.is_default(),
-        "is_overridden": entry.source.is_set_on(resource),
-        "source": source_label(entry.source),
-        "default_value": default_value.filter(|_| !entry.sensitive),
-        "is_secret": entry.sensitive,
-        "is_read_only": entry.read_only,
-        "type": definition.map(ConfigDef::type_name),
-        "valid_values": definition.map(|row| row.valid_values_rule),
-        "description": config::documentation(&entry.name),
-    })
+) -> ConfigView {
+    let unless_secret = |value: Option<String>| if entry.sensitive { None } else { value };
+
+    ConfigView {
+        name: entry.name.clone(),
+        value: unless_secret(entry.value.clone()),
+        is_default: entry.source.is_default(),
+        is_overridden: entry.source.is_set_on(resource),
+        source: source_label(entry.source),
+        default_value: unless_secret(default_value),
+        is_secret: entry.sensitive,
+        is_read_only: entry.read_only,
+        type_name: definition.map(ConfigDef::type_name),
+        valid_values: definition.map(|row| row.valid_values_rule),
+        description: config::documentation(&entry.name),
+        is_mirrored: false,
+    }
 }
 
 fn source_label(source: ConfigSource) -> &'static str {

@@ -11,7 +11,7 @@ mod workers;
 
 use crate::caller::Caller;
 use crate::query::JsonBody;
-use crate::response::{HandlerResult, HttpError, ok_json_response};
+use crate::response::{HandlerResult, HttpError, ok_empty_response, ok_json_response};
 use authorizer::{Operation, Resource};
 use axum::extract::{FromRequestParts, Path};
 use axum::http::request::Parts;
@@ -19,7 +19,9 @@ use client::AuthorizedOperations;
 use configs::{ConnectorConfig, plugin_definitions};
 use hyper::Method;
 use schema_registry::AuthzDecision;
+use serde::Serialize;
 use serde_json::{Value, json};
+use status::ConnectorView;
 use std::sync::Arc;
 pub use workers::ConnectWorkers;
 use workers::path_segment;
@@ -41,19 +43,58 @@ impl<S: Sync> FromRequestParts<S> for ConnectRequest {
     }
 }
 
+/// A response, with the changes that the page may offer.
+#[derive(Serialize)]
+struct WithPermissions<T> {
+    #[serde(flatten)]
+    view: T,
+    can_alter: bool,
+    can_configure: bool,
+}
+
+#[derive(Serialize)]
+struct ConnectorList {
+    configured: bool,
+    connectors: Vec<ConnectorView>,
+}
+
+#[derive(Serialize)]
+struct PluginList {
+    /// The worker's response, unchanged.
+    plugins: Value,
+}
+
+#[derive(Serialize)]
+struct PluginView<'a> {
+    configs: Vec<DefinitionView<'a>>,
+}
+
+/// One config of a connector class, with the values that the worker reported.
+#[derive(Serialize)]
+struct DefinitionView<'a> {
+    name: &'a Value,
+    required: &'a Value,
+    default: &'a Value,
+    documentation: &'a Value,
+}
+
 /// Lists the connectors. Unlike the other endpoints, it succeeds if Kafka Connect is not configured.
 pub(crate) async fn list_connectors(caller: Caller) -> HandlerResult {
     if caller.service.settings.connect.is_none() {
-        return Ok(ok_json_response(
-            &json!({"configured": false, "connectors": []}),
-        ));
+        return Ok(ok_json_response(&ConnectorList {
+            configured: false,
+            connectors: Vec::new(),
+        }));
     }
 
     let request = ConnectRequest::new(caller).await?;
     request.authorize_view()?;
 
     let connectors = status::list_connectors(&request.workers).await?;
-    request.view_response(json!({"configured": true, "connectors": connectors}))
+    request.view_response(ConnectorList {
+        configured: true,
+        connectors,
+    })
 }
 
 impl ConnectRequest {
@@ -68,7 +109,7 @@ impl ConnectRequest {
         self.authorize_view()?;
 
         let plugins = self.workers.get("/connector-plugins").await?;
-        self.view_response(json!({"plugins": plugins}))
+        self.view_response(PluginList { plugins })
     }
 
     pub(crate) async fn get_plugin(self, Path(class): Path<String>) -> HandlerResult {
@@ -79,8 +120,8 @@ impl ConnectRequest {
             return Err(HttpError::new(404, message));
         };
 
-        let configs: Value = definitions.iter().map(definition_json).collect();
-        self.view_response(json!({"configs": configs}))
+        let configs = definitions.iter().map(definition_view).collect();
+        self.view_response(PluginView { configs })
     }
 
     pub(crate) async fn create(self, JsonBody(body): JsonBody) -> HandlerResult {
@@ -216,13 +257,16 @@ impl ConnectRequest {
     }
 
     /// Responds with `view`, and with the changes that the page may offer.
-    fn view_response(&self, mut view: Value) -> HandlerResult {
+    fn view_response(&self, view: impl Serialize) -> HandlerResult {
         let settings = &self.caller.service.settings;
         let can_alter = self.permissions.allow(Operation::AlterConfigs) && !settings.is_read_only;
+        let can_configure = can_alter && settings.masks.is_empty();
 
-        view["can_alter"] = json!(can_alter);
-        view["can_configure"] = json!(can_alter && settings.masks.is_empty());
-        Ok(ok_json_response(&view))
+        Ok(ok_json_response(&WithPermissions {
+            view,
+            can_alter,
+            can_configure,
+        }))
     }
 
     async fn stored_config_or_empty(&self, name: &str) -> Result<ConnectorConfig, HttpError> {
@@ -246,22 +290,24 @@ impl ConnectRequest {
     ) -> HandlerResult {
         // The worker's response is dropped, because it can contain secrets and traces.
         config.send(&self.workers, target, body).await?;
-        Ok(ok_json_response(&json!({})))
+        Ok(ok_empty_response())
     }
 }
 
 /// Describes one config of a connector class, without the default of a password.
-fn definition_json(config: &Value) -> Value {
+fn definition_view(config: &Value) -> DefinitionView<'_> {
     let default = if config["type"] == "PASSWORD" {
         &Value::Null
     } else {
         &config["default_value"]
     };
 
-    json!({
-        "name": config["name"], "required": config["required"], "default": default,
-        "documentation": config["documentation"],
-    })
+    DefinitionView {
+        name: &config["name"],
+        required: &config["required"],
+        default,
+        documentation: &config["documentation"],
+    }
 }
 
 /// Returns the part of a restart request's path that follows the connector's name (KIP-745).

@@ -4,13 +4,14 @@
 //! records removed by compaction. Every lag computed here is therefore an upper bound. The output has the same format
 //! as the exact lag that some group coordinators report.
 
-use crate::response::HttpError;
+use crate::response::{HttpError, to_json_value};
 use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext, produce};
 use client::{
     DescribeGroupOptions, GroupDescription, GroupLag, Isolation, ListedGroup, NextRecord,
     TopicPartition,
 };
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::{Duration, Instant};
@@ -20,7 +21,7 @@ use types::CollectMap;
 pub(crate) const FAR_BEHIND_SECONDS: f64 = 300.0;
 
 /// The lag of a `read_committed` consumer in one partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Lag {
     records: i64,
     deleted_unread_records: i64,
@@ -31,6 +32,69 @@ fn compute_lag(committed: i64, start: i64, end: i64) -> Lag {
         records: (end - committed.max(start)).max(0),
         deleted_unread_records: (start - committed.max(0)).max(0),
     }
+}
+
+/// A group's lag by topic. The fields of type `()` are null, because only a coordinator can report them.
+#[derive(Serialize)]
+struct LagSummary<'a> {
+    records: i64,
+    is_upper_bound: bool,
+    seconds: (),
+    lost: i64,
+    in_transactions: (),
+    topics: Vec<TopicLag<'a>>,
+    trend: (),
+    recent: (),
+}
+
+#[derive(Serialize)]
+struct TopicLag<'a> {
+    topic: &'a str,
+    records: i64,
+    is_upper_bound: bool,
+    seconds: (),
+}
+
+/// A group's lag by partition. The fields of type `()` are null and `history` is empty, because only a coordinator can
+/// report them.
+#[derive(Serialize)]
+struct LagReport<'a> {
+    records: i64,
+    is_upper_bound: bool,
+    seconds: Option<f64>,
+    lost: i64,
+    in_transactions: (),
+    partitions: &'a [PartitionLag<'a>],
+    trend: (),
+    most_lagging: Option<&'a PartitionLag<'a>>,
+    history: [(); 0],
+}
+
+#[derive(Serialize)]
+struct PartitionLag<'a> {
+    topic: &'a str,
+    partition: i32,
+    state: OffsetState,
+    committed: Option<i64>,
+    log_start: Option<i64>,
+    log_end: Option<i64>,
+    records: Option<i64>,
+    is_upper_bound: bool,
+    seconds: Option<f64>,
+    /// The number of records that were deleted before the group read them.
+    lost: Option<i64>,
+    in_transactions: (),
+    member: Option<&'a String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+enum OffsetState {
+    Unreachable,
+    NothingCommitted,
+    NegativeOffset,
+    PastEnd,
+    Committed,
 }
 
 /// Lag summaries by group ID.
@@ -45,29 +109,35 @@ pub(crate) async fn list_groups_with_lag(
     ctx: &UserContext,
 ) -> Result<Vec<(ListedGroup, Option<Value>)>, HttpError> {
     let groups = ctx.admin.list_groups_with_lag(&[], &[], true).await?;
-    let others: Vec<&ListedGroup> = groups.iter().filter(|group| group.lag.is_none()).collect();
+    let unreported: Vec<&ListedGroup> = groups.iter().filter(|group| group.lag.is_none()).collect();
+    let computed = cached_or_computed_summaries(ctx, &unreported).await?;
+
+    let mut with_lag = Vec::new();
+    for group in groups {
+        let lag = lag_summary(group.lag.as_deref(), computed.get(&group.id))?;
+        with_lag.push((group, lag));
+    }
+    Ok(with_lag)
+}
+
+/// Returns the cached summaries if they are recent and include all `groups`. Otherwise computes and caches new ones.
+async fn cached_or_computed_summaries(
+    ctx: &UserContext,
+    groups: &[&ListedGroup],
+) -> Result<Arc<LagsByGroup>, HttpError> {
     let oldest = ctx.snapshot_expiry.oldest_usable(CACHE_TTL);
-    let known = ctx
-        .lag_cache
-        .lock()
-        .as_ref()
-        .filter(|(at, _)| Some(*at) >= oldest)
-        .map(|(_, lags)| Arc::clone(lags));
-    let by_offsets =
-        match known.filter(|lags| others.iter().all(|group| lags.contains_key(&group.id))) {
-            Some(lags) => lags,
-            None => {
-                let started_at = Instant::now();
-                let lags = Arc::new(compute_summaries(ctx, &others).await?);
-                *ctx.lag_cache.lock() = Some((started_at, Arc::clone(&lags)));
-                lags
-            }
-        };
-    let with_lag = |group: ListedGroup| {
-        let lag = lag_summary(group.lag.as_deref(), by_offsets.get(&group.id))?;
-        Ok((group, lag))
-    };
-    groups.into_iter().map(with_lag).collect()
+    let cached = ctx.lag_cache.lock().clone();
+    if let Some((loaded_at, lags)) = cached {
+        let is_recent = oldest.is_none_or(|oldest| loaded_at >= oldest);
+        if is_recent && groups.iter().all(|group| lags.contains_key(&group.id)) {
+            return Ok(lags);
+        }
+    }
+
+    let started_at = Instant::now();
+    let lags = Arc::new(compute_summaries(ctx, groups).await?);
+    *ctx.lag_cache.lock() = Some((started_at, Arc::clone(&lags)));
+    Ok(lags)
 }
 
 /// Returns a group's lag. Uses `counted`, the JSON that the group coordinator reported, if it is present. Otherwise
@@ -77,7 +147,7 @@ fn lag_summary(
     by_offsets: Option<&Value>,
 ) -> Result<Option<Value>, HttpError> {
     match counted {
-        Some(json) => crate::consumer_lag::parse_coordinator_json(json).map(Some),
+        Some(json) => parse_coordinator_json(json).map(Some),
         None => Ok(by_offsets.filter(|lag| !lag.is_null()).cloned()),
     }
 }
@@ -87,7 +157,40 @@ async fn compute_summaries(
     ctx: &UserContext,
     groups: &[&ListedGroup],
 ) -> Result<LagsByGroup, HttpError> {
-    let mut committed: BTreeMap<&str, BTreeMap<TopicPartition, i64>> = BTreeMap::new();
+    let committed = committed_offsets(ctx, groups).await?;
+
+    let partitions: BTreeSet<&TopicPartition> =
+        committed.values().flat_map(BTreeMap::keys).collect();
+    let online = partitions_with_leader(ctx, &partitions).await?;
+    let starts = ctx
+        .client
+        .list_offsets(&online, EARLIEST_TIMESTAMP, Isolation::ReadCommitted)
+        .await?;
+    let ends = ctx
+        .client
+        .list_offsets(&online, LATEST_TIMESTAMP, Isolation::ReadCommitted)
+        .await?;
+
+    let mut summaries = LagsByGroup::new();
+    for group in groups {
+        let summary = match committed.get(group.id.as_str()) {
+            Some(offsets) if !offsets.is_empty() => {
+                let lags = lag_by_topic(offsets, &starts, &ends);
+                to_json_value(&summarize(&lags))
+            }
+            _ => Value::Null,
+        };
+        summaries.insert(group.id.clone(), summary);
+    }
+    Ok(summaries)
+}
+
+/// Fetches the committed offsets of each group. Omits share groups, and groups that the user may not describe.
+async fn committed_offsets<'g>(
+    ctx: &UserContext,
+    groups: &[&'g ListedGroup],
+) -> Result<BTreeMap<&'g str, BTreeMap<TopicPartition, i64>>, HttpError> {
+    let mut by_group = BTreeMap::new();
     for group in groups.iter().filter(|group| group.group_type != "share") {
         let offsets = match ctx
             .admin
@@ -100,70 +203,78 @@ async fn compute_summaries(
             }
             offsets => offsets?,
         };
-        committed.insert(
-            &group.id,
-            offsets
-                .into_iter()
-                .map(|(tp, one)| (tp, one.offset))
-                .collect_map(),
-        );
+
+        let offsets = offsets
+            .into_iter()
+            .map(|(partition, committed)| (partition, committed.offset));
+        by_group.insert(group.id.as_str(), offsets.collect_map());
     }
-    let partitions: BTreeSet<&TopicPartition> =
-        committed.values().flat_map(BTreeMap::keys).collect();
-    let topics: BTreeSet<&str> = partitions.iter().map(|tp| tp.0.as_str()).collect();
+
+    Ok(by_group)
+}
+
+/// Refreshes the metadata of `partitions`, and returns those that have a leader.
+async fn partitions_with_leader<'p>(
+    ctx: &UserContext,
+    partitions: &BTreeSet<&'p TopicPartition>,
+) -> Result<Vec<(&'p str, i32)>, HttpError> {
+    let topics: BTreeSet<&str> = partitions.iter().map(|(topic, _)| topic.as_str()).collect();
     let metadata = ctx.client.refresh_topics(&Vec::from_iter(topics)).await?;
-    let is_led = |tp: &&&TopicPartition| {
-        metadata
-            .partition(&tp.0, tp.1)
-            .is_some_and(|one| one.leader >= 0)
-    };
-    let led: Vec<(&str, i32)> = partitions
-        .iter()
-        .filter(is_led)
-        .map(|tp| (tp.0.as_str(), tp.1))
-        .collect();
-    let starts = ctx
-        .client
-        .list_offsets(&led, EARLIEST_TIMESTAMP, Isolation::ReadCommitted)
-        .await?;
-    let ends = ctx
-        .client
-        .list_offsets(&led, LATEST_TIMESTAMP, Isolation::ReadCommitted)
-        .await?;
-    let summary = |offsets: &BTreeMap<TopicPartition, i64>| {
-        let mut topics: BTreeMap<&str, Lag> = BTreeMap::new();
-        for ((topic, partition), offset) in offsets {
-            let tp = (topic.as_str(), *partition);
-            let (Some(start), Some(end)) = (starts.get(&tp), ends.get(&tp)) else {
-                continue;
-            };
-            let (one, sum) = (
-                compute_lag(*offset, *start, *end),
-                topics.entry(topic).or_insert(Lag {
-                    records: 0,
-                    deleted_unread_records: 0,
-                }),
-            );
-            *sum = Lag {
-                records: sum.records + one.records,
-                deleted_unread_records: sum.deleted_unread_records + one.deleted_unread_records,
-            };
+
+    let mut online = Vec::new();
+    for (topic, partition) in partitions.iter().copied() {
+        let described = metadata.partition(topic, *partition);
+        if described.is_some_and(|described| described.leader >= 0) {
+            online.push((topic.as_str(), *partition));
         }
-        let all: i64 = topics.values().map(|lag| lag.records).sum();
-        let lost: i64 = topics.values().map(|lag| lag.deleted_unread_records).sum();
-        let topic = |(topic, lag): (&&str, &Lag)| json!({"topic": topic, "records": lag.records, "is_upper_bound": lag.records > 0, "seconds": null});
-        json!({
-            "records": all, "is_upper_bound": all > 0, "seconds": null, "lost": lost, "in_transactions": null,
-            "topics": topics.iter().map(topic).collect::<Vec<_>>(), "trend": null, "recent": null,
-        })
-    };
-    let entry = |group: &&ListedGroup| {
-        let offsets = committed
-            .get(group.id.as_str())
-            .filter(|offsets| !offsets.is_empty());
-        (group.id.clone(), offsets.map_or(Value::Null, summary))
-    };
-    Ok(groups.iter().map(entry).collect())
+    }
+    Ok(online)
+}
+
+/// Sums a group's lag by topic. Skips the partitions whose log start or end offset is unknown.
+fn lag_by_topic<'a>(
+    committed: &'a BTreeMap<TopicPartition, i64>,
+    starts: &BTreeMap<(&str, i32), i64>,
+    ends: &BTreeMap<(&str, i32), i64>,
+) -> BTreeMap<&'a str, Lag> {
+    let mut lags: BTreeMap<&str, Lag> = BTreeMap::new();
+
+    for ((topic, partition), offset) in committed {
+        let key = (topic.as_str(), *partition);
+        let (Some(start), Some(end)) = (starts.get(&key), ends.get(&key)) else {
+            continue;
+        };
+
+        let lag = compute_lag(*offset, *start, *end);
+        let total = lags.entry(topic).or_default();
+        total.records += lag.records;
+        total.deleted_unread_records += lag.deleted_unread_records;
+    }
+
+    lags
+}
+
+fn summarize<'a>(lags: &BTreeMap<&'a str, Lag>) -> LagSummary<'a> {
+    let records: i64 = lags.values().map(|lag| lag.records).sum();
+    let lost = lags.values().map(|lag| lag.deleted_unread_records).sum();
+
+    let topics = lags.iter().map(|(topic, lag)| TopicLag {
+        topic,
+        records: lag.records,
+        is_upper_bound: lag.records > 0,
+        seconds: (),
+    });
+
+    LagSummary {
+        records,
+        is_upper_bound: records > 0,
+        seconds: (),
+        lost,
+        in_transactions: (),
+        topics: topics.collect(),
+        trend: (),
+        recent: (),
+    }
 }
 
 /// Describes a group and returns its current lag. `options` selects the lag history, as in
@@ -177,12 +288,16 @@ pub(crate) async fn describe_with_lag(
         rebalance_history: !options.is_null(),
         lag: Some(options.to_string()),
     };
-    let found = ctx.admin.describe_group_with(group, &extras).await?;
-    let lag = match &found.lag {
+    let description = ctx.admin.describe_group_with(group, &extras).await?;
+
+    let lag = match &description.lag {
         Some(counted) => parse_coordinator_json(counted)?,
-        None => lag_by_partition(ctx, group, &partition_owners(&found), produce::now_ms()).await?,
+        None => {
+            let owners = partition_owners(&description);
+            lag_by_partition(ctx, group, &owners, produce::now_ms()).await?
+        }
     };
-    Ok((found, lag))
+    Ok((description, lag))
 }
 
 /// Maps each partition to the member that it is assigned to.
@@ -190,11 +305,9 @@ fn partition_owners(group: &GroupDescription) -> BTreeMap<TopicPartition, String
     let mut owners = BTreeMap::new();
     for member in &group.members {
         for (topic, partitions) in member.assignment.iter().flatten() {
-            owners.extend(
-                partitions
-                    .iter()
-                    .map(|partition| ((topic.clone(), *partition), member.id.clone())),
-            );
+            for partition in partitions {
+                owners.insert((topic.clone(), *partition), member.id.clone());
+            }
         }
     }
     owners
@@ -212,74 +325,116 @@ async fn lag_by_partition(
         .admin
         .group_offsets(group, Isolation::ReadUncommitted)
         .await?;
-    let mut offsets: BTreeMap<TopicPartition, Option<i64>> =
-        members.keys().map(|tp| (tp.clone(), None)).collect_map();
-    offsets.extend(
-        committed
-            .into_iter()
-            .map(|(tp, one)| (tp, Some(one.offset))),
-    );
+
+    let mut offsets: BTreeMap<TopicPartition, Option<i64>> = members
+        .keys()
+        .map(|partition| (partition.clone(), None))
+        .collect_map();
+    for (partition, committed) in committed {
+        offsets.insert(partition, Some(committed.offset));
+    }
+
     let lags = ctx.admin.group_lag(&offsets).await?;
-    let rows: Vec<Value> = lags
+    let rows: Vec<PartitionLag<'_>> = lags
         .iter()
-        .map(|(tp, lag)| partition_lag_json(tp, lag, members.get(tp), now_ms))
+        .map(|(partition, lag)| partition_lag(partition, lag, members.get(partition), now_ms))
         .collect();
-    let sum = |name: &str| {
-        rows.iter()
-            .filter_map(|row| row[name].as_i64())
-            .sum::<i64>()
-    };
-    let seconds = rows
-        .iter()
-        .filter_map(|row| row["seconds"].as_f64())
-        .reduce(f64::max);
-    let furthest = rows
-        .iter()
-        .filter(|row| row["records"].as_i64().is_some_and(|records| records > 0));
-    let furthest = furthest.max_by_key(|row| row["records"].as_i64());
-    Ok(json!({
-        "records": sum("records"), "is_upper_bound": sum("records") > 0, "seconds": seconds, "lost": sum("lost"),
-        "in_transactions": null, "partitions": rows, "trend": null, "most_lagging": furthest, "history": [],
-    }))
+    Ok(to_json_value(&lag_report(&rows)))
 }
 
-fn partition_lag_json(
-    (topic, number): &TopicPartition,
-    entry: &GroupLag,
-    member: Option<&String>,
-    now_ms: i64,
-) -> Value {
-    let is_known = entry.log_end >= 0;
-    let mut found =
-        is_known.then(|| compute_lag(entry.committed.unwrap_or(0), entry.log_start, entry.log_end));
-    // A fetch from the committed offset found no record, so the remaining offsets are transaction markers or gaps.
-    if let (Some(lag), Some(_), NextRecord::CaughtUp) = (&mut found, entry.committed, entry.next) {
-        lag.records = 0;
+/// Adds the totals of a group to the lag of its partitions.
+fn lag_report<'a>(partitions: &'a [PartitionLag<'a>]) -> LagReport<'a> {
+    let records: i64 = partitions.iter().filter_map(|lag| lag.records).sum();
+    let lost = partitions.iter().filter_map(|lag| lag.lost).sum();
+    let seconds = partitions
+        .iter()
+        .filter_map(|lag| lag.seconds)
+        .reduce(f64::max);
+
+    let lagging = partitions
+        .iter()
+        .filter(|lag| lag.records.is_some_and(|records| records > 0));
+    let most_lagging = lagging.max_by_key(|lag| lag.records);
+
+    LagReport {
+        records,
+        is_upper_bound: records > 0,
+        seconds,
+        lost,
+        in_transactions: (),
+        partitions,
+        trend: (),
+        most_lagging,
+        history: [],
     }
-    let state = match entry.committed {
-        _ if !is_known => "unreachable",
-        None => "nothing_committed",
-        Some(..0) => "negative_offset",
-        Some(offset) if offset > entry.log_end => "past_end",
-        Some(_) => "committed",
+}
+
+/// Describes a group's lag in one partition, in records and in seconds. `member` is the partition's owner.
+fn partition_lag<'a>(
+    (topic, partition): &'a TopicPartition,
+    entry: &GroupLag,
+    member: Option<&'a String>,
+    now_ms: i64,
+) -> PartitionLag<'a> {
+    let lag = offset_lag(entry);
+    let records = lag.map(|lag| lag.records);
+    let lost = match entry.committed {
+        Some(_) => lag.map(|lag| lag.deleted_unread_records),
+        None => None,
     };
+
     let seconds = match entry.next {
         NextRecord::Available { timestamp_ms, .. } => {
             Some((now_ms - timestamp_ms).max(0) as f64 / 1e3)
         }
-        NextRecord::CaughtUp if found.is_some_and(|lag| lag.records == 0) => Some(0.0),
+        NextRecord::CaughtUp if records == Some(0) => Some(0.0),
         NextRecord::CaughtUp
         | NextRecord::Deleted { .. }
         | NextRecord::Unreachable
         | NextRecord::Unauthorized => None,
     };
-    let known = |offset: i64| (offset >= 0).then_some(offset);
-    json!({
-        "topic": topic, "partition": number, "state": state, "committed": entry.committed, "log_start": known(entry.log_start),
-        "log_end": known(entry.log_end), "records": found.map(|lag| lag.records),
-        "is_upper_bound": found.is_some_and(|lag| lag.records > 0), "seconds": seconds,
-        "lost": entry.committed.and(found).map(|lag| lag.deleted_unread_records), "in_transactions": null, "member": member,
-    })
+
+    PartitionLag {
+        topic,
+        partition: *partition,
+        state: offset_state(entry),
+        committed: entry.committed,
+        log_start: (entry.log_start >= 0).then_some(entry.log_start),
+        log_end: (entry.log_end >= 0).then_some(entry.log_end),
+        records,
+        is_upper_bound: records.is_some_and(|records| records > 0),
+        seconds,
+        lost,
+        in_transactions: (),
+        member,
+    }
+}
+
+/// Returns the lag according to a partition's offsets, or `None` if its log end offset is unknown.
+fn offset_lag(entry: &GroupLag) -> Option<Lag> {
+    if entry.log_end < 0 {
+        return None;
+    }
+
+    let mut lag = compute_lag(entry.committed.unwrap_or(0), entry.log_start, entry.log_end);
+    // A fetch from the committed offset found no record, so the remaining offsets are transaction markers or gaps.
+    if entry.committed.is_some() && matches!(entry.next, NextRecord::CaughtUp) {
+        lag.records = 0;
+    }
+    Some(lag)
+}
+
+fn offset_state(entry: &GroupLag) -> OffsetState {
+    if entry.log_end < 0 {
+        return OffsetState::Unreachable;
+    }
+
+    match entry.committed {
+        None => OffsetState::NothingCommitted,
+        Some(..0) => OffsetState::NegativeOffset,
+        Some(offset) if offset > entry.log_end => OffsetState::PastEnd,
+        Some(_) => OffsetState::Committed,
+    }
 }
 
 /// Parses JSON sent by the coordinator.
@@ -295,7 +450,8 @@ pub(crate) fn parse_coordinator_json(json: &str) -> Result<Value, HttpError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{GroupLag, Lag, NextRecord, compute_lag, lag_summary, partition_lag_json};
+    use super::{GroupLag, Lag, NextRecord, compute_lag, lag_summary, partition_lag};
+    use serde_json::json;
 
     #[test]
     fn transaction_marker_at_the_log_end_is_not_lag() {
@@ -306,7 +462,7 @@ mod tests {
                 log_end: 11,
                 next,
             };
-            partition_lag_json(&("t".to_owned(), 0), &lag, None, 0)["records"].clone()
+            json!(partition_lag(&("t".to_owned(), 0), &lag, None, 0))["records"].clone()
         };
         assert_eq!(records(Some(10), NextRecord::CaughtUp), 0);
         assert_eq!(

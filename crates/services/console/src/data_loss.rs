@@ -5,7 +5,7 @@
 
 use crate::caller::Caller;
 use crate::query::Query;
-use crate::response::{HandlerResult, HttpError, ok_json_response};
+use crate::response::{HandlerResult, HttpError, Section, ok_json_response};
 use crate::topic_details::{EARLIEST_LOCAL_TIMESTAMP, offsets_at, replica_sizes};
 use crate::{
     EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, REQUEST_TIMEOUT, UserContext, configs, produce,
@@ -17,7 +17,7 @@ use client::{
 };
 use futures_util::FutureExt;
 use futures_util::{StreamExt, stream};
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::ControlFlow;
@@ -29,6 +29,38 @@ const SAMPLED_OFFSETS_PER_PARTITION: i64 = 10_000;
 /// The limits on the groups whose offsets are fetched for one estimate.
 const MAX_CHECKED_GROUPS: usize = 5_000;
 const MAX_CONCURRENT_CHECKS: usize = 16;
+
+#[derive(Serialize)]
+struct Estimate {
+    total_records: i64,
+    /// `None` if the size of any partition with records is unknown.
+    total_bytes: Option<f64>,
+    /// The number of records that the change deletes.
+    records: i64,
+    bytes: Option<f64>,
+    offline_partitions: usize,
+    compaction: Option<Section<CompactionEstimate>>,
+    groups: Vec<AffectedGroup>,
+    unchecked_groups: usize,
+}
+
+/// Counts of sampled records.
+#[derive(Default, Serialize)]
+struct CompactionEstimate {
+    sampled: usize,
+    deleted: usize,
+    without_key: usize,
+}
+
+#[derive(Serialize)]
+struct AffectedGroup {
+    id: String,
+    state: String,
+    /// The number of deleted records that the group has not read.
+    unread: i64,
+    /// The number of all records that the group has not read.
+    lag: i64,
+}
 
 /// One partition that has a leader.
 #[derive(Clone, Copy, Debug)]
@@ -49,11 +81,11 @@ impl PartitionLog {
     }
 
     fn limit_size(&mut self, max_bytes: u64) {
-        if let Some(record_bytes) = self.record_bytes.filter(|bytes| *bytes > 0.0) {
-            self.delete_before(
-                self.end
-                    .saturating_sub((max_bytes as f64 / record_bytes).round() as i64),
-            );
+        if let Some(record_bytes) = self.record_bytes
+            && record_bytes > 0.0
+        {
+            let retained_records = (max_bytes as f64 / record_bytes).round() as i64;
+            self.delete_before(self.end.saturating_sub(retained_records));
         }
     }
 
@@ -72,16 +104,53 @@ pub(crate) async fn estimate(
 ) -> HandlerResult {
     let topic = ctx.admin.describe_topic(&name).await?;
     let mut logs = partition_logs(&ctx, &topic, query.is_set("remote")).await?;
+    apply_change(&ctx, &topic, &query, &mut logs).await?;
+
+    let compaction = if query.is_set("compact") {
+        match sample_keys(&ctx, &name, &logs).await {
+            Ok(sample) => Some(Section::Loaded(sample)),
+            Err(error) => Some(Section::failed(error.message())),
+        }
+    } else {
+        None
+    };
+    let (groups, unchecked_groups) = affected_groups(&ctx, &name, &logs).await?;
+
+    let (total_records, total_bytes) = size_before(&logs, |log| log.end);
+    let (records, bytes) = size_before(&logs, |log| log.new_start);
+
+    Ok(ok_json_response(&Estimate {
+        total_records,
+        total_bytes,
+        records,
+        bytes,
+        offline_partitions: topic.partitions.len() - logs.len(),
+        compaction,
+        groups,
+        unchecked_groups,
+    }))
+}
+
+/// Advances the new start offset of each log past the records that the change in `query` deletes.
+async fn apply_change(
+    ctx: &UserContext,
+    topic: &TopicMetadata,
+    query: &Query,
+    logs: &mut BTreeMap<i32, PartitionLog>,
+) -> Result<(), HttpError> {
     if let Some(retention_ms) = query.get_parsed::<u64>("retention_ms")? {
         let cutoff_ms = produce::now_ms()
             .saturating_sub_unsigned(retention_ms)
             .max(0);
-        for (partition, offset) in offsets_at(&ctx, &topic, cutoff_ms).await? {
-            // The offset is -1 if every record is older than the cutoff.
-            logs.entry(partition)
-                .and_modify(|log| log.delete_before(if offset < 0 { log.end } else { offset }));
+        for (partition, offset) in offsets_at(ctx, topic, cutoff_ms).await? {
+            if let Some(log) = logs.get_mut(&partition) {
+                // The offset is -1 if every record is older than the cutoff.
+                let first_retained = if offset < 0 { log.end } else { offset };
+                log.delete_before(first_retained);
+            }
         }
     }
+
     let retention_bytes = query.get_parsed::<u64>("retention_bytes")?;
     for log in logs.values_mut() {
         if let Some(max_bytes) = retention_bytes {
@@ -94,31 +163,26 @@ pub(crate) async fn estimate(
             log.delete_before(log.end);
         }
     }
-    let filled = || logs.values().filter(|log| log.end > log.start);
-    let bytes: Option<f64> = filled()
-        .map(|log| Some(log.record_bytes? * (log.new_start - log.start) as f64))
-        .sum();
-    let compaction = match query.is_set("compact") {
-        true => Some(
-            sample_keys(&ctx, &name, &logs)
-                .await
-                .unwrap_or_else(|error| json!({"error_message": error.message()})),
-        ),
-        false => None,
-    };
-    let (groups, unchecked_groups) = affected_groups(&ctx, &name, &logs).await?;
-    Ok(ok_json_response(&json!({
-        "total_records": filled().map(|log| log.end - log.start).sum::<i64>(),
-        "total_bytes": filled().map(|log| Some(log.record_bytes? * (log.end - log.start) as f64)).sum::<Option<f64>>(),
-        "records": filled().map(|log| log.new_start - log.start).sum::<i64>(),
-        "bytes": bytes,
-        "offline_partitions": topic.partitions.len() - logs.len(),
-        "compaction": compaction,
-        "groups": groups,
-        "unchecked_groups": unchecked_groups,
-    })))
+
+    Ok(())
 }
 
+/// Returns the number of records before the offset that `end_of` selects in each log, and their size in bytes if known.
+fn size_before(
+    logs: &BTreeMap<i32, PartitionLog>,
+    end_of: fn(&PartitionLog) -> i64,
+) -> (i64, Option<f64>) {
+    let non_empty = || logs.values().filter(|log| log.end > log.start);
+    let record_count = |log: &PartitionLog| end_of(log) - log.start;
+
+    let records = non_empty().map(record_count).sum();
+    let bytes = non_empty()
+        .map(|log| Some(log.record_bytes? * record_count(log) as f64))
+        .sum();
+    (records, bytes)
+}
+
+/// Returns the offsets and the mean record size of each partition that has a leader, with no records deleted yet.
 async fn partition_logs(
     ctx: &UserContext,
     topic: &TopicMetadata,
@@ -133,40 +197,48 @@ async fn partition_logs(
     };
     let ends = offsets_at(ctx, topic, LATEST_TIMESTAMP).await?;
     let sizes = replica_sizes(ctx, topic).await?;
+
+    let has_partition_without_local_records = local_starts
+        .iter()
+        .any(|(partition, local_start)| ends.get(partition) == Some(local_start));
     // Remote sizes matter only for a partition without local records. If they cannot be read, its size is unknown.
-    let remote_sizes = match is_tiered
-        && local_starts
-            .iter()
-            .any(|(at, start)| ends.get(at) == Some(start))
-    {
-        true => remote_segments::remote_partition_sizes(&ctx.client, topic)
+    let remote_sizes = if is_tiered && has_partition_without_local_records {
+        remote_segments::remote_partition_sizes(&ctx.client, topic)
             .await
-            .unwrap_or_default(),
-        false => BTreeMap::new(),
+            .unwrap_or_default()
+    } else {
+        BTreeMap::new()
     };
-    let logs = topic.partitions.iter().filter_map(|one| {
-        let at = &one.partition;
-        let (start, local_start, end) = (*starts.get(at)?, *local_starts.get(at)?, *ends.get(at)?);
-        let record_bytes = match end > local_start {
-            true => sizes
-                .get(&(*at, one.leader))
-                .map(|bytes| *bytes as f64 / (end - local_start) as f64),
-            false => remote_sizes
-                .get(at)
-                .map(|bytes| *bytes as f64 / (end - start).max(1) as f64),
+
+    let mut logs = BTreeMap::new();
+    for partition in &topic.partitions {
+        let index = partition.partition;
+        let (Some(&start), Some(&local_start), Some(&end)) = (
+            starts.get(&index),
+            local_starts.get(&index),
+            ends.get(&index),
+        ) else {
+            continue;
         };
-        Some((
-            *at,
-            PartitionLog {
-                start,
-                local_start,
-                end,
-                record_bytes,
-                new_start: start,
-            },
-        ))
-    });
-    Ok(logs.collect())
+
+        let record_bytes = if end > local_start {
+            let leader_bytes = sizes.get(&(index, partition.leader));
+            leader_bytes.map(|bytes| *bytes as f64 / (end - local_start) as f64)
+        } else {
+            let remote_bytes = remote_sizes.get(&index);
+            remote_bytes.map(|bytes| *bytes as f64 / (end - start).max(1) as f64)
+        };
+
+        let log = PartitionLog {
+            start,
+            local_start,
+            end,
+            record_bytes,
+            new_start: start,
+        };
+        logs.insert(index, log);
+    }
+    Ok(logs)
 }
 
 /// Returns whether a topic is tiered. Assumes that it is not if the user may not see its configs.
@@ -189,18 +261,20 @@ async fn affected_groups(
     ctx: &UserContext,
     topic: &str,
     logs: &BTreeMap<i32, PartitionLog>,
-) -> Result<(Vec<Value>, usize), Error> {
+) -> Result<(Vec<AffectedGroup>, usize), Error> {
     let mut groups = ctx.admin.list_groups(&[], &[]).await?;
     // If not all groups can be checked, those with members matter most.
     groups.sort_by_key(|group| matches!(group.state.as_str(), "Empty" | "Dead"));
+
     let checks = groups
         .iter()
         .map(|group| affected_group(ctx, group, topic, logs));
     // Without `boxed`, the compiler cannot prove that the closure is `Send` for all lifetimes.
     let results = run_bounded(checks, REQUEST_TIMEOUT).boxed().await?;
+
     let unchecked = groups.len() - results.len();
-    let mut affected: Vec<Value> = results.into_iter().flatten().collect();
-    affected.sort_by(|a, b| a["id"].as_str().cmp(&b["id"].as_str()));
+    let mut affected: Vec<AffectedGroup> = results.into_iter().flatten().collect();
+    affected.sort_by(|a, b| a.id.cmp(&b.id));
     Ok((affected, unchecked))
 }
 
@@ -211,6 +285,7 @@ async fn run_bounded<T>(
 ) -> Result<Vec<T>, Error> {
     let mut running =
         stream::iter(checks.take(MAX_CHECKED_GROUPS)).buffer_unordered(MAX_CONCURRENT_CHECKS);
+
     let mut results = Vec::new();
     let collect = async {
         while let Some(result) = running.next().await {
@@ -218,43 +293,40 @@ async fn run_bounded<T>(
         }
         Ok::<(), Error>(())
     };
+
     tokio::time::timeout(timeout, collect)
         .await
         .unwrap_or(Ok(()))?;
     Ok(results)
 }
 
-/// Describes a group if it has offsets in the topic. `unread` counts the deleted records that the group has not read,
-/// and `lag` all of its unread records.
+/// Describes a group if it has offsets in the topic.
 async fn affected_group(
     ctx: &UserContext,
     group: &ListedGroup,
     topic: &str,
     logs: &BTreeMap<i32, PartitionLog>,
-) -> Result<Option<Value>, Error> {
-    let offsets: Result<Vec<_>, Error> = match group.group_type == "share" {
-        true => ctx.admin.share_offsets(&group.id).await.map(|all| {
-            all.into_iter()
-                .filter_map(|(tp, one)| Some((tp, one.start?)))
-                .collect()
-        }),
-        false => ctx
-            .admin
-            .group_offsets(&group.id, Isolation::ReadUncommitted)
-            .await
-            .map(|all| all.into_iter().map(|(tp, one)| (tp, one.offset)).collect()),
-    };
-    let offsets = match offsets {
+) -> Result<Option<AffectedGroup>, Error> {
+    let offsets = match group_positions(ctx, group).await {
         // Describe on the cluster lists groups whose offsets the user may not see.
         Err(error) if error.code() == Some(client::ErrorCode::GroupAuthorizationFailed) => {
             return Ok(None);
         }
         offsets => offsets?,
     };
-    let in_topic = offsets.iter().filter(|((name, _), _)| name == topic);
-    let positions: Vec<_> = in_topic
-        .filter_map(|((_, at), offset)| Some((logs.get(at)?, *offset)))
-        .collect();
+
+    let mut positions = Vec::new();
+    for ((name, partition), offset) in offsets {
+        if name == topic
+            && let Some(log) = logs.get(&partition)
+        {
+            positions.push((log, offset));
+        }
+    }
+    if positions.is_empty() {
+        return Ok(None);
+    }
+
     let unread: i64 = positions
         .iter()
         .map(|(log, offset)| log.unread(*offset))
@@ -263,8 +335,36 @@ async fn affected_group(
         .iter()
         .map(|(log, offset)| (log.end - log.start.max(*offset)).max(0))
         .sum();
-    Ok((!positions.is_empty())
-        .then(|| json!({"id": group.id, "state": group.state, "unread": unread, "lag": lag})))
+
+    Ok(Some(AffectedGroup {
+        id: group.id.clone(),
+        state: group.state.clone(),
+        unread,
+        lag,
+    }))
+}
+
+/// Returns the start offsets of a share group, or the committed offsets of any other group.
+async fn group_positions(
+    ctx: &UserContext,
+    group: &ListedGroup,
+) -> Result<Vec<(client::TopicPartition, i64)>, Error> {
+    if group.group_type == "share" {
+        let offsets = ctx.admin.share_offsets(&group.id).await?;
+        let starts = offsets
+            .into_iter()
+            .filter_map(|(partition, offset)| Some((partition, offset.start?)));
+        return Ok(starts.collect());
+    }
+
+    let offsets = ctx
+        .admin
+        .group_offsets(&group.id, Isolation::ReadUncommitted)
+        .await?;
+    let committed = offsets
+        .into_iter()
+        .map(|(partition, committed)| (partition, committed.offset));
+    Ok(committed.collect())
 }
 
 /// Reads the oldest records of a few partitions, and counts those that compaction would delete: records without
@@ -273,50 +373,72 @@ async fn sample_keys(
     ctx: &UserContext,
     topic: &str,
     logs: &BTreeMap<i32, PartitionLog>,
-) -> Result<Value, HttpError> {
-    let (mut sampled, mut distinct, mut keyless) = (0_usize, 0_usize, 0_usize);
-    let hasher = BuildHasherDefault::<DefaultHasher>::default();
+) -> Result<CompactionEstimate, HttpError> {
+    let mut sample = CompactionEstimate::default();
     let read = async {
-        for (partition, log) in logs
-            .iter()
-            .filter(|(_, log)| log.end > log.start)
-            .take(SAMPLED_PARTITIONS)
-        {
-            let options = ConsumerOptions {
-                isolation: Isolation::ReadUncommitted,
-                ..ConsumerOptions::default()
-            };
-            let mut consumer = Consumer::new(ctx.client.clone(), options);
-            let mut position = consumer.assign(topic, *partition, Start::Earliest).await?;
-            let end = log
-                .end
-                .min(position.saturating_add(SAMPLED_OFFSETS_PER_PARTITION));
-            let mut keys = BTreeSet::new();
-            while position < end {
-                for records in consumer.poll().await? {
-                    records.for_each(&mut |record| {
-                        if record.offset.0 < end {
-                            sampled += 1;
-                            keyless += usize::from(record.key.is_none());
-                            distinct += usize::from(
-                                record
-                                    .key
-                                    .is_some_and(|key| keys.insert(hasher.hash_one(key))),
-                            );
-                        }
-                        ControlFlow::Continue(())
-                    })?;
-                    position = position.max(records.next_offset());
-                }
-            }
+        let non_empty = logs.iter().filter(|(_, log)| log.end > log.start);
+        for (partition, log) in non_empty.take(SAMPLED_PARTITIONS) {
+            sample_partition(ctx, topic, *partition, log.end, &mut sample).await?;
         }
         Ok::<(), Error>(())
     };
+
     // After a timeout, the records that have been read so far are the sample.
     tokio::time::timeout(REQUEST_TIMEOUT, read)
         .await
         .unwrap_or(Ok(()))?;
-    Ok(json!({"sampled": sampled, "deleted": sampled - distinct, "without_key": keyless}))
+    Ok(sample)
+}
+
+/// Adds the oldest records of one partition to `sample`.
+async fn sample_partition(
+    ctx: &UserContext,
+    topic: &str,
+    partition: i32,
+    log_end_offset: i64,
+    sample: &mut CompactionEstimate,
+) -> Result<(), Error> {
+    let options = ConsumerOptions {
+        isolation: Isolation::ReadUncommitted,
+        ..ConsumerOptions::default()
+    };
+    let mut consumer = Consumer::new(ctx.client.clone(), options);
+    let mut position = consumer.assign(topic, partition, Start::Earliest).await?;
+    let end = log_end_offset.min(position.saturating_add(SAMPLED_OFFSETS_PER_PARTITION));
+
+    let mut key_hashes = BTreeSet::new();
+    while position < end {
+        for records in consumer.poll().await? {
+            records.for_each(&mut |record| {
+                if record.offset.0 < end {
+                    sample.count_record(record.key, &mut key_hashes);
+                }
+                ControlFlow::Continue(())
+            })?;
+            position = position.max(records.next_offset());
+        }
+    }
+
+    Ok(())
+}
+
+impl CompactionEstimate {
+    /// Counts one record. `key_hashes` holds the keys that its partition has had so far.
+    fn count_record(&mut self, key: Option<&[u8]>, key_hashes: &mut BTreeSet<u64>) {
+        self.sampled += 1;
+
+        let Some(key) = key else {
+            self.without_key += 1;
+            self.deleted += 1;
+            return;
+        };
+
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let is_new_key = key_hashes.insert(hasher.hash_one(key));
+        if !is_new_key {
+            self.deleted += 1;
+        }
+    }
 }
 
 #[cfg(test)]

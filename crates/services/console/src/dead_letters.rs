@@ -89,33 +89,43 @@ impl DeadLetterOrigin {
 pub(crate) fn parse_origin(headers: &Headers) -> Option<DeadLetterOrigin> {
     // If the record has dead-letter headers from several frameworks, the last such header belongs to the most recent
     // failure.
-    let last = headers
+    let framework = headers
         .iter()
         .rev()
         .find_map(|(name, _)| framework_for(name))?;
-    let value = |name: &str| {
-        let name = format!("{}{name}", last.prefix);
-        let found = headers.iter().rev().find(|(known, _)| *known == name);
-        found
-            .and_then(|(_, value)| value.as_deref())
-            .map(record_filter::filter::to_plain_text)
-    };
-    let number = |name: &str| {
-        value(name)
-            .and_then(|text| text.parse::<i64>().ok())
-            .filter(|number| *number >= 0)
-    };
+
+    let topic = framework.text(headers, framework.topic)?;
+    if topic.is_empty() {
+        return None;
+    }
+
+    let partition = framework.number(headers, framework.partition);
     Some(DeadLetterOrigin {
-        framework: last.name,
-        topic: value(last.topic)
-            .filter(|topic| !topic.is_empty())?
-            .into_owned(),
-        partition: number(last.partition).and_then(|partition| i32::try_from(partition).ok()),
-        offset: number(last.offset),
-        timestamp: last.timestamp.and_then(number),
-        reason: value(last.reason).map(|reason| reason.into_owned()),
-        is_record_omitted: value("record.omitted").is_some(),
+        framework: framework.name,
+        topic,
+        partition: partition.and_then(|partition| i32::try_from(partition).ok()),
+        offset: framework.number(headers, framework.offset),
+        timestamp: framework
+            .timestamp
+            .and_then(|name| framework.number(headers, name)),
+        reason: framework.text(headers, framework.reason),
+        is_record_omitted: framework.text(headers, "record.omitted").is_some(),
     })
+}
+
+impl DeadLetterHeaderNames {
+    /// Returns the text of the last header that has this framework's prefix followed by `suffix`.
+    fn text(&self, headers: &Headers, suffix: &str) -> Option<String> {
+        let full_name = format!("{}{suffix}", self.prefix);
+        let (_, value) = headers.iter().rev().find(|(name, _)| *name == full_name)?;
+        Some(record_filter::filter::to_plain_text(value.as_deref()?).into_owned())
+    }
+
+    /// Returns the number in such a header, unless it is negative.
+    fn number(&self, headers: &Headers, suffix: &str) -> Option<i64> {
+        let number: i64 = self.text(headers, suffix)?.parse().ok()?;
+        (number >= 0).then_some(number)
+    }
 }
 
 /// Returns the record's original headers in order, without the dead-letter headers.

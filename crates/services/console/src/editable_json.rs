@@ -3,10 +3,11 @@
 use schema_formats::avro::JsonForm;
 use schema_formats::data::SchemaRecordDecoder;
 use schema_formats::{Schema, ValidationError, wire_format};
+use serde::Serialize;
 use serde_json::Value;
 
 /// A record's key or value, converted to JSON so that a user can edit it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct EditableJson {
     pub(crate) text: String,
     /// Whether the JSON represents all of the original data. For Protobuf, fields that are not in the schema are
@@ -28,11 +29,13 @@ pub(crate) fn to_editable_json(
             is_lossless: true,
         });
     }
+
     let exact = schema.decode(&data, JsonForm::HumanReadableTagged).ok()?;
     let becomes_the_same = |json: &Value| {
         encode_with_schema(&schema, &data, json)
             .is_ok_and(|again| is_same_data(&schema, &data, &again))
     };
+
     // Prefer the more readable JSON form that omits the type names of union values, but only if it encodes back to the
     // same data.
     let plain = schema
@@ -40,10 +43,9 @@ pub(crate) fn to_editable_json(
         .ok()
         .filter(becomes_the_same);
     let is_lossless = plain.is_some() || becomes_the_same(&exact);
-    Some(EditableJson {
-        text: plain.unwrap_or(exact).to_string(),
-        is_lossless,
-    })
+
+    let text = plain.unwrap_or(exact).to_string();
+    Some(EditableJson { text, is_lossless })
 }
 
 /// Encodes edited JSON text as a record key or value. `like` holds the original key or value, whose schema is reused.
@@ -61,23 +63,28 @@ pub(crate) fn encode_edited_json(
         .map_err(|ValidationError(reason)| reason)?;
     let (schema, data) =
         named.ok_or("the original record does not reference a registered schema")?;
+
     let message = wire_format::read_message_indexes(&data)
         .map(|(indexes, _)| indexes)
         .unwrap_or_default();
     let encoded = schema
         .encode_json_text(text.as_bytes(), &message)
         .map_err(|ValidationError(reason)| reason)?;
-    match (header, wire_format::split_schema_id(like)) {
-        (None, Some((id, _))) => Ok(wire_format::prefix_with_schema_id(id, &encoded)),
-        // The original record identifies its schema and Protobuf message type in a header, so do not prefix the data
-        // with a schema ID or message indexes.
-        _ => Ok(
-            match (&*schema, wire_format::read_message_indexes(&encoded)) {
-                (Schema::Protobuf(_), Some((_, message))) => message.to_vec(),
-                _ => encoded,
-            },
-        ),
+
+    if header.is_none()
+        && let Some((id, _)) = wire_format::split_schema_id(like)
+    {
+        return Ok(wire_format::prefix_with_schema_id(id, &encoded));
     }
+
+    // The original record identifies its schema and Protobuf message type in a header, so do not prefix the data
+    // with a schema ID or message indexes.
+    if let Schema::Protobuf(_) = &*schema
+        && let Some((_, payload)) = wire_format::read_message_indexes(&encoded)
+    {
+        return Ok(payload.to_vec());
+    }
+    Ok(encoded)
 }
 
 /// Encodes `json` with `schema`. For Protobuf, uses the same message type as `like`, the original encoded data.
@@ -102,12 +109,21 @@ fn encode_with_schema(
 }
 
 /// Returns whether two encodings hold the same data, ignoring the order of map entries.
-fn is_same_data(schema: &Schema, one: &[u8], other: &[u8]) -> bool {
-    let exact = |data| schema.decode(data, JsonForm::Avro);
+fn is_same_data(schema: &Schema, left: &[u8], right: &[u8]) -> bool {
+    if left == right {
+        return true;
+    }
+
     // Protobuf fields that are not in the schema do not appear in the JSON form, so detect them by comparing the
     // encoded lengths.
-    let has_unknown = matches!(schema, Schema::Protobuf(_)) && one.len() != other.len();
-    one == other || (!has_unknown && exact(one).is_ok_and(|one| exact(other) == Ok(one)))
+    if matches!(schema, Schema::Protobuf(_)) && left.len() != right.len() {
+        return false;
+    }
+
+    let Ok(left_json) = schema.decode(left, JsonForm::Avro) else {
+        return false;
+    };
+    schema.decode(right, JsonForm::Avro) == Ok(left_json)
 }
 
 #[cfg(test)]

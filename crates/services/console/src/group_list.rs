@@ -1,13 +1,15 @@
 //! One page of the list of consumer groups, with totals for all groups.
 
 use crate::caller::Caller;
-use crate::listing::{ListRequest, Snapshot, SortKey};
+use crate::json_fields::array_items;
+use crate::listing::{ListPage, ListRequest, Snapshot, SortKey};
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::{UserContext, consumer_lag};
 use client::ListedGroup;
 use futures_util::{StreamExt, stream};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::OnceLock;
@@ -56,6 +58,7 @@ pub(crate) struct GroupSnapshot {
 }
 
 /// A group and its lag in one topic.
+#[derive(Serialize)]
 pub(crate) struct TopicConsumer {
     pub(crate) id: String,
     pub(crate) records: Option<i64>,
@@ -70,7 +73,46 @@ struct GroupRow {
     members: OnceLock<Option<usize>>,
 }
 
+#[derive(Serialize)]
+struct GroupRowView<'a> {
+    id: &'a str,
+    #[serde(rename = "type")]
+    group_type: &'a str,
+    state: &'a str,
+    members: Option<usize>,
+    lag: &'a Value,
+    is_internal: bool,
+}
+
+#[derive(Serialize)]
+struct GroupTotals {
+    groups: usize,
+    active: usize,
+    records: i64,
+    is_upper_bound: bool,
+    /// The longest time lag.
+    seconds: Option<f64>,
+    with_trend: usize,
+    stalled: usize,
+    behind: usize,
+}
+
 impl GroupRow {
+    fn view(&self) -> GroupRowView<'_> {
+        GroupRowView {
+            id: &self.group.id,
+            group_type: &self.group.group_type,
+            state: &self.group.state,
+            members: self.members(),
+            lag: &self.lag,
+            is_internal: is_internal_group(&self.group),
+        }
+    }
+
+    fn is_active(&self) -> bool {
+        !matches!(self.group.state.as_str(), "Empty" | "Dead")
+    }
+
     fn members(&self) -> Option<usize> {
         self.members.get().copied().flatten()
     }
@@ -84,11 +126,14 @@ impl GroupRow {
 
     /// Returns the status that `lagBadge` in assets/lib/lag.js shows, or an empty string if it shows none.
     fn status(&self) -> &str {
+        if self.lag["records"] == 0 {
+            return "caught_up";
+        }
+
         let is_far_behind = self.lag["seconds"]
             .as_f64()
             .is_some_and(|seconds| seconds >= consumer_lag::FAR_BEHIND_SECONDS);
         match self.trend() {
-            _ if self.lag["records"] == 0 => "caught_up",
             None | Some("steady") if is_far_behind => "far_behind",
             trend => trend.unwrap_or_default(),
         }
@@ -116,9 +161,11 @@ pub(crate) fn is_internal_group(group: &ListedGroup) -> bool {
     matches!(group.protocol_type.as_str(), "connect" | "sr") || group.id.starts_with("_confluent")
 }
 
+/// Responds with one page of the groups that match the query, and with totals that ignore its search text.
 pub(crate) async fn list_groups(Caller { ctx, .. }: Caller, query: Query) -> HandlerResult {
     let request = ListRequest::parse(&query, &COLUMNS)?;
     let snapshot = snapshot(&ctx, ctx.snapshot_expiry.oldest_usable(request.max_age())).await?;
+
     let all = &snapshot.value.groups;
     let shown: Vec<&GroupRow> = all
         .iter()
@@ -129,6 +176,7 @@ pub(crate) async fn list_groups(Caller { ctx, .. }: Caller, query: Query) -> Han
         .copied()
         .filter(|row| request.matches(&row.lowercase_id))
         .collect();
+
     let mut failure = None;
     if request.sort == Column::Members {
         failure = load_members(&ctx, &matching).await.err();
@@ -136,41 +184,34 @@ pub(crate) async fn list_groups(Caller { ctx, .. }: Caller, query: Query) -> Han
     let page = request.page(&matching, |row| row.sort_key(request.sort));
     let failure = load_members(&ctx, &page).await.err().or(failure);
     let warning = failure.map(|error| format!("Member counts are incomplete: {}", error.message()));
-    let row = |row: &&GroupRow| {
-        let ListedGroup {
-            id,
-            group_type,
-            state,
-            ..
-        } = &row.group;
-        json!({
-            "id": id, "type": group_type, "state": state, "members": row.members(), "lag": row.lag,
-            "is_internal": is_internal_group(&row.group),
-        })
-    };
-    Ok(ok_json_response(&json!({
-        "total": matching.len(),
-        "rows": page.iter().map(row).collect::<Vec<_>>(),
-        "summary": summary(&shown),
-        "internal": all.iter().filter(|row| is_internal_group(&row.group)).count(),
-        "warnings": Vec::from_iter(warning),
-        "age_ms": snapshot.at.elapsed().as_millis(),
-    })))
+
+    let internal = all.iter().filter(|row| is_internal_group(&row.group));
+    Ok(ok_json_response(&ListPage {
+        total: matching.len(),
+        rows: page.iter().map(|row| row.view()).collect(),
+        summary: totals(&shown),
+        internal: internal.count(),
+        warnings: Vec::from_iter(warning),
+        age_ms: snapshot.at.elapsed().as_millis(),
+    }))
 }
 
-fn summary(groups: &[&GroupRow]) -> Value {
+fn totals(groups: &[&GroupRow]) -> GroupTotals {
     let count =
         |is_counted: fn(&GroupRow) -> bool| groups.iter().filter(|row| is_counted(row)).count();
-    json!({
-        "groups": groups.len(),
-        "active": count(|row| !matches!(row.group.state.as_str(), "Empty" | "Dead")),
-        "records": groups.iter().filter_map(|row| row.lag["records"].as_i64()).fold(0, i64::saturating_add),
-        "is_upper_bound": groups.iter().any(|row| row.lag["is_upper_bound"] == true),
-        "seconds": groups.iter().filter_map(|row| row.lag["seconds"].as_f64()).reduce(f64::max),
-        "with_trend": count(|row| row.trend().is_some()),
-        "stalled": count(|row| row.status() == "stalled"),
-        "behind": count(|row| matches!(row.status(), "falling_behind" | "far_behind")),
-    })
+    let record_lags = groups.iter().filter_map(|row| row.lag["records"].as_i64());
+    let time_lags = groups.iter().filter_map(|row| row.lag["seconds"].as_f64());
+
+    GroupTotals {
+        groups: groups.len(),
+        active: count(GroupRow::is_active),
+        records: record_lags.fold(0, i64::saturating_add),
+        is_upper_bound: groups.iter().any(|row| row.lag["is_upper_bound"] == true),
+        seconds: time_lags.reduce(f64::max),
+        with_trend: count(|row| row.trend().is_some()),
+        stalled: count(|row| row.status() == "stalled"),
+        behind: count(|row| matches!(row.status(), "falling_behind" | "far_behind")),
+    }
 }
 
 /// Loads the missing member counts of `groups`. Stops at the first failure of the cluster.
@@ -190,14 +231,14 @@ async fn load_members(ctx: &UserContext, groups: &[&GroupRow]) -> Result<(), Htt
 }
 
 async fn load_member_count(ctx: &UserContext, row: &GroupRow) -> Result<(), HttpError> {
-    if matches!(row.group.state.as_str(), "Empty" | "Dead") {
+    if !row.is_active() {
         row.members.get_or_init(|| Some(0));
         return Ok(());
     }
 
     let described = ctx.admin.describe_group(&row.group.id, false).await;
     let count = match described.map_err(HttpError::from) {
-        Ok(found) => Some(found.members.len()),
+        Ok(group) => Some(group.members.len()),
         Err(error) if matches!(error.status(), 403 | 404) => None,
         Err(error) => return Err(error),
     };
@@ -215,40 +256,41 @@ pub(crate) async fn snapshot(
 }
 
 async fn load(ctx: &UserContext) -> Result<GroupSnapshot, HttpError> {
-    let mut snapshot = GroupSnapshot {
-        groups: Vec::new(),
-        consumers: BTreeMap::new(),
-    };
+    let mut groups = Vec::new();
+    let mut consumers = BTreeMap::new();
+
     for (mut group, lag) in consumer_lag::list_groups_with_lag(ctx).await? {
         let lag = lag.unwrap_or_default();
-        for topic in lag["topics"].as_array().into_iter().flatten() {
-            let Some(name) = topic["topic"].as_str() else {
-                continue;
-            };
-            let (records, is_upper_bound) =
-                (topic["records"].as_i64(), topic["is_upper_bound"] == true);
-            let consumer = TopicConsumer {
-                id: group.id.clone(),
-                records,
-                is_upper_bound,
-            };
-            snapshot
-                .consumers
-                .entry(name.to_owned())
-                .or_default()
-                .push(consumer);
-        }
+        add_consumer(&mut consumers, &group.id, &lag);
+
         // The snapshot keeps only the parsed form.
         group.lag = None;
-        snapshot.groups.push(GroupRow {
+        groups.push(GroupRow {
             lowercase_id: group.id.to_lowercase(),
             group,
             lag,
             members: OnceLock::new(),
         });
     }
-    for consumers in snapshot.consumers.values_mut() {
-        consumers.sort_by_key(|consumer| std::cmp::Reverse(consumer.records));
+
+    for topic_consumers in consumers.values_mut() {
+        topic_consumers.sort_by_key(|consumer| std::cmp::Reverse(consumer.records));
     }
-    Ok(snapshot)
+    Ok(GroupSnapshot { groups, consumers })
+}
+
+/// Adds a group to the consumers of each topic in its lag summary.
+fn add_consumer(consumers: &mut BTreeMap<String, Vec<TopicConsumer>>, group_id: &str, lag: &Value) {
+    for topic in array_items(&lag["topics"]) {
+        let Some(name) = topic["topic"].as_str() else {
+            continue;
+        };
+
+        let consumer = TopicConsumer {
+            id: group_id.to_owned(),
+            records: topic["records"].as_i64(),
+            is_upper_bound: topic["is_upper_bound"] == true,
+        };
+        consumers.entry(name.to_owned()).or_default().push(consumer);
+    }
 }

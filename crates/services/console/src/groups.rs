@@ -4,22 +4,67 @@ use crate::caller::Caller;
 use crate::consumer_lag;
 use crate::consumer_lag::parse_coordinator_json;
 use crate::query::{JsonBody, Query};
-use crate::response::{HandlerResult, HttpError, ok_json_response};
+use crate::response::{HandlerResult, HttpError, ok_empty_response, ok_json_response};
 use axum::extract::Path;
-use client::{GroupDescription, ListedGroup};
+use client::{GroupDescription, GroupMember};
+use serde::Serialize;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+#[derive(Serialize)]
+struct GroupList {
+    groups: Vec<ListedGroupView>,
+}
+
+#[derive(Serialize)]
+struct ListedGroupView {
+    id: String,
+    #[serde(rename = "type")]
+    group_type: String,
+    state: String,
+    protocol: String,
+    lag: Option<Value>,
+    is_internal: bool,
+}
+
+#[derive(Serialize)]
+struct GroupView<'a> {
+    id: &'a str,
+    #[serde(rename = "type")]
+    group_type: &'a str,
+    state: &'a str,
+    assignor: &'a str,
+    coordinator: i32,
+    members: Vec<MemberView<'a>>,
+    lag: Value,
+    rebalances: Value,
+}
+
+#[derive(Serialize)]
+struct MemberView<'a> {
+    id: &'a str,
+    instance: Option<&'a str>,
+    client: &'a str,
+    host: &'a str,
+    epoch: Option<i32>,
+    partitions: Option<&'a BTreeMap<String, Vec<i32>>>,
+}
 
 pub(crate) async fn list_groups(Caller { ctx, .. }: Caller) -> HandlerResult {
-    let groups = consumer_lag::list_groups_with_lag(&ctx).await?;
-    let group = |(group, lag): &(ListedGroup, Option<Value>)| {
-        json!({
-            "id": group.id, "type": group.group_type, "state": group.state, "protocol": group.protocol_type, "lag": lag,
-            "is_internal": crate::group_list::is_internal_group(group),
-        })
-    };
-    Ok(ok_json_response(
-        &json!({"groups": groups.iter().map(group).collect::<Vec<_>>()}),
-    ))
+    let mut groups = Vec::new();
+    for (group, lag) in consumer_lag::list_groups_with_lag(&ctx).await? {
+        let is_internal = crate::group_list::is_internal_group(&group);
+        groups.push(ListedGroupView {
+            id: group.id,
+            group_type: group.group_type,
+            state: group.state,
+            protocol: group.protocol_type,
+            lag,
+            is_internal,
+        });
+    }
+
+    Ok(ok_json_response(&GroupList { groups }))
 }
 
 pub(crate) async fn get_group(
@@ -27,24 +72,31 @@ pub(crate) async fn get_group(
     Path(group): Path<String>,
     query: Query,
 ) -> HandlerResult {
-    let options = json!({"since_ms": query.get_parsed::<u64>("since")?.unwrap_or(0), "topic": query.get("topic")});
-    let (found, lag) = consumer_lag::describe_with_lag(&ctx, &group, &options).await?;
-    let member = |member: &client::GroupMember| {
-        json!({
-            "id": member.id, "instance": member.instance_id, "client": member.client_id,
-            "host": member.client_host.trim_start_matches('/'), "epoch": member.epoch, "partitions": member.assignment,
-        })
-    };
-    Ok(ok_json_response(&json!({
-        "id": found.id,
-        "type": found.group_type,
-        "state": found.state,
-        "assignor": found.assignor,
-        "coordinator": found.coordinator,
-        "members": found.members.iter().map(member).collect::<Vec<_>>(),
-        "lag": lag,
-        "rebalances": rebalance_history(&found)?,
-    })))
+    let since_ms = query.get_parsed::<u64>("since")?.unwrap_or(0);
+    let options = json!({"since_ms": since_ms, "topic": query.get("topic")});
+    let (description, lag) = consumer_lag::describe_with_lag(&ctx, &group, &options).await?;
+
+    Ok(ok_json_response(&GroupView {
+        id: &description.id,
+        group_type: description.group_type,
+        state: &description.state,
+        assignor: &description.assignor,
+        coordinator: description.coordinator,
+        members: description.members.iter().map(member_view).collect(),
+        lag,
+        rebalances: rebalance_history(&description)?,
+    }))
+}
+
+fn member_view(member: &GroupMember) -> MemberView<'_> {
+    MemberView {
+        id: &member.id,
+        instance: member.instance_id.as_deref(),
+        client: &member.client_id,
+        host: member.client_host.trim_start_matches('/'),
+        epoch: member.epoch,
+        partitions: member.assignment.as_ref(),
+    }
 }
 
 /// Returns the recent rebalances, newest first, or null if the coordinator keeps no history, as in Apache Kafka.
@@ -52,6 +104,7 @@ fn rebalance_history(group: &GroupDescription) -> Result<Value, HttpError> {
     let Some(json) = &group.rebalance_history else {
         return Ok(Value::Null);
     };
+
     let mut history = parse_coordinator_json(json)?;
     if let Some(rebalances) = history.as_array_mut() {
         rebalances.reverse();
@@ -65,5 +118,5 @@ pub(crate) async fn delete_group(
     _: JsonBody,
 ) -> HandlerResult {
     ctx.admin.delete_group(&group).await?;
-    Ok(ok_json_response(&json!({})))
+    Ok(ok_empty_response())
 }

@@ -18,6 +18,7 @@ mod dead_letters;
 mod editable_json;
 mod group_list;
 mod groups;
+mod json_fields;
 mod listing;
 mod login;
 mod masking;
@@ -137,15 +138,16 @@ pub struct Cluster {
 /// # Panics
 /// Panics unless `clusters` is one cluster without a [`Settings::cluster_name`], or one or more with distinct names.
 pub async fn serve(listener: Listener, clusters: Vec<Cluster>) -> std::io::Error {
-    let named = clusters
+    let named_count = clusters
         .iter()
         .filter(|cluster| cluster.settings.cluster_name.is_some())
         .count();
     assert!(
-        clusters.len() == named.max(1),
-        "{named} of {} clusters have a name",
+        clusters.len() == named_count.max(1),
+        "{named_count} of {} clusters have a name",
         clusters.len()
     );
+
     let is_public = listener.is_remotely_reachable();
     let services: Vec<_> = clusters
         .into_iter()
@@ -168,6 +170,7 @@ fn start_service(
         .login_config
         .as_ref()
         .is_some_and(LoginConfig::accepts_passwords);
+
     Arc::new(ConsoleService {
         audit_callback: auth_config.audit_callback.clone(),
         users: AuthenticatedUsers::new(SERVICE_NAME, ServicePort::Console, auth_config, is_public),
@@ -231,26 +234,25 @@ impl ConsoleService {
     /// Returns the console's own Kafka client, which is used for users who are not logged in and determines their
     /// permissions.
     async fn service_client(&self) -> Result<&Client, HttpError> {
-        let connect = async || {
-            let security = self.cluster.security.clone();
-            let channel = network::ChannelOptions {
-                client_id: SERVICE_NAME.to_owned(),
-                security,
-                ..network::ChannelOptions::default()
-            };
-            Client::connect(
-                &self.cluster.bootstrap,
-                ClientOptions {
-                    channel,
-                    api_timeout: REQUEST_TIMEOUT,
-                },
-            )
-            .await
+        let client = self
+            .service_client
+            .get_or_try_init(|| self.connect_service_client())
+            .await?;
+        Ok(client)
+    }
+
+    async fn connect_service_client(&self) -> Result<Client, client::Error> {
+        let channel = network::ChannelOptions {
+            client_id: SERVICE_NAME.to_owned(),
+            security: self.cluster.security.clone(),
+            ..network::ChannelOptions::default()
         };
-        self.service_client
-            .get_or_try_init(connect)
-            .await
-            .map_err(HttpError::from)
+        let options = ClientOptions {
+            channel,
+            api_timeout: REQUEST_TIMEOUT,
+        };
+
+        Client::connect(&self.cluster.bootstrap, options).await
     }
 
     /// Returns the user's Kafka client and cached state. Both are kept for as long as the user is logged in.
@@ -259,45 +261,35 @@ impl ConsoleService {
         user: Arc<User>,
     ) -> Result<Arc<UserContext>, HttpError> {
         self.drop_expired_snapshots();
-        let name = user.login_key().to_owned();
-        let known = self
-            .user_contexts
-            .lock()
-            .get(&name)
-            .filter(|ctx| Arc::ptr_eq(&ctx.user, &user))
-            .map(Arc::clone);
-        if let Some(ctx) = known {
-            return Ok(ctx);
+
+        let login_key = user.login_key().to_owned();
+        if let Some(ctx) = self.user_contexts.lock().get(&login_key)
+            && Arc::ptr_eq(&ctx.user, &user)
+        {
+            return Ok(Arc::clone(ctx));
         }
+
         let client = match user.client() {
             Some(client) => client.clone(),
             None => self.service_client().await?.clone(),
         };
-        let mut desks = self.user_contexts.lock();
+
+        let mut contexts = self.user_contexts.lock();
+
         // A plan can run for longer than one login lasts.
-        let plan_execution = desks
-            .get(&name)
-            .map(|ctx| Arc::clone(&ctx.plan_execution))
-            .unwrap_or_default();
+        let plan_execution = match contexts.get(&login_key) {
+            Some(previous) => Arc::clone(&previous.plan_execution),
+            None => Arc::default(),
+        };
+
         // Drop the state of inactive users. A user is inactive if this map holds the only remaining reference to the
         // user.
-        desks.retain(|_, ctx| {
+        contexts.retain(|_, ctx| {
             Arc::strong_count(&ctx.user) > 1 || reassignments::has_running_plan(ctx)
         });
-        let admin = Admin::new(client.clone());
-        let ctx = Arc::new(UserContext {
-            user,
-            client,
-            admin,
-            lag_cache: Mutex::default(),
-            topic_snapshot: listing::Cache::default(),
-            record_rates: listing::Cache::default(),
-            group_snapshot: listing::Cache::default(),
-            snapshot_expiry: listing::SnapshotExpiry::default(),
-            producer: OnceCell::new(),
-            plan_execution,
-        });
-        desks.insert(name, Arc::clone(&ctx));
+
+        let ctx = Arc::new(UserContext::new(user, client, plan_execution));
+        contexts.insert(login_key, Arc::clone(&ctx));
         Ok(ctx)
     }
 
@@ -310,7 +302,7 @@ impl ConsoleService {
             ctx.group_snapshot.drop_expired(now);
             ctx.lag_cache
                 .lock()
-                .take_if(|(at, _)| now.duration_since(*at) > listing::MAX_CACHED_AGE);
+                .take_if(|(loaded_at, _)| now.duration_since(*loaded_at) > listing::MAX_CACHED_AGE);
         }
     }
 
@@ -320,6 +312,7 @@ impl ConsoleService {
         if last_read.is_some_and(|read| read.elapsed() < SCHEMA_CACHE_TTL) {
             return;
         }
+
         if let Err(failure) = self.read_schemas().await {
             // Only log the failure. Without schemas, the console can still show records as raw bytes.
             tracing::warn!(reason = failure.message(), "failed to load record schemas");
@@ -328,6 +321,27 @@ impl ConsoleService {
 }
 
 impl UserContext {
+    fn new(
+        user: Arc<User>,
+        client: Client,
+        plan_execution: Arc<Mutex<Option<reassignments::PlanExecution>>>,
+    ) -> UserContext {
+        let admin = Admin::new(client.clone());
+
+        UserContext {
+            user,
+            client,
+            admin,
+            lag_cache: Mutex::default(),
+            topic_snapshot: listing::Cache::default(),
+            record_rates: listing::Cache::default(),
+            group_snapshot: listing::Cache::default(),
+            snapshot_expiry: listing::SnapshotExpiry::default(),
+            producer: OnceCell::new(),
+            plan_execution,
+        }
+    }
+
     pub(crate) async fn producer(&self) -> Result<&Producer, HttpError> {
         let options = client::ProducerOptions {
             linger: Duration::ZERO,

@@ -7,6 +7,7 @@
 use crate::query::Query;
 use crate::response::HttpError;
 use parking_lot::Mutex;
+use serde::Serialize;
 use std::cmp::Ordering;
 use std::sync::Arc;
 use tokio::time::{Duration, Instant};
@@ -35,11 +36,12 @@ impl SnapshotExpiry {
     /// Returns the time of the oldest snapshot that may be used now, or `None` if any may be.
     pub(crate) fn oldest_usable(&self, max_age: Duration) -> Option<Instant> {
         let now = Instant::now();
-        now.checked_sub(max_age).max(
-            self.changed_at
-                .lock()
-                .map(|at| now.min(at + PROPAGATION_TIME)),
-        )
+        let age_limit = now.checked_sub(max_age);
+
+        let changed_at = *self.changed_at.lock();
+        let change_limit = changed_at.map(|changed_at| now.min(changed_at + PROPAGATION_TIME));
+
+        age_limit.max(change_limit)
     }
 }
 
@@ -89,18 +91,34 @@ impl<T> Cache<T> {
         if let Some(snapshot) = self.peek(oldest) {
             return Ok(snapshot);
         }
+
+        // Another request may finish loading while this one waits for the lock.
         let _loading = self.loading.lock().await;
         if let Some(snapshot) = self.peek(oldest) {
             return Ok(snapshot);
         }
+
         let at = Instant::now();
-        let snapshot = Arc::new(Snapshot {
-            at,
-            value: load.await?,
-        });
+        let value = load.await?;
+
+        let snapshot = Arc::new(Snapshot { at, value });
         *self.latest.lock() = Some(Arc::clone(&snapshot));
         Ok(snapshot)
     }
+}
+
+/// The response with one page of a list.
+#[derive(Serialize)]
+pub(crate) struct ListPage<Row, Summary> {
+    /// The number of matching rows on all pages.
+    pub(crate) total: usize,
+    pub(crate) rows: Vec<Row>,
+    pub(crate) summary: Summary,
+    /// The number of internal topics or groups, whether or not they are shown.
+    pub(crate) internal: usize,
+    pub(crate) warnings: Vec<String>,
+    /// The age of the snapshot.
+    pub(crate) age_ms: u128,
 }
 
 /// A row's value in the sort column.
@@ -125,22 +143,23 @@ pub(crate) struct ListRequest<C> {
 impl<C: Copy> ListRequest<C> {
     /// Parses the parameters. `columns` names the sortable columns, starting with the default.
     pub(crate) fn parse(query: &Query, columns: &[(&str, C)]) -> Result<ListRequest<C>, HttpError> {
-        let sort = columns
-            .iter()
-            .find(|(name, _)| query.get("sort").is_none_or(|sort| sort == *name));
-        let Some((_, sort)) = sort else {
-            let names: Vec<&str> = columns.iter().map(|(name, _)| *name).collect();
-            return Err(HttpError::bad_request(format!(
-                "`sort` must be one of {}",
-                names.join(", ")
-            )));
+        let column = match query.get("sort") {
+            Some(requested) => columns.iter().find(|(name, _)| *name == requested),
+            None => columns.first(),
         };
+        let Some((_, sort)) = column else {
+            let names: Vec<&str> = columns.iter().map(|(name, _)| *name).collect();
+            let message = format!("`sort` must be one of {}", names.join(", "));
+            return Err(HttpError::bad_request(message));
+        };
+
         let limit = query.get_parsed("limit")?.unwrap_or(DEFAULT_PAGE_ROWS);
         if !(1..=MAX_PAGE_ROWS).contains(&limit) {
             return Err(HttpError::bad_request(format!(
                 "`limit` must be from 1 to {MAX_PAGE_ROWS}, not {limit}"
             )));
         }
+
         Ok(ListRequest {
             find: query.get("find").unwrap_or_default().trim().to_lowercase(),
             includes_internal: query.is_set("internal"),
@@ -181,6 +200,7 @@ impl<C: Copy> ListRequest<C> {
             (Some(a), Some(b)) => a.partial_cmp(b).unwrap_or(Ordering::Equal),
             _ => a.is_none().cmp(&b.is_none()),
         });
+
         keyed
             .into_iter()
             .skip(self.offset)

@@ -82,6 +82,7 @@ async fn start_login(
         .pending_logins
         .start(oidc, &redirect_uri(service, request), then)
         .await?;
+
     let secure = if request.is_secure() { "; Secure" } else { "" };
     let cookie = format!(
         "{STATE_COOKIE}={state}; Path={prefix}/api/login; Max-Age=600; HttpOnly; SameSite=Lax{secure}"
@@ -103,10 +104,12 @@ async fn finish_login(
             format!("the identity provider denied the login: {reason}"),
         ));
     }
+
     let missing =
         |name| HttpError::bad_request(format!("the identity provider's response has no `{name}`"));
     let state = query.get("state").ok_or_else(|| missing("state"))?;
     let code = query.get("code").ok_or_else(|| missing("code"))?;
+
     // The `state` parameter must match the cookie set when this browser started the login. This prevents login CSRF, in
     // which an attacker's link logs the victim in to the attacker's account so that the attacker can see the victim's
     // activity.
@@ -116,27 +119,28 @@ async fn finish_login(
             "this login was started in another browser",
         ));
     }
+
     let (token, then) = service
         .pending_logins
         .finish(oidc, &redirect_uri(service, request), state, code)
         .await?;
+
     let credentials = Credentials::Bearer(token.token);
     service
         .users
         .authenticate(Some(credentials.clone()), request.client_ip())
         .await?;
-    let name = service
+
+    let session = service
         .sessions
         .lock()
         .create(Instant::now(), credentials, token.refresh);
-    Ok(redirect_to(
-        &then,
-        set_cookie_header(
-            &service.settings.path_prefix(),
-            Some(&name),
-            request.is_secure(),
-        ),
-    ))
+    let cookie = set_cookie_header(
+        &service.settings.path_prefix(),
+        Some(&session),
+        request.is_secure(),
+    );
+    Ok(redirect_to(&then, cookie))
 }
 
 /// Refreshes a session's token shortly before it expires. Without a refresh token, the user must log in again.
@@ -148,6 +152,7 @@ pub(crate) async fn refresh_session_token(service: &ConsoleService, session: &st
     let (Some(oidc), Some(renewal)) = (&service.settings.oidc, due) else {
         return;
     };
+
     match service.pending_logins.refresh_token(oidc, &renewal).await {
         Ok(next) => service.sessions.lock().replace_token(session, next),
         Err(failure) => {

@@ -43,24 +43,21 @@ impl MaskingRules {
                 "invalid rule `{rule}`: expected TOPIC:value.FIELD, TOPIC:key or TOPIC:header.NAME; TOPIC may end in *"
             )
         };
-        let (topic, target) = rule
-            .rsplit_once(':')
-            .filter(|(topic, _)| !topic.is_empty())
-            .ok_or_else(invalid)?;
+
+        let (topic, target) = rule.rsplit_once(':').ok_or_else(invalid)?;
+        let has_empty_step = target.split('.').any(str::is_empty);
+        if topic.is_empty() || has_empty_step {
+            return Err(invalid().into());
+        }
+
         let (part, path) = target.split_once('.').unwrap_or((target, ""));
-        let has_gap = target.split('.').any(str::is_empty);
-        let steps = || {
-            path.split('.')
-                .filter(|name| !name.is_empty())
-                .map(|name| PathStep::Field(name.to_owned()))
-        };
         let part = match part {
-            _ if has_gap => return Err(invalid().into()),
-            "key" => MaskedRecordPart::Key(steps().collect()),
-            "value" => MaskedRecordPart::Value(steps().collect()),
+            "key" => MaskedRecordPart::Key(parse_path(path)),
+            "value" => MaskedRecordPart::Value(parse_path(path)),
             "header" if !path.is_empty() => MaskedRecordPart::Header(path.to_owned()),
             _ => return Err(invalid().into()),
         };
+
         self.0.push((topic.to_owned(), part));
         Ok(())
     }
@@ -79,6 +76,7 @@ impl MaskingRules {
 
     pub(crate) fn for_topic(&self, topic: &str) -> TopicMasks {
         let mut topic_masks = TopicMasks::default();
+
         // The dead-letter topic of a SQL query can hold complete records of any topic.
         let is_sql_dead_letters =
             !self.is_empty() && has_sql_application_id(topic) && topic.ends_with("-dead");
@@ -86,22 +84,36 @@ impl MaskingRules {
             topic_masks.key.push(Vec::new());
             topic_masks.value.push(Vec::new());
         }
-        let matches_topic = |pattern: &str| match pattern.strip_suffix('*') {
-            Some(prefix) => topic.starts_with(prefix),
-            None => topic == pattern,
-        };
-        for (_, part) in self
-            .0
-            .iter()
-            .filter(|(pattern, _)| is_sql_dead_letters || matches_topic(pattern))
-        {
+
+        for (pattern, part) in &self.0 {
+            let applies = is_sql_dead_letters || matches_topic(pattern, topic);
+            if !applies {
+                continue;
+            }
+
             match part {
                 MaskedRecordPart::Key(path) => topic_masks.key.push(path.clone()),
                 MaskedRecordPart::Value(path) => topic_masks.value.push(path.clone()),
                 MaskedRecordPart::Header(name) => topic_masks.headers.push(name.clone()),
             }
         }
+
         topic_masks
+    }
+}
+
+/// Parses field names that are separated by dots. An empty path selects the whole key or value.
+fn parse_path(path: &str) -> Vec<PathStep> {
+    path.split('.')
+        .filter(|name| !name.is_empty())
+        .map(|name| PathStep::Field(name.to_owned()))
+        .collect()
+}
+
+fn matches_topic(pattern: &str, topic: &str) -> bool {
+    match pattern.strip_suffix('*') {
+        Some(prefix) => topic.starts_with(prefix),
+        None => topic == pattern,
     }
 }
 
@@ -124,16 +136,13 @@ impl TopicMasks {
 
     /// Returns whether these rules hide everything that `source` hides in a record with these `headers`.
     pub(crate) fn covers(&self, source: &TopicMasks, headers: &Headers) -> bool {
-        let covers_paths = |own: &[Vec<PathStep>], paths: &[Vec<PathStep>]| {
-            paths
-                .iter()
-                .all(|path| own.iter().any(|outer| path.starts_with(outer)))
-        };
+        let exposes_header = headers
+            .iter()
+            .any(|(name, _)| source.headers.contains(name) && !self.headers.contains(name));
+
         covers_paths(&self.key, &source.key)
             && covers_paths(&self.value, &source.value)
-            && headers
-                .iter()
-                .all(|(name, _)| self.headers.contains(name) || !source.headers.contains(name))
+            && !exposes_header
     }
 
     pub(crate) fn masks_key(&self) -> bool {
@@ -158,36 +167,50 @@ impl TopicMasks {
     }
 }
 
+/// Returns whether each of `paths` is one of `masked`, or lies inside one.
+fn covers_paths(masked: &[Vec<PathStep>], paths: &[Vec<PathStep>]) -> bool {
+    paths
+        .iter()
+        .all(|path| masked.iter().any(|outer| path.starts_with(outer)))
+}
+
+/// Replaces the JSON fields at `paths` with the placeholder. Replaces everything if a path is empty or `bytes` is not
+/// JSON.
 fn mask_paths<'a>(paths: &[Vec<PathStep>], bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]> {
     if paths.is_empty() {
         return bytes;
     }
+
     let masks_all = paths.iter().any(Vec::is_empty);
     if masks_all || serde_json::from_slice::<serde_json::Value>(&bytes).is_err() {
         return Cow::Borrowed(MASK_PLACEHOLDER);
     }
+
     let mut ranges = Vec::new();
     for path in paths {
-        json::visit_at_path(&bytes, path, &mut |found| {
-            let start = found.as_ptr() as usize - bytes.as_ptr() as usize;
-            ranges.push((start, start + found.len()));
+        json::visit_at_path(&bytes, path, &mut |field| {
+            let start = field.as_ptr() as usize - bytes.as_ptr() as usize;
+            ranges.push((start, start + field.len()));
         });
     }
     if ranges.is_empty() {
         return bytes;
     }
     ranges.sort_unstable();
-    let (mut masked, mut at) = (Vec::with_capacity(bytes.len()), 0);
+
+    let mut masked = Vec::with_capacity(bytes.len());
+    let mut position = 0;
     for (start, end) in ranges {
         // Skip a field that lies inside the previously masked field, because masking the outer field has already hidden
         // it.
-        if start >= at {
-            masked.extend_from_slice(&bytes[at..start]);
+        if start >= position {
+            masked.extend_from_slice(&bytes[position..start]);
             masked.extend_from_slice(MASK_PLACEHOLDER);
-            at = end;
+            position = end;
         }
     }
-    masked.extend_from_slice(&bytes[at..]);
+    masked.extend_from_slice(&bytes[position..]);
+
     Cow::Owned(masked)
 }
 

@@ -7,15 +7,37 @@ use axum::extract::Path;
 use client::protocol::messages::describe_mirrors_response::DescribedMirror;
 use client::{Error, ErrorCode};
 use config::{MirrorConfig, NameFilter};
-use serde_json::{Value, json};
-use types::CollectMap;
+use serde::Serialize;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+#[derive(Serialize)]
+struct MirrorList<'a> {
+    mirrors: Vec<MirrorSummary<'a>>,
+}
+
+#[derive(Serialize)]
+struct MirrorSummary<'a> {
+    name: &'a str,
+    state: &'a str,
+    source: &'a str,
+    progress: Option<ProgressSummary<'a>>,
+}
+
+#[derive(Serialize)]
+struct ProgressSummary<'a> {
+    topic_count: usize,
+    lag: u64,
+    time_lag_ms: i64,
+    failed_partitions: usize,
+    problems: &'a [Cow<'a, str>],
+}
 
 /// Lists the mirrors with their totals, so the size of the response does not depend on their partitions.
 pub(crate) async fn list_mirrors(Caller { ctx, .. }: Caller) -> HandlerResult {
-    let mirrors = ctx.admin.describe_mirrors(None).await?;
-    Ok(ok_json_response(
-        &json!({"mirrors": mirrors.iter().map(summary_json).collect::<Value>()}),
-    ))
+    let described = ctx.admin.describe_mirrors(None).await?;
+    let mirrors = described.iter().map(summarize).collect();
+    Ok(ok_json_response(&MirrorList { mirrors }))
 }
 
 pub(crate) async fn get_mirror(
@@ -40,26 +62,38 @@ pub(crate) async fn copied_configs(
     let Some(mirror) = mirror else {
         return Ok(None);
     };
-    // Newer brokers may have settings that this version would reject.
-    let known = mirror
-        .settings
-        .into_iter()
-        .filter(|one| config::is_mirror_setting(&one.name));
-    let settings = known
-        .filter_map(|one| Some((one.name.into_owned(), one.value?.into_owned())))
-        .collect_map();
+
+    let mut settings = BTreeMap::new();
+    for setting in mirror.settings {
+        // Newer brokers may have settings that this version would reject.
+        if config::is_mirror_setting(&setting.name)
+            && let Some(value) = setting.value
+        {
+            settings.insert(setting.name.into_owned(), value.into_owned());
+        }
+    }
+
     let config = MirrorConfig::parse(&settings)
         .map_err(|error| Error::Invalid(format!("mirror {name}: {error}")))?;
     Ok(Some(config.topic_configs))
 }
 
-fn summary_json(mirror: &DescribedMirror<'_>) -> Value {
+fn summarize<'a>(mirror: &'a DescribedMirror<'_>) -> MirrorSummary<'a> {
     let progress = mirror.progress.as_ref().map(|progress| {
         let lag = progress.lag();
-        json!({
-            "topic_count": progress.topics.len(), "lag": lag.records, "time_lag_ms": lag.time_ms,
-            "failed_partitions": lag.failed_partitions, "problems": progress.problems,
-        })
+        ProgressSummary {
+            topic_count: progress.topics.len(),
+            lag: lag.records,
+            time_lag_ms: lag.time_ms,
+            failed_partitions: lag.failed_partitions,
+            problems: &progress.problems,
+        }
     });
-    json!({"name": mirror.name, "state": mirror.state, "source": mirror.source(), "progress": progress})
+
+    MirrorSummary {
+        name: &mirror.name,
+        state: &mirror.state,
+        source: mirror.source(),
+        progress,
+    }
 }

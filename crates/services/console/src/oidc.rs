@@ -10,6 +10,7 @@
 //!
 //! The console does not validate tokens. The brokers determine their validity and principal, as for any client.
 
+use crate::json_fields::non_empty_text;
 use crate::response::HttpError;
 use auth::{Secret, unverified_user};
 use base64::Engine;
@@ -68,23 +69,28 @@ impl OidcProviderEndpoints {
     ) -> Result<OidcProviderEndpoints, String> {
         let document: Value = serde_json::from_slice(document)
             .map_err(|error| format!("the discovery document is not valid JSON: {error}"))?;
-        let text = |name: &str| document[name].as_str().unwrap_or_default();
-        if text("issuer").trim_end_matches('/') != issuer.trim_end_matches('/') {
+
+        let document_issuer = document["issuer"].as_str().unwrap_or_default();
+        if document_issuer.trim_end_matches('/') != issuer.trim_end_matches('/') {
             return Err(format!(
-                "the discovery document has a different issuer: `{}`",
-                text("issuer")
+                "the discovery document has a different issuer: `{document_issuer}`"
             ));
         }
-        let url = |name: &str| {
-            let url = text(name);
-            url.starts_with("https://")
-                .then(|| url.to_owned())
-                .ok_or_else(|| format!("the discovery document's {name} is not an https:// URL"))
-        };
+
         Ok(OidcProviderEndpoints {
-            authorization: url("authorization_endpoint")?,
-            token: url("token_endpoint")?,
+            authorization: https_url(&document, "authorization_endpoint")?,
+            token: https_url(&document, "token_endpoint")?,
         })
+    }
+}
+
+/// Returns the URL in the field `name` of a discovery document.
+fn https_url(document: &Value, name: &str) -> Result<String, String> {
+    match document[name].as_str() {
+        Some(url) if url.starts_with("https://") => Ok(url.to_owned()),
+        _ => Err(format!(
+            "the discovery document's {name} is not an https:// URL"
+        )),
     }
 }
 
@@ -130,18 +136,21 @@ impl PendingLogins {
     pub(crate) async fn start(
         &self,
         oidc: &OidcConfig,
-        back: &str,
-        then: &str,
+        redirect_uri: &str,
+        return_to: &str,
     ) -> Result<(String, String), HttpError> {
         let endpoints = self.endpoints(oidc).await?;
-        let (state, nonce, code_verifier) =
-            (random_hex(), random_hex(), random_hex() + &random_hex());
+
+        let state = random_hex();
+        let nonce = random_hex();
+        let code_verifier = random_hex() + &random_hex();
         let challenge = BASE64_URL_SAFE_NO_PAD.encode(digest(&SHA256, code_verifier.as_bytes()));
+
         let scope = format!("openid {}", oidc.scope);
-        let question = encode_form(&[
+        let query = encode_form(&[
             ("response_type", "code"),
             ("client_id", &oidc.client),
-            ("redirect_uri", back),
+            ("redirect_uri", redirect_uri),
             ("scope", scope.trim()),
             ("state", &state),
             ("nonce", &nonce),
@@ -153,27 +162,32 @@ impl PendingLogins {
         } else {
             '?'
         };
-        let page = format!("{}{separator}{question}", endpoints.authorization);
-        let now = Instant::now();
+        let page = format!("{}{separator}{query}", endpoints.authorization);
+
+        let login = PendingLogin {
+            code_verifier,
+            nonce,
+            return_to: local_path_or_root(return_to).to_owned(),
+            started_at: Instant::now(),
+        };
+        self.insert(state.clone(), login);
+        Ok((state, page))
+    }
+
+    /// Stores a login that has just started. Drops the expired logins, and the oldest one if the limit is reached.
+    fn insert(&self, state: String, new_login: PendingLogin) {
+        let now = new_login.started_at;
         let mut pending = self.pending.lock();
         pending.retain(|_, login| now.duration_since(login.started_at) < LOGIN_TIMEOUT);
-        if pending.len() >= MAX_PENDING_LOGINS {
-            let oldest = pending
-                .iter()
-                .min_by_key(|(_, login)| login.started_at)
-                .map(|(state, _)| state.clone());
-            oldest.and_then(|state| pending.remove(&state));
+
+        if pending.len() >= MAX_PENDING_LOGINS
+            && let Some((oldest, _)) = pending.iter().min_by_key(|(_, login)| login.started_at)
+        {
+            let oldest = oldest.clone();
+            pending.remove(&oldest);
         }
-        pending.insert(
-            state.clone(),
-            PendingLogin {
-                code_verifier,
-                nonce,
-                return_to: local_path_or_root(then).to_owned(),
-                started_at: now,
-            },
-        );
-        Ok((state, page))
+
+        pending.insert(state, new_login);
     }
 
     /// Completes a login with the provider's authorization code. Returns the user's token and the originally requested
@@ -181,34 +195,35 @@ impl PendingLogins {
     pub(crate) async fn finish(
         &self,
         oidc: &OidcConfig,
-        back: &str,
+        redirect_uri: &str,
         state: &str,
         code: &str,
     ) -> Result<(OidcTokens, String), HttpError> {
-        let pending = self
-            .pending
-            .lock()
-            .remove(state)
-            .filter(|login| login.started_at.elapsed() < LOGIN_TIMEOUT);
-        let pending =
-            pending.ok_or_else(|| HttpError::new(403, "this login has expired: log in again"))?;
+        let pending = self.pending.lock().remove(state);
+        let pending = match pending {
+            Some(login) if login.started_at.elapsed() < LOGIN_TIMEOUT => login,
+            _ => return Err(HttpError::new(403, "this login has expired: log in again")),
+        };
+
         let body = encode_form(&[
             ("grant_type", "authorization_code"),
             ("code", code),
-            ("redirect_uri", back),
+            ("redirect_uri", redirect_uri),
             ("client_id", &oidc.client),
             ("code_verifier", &pending.code_verifier),
         ]);
         let response = self.request_token(oidc, &body).await?;
+
         // The ID token came directly from the provider over TLS, so its signature need not be checked (OpenID Connect,
         // 3.1.3.7).
-        let id = response["id_token"].as_str().unwrap_or_default();
-        if unverified_user(id, "nonce").as_deref() != Some(pending.nonce.as_str()) {
+        let id_token = response["id_token"].as_str().unwrap_or_default();
+        if unverified_user(id_token, "nonce").as_deref() != Some(pending.nonce.as_str()) {
             return Err(HttpError::new(
                 502,
                 "the identity provider's response is for a different login (nonce mismatch)",
             ));
         }
+
         Ok((token_from_response(&response, None)?, pending.return_to))
     }
 
@@ -230,27 +245,31 @@ impl PendingLogins {
     }
 
     async fn endpoints(&self, oidc: &OidcConfig) -> Result<&OidcProviderEndpoints, HttpError> {
-        if let Some(known) = self.endpoints.get() {
-            return Ok(known);
+        if let Some(endpoints) = self.endpoints.get() {
+            return Ok(endpoints);
         }
+
         let issuer = oidc.issuer.trim_end_matches('/');
-        let url = format!("{issuer}/.well-known/openid-configuration");
-        let document = fetch_from_identity_provider(&oidc.tls, &url, None)
-            .await
-            .map_err(|error| error.to_string());
-        let found = document
-            .and_then(|document| OidcProviderEndpoints::from_discovery_document(&document, issuer));
-        let found = found.map_err(|reason| {
+        let unavailable = |reason: String| {
             HttpError::new(
                 502,
                 format!("login with {issuer} is currently unavailable: {reason}"),
             )
-        })?;
-        Ok(self.endpoints.get_or_init(|| found))
+        };
+
+        let url = format!("{issuer}/.well-known/openid-configuration");
+        let document = fetch_from_identity_provider(&oidc.tls, &url, None)
+            .await
+            .map_err(|error| unavailable(error.to_string()))?;
+        let endpoints = OidcProviderEndpoints::from_discovery_document(&document, issuer)
+            .map_err(unavailable)?;
+
+        Ok(self.endpoints.get_or_init(|| endpoints))
     }
 
     async fn request_token(&self, oidc: &OidcConfig, body: &str) -> Result<Value, HttpError> {
         let endpoints = self.endpoints(oidc).await?;
+
         // RFC 6749, section 2.3.1: the client ID and secret are URL-encoded before they are joined.
         let login = format!(
             "{}:{}",
@@ -258,21 +277,19 @@ impl PendingLogins {
             percent_encode(oidc.client_secret.expose_secret())
         );
         let authorization = format!("Basic {}", BASE64_STANDARD.encode(login));
-        let response = fetch_from_identity_provider(
-            &oidc.tls,
-            &endpoints.token,
-            Some(PostForm {
-                authorization: &authorization,
-                body,
-            }),
-        )
-        .await;
+        let form = PostForm {
+            authorization: &authorization,
+            body,
+        };
+
+        let response = fetch_from_identity_provider(&oidc.tls, &endpoints.token, Some(form)).await;
         let response = response.map_err(|reason| {
             HttpError::new(
                 502,
                 format!("failed to get a token from the identity provider: {reason}"),
             )
         })?;
+
         serde_json::from_slice(&response)
             .map_err(|_| HttpError::new(502, "the identity provider's response is not valid JSON"))
     }
@@ -281,43 +298,50 @@ impl PendingLogins {
 /// Selects the token to send to the brokers: the access token if it is a JWT, or else the ID token. If the response has
 /// no new refresh token, the previous one (`before`) is kept.
 fn token_from_response(response: &Value, before: Option<&Secret>) -> Result<OidcTokens, HttpError> {
-    let text = |name: &str| response[name].as_str().filter(|text| !text.is_empty());
-    let is_readable = |token: &&str| token.split('.').count() == 3;
-    let token = text("access_token")
-        .filter(is_readable)
-        .or_else(|| text("id_token"));
+    let token = match non_empty_text(&response["access_token"]) {
+        Some(access_token) if is_jwt(access_token) => Some(access_token),
+        _ => non_empty_text(&response["id_token"]),
+    };
     let token = token.ok_or_else(|| {
         HttpError::new(
             502,
             "the identity provider returned no JWT; brokers cannot validate opaque tokens",
         )
     })?;
-    let lifetime = response["expires_in"]
-        .as_u64()
-        .map_or(DEFAULT_TOKEN_LIFETIME, Duration::from_secs)
-        .saturating_sub(REFRESH_MARGIN);
-    let next = text("refresh_token")
-        .map(Secret::new)
-        .or_else(|| before.cloned());
-    let refresh = next.map(|token| TokenRefresh {
+
+    let lifetime = match response["expires_in"].as_u64() {
+        Some(seconds) => Duration::from_secs(seconds),
+        None => DEFAULT_TOKEN_LIFETIME,
+    };
+    let refresh_token = match non_empty_text(&response["refresh_token"]) {
+        Some(refresh_token) => Some(Secret::new(refresh_token)),
+        None => before.cloned(),
+    };
+    let refresh = refresh_token.map(|token| TokenRefresh {
         token,
-        due_at: Instant::now() + lifetime,
+        due_at: Instant::now() + lifetime.saturating_sub(REFRESH_MARGIN),
     });
+
     Ok(OidcTokens {
         token: Secret::new(token),
         refresh,
     })
 }
 
+/// Returns whether a token has the three parts of a JWT.
+fn is_jwt(token: &str) -> bool {
+    token.split('.').count() == 3
+}
+
 /// Returns the redirect target `then` if it is a path on this server, and `/` otherwise. This prevents open redirects
 /// to other sites.
 fn local_path_or_root(then: &str) -> &str {
-    let is_own = then.starts_with('/')
+    let is_local = then.starts_with('/')
         && !then.starts_with("//")
         && then
             .bytes()
             .all(|byte| byte.is_ascii_graphic() && byte != b'\\');
-    if is_own { then } else { "/" }
+    if is_local { then } else { "/" }
 }
 
 fn encode_form(fields: &[(&str, &str)]) -> String {

@@ -6,12 +6,14 @@ mod history;
 
 use crate::caller::Caller;
 use crate::query::Query;
-use crate::response::{HandlerResult, HttpError, ok_json_response};
+use crate::response::{HandlerResult, HttpError, Section, ok_json_response};
 use crate::{LATEST_TIMESTAMP, UserContext, cluster, produce};
 use admin_tools::{ClusterHealth, HealthFinding};
 use client::{BrokerNode, BrokerStatus, Error, Isolation, LogDirDescription};
 use futures_util::future::join_all;
-use serde_json::{Value, json};
+use groups::GroupsSummary;
+use history::ClusterHistory;
+use serde::Serialize;
 use std::time::Duration;
 
 /// The overview reports a disk when the fraction of its space that is used exceeds this ratio.
@@ -30,6 +32,64 @@ struct BrokerReport {
     log_dirs: Option<Vec<LogDirDescription>>,
 }
 
+#[derive(Serialize)]
+struct Overview<'a> {
+    notes: Vec<Notice>,
+    sizes: Section<ClusterSizes>,
+    groups: Section<GroupsSummary>,
+    brokers: Vec<BrokerSummary<'a>>,
+    history: Option<ClusterHistory>,
+    /// Loaded only if the brokers keep no history.
+    end_offsets: Option<Section<EndOffsets>>,
+    at_ms: i64,
+}
+
+#[derive(Serialize)]
+struct ClusterSizes {
+    topics: usize,
+    partitions: usize,
+}
+
+#[derive(Serialize)]
+struct BrokerSummary<'a> {
+    id: i32,
+    address: String,
+    rack: Option<&'a str>,
+    is_online: bool,
+    version: Option<&'a str>,
+    has_history: bool,
+    replicas: Option<usize>,
+    bytes: Option<i64>,
+    /// The used fraction of the fullest disk.
+    disk_used: Option<f64>,
+}
+
+#[derive(Serialize)]
+struct EndOffsets {
+    sum: f64,
+    partitions: usize,
+}
+
+/// A problem that needs attention.
+#[derive(Serialize)]
+struct Notice {
+    severity: Severity,
+    subject: String,
+    text: String,
+    /// The suggested action.
+    next: String,
+    /// The path of the page that has the details.
+    page: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Severity {
+    Error,
+    Warning,
+}
+
+/// Responds with the cluster's problems, brokers and groups, and with its history of the last `since` ms.
 pub(crate) async fn get_overview(Caller { ctx, .. }: Caller, query: Query) -> HandlerResult {
     crate::topic_list::prefetch(&ctx);
 
@@ -39,6 +99,7 @@ pub(crate) async fn get_overview(Caller { ctx, .. }: Caller, query: Query) -> Ha
             "`since` must be between 0 and {MAX_PERIOD_MS} ms"
         )));
     }
+
     let health = admin_tools::check_health_with_mirrors(&ctx.admin).await;
     if let Err(error) = &health
         && error.is_retriable()
@@ -47,35 +108,50 @@ pub(crate) async fn get_overview(Caller { ctx, .. }: Caller, query: Query) -> Ha
         // for its timeout.
         return Err(error.clone().into());
     }
+
     let nodes = ctx.admin.describe_cluster().await?.brokers.into_iter();
     let brokers =
         join_all(nodes.map(|(node, is_fenced)| query_broker(&ctx, node, is_fenced, period_ms)))
             .await;
+
     let mut notices = health.as_ref().map(health_notices).unwrap_or_default();
     notices.extend(brokers.iter().flat_map(disk_notices));
-    // A failed coordinator must not hide the cluster's other problems.
-    let (group_notices, groups) = groups::notices_and_summary(&ctx)
-        .await
-        .unwrap_or_else(|error| (Vec::new(), json!({"error_message": error.message()})));
-    notices.extend(group_notices);
-    notices.sort_by_key(|notice| notice["severity"] != "error");
+    let groups = match groups::notices_and_summary(&ctx).await {
+        Ok((group_notices, summary)) => {
+            notices.extend(group_notices);
+            Section::Loaded(summary)
+        }
+        // A failed coordinator must not hide the cluster's other problems.
+        Err(error) => Section::failed(error.message()),
+    };
+    notices.sort_by_key(|notice| notice.severity);
+
     let histories: Vec<_> = brokers
         .iter()
         .filter_map(|broker| broker.status.as_ref()?.history.as_ref())
         .collect();
     let history = history::merge(&histories, period_ms);
     let end_offsets = match history {
-        Some(_) => Value::Null,
-        None => cluster::value_or_error_json(sum_end_offsets(&ctx).await),
+        Some(_) => None,
+        None => Some(sum_end_offsets(&ctx).await.into()),
     };
-    let sizes = health.map(|found| json!({"topics": found.topics, "partitions": found.partitions}));
-    Ok(ok_json_response(&json!({
-        "notes": notices, "sizes": cluster::value_or_error_json(sizes), "groups": groups,
-        "brokers": brokers.iter().map(broker_json).collect::<Value>(), "history": history, "end_offsets": end_offsets,
-        "at_ms": produce::now_ms(),
-    })))
+
+    let sizes = health.map(|health| ClusterSizes {
+        topics: health.topics,
+        partitions: health.partitions,
+    });
+    Ok(ok_json_response(&Overview {
+        notes: notices,
+        sizes: sizes.into(),
+        groups,
+        brokers: brokers.iter().map(broker_summary).collect(),
+        history,
+        end_offsets,
+        at_ms: produce::now_ms(),
+    }))
 }
 
+/// Requests a broker's status and log directories. The report omits whatever fails or does not arrive in time.
 async fn query_broker(
     ctx: &UserContext,
     node: BrokerNode,
@@ -87,49 +163,56 @@ async fn query_broker(
         status: None,
         log_dirs: None,
     };
-    if !is_fenced {
-        // The page shows what is missing, and the health check reports why a broker is unreachable.
-        let query = async {
-            report.status = ctx
-                .admin
-                .broker_status(report.node.id, period_ms)
-                .await
-                .ok();
-            if report.status.is_some() {
-                report.log_dirs = ctx.admin.describe_log_dirs(report.node.id).await.ok();
-            }
-        };
-        tokio::time::timeout(BROKER_TIMEOUT, query).await.ok();
+    if is_fenced {
+        return report;
     }
+
+    // The page shows what is missing, and the health check reports why a broker is unreachable.
+    let query = async {
+        report.status = ctx
+            .admin
+            .broker_status(report.node.id, period_ms)
+            .await
+            .ok();
+        if report.status.is_some() {
+            report.log_dirs = ctx.admin.describe_log_dirs(report.node.id).await.ok();
+        }
+    };
+    tokio::time::timeout(BROKER_TIMEOUT, query).await.ok();
+
     report
 }
 
-fn broker_json(
-    BrokerReport {
+fn broker_summary(report: &BrokerReport) -> BrokerSummary<'_> {
+    let BrokerReport {
         node,
         status,
         log_dirs,
-    }: &BrokerReport,
-) -> Value {
-    let replicas = || {
-        log_dirs
+    } = report;
+    let dirs = || log_dirs.iter().flatten();
+    let replicas = || dirs().flat_map(|dir| &dir.replicas);
+
+    let has_log_dirs = log_dirs.is_some();
+    BrokerSummary {
+        id: node.id,
+        address: node.address(),
+        rack: node.rack.as_deref(),
+        is_online: status.is_some(),
+        version: status.as_ref().and_then(|status| status.version.as_deref()),
+        has_history: status
             .as_ref()
-            .map(|dirs| dirs.iter().flat_map(|dir| &dir.replicas))
-    };
-    json!({
-        "id": node.id, "address": node.address(), "rack": node.rack, "is_online": status.is_some(),
-        "version": status.as_ref().and_then(|status| status.version.as_ref()),
-        "has_history": status.as_ref().is_some_and(|status| status.history.is_some()),
-        "replicas": replicas().map(Iterator::count),
-        "bytes": replicas().map(|replicas| replicas.map(|replica| replica.size_bytes).sum::<i64>()),
-        "disk_used": log_dirs.iter().flatten().filter_map(used_ratio).reduce(f64::max),
-    })
+            .is_some_and(|status| status.history.is_some()),
+        replicas: has_log_dirs.then(|| replicas().count()),
+        bytes: has_log_dirs.then(|| replicas().map(|replica| replica.size_bytes).sum()),
+        disk_used: dirs().filter_map(used_ratio).reduce(f64::max),
+    }
 }
 
 /// Returns the sum of the end offsets of the online partitions, and their number. The page derives the rate of incoming
 /// records from successive sums if the brokers keep no history.
-async fn sum_end_offsets(ctx: &UserContext) -> Result<Value, Error> {
+async fn sum_end_offsets(ctx: &UserContext) -> Result<EndOffsets, Error> {
     let topics = ctx.admin.list_topics().await?;
+
     let mut online = Vec::new();
     for topic in topics.iter().filter(|topic| !topic.name.starts_with("__")) {
         let led = topic
@@ -138,40 +221,44 @@ async fn sum_end_offsets(ctx: &UserContext) -> Result<Value, Error> {
             .filter(|partition| partition.leader >= 0);
         online.extend(led.map(|partition| (topic.name.as_str(), partition.partition)));
     }
+
     let ends = ctx
         .client
         .list_offsets(&online, LATEST_TIMESTAMP, Isolation::ReadUncommitted)
         .await?;
-    Ok(json!({"sum": ends.values().map(|end| *end as f64).sum::<f64>(), "partitions": ends.len()}))
-}
-
-fn notice_json(weight: &str, subject: &str, text: String, next: String, page: String) -> Value {
-    json!({"severity": weight, "subject": subject, "text": text, "next": next, "page": page})
+    Ok(EndOffsets {
+        sum: ends.values().map(|end| *end as f64).sum(),
+        partitions: ends.len(),
+    })
 }
 
 /// Returns a notice for each cause of the cluster's health problems, the most serious first.
-fn health_notices(health: &ClusterHealth) -> Vec<Value> {
-    let notice = |finding: &HealthFinding| {
-        let severity = if finding.severity.is_warning() {
-            "warning"
-        } else {
-            "error"
-        };
-        let mirror = finding.subject.strip_prefix("mirror ");
-        let page = mirror.map_or_else(|| "/cluster".to_owned(), |name| format!("/mirrors/{name}"));
-        notice_json(
-            severity,
-            &finding.subject,
-            finding.text(),
-            finding.fix.clone(),
-            page,
-        )
-    };
+fn health_notices(health: &ClusterHealth) -> Vec<Notice> {
     HealthFinding::group(&health.problems)
         .iter()
         .take(cluster::MAX_LISTED_FINDINGS)
-        .map(notice)
+        .map(health_notice)
         .collect()
+}
+
+fn health_notice(finding: &HealthFinding) -> Notice {
+    let severity = if finding.severity.is_warning() {
+        Severity::Warning
+    } else {
+        Severity::Error
+    };
+    let page = match finding.subject.strip_prefix("mirror ") {
+        Some(mirror) => format!("/mirrors/{mirror}"),
+        None => "/cluster".to_owned(),
+    };
+
+    Notice {
+        severity,
+        subject: finding.subject.clone(),
+        text: finding.text(),
+        next: finding.fix.clone(),
+        page,
+    }
 }
 
 /// Returns the used fraction of a log directory's disk, from 0 to 1, if the broker reports it.
@@ -180,48 +267,51 @@ fn used_ratio(dir: &LogDirDescription) -> Option<f64> {
 }
 
 /// Returns notices for a broker's disks that are offline or nearly full.
-fn disk_notices(broker: &BrokerReport) -> impl Iterator<Item = Value> {
-    broker.log_dirs.iter().flatten().filter_map(|dir| {
-        let (severity, text, next) = if let Some(error) = &dir.error {
-            let text = format!("has an offline log dir {}: {error}", dir.path);
-            ("error", text, "check the disk, then restart the broker")
-        } else {
-            let used = used_ratio(dir).filter(|used| *used > MAX_USED_DISK_RATIO)?;
-            let text = format!(
-                "has {}% free disk space for {}",
-                ((1.0 - used) * 100.0).floor(),
-                dir.path
-            );
-            (
-                "warning",
-                text,
-                "delete topics, shorten their retention, or add a disk",
-            )
-        };
-        Some(notice_json(
-            severity,
-            &format!("broker {}", broker.node.id),
-            text,
-            next.to_owned(),
-            "/cluster".to_owned(),
-        ))
-    })
+fn disk_notices(broker: &BrokerReport) -> impl Iterator<Item = Notice> {
+    let dirs = broker.log_dirs.iter().flatten();
+    dirs.filter_map(|dir| disk_notice(broker.node.id, dir))
+}
+
+/// Returns a notice if a log directory is offline or its disk is nearly full.
+fn disk_notice(broker_id: i32, dir: &LogDirDescription) -> Option<Notice> {
+    let notice = |severity, text, next: &str| Notice {
+        severity,
+        subject: format!("broker {broker_id}"),
+        text,
+        next: next.to_owned(),
+        page: "/cluster".to_owned(),
+    };
+
+    if let Some(error) = &dir.error {
+        let text = format!("has an offline log dir {}: {error}", dir.path);
+        let next = "check the disk, then restart the broker";
+        return Some(notice(Severity::Error, text, next));
+    }
+
+    let used = used_ratio(dir)?;
+    if used <= MAX_USED_DISK_RATIO {
+        return None;
+    }
+
+    let free_percent = ((1.0 - used) * 100.0).floor();
+    let text = format!("has {free_percent}% free disk space for {}", dir.path);
+    let next = "delete topics, shorten their retention, or add a disk";
+    Some(notice(Severity::Warning, text, next))
 }
 
 /// Formats a number with thousands separators, as in `1,234,567`.
 fn format_thousands(number: i64) -> String {
     let digits = number.to_string();
-    let first = digits.len() % 3;
-    let (first, rest) = digits.split_at(first);
-    let groups = rest
-        .as_bytes()
-        .chunks(3)
-        .filter_map(|group| std::str::from_utf8(group).ok());
-    std::iter::once(first)
-        .filter(|first| !first.is_empty())
-        .chain(groups)
-        .collect::<Vec<_>>()
-        .join(",")
+
+    let mut formatted = String::new();
+    for (index, digit) in digits.char_indices() {
+        let remaining_digits = digits.len() - index;
+        if index > 0 && remaining_digits.is_multiple_of(3) {
+            formatted.push(',');
+        }
+        formatted.push(digit);
+    }
+    formatted
 }
 
 #[cfg(test)]
@@ -249,8 +339,8 @@ mod tests {
         };
         let notices = health_notices(&health(100));
         assert_eq!(
-            (notices.len(), notices[0]["subject"].as_str()),
-            (1, Some("100 partitions"))
+            (notices.len(), notices[0].subject.as_str()),
+            (1, "100 partitions")
         );
     }
 

@@ -1,15 +1,16 @@
 //! Partition reassignments: balance and drain plans, their execution in the background, and their progress.
 
 use crate::caller::Caller;
-use crate::cluster::value_or_error_json;
+use crate::json_fields::as_i32;
 use crate::query::{JsonBody, Query};
-use crate::response::{HandlerResult, HttpError, ok_json_response};
+use crate::response::{HandlerResult, HttpError, Section, ok_empty_response, ok_json_response};
 use crate::{UserContext, configs};
 use admin_tools::plan::{
     ClusterLoad, ExecutionOptions, PlannedReassignment, Reason, Schedule, plan_balance, plan_drain,
 };
 use client::{ConfigEntry, Error, Reassignment, TopicMetadata};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -18,23 +19,146 @@ use types::CollectMap;
 /// A plan that the console executes, or has executed, in the background.
 pub(crate) struct PlanExecution {
     plan: Vec<PlannedReassignment>,
-    /// `running`, `completed`, `stopped` or `failed`.
-    state: &'static str,
+    state: ExecutionState,
     /// The latest progress report, or the error.
     status: String,
     stop: Arc<Notify>,
     /// The progress at the first request after the end of the plan, so that later reassignments do not change it.
-    final_progress: Option<Value>,
+    final_progress: Option<PlanProgress>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum ExecutionState {
+    Running,
+    Completed,
+    Stopped,
+    Failed,
 }
 
 impl PlanExecution {
     fn is_running(&self) -> bool {
-        self.state == "running"
+        self.state == ExecutionState::Running
+    }
+
+    /// Describes the execution. `had_ended` says whether it ended before `cluster` was loaded, which makes this
+    /// progress final.
+    fn describe(&mut self, cluster: &ClusterProgress, had_ended: bool) -> ExecutionView {
+        let mut progress = match &self.final_progress {
+            Some(progress) => progress.clone(),
+            None => cluster.plan_progress(&self.plan),
+        };
+
+        // A broker's metadata can trail the controller, so a completed plan does not depend on it.
+        if self.state == ExecutionState::Completed {
+            progress.done = progress.partitions;
+            progress.copied_bytes = progress.total_bytes;
+        }
+
+        if had_ended && !self.is_running() {
+            self.final_progress = Some(progress.clone());
+        }
+
+        ExecutionView {
+            state: self.state,
+            status: self.status.clone(),
+            progress,
+        }
     }
 }
 
 /// Sizes in bytes, by topic, partition and broker.
 type ReplicaSizes = BTreeMap<(String, i32, i32), i64>;
+
+/// A topic, a partition, and either the target replicas or `None` to cancel the partition's reassignment.
+type RequestedMove = (String, i32, Option<Vec<i32>>);
+
+/// The reassignments in progress, and the metadata and replica sizes that show how far they are.
+struct ClusterProgress {
+    running: Vec<Reassignment>,
+    topics: Vec<TopicMetadata>,
+    sizes: ReplicaSizes,
+}
+
+#[derive(Serialize)]
+struct ReassignmentsView<'a> {
+    moves: Vec<RunningMove<'a>>,
+    execution: Option<ExecutionView>,
+    balancer: Section<Option<BalancerView>>,
+}
+
+#[derive(Serialize)]
+struct RunningMove<'a> {
+    topic: &'a str,
+    partition: i32,
+    replicas: &'a [i32],
+    adding: &'a [i32],
+    removing: &'a [i32],
+    /// The bytes that the new replicas have copied.
+    copied_bytes: u64,
+    /// The bytes that the new replicas must copy in total.
+    total_bytes: u64,
+}
+
+#[derive(Serialize)]
+struct ExecutionView {
+    state: ExecutionState,
+    status: String,
+    progress: PlanProgress,
+}
+
+#[derive(Clone, Default, Serialize)]
+struct PlanProgress {
+    partitions: usize,
+    done: usize,
+    copied_bytes: u64,
+    total_bytes: u64,
+    /// The partitions that are being reassigned, as `TOPIC-PARTITION`.
+    moving: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct BalancerView {
+    is_enabled: bool,
+    configs: BTreeMap<String, String>,
+}
+
+#[derive(Serialize)]
+struct PlanView<'a> {
+    moves: Vec<PlannedMove<'a>>,
+    brokers: Vec<BrokerLoadChange>,
+}
+
+#[derive(Serialize)]
+struct PlannedMove<'a> {
+    topic: &'a str,
+    partition: i32,
+    from: &'a [i32],
+    to: &'a [i32],
+    new_replicas: usize,
+    bytes: u64,
+    reason: String,
+}
+
+#[derive(Serialize)]
+struct BrokerLoadChange {
+    id: i32,
+    before: BrokerLoad,
+    after: BrokerLoad,
+}
+
+#[derive(Clone, Copy, Default, Serialize)]
+struct BrokerLoad {
+    replicas: u64,
+    /// The number of partitions whose preferred leader is this broker.
+    leaders: u64,
+    bytes: u64,
+}
+
+#[derive(Serialize)]
+struct MovesAccepted {
+    moved: usize,
+}
 
 /// Returns the reassignments in progress, the user's latest plan, and the configs of the automatic balancer.
 pub(crate) async fn get_reassignments(Caller { ctx, .. }: Caller) -> HandlerResult {
@@ -44,151 +168,162 @@ pub(crate) async fn get_reassignments(Caller { ctx, .. }: Caller) -> HandlerResu
         .as_ref()
         .is_some_and(|execution| !execution.is_running());
     let running = ctx.admin.reassignments().await?;
+
     let needs_topics = ctx
         .plan_execution
         .lock()
         .as_ref()
-        .is_some_and(|one| one.final_progress.is_none());
+        .is_some_and(|execution| execution.final_progress.is_none());
     let topics = if needs_topics || !running.is_empty() {
         ctx.admin.list_topics().await?
     } else {
         Vec::new()
     };
     let sizes = moving_replica_sizes(&ctx, &running, &topics).await?;
-    let to_json = |one: &Reassignment| {
-        let (copied, total) = copy_progress(one, &sizes);
-        json!({
-            "topic": one.topic, "partition": one.partition, "replicas": one.replicas, "adding": one.adding,
-            "removing": one.removing, "copied_bytes": copied, "total_bytes": total,
-        })
+    let cluster = ClusterProgress {
+        running,
+        topics,
+        sizes,
     };
-    let balancer = value_or_error_json(
-        configs::any_broker_configs(&ctx)
-            .await
-            .map(|entries| balancer_json(&entries)),
-    );
-    let execution = ctx.plan_execution.lock().as_mut().map(|execution| {
-        let progress = execution.final_progress.clone();
-        let mut progress =
-            progress.unwrap_or_else(|| plan_progress(&execution.plan, &running, &topics, &sizes));
-        // A broker's metadata can trail the controller, so a completed plan does not depend on it.
-        if execution.state == "completed" {
-            progress["done"] = progress["partitions"].clone();
-            progress["copied_bytes"] = progress["total_bytes"].clone();
-        }
-        if had_ended && !execution.is_running() {
-            execution.final_progress = Some(progress.clone());
-        }
-        json!({"state": execution.state, "status": execution.status, "progress": progress})
-    });
-    let moves: Vec<Value> = running.iter().map(to_json).collect();
-    Ok(ok_json_response(
-        &json!({"moves": moves, "execution": execution, "balancer": balancer}),
-    ))
+
+    let broker_configs = configs::any_broker_configs(&ctx).await;
+    let balancer = broker_configs.map(|entries| balancer_view(&entries));
+    let execution = ctx
+        .plan_execution
+        .lock()
+        .as_mut()
+        .map(|execution| execution.describe(&cluster, had_ended));
+
+    let moves = cluster
+        .running
+        .iter()
+        .map(|reassignment| cluster.running_move(reassignment));
+    Ok(ok_json_response(&ReassignmentsView {
+        moves: moves.collect(),
+        execution,
+        balancer: balancer.into(),
+    }))
 }
 
+/// Returns the replica sizes of the topics that are being reassigned, from the online brokers that are involved.
 async fn moving_replica_sizes(
     ctx: &UserContext,
     running: &[Reassignment],
     topics: &[TopicMetadata],
 ) -> Result<ReplicaSizes, Error> {
-    let names: BTreeSet<&str> = running.iter().map(|one| one.topic.as_str()).collect();
+    let names: BTreeSet<&str> = running
+        .iter()
+        .map(|reassignment| reassignment.topic.as_str())
+        .collect();
     let topics: Vec<TopicMetadata> = topics
         .iter()
         .filter(|topic| names.contains(topic.name.as_str()))
         .cloned()
         .collect();
-    let brokers: BTreeSet<i32> = running
+
+    let mut brokers: BTreeSet<i32> = running
         .iter()
-        .flat_map(|one| one.replicas.iter().copied())
+        .flat_map(|reassignment| reassignment.replicas.iter().copied())
         .collect();
     let metadata = ctx.client.metadata();
+    brokers.retain(|broker| metadata.brokers.contains_key(broker));
+
     let mut sizes = ReplicaSizes::new();
-    for broker in brokers
-        .into_iter()
-        .filter(|broker| metadata.brokers.contains_key(broker))
-    {
-        let replicas = ctx
-            .admin
-            .describe_topic_log_dirs(broker, &topics)
-            .await?
-            .into_iter()
-            .flat_map(|dir| dir.replicas);
-        sizes.extend(
-            replicas
-                .filter(|one| !one.is_future)
-                .map(|one| ((one.topic, one.partition, broker), one.size_bytes)),
-        );
+    for broker in brokers {
+        let dirs = ctx.admin.describe_topic_log_dirs(broker, &topics).await?;
+        for replica in dirs.into_iter().flat_map(|dir| dir.replicas) {
+            if !replica.is_future {
+                sizes.insert(
+                    (replica.topic, replica.partition, broker),
+                    replica.size_bytes,
+                );
+            }
+        }
     }
     Ok(sizes)
-}
-
-/// Returns the bytes that the new replicas have copied, and the bytes that they must copy in total.
-fn copy_progress(moving: &Reassignment, sizes: &ReplicaSizes) -> (u64, u64) {
-    let size = |broker: &i32| {
-        sizes
-            .get(&(moving.topic.clone(), moving.partition, *broker))
-            .map_or(0, |size| size.unsigned_abs())
-    };
-    let largest = moving.replicas.iter().map(size).max().unwrap_or(0);
-    (
-        moving.adding.iter().map(size).sum(),
-        largest * moving.adding.len() as u64,
-    )
 }
 
 fn bytes_to_copy(planned: &PlannedReassignment) -> u64 {
     planned.current.size_bytes * planned.added_replicas().count() as u64
 }
 
-fn plan_progress(
-    plan: &[PlannedReassignment],
-    running: &[Reassignment],
-    topics: &[TopicMetadata],
-    sizes: &ReplicaSizes,
-) -> Value {
-    let running: BTreeMap<_, _> = running
-        .iter()
-        .map(|one| ((&one.topic, one.partition), one))
-        .collect_map();
-    let partitions = topics.iter().flat_map(|topic| {
-        topic
-            .partitions
-            .iter()
-            .map(move |one| ((&topic.name, one.partition), one))
-    });
-    let partitions: BTreeMap<_, _> = partitions.collect();
-    let (mut done, mut copied, mut moving) = (0_usize, 0, Vec::new());
-    for planned in plan {
-        let key = (&planned.current.topic, planned.current.partition);
-        if let Some(one) = running.get(&key) {
-            copied += copy_progress(one, sizes).0.min(bytes_to_copy(planned));
-            moving.push(format!("{}-{}", key.0, key.1));
-        } else if partitions
-            .get(&key)
-            .is_some_and(|now| now.replicas == planned.target_replicas)
-        {
-            done += 1;
-            copied += bytes_to_copy(planned);
+impl ClusterProgress {
+    fn running_move<'a>(&self, reassignment: &'a Reassignment) -> RunningMove<'a> {
+        let size_on = |broker: &i32| {
+            let replica = (reassignment.topic.clone(), reassignment.partition, *broker);
+            self.sizes
+                .get(&replica)
+                .map_or(0, |size| size.unsigned_abs())
+        };
+        let largest_size = reassignment.replicas.iter().map(size_on).max().unwrap_or(0);
+
+        RunningMove {
+            topic: &reassignment.topic,
+            partition: reassignment.partition,
+            replicas: &reassignment.replicas,
+            adding: &reassignment.adding,
+            removing: &reassignment.removing,
+            copied_bytes: reassignment.adding.iter().map(size_on).sum(),
+            total_bytes: largest_size * reassignment.adding.len() as u64,
         }
     }
-    let total: u64 = plan.iter().map(bytes_to_copy).sum();
-    json!({"partitions": plan.len(), "done": done, "copied_bytes": copied, "total_bytes": total, "moving": moving})
+
+    /// Measures the progress of `plan`. A partition is done if it has its target replicas and is not being reassigned.
+    fn plan_progress(&self, plan: &[PlannedReassignment]) -> PlanProgress {
+        let running: BTreeMap<_, _> = self
+            .running
+            .iter()
+            .map(|reassignment| ((&reassignment.topic, reassignment.partition), reassignment))
+            .collect_map();
+
+        let mut current_replicas = BTreeMap::new();
+        for topic in &self.topics {
+            for partition in &topic.partitions {
+                current_replicas.insert((&topic.name, partition.partition), &partition.replicas);
+            }
+        }
+
+        let mut progress = PlanProgress {
+            partitions: plan.len(),
+            ..PlanProgress::default()
+        };
+        for planned in plan {
+            let topic = &planned.current.topic;
+            let partition = planned.current.partition;
+            let planned_bytes = bytes_to_copy(planned);
+            progress.total_bytes += planned_bytes;
+
+            if let Some(reassignment) = running.get(&(topic, partition)) {
+                let copied_bytes = self.running_move(reassignment).copied_bytes;
+                progress.copied_bytes += copied_bytes.min(planned_bytes);
+                progress.moving.push(format!("{topic}-{partition}"));
+            } else if current_replicas.get(&(topic, partition)) == Some(&&planned.target_replicas) {
+                progress.done += 1;
+                progress.copied_bytes += planned_bytes;
+            }
+        }
+        progress
+    }
 }
 
-/// Returns the automatic balancer's configs without their prefix, or null for Apache Kafka, which has no balancer.
-fn balancer_json(entries: &[ConfigEntry]) -> Value {
-    let configs = entries.iter().filter_map(|entry| {
-        Some((
-            entry.name.strip_prefix("thalweg.balancer.")?,
-            entry.value.as_ref()?,
-        ))
-    });
-    let configs: BTreeMap<_, _> = configs.collect();
-    if configs.is_empty() {
-        return Value::Null;
+/// Returns the automatic balancer's configs without their prefix, or `None` for Apache Kafka, which has no balancer.
+fn balancer_view(entries: &[ConfigEntry]) -> Option<BalancerView> {
+    let mut configs = BTreeMap::new();
+    for entry in entries {
+        if let Some(name) = entry.name.strip_prefix("thalweg.balancer.")
+            && let Some(value) = &entry.value
+        {
+            configs.insert(name.to_owned(), value.clone());
+        }
     }
-    json!({"is_enabled": configs::is_enabled(entries, "thalweg.balancer.enable"), "configs": configs})
+    if configs.is_empty() {
+        return None;
+    }
+
+    Some(BalancerView {
+        is_enabled: configs::is_enabled(entries, "thalweg.balancer.enable"),
+        configs,
+    })
 }
 
 /// Returns a partition reassignment plan, and each broker's load before and after it. If the `drain` query parameter
@@ -201,53 +336,62 @@ pub(crate) async fn plan_reassignment(Caller { ctx, .. }: Caller, query: Query) 
         }
         None => plan_balance(&cluster),
     };
-    let one = |one: &PlannedReassignment| {
-        json!({
-            "topic": one.current.topic, "partition": one.current.partition, "from": one.current.replicas,
-            "to": one.target_replicas,
-            "new_replicas": one.added_replicas().count(), "bytes": bytes_to_copy(one), "reason": one.reason.to_string(),
-        })
-    };
-    let (before, after) = (broker_loads(&cluster, &[]), broker_loads(&cluster, &moves));
-    let broker = |id: &i32| json!({"id": id, "before": before.get(id), "after": after.get(id)});
-    Ok(ok_json_response(&json!({
-        "moves": moves.iter().map(one).collect::<Vec<_>>(),
-        "brokers": cluster.brokers.keys().map(broker).collect::<Vec<_>>(),
-    })))
+
+    let before = broker_loads(&cluster, &[]);
+    let after = broker_loads(&cluster, &moves);
+    let brokers = cluster.brokers.keys().map(|id| BrokerLoadChange {
+        id: *id,
+        before: before[id],
+        after: after[id],
+    });
+
+    Ok(ok_json_response(&PlanView {
+        moves: moves.iter().map(planned_move).collect(),
+        brokers: brokers.collect(),
+    }))
 }
 
-/// Returns each broker's replicas, preferred leaders and bytes after `moves`.
-fn broker_loads(cluster: &ClusterLoad, moves: &[PlannedReassignment]) -> BTreeMap<i32, Value> {
-    let targets: BTreeMap<_, _> = moves
-        .iter()
-        .map(|one| {
-            (
-                (&one.current.topic, one.current.partition),
-                &one.target_replicas,
-            )
-        })
+fn planned_move(planned: &PlannedReassignment) -> PlannedMove<'_> {
+    PlannedMove {
+        topic: &planned.current.topic,
+        partition: planned.current.partition,
+        from: &planned.current.replicas,
+        to: &planned.target_replicas,
+        new_replicas: planned.added_replicas().count(),
+        bytes: bytes_to_copy(planned),
+        reason: planned.reason.to_string(),
+    }
+}
+
+/// Returns the load after `moves` of every broker in the cluster, including those without replicas.
+fn broker_loads(cluster: &ClusterLoad, moves: &[PlannedReassignment]) -> BTreeMap<i32, BrokerLoad> {
+    let mut targets = BTreeMap::new();
+    for planned in moves {
+        let partition = (&planned.current.topic, planned.current.partition);
+        targets.insert(partition, &planned.target_replicas);
+    }
+
+    let mut loads = cluster
+        .brokers
+        .keys()
+        .map(|id| (*id, BrokerLoad::default()))
         .collect_map();
-    let mut loads: BTreeMap<i32, [u64; 3]> =
-        cluster.brokers.keys().map(|id| (*id, [0; 3])).collect_map();
-    for one in &cluster.assignments {
-        let replicas = targets
-            .get(&(&one.topic, one.partition))
-            .copied()
-            .unwrap_or(&one.replicas);
+    for assignment in &cluster.assignments {
+        let replicas = match targets.get(&(&assignment.topic, assignment.partition)) {
+            Some(target_replicas) => target_replicas,
+            None => &assignment.replicas,
+        };
+
         for (position, broker) in replicas.iter().enumerate() {
-            let [replicas, leaders, bytes] = loads.entry(*broker).or_default();
-            *replicas += 1;
-            *leaders += u64::from(position == 0);
-            *bytes += one.size_bytes;
+            let load = loads.entry(*broker).or_default();
+            load.replicas += 1;
+            load.bytes += assignment.size_bytes;
+            if position == 0 {
+                load.leaders += 1;
+            }
         }
     }
-    let to_json = |(id, [replicas, leaders, bytes]): (i32, [u64; 3])| {
-        (
-            id,
-            json!({"replicas": replicas, "leaders": leaders, "bytes": bytes}),
-        )
-    };
-    loads.into_iter().map(to_json).collect()
+    loads
 }
 
 /// Starts to execute the partition reassignments listed in the request body, in throttled batches. Each entry's `to`
@@ -259,38 +403,20 @@ pub(crate) async fn execute_reassignment(
     Caller { ctx, .. }: Caller,
     JsonBody(body): JsonBody,
 ) -> HandlerResult {
-    let invalid = || {
+    let moves = parse_moves(&body["moves"]).ok_or_else(|| {
         HttpError::bad_request(
             "`moves` must be a list of {\"topic\": .., \"partition\": .., \"to\": [..]}",
         )
-    };
-    let as_i32 = |value: &Value| value.as_i64().and_then(|number| i32::try_from(number).ok());
-    let number = |value: &Value| as_i32(value).ok_or_else(invalid);
-    let mut moves = Vec::new();
-    for one in body["moves"].as_array().ok_or_else(invalid)? {
-        let to = match &one["to"] {
-            Value::Null => None,
-            to => Some(
-                to.as_array()
-                    .ok_or_else(invalid)?
-                    .iter()
-                    .map(number)
-                    .collect::<Result<Vec<i32>, _>>()?,
-            ),
-        };
-        moves.push((
-            one["topic"].as_str().ok_or_else(invalid)?.to_owned(),
-            number(&one["partition"])?,
-            to,
-        ));
-    }
+    })?;
     let drained = match &body["drain"] {
         Value::Null => None,
         id => {
             Some(as_i32(id).ok_or_else(|| HttpError::bad_request("`drain` must be a broker ID"))?)
         }
     };
-    if moves.iter().all(|(_, _, to)| to.is_none()) {
+
+    let is_cancellation = moves.iter().all(|(_, _, to)| to.is_none());
+    if is_cancellation {
         let rejected = ctx.admin.reassign(&moves).await?;
         client::PartitionFailure::check(rejected)
             .map_err(|error| HttpError::new(422, error.to_string()))?;
@@ -303,26 +429,44 @@ pub(crate) async fn execute_reassignment(
                 Error::Invalid(reason) => HttpError::new(409, reason),
                 other => HttpError::from(other),
             })?;
-        start_execution(
-            Arc::clone(&ctx),
-            &cluster,
-            plan,
-            execution_options(&body, drained)?,
-        )?;
+
+        let options = execution_options(&body, drained)?;
+        start_execution(Arc::clone(&ctx), &cluster, plan, options)?;
     }
-    Ok(ok_json_response(&json!({"moved": moves.len()})))
+
+    Ok(ok_json_response(&MovesAccepted { moved: moves.len() }))
+}
+
+/// Parses the `moves` of a request. Returns `None` if they are malformed.
+fn parse_moves(entries: &Value) -> Option<Vec<RequestedMove>> {
+    let mut moves = Vec::new();
+    for entry in entries.as_array()? {
+        let topic = entry["topic"].as_str()?.to_owned();
+        let partition = as_i32(&entry["partition"])?;
+        let target_replicas = match &entry["to"] {
+            Value::Null => None,
+            brokers => Some(parse_broker_ids(brokers)?),
+        };
+        moves.push((topic, partition, target_replicas));
+    }
+    Some(moves)
+}
+
+fn parse_broker_ids(brokers: &Value) -> Option<Vec<i32>> {
+    brokers.as_array()?.iter().map(as_i32).collect()
 }
 
 /// Combines the requested target replicas with the partitions' current replicas and sizes.
 fn requested_plan(
     cluster: &ClusterLoad,
-    moves: &[(String, i32, Option<Vec<i32>>)],
+    moves: &[RequestedMove],
 ) -> Result<Vec<PlannedReassignment>, HttpError> {
     let mut assignments: BTreeMap<_, _> = cluster
         .assignments
         .iter()
-        .map(|one| ((one.topic.as_str(), one.partition), one))
+        .map(|current| ((current.topic.as_str(), current.partition), current))
         .collect_map();
+
     let mut plan = Vec::new();
     for (topic, partition, to) in moves {
         let Some(target_replicas) = to.clone() else {
@@ -336,6 +480,7 @@ fn requested_plan(
                 format!("{topic}-{partition} does not exist or is listed twice"),
             ));
         };
+
         let distinct: BTreeSet<&i32> = target_replicas
             .iter()
             .filter(|id| cluster.brokers.contains_key(*id))
@@ -346,12 +491,14 @@ fn requested_plan(
             );
             return Err(HttpError::new(422, reason));
         }
+
         plan.push(PlannedReassignment {
             current: current.clone(),
             target_replicas,
             reason: Reason::Requested,
         });
     }
+
     Ok(plan)
 }
 
@@ -360,6 +507,7 @@ fn execution_options(body: &Value, drained: Option<i32>) -> Result<ExecutionOpti
         drained,
         ..ExecutionOptions::default()
     };
+
     if !body["throttle"].is_null() {
         let invalid =
             || HttpError::bad_request("`throttle` must be a positive number of bytes per second");
@@ -384,34 +532,45 @@ fn start_execution(
             "your previous plan is still running: wait until it completes, or stop it",
         ));
     }
+
     let schedule = Schedule::new(cluster, plan.clone());
     let stop = Arc::new(Notify::new());
     let execution = PlanExecution {
         plan,
-        state: "running",
+        state: ExecutionState::Running,
         status: String::new(),
         stop: Arc::clone(&stop),
         final_progress: None,
     };
     *ctx.plan_execution.lock() = Some(execution);
-    tokio::task::spawn_local(async move {
-        let mut failure_state = "failed";
-        let stopped = async {
-            stop.notified().await;
-            failure_state = "stopped";
-        };
-        let report = |status: &str| set_state(&ctx, "running", status);
-        let result =
-            admin_tools::plan::execute_plan(&ctx.admin, schedule, &options, stopped, &report).await;
-        match result {
-            Ok(()) => set_state(&ctx, "completed", ""),
-            Err(error) => {
-                tracing::warn!(%error, "a reassignment plan ended early");
-                set_state(&ctx, failure_state, &error.to_string());
-            }
-        }
-    });
+
+    tokio::task::spawn_local(async move { run_plan(&ctx, schedule, &options, &stop).await });
     Ok(())
+}
+
+/// Executes a plan until it ends or `stop` is notified, and records its progress and outcome for the user.
+async fn run_plan(
+    ctx: &UserContext,
+    schedule: Schedule,
+    options: &ExecutionOptions,
+    stop: &Notify,
+) {
+    let mut state_after_error = ExecutionState::Failed;
+    let stopped = async {
+        stop.notified().await;
+        state_after_error = ExecutionState::Stopped;
+    };
+    let report = |status: &str| set_state(ctx, ExecutionState::Running, status);
+
+    let result =
+        admin_tools::plan::execute_plan(&ctx.admin, schedule, options, stopped, &report).await;
+    match result {
+        Ok(()) => set_state(ctx, ExecutionState::Completed, ""),
+        Err(error) => {
+            tracing::warn!(%error, "a reassignment plan ended early");
+            set_state(ctx, state_after_error, &error.to_string());
+        }
+    }
 }
 
 pub(crate) fn has_running_plan(ctx: &UserContext) -> bool {
@@ -421,7 +580,7 @@ pub(crate) fn has_running_plan(ctx: &UserContext) -> bool {
         .is_some_and(PlanExecution::is_running)
 }
 
-fn set_state(ctx: &UserContext, state: &'static str, status: &str) {
+fn set_state(ctx: &UserContext, state: ExecutionState, status: &str) {
     if let Some(execution) = ctx.plan_execution.lock().as_mut() {
         execution.state = state;
         status.clone_into(&mut execution.status);
@@ -430,15 +589,12 @@ fn set_state(ctx: &UserContext, state: &'static str, status: &str) {
 
 /// Stops the user's running plan, which cancels its current batch and removes its throttles.
 pub(crate) async fn stop_execution(Caller { ctx, .. }: Caller, _: JsonBody) -> HandlerResult {
-    let execution = ctx.plan_execution.lock();
-    let running = execution
-        .as_ref()
-        .filter(|execution| execution.is_running());
-    running
-        .ok_or_else(|| HttpError::new(409, "you have no running plan"))?
-        .stop
-        .notify_one();
-    Ok(ok_json_response(&json!({})))
+    match &*ctx.plan_execution.lock() {
+        Some(execution) if execution.is_running() => execution.stop.notify_one(),
+        _ => return Err(HttpError::new(409, "you have no running plan")),
+    }
+
+    Ok(ok_empty_response())
 }
 
 #[cfg(test)]

@@ -1,15 +1,18 @@
 //! Reads individual records in full, by partition and offset.
 
 use crate::caller::Caller;
-use crate::render::{DecodedField, RecordRenderer, header, payload_label};
-use crate::response::{self, HandlerResult, HttpError, ok_json_response};
+use crate::dead_letters::DeadLetterOrigin;
+use crate::editable_json::EditableJson;
+use crate::render::{DecodedField, FieldView, RecordRenderer, header, payload_label};
+use crate::response::{HandlerResult, HttpError, JsonInteger, ok_json_response};
+use crate::schemas::RecordSchema;
 use crate::{REQUEST_TIMEOUT, UserContext, dead_letters, editable_json, schemas};
 use axum::extract::Path;
 use client::{Consumer, ConsumerOptions, Start};
 use record::RecordView;
 use record_filter::filter::Headers;
 use schema_formats::wire_format;
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -42,6 +45,47 @@ impl OwnedRecord {
     }
 }
 
+#[derive(Serialize)]
+struct FullRecord {
+    partition: i32,
+    offset: JsonInteger,
+    timestamp: JsonInteger,
+    key: Option<FullField>,
+    value: Option<FullField>,
+    /// The label of a well-known payload.
+    kind: Option<&'static str>,
+    headers: Vec<HeaderView>,
+    bytes: usize,
+    has_hidden: bool,
+    dead_letter: Option<OriginView>,
+}
+
+/// A key or a value.
+#[derive(Serialize)]
+struct FullField {
+    #[serde(flatten)]
+    view: FieldView,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    edit: Option<EditableJson>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schema: Option<RecordSchema>,
+}
+
+#[derive(Serialize)]
+struct HeaderView {
+    name: String,
+    value: Option<FieldView>,
+}
+
+#[derive(Serialize)]
+struct OriginView {
+    framework: &'static str,
+    topic: String,
+    partition: Option<i32>,
+    offset: Option<JsonInteger>,
+    reason: Option<String>,
+}
+
 pub(crate) fn parse_position(
     partition: &str,
     offset: &str,
@@ -63,21 +107,58 @@ pub(crate) async fn read_records(
     topic: &str,
     positions: &BTreeSet<PartitionAndOffset>,
 ) -> Result<BTreeMap<PartitionAndOffset, OwnedRecord>, HttpError> {
-    let mut found = BTreeMap::new();
+    let mut records = BTreeMap::new();
     visit_records(ctx, topic, positions, &mut |partition, record| {
-        found.insert((partition, record.offset.0), OwnedRecord::from_view(record));
+        records.insert((partition, record.offset.0), OwnedRecord::from_view(record));
     })
     .await?;
-    Ok(found)
+    Ok(records)
 }
 
-/// Calls `see` with each record at the given positions, partition by partition.
+/// Calls `visit` with each record at the given positions, partition by partition.
 async fn visit_records(
     ctx: &UserContext,
     topic: &str,
     positions: &BTreeSet<PartitionAndOffset>,
-    see: &mut (dyn FnMut(i32, &RecordView<'_>) + Send),
+    visit: &mut (dyn FnMut(i32, &RecordView<'_>) + Send),
 ) -> Result<(), HttpError> {
+    let mut consumer = lookup_consumer(ctx);
+    let mut remaining = assign_first_offsets(ctx, &mut consumer, topic, positions).await?;
+
+    let timed_out = |_| HttpError::new(503, format!("timed out fetching records from {topic}"));
+    while !consumer.is_idle() {
+        let polled = consumer.poll_with_timeout(REQUEST_TIMEOUT).await;
+        for records in polled.map_err(timed_out)?? {
+            let partition = records.partition;
+            let Some(offsets) = remaining.get_mut(&partition) else {
+                continue;
+            };
+
+            records.for_each(&mut |record| {
+                let is_requested = offsets.remove(&record.offset.0);
+                if is_requested {
+                    visit(partition, record);
+                }
+                ControlFlow::Continue(())
+            })?;
+
+            offsets.retain(|offset| *offset >= records.next_offset());
+            match offsets.first() {
+                Some(next) if consumer.position(topic, partition) == Some(*next) => {}
+                Some(next) => {
+                    consumer
+                        .assign(topic, partition, Start::Offset(*next))
+                        .await?;
+                }
+                None => consumer.unassign(topic, partition),
+            }
+        }
+    }
+
+    Ok(())
+}
+
+fn lookup_consumer(ctx: &UserContext) -> Consumer {
     // Do not let the broker wait for more data. The requested records were written earlier, so one that is missing now
     // will not arrive later.
     let options = ConsumerOptions {
@@ -86,54 +167,36 @@ async fn visit_records(
         offset_reset: client::OffsetResetPolicy::Earliest,
         ..ConsumerOptions::default()
     };
-    let mut consumer = Consumer::new(ctx.client.clone(), options);
-    let mut left: BTreeMap<i32, BTreeSet<i64>> = BTreeMap::new();
+    Consumer::new(ctx.client.clone(), options)
+}
+
+/// Returns the offsets of `positions` that lie inside their partition's log, and assigns each partition to `consumer`
+/// at the first of them.
+async fn assign_first_offsets(
+    ctx: &UserContext,
+    consumer: &mut Consumer,
+    topic: &str,
+    positions: &BTreeSet<PartitionAndOffset>,
+) -> Result<BTreeMap<i32, BTreeSet<i64>>, HttpError> {
+    let mut by_partition: BTreeMap<i32, BTreeSet<i64>> = BTreeMap::new();
     for (partition, offset) in positions {
-        left.entry(*partition).or_default().insert(*offset);
+        by_partition.entry(*partition).or_default().insert(*offset);
     }
-    let mut ends = BTreeMap::new();
-    for (partition, offsets) in &mut left {
+
+    for (partition, offsets) in &mut by_partition {
         let (start, end) = ctx
             .client
             .offset_range(topic, *partition, client::Isolation::ReadUncommitted)
             .await?;
         offsets.retain(|offset| (start..end).contains(offset));
-        ends.insert(*partition, end);
+
         if let Some(first) = offsets.first() {
             consumer
                 .assign(topic, *partition, Start::Offset(*first))
                 .await?;
         }
     }
-    let late = |_| HttpError::new(503, format!("timed out fetching records from {topic}"));
-    while !consumer.is_idle() {
-        for records in consumer
-            .poll_with_timeout(REQUEST_TIMEOUT)
-            .await
-            .map_err(late)??
-        {
-            let Some(offsets) = left.get_mut(&records.partition) else {
-                continue;
-            };
-            records.for_each(&mut |record| {
-                if offsets.remove(&record.offset.0) {
-                    see(records.partition, record);
-                }
-                ControlFlow::Continue(())
-            })?;
-            offsets.retain(|offset| *offset >= records.next_offset());
-            match offsets.first() {
-                Some(next) if consumer.position(topic, records.partition) == Some(*next) => {}
-                Some(next) => drop(
-                    consumer
-                        .assign(topic, records.partition, Start::Offset(*next))
-                        .await?,
-                ),
-                None => consumer.unassign(topic, records.partition),
-            }
-        }
-    }
-    Ok(())
+    Ok(by_partition)
 }
 
 /// Responds with one record: its partition and offset, and its contents as both raw bytes and decoded data.
@@ -149,24 +212,27 @@ pub(crate) async fn get_record(
 
     // The record's schemas are known only after it has been read.
     let (mut rendered, schema_ids) = render_record_at(&ctx, &renderer, &topic, position).await?;
-    if renderer
-        .authorize_schema_ids(schema_ids.into_iter().flatten().collect())
-        .await?
-    {
+    let referenced_ids = schema_ids.into_iter().flatten().collect();
+    let must_render_again = renderer.authorize_schema_ids(referenced_ids).await?;
+    if must_render_again {
         (rendered, _) = render_record_at(&ctx, &renderer, &topic, position).await?;
     }
 
-    for (field, id) in ["key", "value"].into_iter().zip(schema_ids) {
+    let [key_schema_id, value_schema_id] = schema_ids;
+    let fields = [
+        ("key", &mut rendered.key, key_schema_id),
+        ("value", &mut rendered.value, value_schema_id),
+    ];
+    for (name, field, schema_id) in fields {
         // Binary data can start like a schema ID by chance, so name the schema only if it decoded the data.
-        let is_decoded = matches!(
-            rendered[field]["format"].as_str(),
-            Some("avro" | "protobuf" | "json schema")
-        );
-        if let Some(id) = id.filter(|_| is_decoded) {
-            rendered[field]["schema"] =
-                schemas::describe_record_schema(&service, &ctx, (&topic, field), id).await?;
+        if let (Some(field), Some(id)) = (field, schema_id)
+            && field.view.is_decoded_with_schema()
+        {
+            let schema = schemas::describe_record_schema(&service, &ctx, &topic, name, id).await?;
+            field.schema = Some(schema);
         }
     }
+
     Ok(ok_json_response(&rendered))
 }
 
@@ -176,10 +242,10 @@ async fn render_record_at(
     renderer: &RecordRenderer<'_>,
     topic: &str,
     position: PartitionAndOffset,
-) -> Result<(Value, [Option<i32>; 2]), HttpError> {
-    let mut found = None;
+) -> Result<(FullRecord, [Option<i32>; 2]), HttpError> {
+    let mut rendered = None;
     let mut render = |partition, record: &RecordView<'_>| {
-        found = Some((
+        rendered = Some((
             render_full_record(renderer, partition, record),
             renderer.schema_ids(record),
         ));
@@ -187,7 +253,7 @@ async fn render_record_at(
     visit_records(ctx, topic, &BTreeSet::from([position]), &mut render).await?;
 
     let (partition, offset) = position;
-    found.ok_or_else(|| {
+    rendered.ok_or_else(|| {
         HttpError::new(
             404,
             format!("{topic}-{partition} has no record at offset {offset}"),
@@ -199,48 +265,74 @@ fn render_full_record(
     renderer: &RecordRenderer<'_>,
     partition: i32,
     record: &RecordView<'_>,
-) -> Value {
-    let (key, value) = (renderer.key(record), renderer.value(record));
-    let raw_key = record.key.filter(|_| !renderer.masks.masks_key());
-    let raw_value = record.value.filter(|_| !renderer.masks.masks_value());
-    let part = |part: &DecodedField<'_>, raw: Option<&[u8]>, schema: &str| {
-        let mut rendered = part.full_view(raw);
-        let decodable = raw.filter(|raw| renderer.may_decode(raw, header(record, schema)));
-        let editable = decodable.and_then(|raw| {
-            editable_json::to_editable_json(
-                &mut renderer.reader.lock(),
-                raw,
-                header(record, schema),
-            )
-        });
-        if let Some(editable) = editable {
-            rendered["edit"] = json!({"text": editable.text, "is_lossless": editable.is_lossless});
-        }
-        rendered
-    };
+) -> FullRecord {
+    let key = renderer.key(record);
+    let value = renderer.value(record);
     let headers = renderer.headers(record);
-    let origin = dead_letters::parse_origin(&headers).map(|origin| {
-        json!({
-            "framework": origin.framework, "topic": origin.topic, "partition": origin.partition,
-            "offset": origin.offset.map(response::json_integer), "reason": origin.reason,
-        })
-    });
-    let header = |(name, value): &(String, Option<Vec<u8>>)| {
-        let full_view = |value: &Vec<u8>| {
-            DecodedField::without_schema(Cow::Borrowed(value)).full_view(Some(value))
-        };
-        json!({"name": name, "value": value.as_ref().map(full_view)})
+
+    let masks = &renderer.masks;
+    let raw_key = if masks.masks_key() { None } else { record.key };
+    let raw_value = if masks.masks_value() {
+        None
+    } else {
+        record.value
     };
-    json!({
-        "partition": partition,
-        "offset": response::json_integer(record.offset.0),
-        "timestamp": response::json_integer(record.timestamp.0),
-        "key": key.as_ref().map(|key| part(key, raw_key, wire_format::KEY_HEADER)),
-        "value": value.as_ref().map(|value| part(value, raw_value, wire_format::VALUE_HEADER)),
-        "kind": value.as_ref().and_then(payload_label),
-        "headers": headers.iter().map(header).collect::<Vec<_>>(),
-        "bytes": record.size(),
-        "has_hidden": !renderer.masks.is_empty(),
-        "dead_letter": origin,
-    })
+    let key_header = header(record, wire_format::KEY_HEADER);
+    let value_header = header(record, wire_format::VALUE_HEADER);
+
+    FullRecord {
+        partition,
+        offset: JsonInteger(record.offset.0),
+        timestamp: JsonInteger(record.timestamp.0),
+        key: key.map(|key| full_field(renderer, &key, raw_key, key_header)),
+        value: value
+            .as_ref()
+            .map(|value| full_field(renderer, value, raw_value, value_header)),
+        kind: value.as_ref().and_then(payload_label),
+        headers: headers.iter().map(header_view).collect(),
+        bytes: record.size(),
+        has_hidden: !masks.is_empty(),
+        dead_letter: dead_letters::parse_origin(&headers).map(origin_view),
+    }
+}
+
+/// Renders a key or value. `raw` holds its original bytes, unless they are masked.
+fn full_field(
+    renderer: &RecordRenderer<'_>,
+    field: &DecodedField<'_>,
+    raw: Option<&[u8]>,
+    schema_header: Option<&[u8]>,
+) -> FullField {
+    let edit = match raw {
+        Some(raw) if renderer.may_decode(raw, schema_header) => {
+            editable_json::to_editable_json(&mut renderer.reader.lock(), raw, schema_header)
+        }
+        _ => None,
+    };
+
+    FullField {
+        view: field.full_view(raw),
+        edit,
+        schema: None,
+    }
+}
+
+fn header_view((name, value): &(String, Option<Vec<u8>>)) -> HeaderView {
+    let full_view =
+        |bytes: &[u8]| DecodedField::without_schema(Cow::Borrowed(bytes)).full_view(Some(bytes));
+
+    HeaderView {
+        name: name.clone(),
+        value: value.as_deref().map(full_view),
+    }
+}
+
+fn origin_view(origin: DeadLetterOrigin) -> OriginView {
+    OriginView {
+        framework: origin.framework,
+        topic: origin.topic,
+        partition: origin.partition,
+        offset: origin.offset.map(JsonInteger),
+        reason: origin.reason,
+    }
 }

@@ -1,6 +1,7 @@
 //! Computes a topic's size in tiered storage from `__remote_log_metadata`. This also works on Apache Kafka.
 
 use client::{Client, Error, ErrorCode, Isolation, TopicMetadata, read_to_end};
+use record::RecordView;
 use remote_log::{METADATA_TOPIC, RemoteLog, SegmentState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -19,24 +20,29 @@ pub async fn remote_partition_sizes(
     if count == 0 {
         return Ok(BTreeMap::new());
     }
-    let of_topic = topic
+
+    let metadata_partitions: BTreeSet<i32> = topic
         .partitions
         .iter()
-        .map(|partition| remote_log::metadata_partition(topic.id, partition.partition, count));
+        .map(|partition| remote_log::metadata_partition(topic.id, partition.partition, count))
+        .collect();
+
     let mut logs: BTreeMap<i32, RemoteLog> = BTreeMap::new();
-    for partition in of_topic.collect::<BTreeSet<i32>>() {
+    for partition in metadata_partitions {
         replay_remote_log_metadata(client, topic, partition, &mut logs).await?;
     }
-    let bytes = |log: &RemoteLog| {
-        let finished = log
-            .segments()
-            .filter(|segment| segment.state == SegmentState::CopyFinished);
-        finished.map(|segment| u64::from(segment.bytes)).sum()
-    };
-    Ok(logs
+
+    let sizes = logs
         .iter()
-        .map(|(partition, log)| (*partition, bytes(log)))
-        .collect_map())
+        .map(|(partition, log)| (*partition, uploaded_bytes(log)));
+    Ok(sizes.collect_map())
+}
+
+fn uploaded_bytes(log: &RemoteLog) -> u64 {
+    let finished = log
+        .segments()
+        .filter(|segment| segment.state == SegmentState::CopyFinished);
+    finished.map(|segment| u64::from(segment.bytes)).sum()
 }
 
 /// Returns the partition count of the remote log metadata topic, or 0 if it does not exist.
@@ -58,23 +64,23 @@ async fn replay_remote_log_metadata(
     partition: i32,
     logs: &mut BTreeMap<i32, RemoteLog>,
 ) -> Result<(), Error> {
+    let mut apply_record = |record: &RecordView<'_>| {
+        // Skip undecodable records; reporting them is the broker's job.
+        if let Some(Ok((topic_partition, event))) = record.value.map(remote_log::decode)
+            && topic_partition.topic_id == topic.id
+        {
+            logs.entry(topic_partition.partition)
+                .or_default()
+                .apply(event);
+        }
+        ControlFlow::Continue(())
+    };
+
     read_to_end(
         client,
         (METADATA_TOPIC, partition),
         Isolation::ReadUncommitted,
-        &mut |records| {
-            records.for_each(&mut |record| {
-                // Skip undecodable records; reporting them is the broker's job.
-                if let Some(Ok((topic_partition, event))) = record.value.map(remote_log::decode)
-                    && topic_partition.topic_id == topic.id
-                {
-                    logs.entry(topic_partition.partition)
-                        .or_default()
-                        .apply(event);
-                }
-                ControlFlow::Continue(())
-            })
-        },
+        &mut |records| records.for_each(&mut apply_record),
     )
     .await
 }

@@ -1,9 +1,9 @@
 //! Formats keys, values and headers for display. Numbers in the data are copied as text and never parsed, so they keep
 //! every digit.
 
+use crate::dead_letters;
 use crate::masking::TopicMasks;
-use crate::response::HttpError;
-use crate::{dead_letters, response};
+use crate::response::{HttpError, JsonInteger};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use client::PartitionRecords;
@@ -15,7 +15,8 @@ use schema_formats::avro::JsonForm;
 use schema_formats::data::SchemaRecordDecoder;
 use schema_formats::{Schema, SchemaType, wire_format};
 use schema_registry::User;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -33,6 +34,47 @@ pub(crate) struct DecodedField<'a> {
     pub(crate) bytes: Cow<'a, [u8]>,
     /// The type of the schema used for decoding.
     schema: Option<SchemaType>,
+}
+
+/// A key, value or header as the console shows it.
+#[derive(Serialize)]
+pub(crate) struct FieldView {
+    format: &'static str,
+    text: String,
+    /// The size before truncation.
+    bytes: usize,
+    is_truncated: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    base64: Option<String>,
+}
+
+impl FieldView {
+    pub(crate) fn is_decoded_with_schema(&self) -> bool {
+        matches!(self.format, "avro" | "protobuf" | "json schema")
+    }
+}
+
+/// A key, value or header in the form that `thalweg produce` accepts.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(crate) enum ExportedField {
+    Text(String),
+    Binary { hex: String },
+}
+
+/// One row of the console's record list.
+#[derive(Serialize)]
+pub(crate) struct RecordRow {
+    partition: i32,
+    offset: JsonInteger,
+    timestamp: JsonInteger,
+    key: Option<FieldView>,
+    value: Option<FieldView>,
+    /// The label of a well-known payload.
+    kind: Option<&'static str>,
+    is_dead_letter: bool,
+    headers: usize,
+    bytes: usize,
 }
 
 impl<'a> DecodedField<'a> {
@@ -54,36 +96,46 @@ impl<'a> DecodedField<'a> {
     }
 
     /// Returns a truncated preview for record lists.
-    pub(crate) fn preview(&self) -> Value {
+    pub(crate) fn preview(&self) -> FieldView {
         self.truncated_view(PREVIEW_BYTES)
     }
 
-    fn truncated_view(&self, bytes_max: usize) -> Value {
+    fn truncated_view(&self, bytes_max: usize) -> FieldView {
         let format = self.format();
         let text = match format {
-            "binary" => Cow::Owned(to_hex(&self.bytes[..self.bytes.len().min(bytes_max / 2)])),
-            "integer" => Cow::Owned(decode_integer(&self.bytes).unwrap_or_default().to_string()),
-            _ => utf8_prefix(&self.bytes, bytes_max),
+            "binary" => to_hex(&self.bytes[..self.bytes.len().min(bytes_max / 2)]),
+            "integer" => decode_integer(&self.bytes).unwrap_or_default().to_string(),
+            _ => utf8_prefix(&self.bytes, bytes_max).into_owned(),
         };
-        json!({"format": format, "text": text, "bytes": self.bytes.len(), "is_truncated": self.bytes.len() > bytes_max})
+
+        FieldView {
+            format,
+            text,
+            bytes: self.bytes.len(),
+            is_truncated: self.bytes.len() > bytes_max,
+            base64: None,
+        }
     }
 
-    /// Returns the JSON that shows this key, value or header in the record detail view. If `raw` is given and within
-    /// the size limit, the JSON also includes those bytes in base64.
-    pub(crate) fn full_view(&self, raw: Option<&[u8]>) -> Value {
+    /// Returns this key, value or header for the record detail view. If `raw` is given and within the size limit, the
+    /// view also includes those bytes in base64.
+    pub(crate) fn full_view(&self, raw: Option<&[u8]>) -> FieldView {
         let mut view = self.truncated_view(MAX_FULL_VIEW_BYTES);
-        if let Some(raw) = raw.filter(|raw| raw.len() <= MAX_FULL_VIEW_BYTES) {
-            view["base64"] = json!(BASE64_STANDARD.encode(raw));
+        if let Some(raw) = raw
+            && raw.len() <= MAX_FULL_VIEW_BYTES
+        {
+            view.base64 = Some(BASE64_STANDARD.encode(raw));
         }
         view
     }
 
-    /// Returns the data as JSON that `thalweg produce` accepts: a string if it is valid UTF-8, and `{"hex": ".."}`
-    /// otherwise.
-    pub(crate) fn to_produce_json(&self) -> Value {
+    /// Returns the data as text if it is valid UTF-8, and in hexadecimal otherwise.
+    pub(crate) fn export(&self) -> ExportedField {
         match std::str::from_utf8(&self.bytes) {
-            Ok(text) => json!(text),
-            Err(_) => json!({"hex": to_hex(&self.bytes)}),
+            Ok(text) => ExportedField::Text(text.to_owned()),
+            Err(_) => ExportedField::Binary {
+                hex: to_hex(&self.bytes),
+            },
         }
     }
 }
@@ -93,37 +145,37 @@ fn guess_format(bytes: &[u8]) -> &'static str {
     if decode_integer(bytes).is_some() {
         return "integer";
     }
-    let is_odd = |c: char| c.is_control() && !c.is_whitespace();
-    match std::str::from_utf8(bytes) {
-        Ok(text) if text.contains(is_odd) => "binary",
-        Ok(text) if text.trim_start().starts_with(['{', '[']) => {
-            match serde_json::from_slice::<Value>(bytes) {
-                Ok(_) => "json",
-                Err(_) => "text",
-            }
-        }
-        Ok(_) => "text",
-        Err(_) => "binary",
+
+    let Ok(text) = std::str::from_utf8(bytes) else {
+        return "binary";
+    };
+    if text.contains(|c: char| c.is_control() && !c.is_whitespace()) {
+        return "binary";
     }
+
+    let is_json =
+        text.trim_start().starts_with(['{', '[']) && serde_json::from_slice::<Value>(bytes).is_ok();
+    if is_json { "json" } else { "text" }
 }
 
 /// Returns the longest prefix of at most `bytes_max` bytes that ends on a character boundary.
 fn utf8_prefix(bytes: &[u8], bytes_max: usize) -> Cow<'_, str> {
+    let is_continuation_byte = |byte: u8| byte & 0xC0 == 0x80;
+
     let mut end = bytes.len().min(bytes_max);
-    while end > 0 && end < bytes.len() && bytes[end] & 0xC0 == 0x80 {
+    while end > 0 && end < bytes.len() && is_continuation_byte(bytes[end]) {
         end -= 1;
     }
     String::from_utf8_lossy(&bytes[..end])
 }
 
 pub(crate) fn to_hex(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-            // Writing to a string cannot fail.
-            let _ = write!(text, "{byte:02x}");
-            text
-        })
+    let mut text = String::with_capacity(bytes.len() * 2);
+    for byte in bytes {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{byte:02x}");
+    }
+    text
 }
 
 /// Recognizes well-known payloads, such as Debezium events, by their fields and returns a label.
@@ -132,34 +184,43 @@ pub(crate) fn payload_label(part: &DecodedField<'_>) -> Option<&'static str> {
     if value == b"null" && part.schema.is_none() {
         return Some("the literal string \"null\" (not a tombstone)");
     }
-    if part.format() == "text" || part.format() == "binary" {
+    if matches!(part.format(), "text" | "binary") {
         return None;
     }
-    let value = json::find_field(value, "payload")
-        .filter(|_| json::find_field(value, "schema").is_some())
-        .unwrap_or(value);
-    let has = |name: &str| json::find_field(value, name).is_some();
+
+    let connect_payload = connect_payload(value);
+    let payload = connect_payload.unwrap_or(value);
+    let has = |name: &str| json::find_field(payload, name).is_some();
+
     if has("op") && has("source") {
-        return Some(
-            match json::find_field(value, "op").map(json::unquote).as_deref() {
-                Some("c") => "Debezium: row inserted",
-                Some("u") => "Debezium: row updated",
-                Some("d") => "Debezium: row deleted",
-                Some("r") => "Debezium: snapshot row",
-                Some("t") => "Debezium: table truncated",
-                _ => "Debezium",
-            },
-        );
+        Some(debezium_label(payload))
+    } else if has("specversion") && has("source") && has("type") {
+        Some("CloudEvents")
+    } else if has("__faust") {
+        Some("Faust")
+    } else if connect_payload.is_some() {
+        Some("Kafka Connect JSON with schema")
+    } else {
+        None
     }
-    if has("specversion") && has("source") && has("type") {
-        return Some("CloudEvents");
+}
+
+/// Returns the `payload` field of a JSON object that also has a `schema` field, as Kafka Connect writes it.
+fn connect_payload(value: &[u8]) -> Option<&[u8]> {
+    let payload = json::find_field(value, "payload")?;
+    let has_schema = json::find_field(value, "schema").is_some();
+    has_schema.then_some(payload)
+}
+
+fn debezium_label(event: &[u8]) -> &'static str {
+    match json::find_field(event, "op").map(json::unquote).as_deref() {
+        Some("c") => "Debezium: row inserted",
+        Some("u") => "Debezium: row updated",
+        Some("d") => "Debezium: row deleted",
+        Some("r") => "Debezium: snapshot row",
+        Some("t") => "Debezium: table truncated",
+        _ => "Debezium",
     }
-    if has("__faust") {
-        return Some("Faust");
-    }
-    json::find_field(&part.bytes, "payload")
-        .and(json::find_field(&part.bytes, "schema"))
-        .map(|_| "Kafka Connect JSON with schema")
 }
 
 /// Decodes one topic's records for display, applying schemas and masks.
@@ -278,59 +339,68 @@ impl<'a> RecordRenderer<'a> {
     }
 
     pub(crate) fn headers(&self, record: &RecordView<'_>) -> Headers {
-        let seen = |(name, value): (Cow<'_, str>, Option<&[u8]>)| {
+        let mask = |(name, value): (Cow<'_, str>, Option<&[u8]>)| {
             let value = value.map(|value| self.masks.mask_header(&name, value).into_owned());
             (name.into_owned(), value)
         };
-        record.headers().map(seen).collect()
+        record.headers().map(mask).collect()
     }
 
     /// Returns whether the key or value references a schema that is not loaded yet.
     pub(crate) fn lacks_schema(&self, record: &RecordView<'_>) -> bool {
-        let is_missing = |bytes: Option<&[u8]>, name: &str| {
-            let (Some(bytes), header) = (bytes, header(record, name)) else {
-                return false;
-            };
-            let is_named = header.is_some() || wire_format::split_schema_id(bytes).is_some();
-            is_named
-                && !matches!(
-                    self.reader.lock().split_schema_and_payload(bytes, header),
-                    Ok(Some(_))
-                )
-        };
-        is_missing(record.key, wire_format::KEY_HEADER)
-            || is_missing(record.value, wire_format::VALUE_HEADER)
+        self.is_schema_missing(record.key, header(record, wire_format::KEY_HEADER))
+            || self.is_schema_missing(record.value, header(record, wire_format::VALUE_HEADER))
     }
 
-    fn decode_field<'r>(&self, bytes: &'r [u8], header: Option<&[u8]>) -> DecodedField<'r> {
-        let may_name_schema = header.is_some() || wire_format::split_schema_id(bytes).is_some();
-        if !may_name_schema || !self.may_decode(bytes, header) {
-            return DecodedField::without_schema(Cow::Borrowed(bytes));
+    fn is_schema_missing(&self, bytes: Option<&[u8]>, header: Option<&[u8]>) -> bool {
+        let Some(bytes) = bytes else {
+            return false;
+        };
+        if !may_name_schema(bytes, header) {
+            return false;
         }
 
-        let named = self
+        let schema_and_payload = self.reader.lock().split_schema_and_payload(bytes, header);
+        !matches!(schema_and_payload, Ok(Some(_)))
+    }
+
+    /// Decodes a key or value if it references a schema that the user may read. Otherwise returns its bytes unchanged.
+    fn decode_field<'r>(&self, bytes: &'r [u8], header: Option<&[u8]>) -> DecodedField<'r> {
+        if may_name_schema(bytes, header)
+            && self.may_decode(bytes, header)
+            && let Some(decoded) = self.decode_with_schema(bytes, header)
+        {
+            return decoded;
+        }
+
+        DecodedField::without_schema(Cow::Borrowed(bytes))
+    }
+
+    /// Converts a key or value to JSON text. Returns `None` if its schema is unknown or does not match it.
+    fn decode_with_schema(
+        &self,
+        bytes: &[u8],
+        header: Option<&[u8]>,
+    ) -> Option<DecodedField<'static>> {
+        let (schema, data) = self
             .reader
             .lock()
             .split_schema_and_payload(bytes, header)
-            .ok()
-            .flatten();
-        let text = named.and_then(|(schema, data)| {
-            let text = match &*schema {
-                // Data with a JSON schema is already JSON. Return it unchanged, because parsing it could round its
-                // numbers.
-                Schema::Json(_) => data,
-                other => other
-                    .decode(&data, JsonForm::HumanReadable)
-                    .ok()?
-                    .to_string()
-                    .into_bytes(),
-            };
-            Some(DecodedField {
-                bytes: Cow::Owned(text),
-                schema: Some(schema.kind()),
-            })
-        });
-        text.unwrap_or(DecodedField::without_schema(Cow::Borrowed(bytes)))
+            .ok()??;
+
+        let text = match &*schema {
+            // Data with a JSON schema is already JSON. Return it unchanged, because parsing it could round its numbers.
+            Schema::Json(_) => data,
+            Schema::Avro(_) | Schema::Protobuf(_) => {
+                let json = schema.decode(&data, JsonForm::HumanReadable).ok()?;
+                json.to_string().into_bytes()
+            }
+        };
+
+        Some(DecodedField {
+            bytes: Cow::Owned(text),
+            schema: Some(schema.kind()),
+        })
     }
 
     /// Calls `visit` with the decoded and masked record.
@@ -343,52 +413,64 @@ impl<'a> RecordRenderer<'a> {
         let is_framed = |part: Option<&[u8]>| part.and_then(wire_format::split_schema_id).is_some();
         let may_name_schema =
             is_framed(record.key) || is_framed(record.value) || record.headers().next().is_some();
+
         // Skip decoding if the record cannot reference a schema and no masks apply. This is the common case, and it
         // must be fast because a search scans millions of records per second.
-        let (key, value) = match may_name_schema || !self.masks.is_empty() {
-            true => (
-                self.key(record).map(|part| part.bytes),
-                self.value(record).map(|part| part.bytes),
-            ),
-            false => (
+        let (key, value) = if may_name_schema || !self.masks.is_empty() {
+            let key = self.key(record).map(|part| part.bytes);
+            let value = self.value(record).map(|part| part.bytes);
+            (key, value)
+        } else {
+            (
                 record.key.map(Cow::Borrowed),
                 record.value.map(Cow::Borrowed),
-            ),
+            )
         };
-        let (offset, timestamp, size) = (record.offset.0, record.timestamp.0, record.size());
+
         visit(&DecodedRecord {
             partition,
-            offset,
-            timestamp,
-            size,
+            offset: record.offset.0,
+            timestamp: record.timestamp.0,
+            size: record.size(),
             key,
             value,
             headers: &|| self.headers(record),
         })
     }
 
-    /// Formats a record as JSON for one row of the console's record list.
-    pub(crate) fn to_list_row(&self, partition: i32, record: &RecordView<'_>) -> Value {
-        let (key, value) = (self.key(record), self.value(record));
-        json!({
-            "partition": partition,
-            "offset": response::json_integer(record.offset.0),
-            "timestamp": response::json_integer(record.timestamp.0),
-            "key": key.map(|part| part.preview()),
-            "value": value.as_ref().map(DecodedField::preview),
-            "kind": value.as_ref().and_then(payload_label),
-            "is_dead_letter": record.headers().next().is_some() && dead_letters::parse_origin(&self.headers(record)).is_some(),
-            "headers": record.headers().count(),
-            "bytes": record.size(),
-        })
+    /// Formats a record as one row of the console's record list.
+    pub(crate) fn to_list_row(&self, partition: i32, record: &RecordView<'_>) -> RecordRow {
+        let key = self.key(record);
+        let value = self.value(record);
+
+        let header_count = record.headers().count();
+        let is_dead_letter =
+            header_count > 0 && dead_letters::parse_origin(&self.headers(record)).is_some();
+
+        RecordRow {
+            partition,
+            offset: JsonInteger(record.offset.0),
+            timestamp: JsonInteger(record.timestamp.0),
+            key: key.as_ref().map(DecodedField::preview),
+            value: value.as_ref().map(DecodedField::preview),
+            kind: value.as_ref().and_then(payload_label),
+            is_dead_letter,
+            headers: header_count,
+            bytes: record.size(),
+        }
     }
+}
+
+/// Returns whether a key or value has a schema header, or starts like a schema ID.
+fn may_name_schema(bytes: &[u8], header: Option<&[u8]>) -> bool {
+    header.is_some() || wire_format::split_schema_id(bytes).is_some()
 }
 
 /// Returns the value of the first header with this name.
 pub(crate) fn header<'r>(record: &RecordView<'r>, name: &str) -> Option<&'r [u8]> {
     record
         .headers()
-        .find(|(known, _)| known == name)
+        .find(|(header_name, _)| header_name == name)
         .and_then(|(_, value)| value)
 }
 
@@ -418,13 +500,13 @@ mod tests {
         ] {
             assert_eq!(decoded_field(bytes).format(), format, "{bytes:?}");
         }
-        assert_eq!(decoded_field(&[0, 0, 0, 7]).preview()["text"], "7");
+        assert_eq!(decoded_field(&[0, 0, 0, 7]).preview().text, "7");
     }
 
     #[test]
     fn preview_ends_on_a_character_boundary() {
         let text = "\u{eb}".repeat(1_000);
-        let view = decoded_field(text.as_bytes()).preview();
+        let view = serde_json::json!(decoded_field(text.as_bytes()).preview());
         assert_eq!(view["text"].as_str().map(str::len), Some(600));
         assert_eq!(
             (view["bytes"].as_u64(), view["is_truncated"].as_bool()),
@@ -432,9 +514,9 @@ mod tests {
         );
         let odd = format!("a{text}");
         assert!(
-            !decoded_field(odd.as_bytes()).preview()["text"]
-                .as_str()
-                .expect("text")
+            !decoded_field(odd.as_bytes())
+                .preview()
+                .text
                 .contains('\u{fffd}')
         );
     }

@@ -5,7 +5,8 @@ use axum::response::IntoResponse;
 use client::Error;
 use http_server::{Body, Response};
 use schema_formats::registry::RegistryError;
-use serde_json::{Value, json};
+use serde::{Serialize, Serializer};
+use serde_json::Value;
 use types::ErrorCode;
 
 pub(crate) const JSON_CONTENT_TYPE: &str = "application/json";
@@ -50,7 +51,9 @@ impl IntoResponse for HttpError {
     fn into_response(self) -> axum::response::Response {
         let response = Response {
             status: self.status,
-            ..ok_json_response(&json!({"error": self.message}))
+            ..ok_json_response(&ErrorBody {
+                error: &self.message,
+            })
         };
 
         // Name a custom authentication scheme, because a standard scheme such as `Basic` would make the browser show
@@ -93,20 +96,80 @@ impl From<RegistryError> for HttpError {
     }
 }
 
+/// The body of a failed request.
+#[derive(Serialize)]
+pub(crate) struct ErrorBody<'a> {
+    pub(crate) error: &'a str,
+}
+
+/// One section of a response. If it could not be loaded, for example because the user is not authorized to see it, the
+/// response has the error message in its place.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(crate) enum Section<T> {
+    Loaded(T),
+    Failed { error_message: String },
+}
+
+impl<T> Section<T> {
+    pub(crate) fn failed(message: impl Into<String>) -> Section<T> {
+        Section::Failed {
+            error_message: message.into(),
+        }
+    }
+}
+
+impl<T> From<Result<T, Error>> for Section<T> {
+    fn from(result: Result<T, Error>) -> Section<T> {
+        match result {
+            Ok(section) => Section::Loaded(section),
+            Err(error) => Section::failed(error.to_string()),
+        }
+    }
+}
+
+/// An integer that is serialized as by [`json_integer`].
+#[derive(Clone, Copy)]
+pub(crate) struct JsonInteger(pub(crate) i64);
+
+impl Serialize for JsonInteger {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        json_integer(self.0).serialize(serializer)
+    }
+}
+
 /// Creates a 200 response with a JSON body.
-pub(crate) fn ok_json_response(json: &Value) -> Response {
+pub(crate) fn ok_json_response(body: &impl Serialize) -> Response {
     Response {
         status: 200,
         content_type: Some(JSON_CONTENT_TYPE.to_owned()),
-        body: Body::from(json.to_string()),
+        body: Body::from(to_json_text(body)),
     }
+}
+
+/// Creates a 200 response whose body is `{}`.
+pub(crate) fn ok_empty_response() -> Response {
+    ok_json_response(&serde_json::Map::new())
+}
+
+pub(crate) fn to_json_text(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("all map keys are strings")
+}
+
+/// Formats one line of a streamed response, with its line break.
+pub(crate) fn to_json_line(value: &impl Serialize) -> String {
+    to_json_text(value) + "\n"
+}
+
+pub(crate) fn to_json_value(value: &impl Serialize) -> Value {
+    serde_json::to_value(value).expect("all map keys are strings")
 }
 
 /// Encodes an integer as a JSON number if every parser can represent it exactly, and as a string otherwise.
 pub(crate) fn json_integer(number: i64) -> Value {
     if (-MAX_SAFE_INTEGER..=MAX_SAFE_INTEGER).contains(&number) {
-        json!(number)
+        Value::from(number)
     } else {
-        json!(number.to_string())
+        Value::from(number.to_string())
     }
 }

@@ -37,6 +37,7 @@ impl PartitionScan {
         if self.remaining.is_empty() {
             return None;
         }
+
         let start = (self.remaining.end - self.window).max(self.remaining.start);
         let window = start..self.remaining.end;
         self.remaining.end = start;
@@ -71,12 +72,14 @@ impl NewestMatches {
 
     /// Adds a match and returns whether it is among the newest.
     pub(crate) fn try_insert(&mut self, timestamp: i64, partition: i32, offset: i64) -> bool {
-        let one = (timestamp, partition, offset);
-        self.matches.insert(one);
-        if self.matches.len() > self.limit {
-            return self.matches.pop_first() != Some(one);
+        let new_match = (timestamp, partition, offset);
+        self.matches.insert(new_match);
+        if self.matches.len() <= self.limit {
+            return true;
         }
-        true
+
+        let evicted = self.matches.pop_first();
+        evicted != Some(new_match)
     }
 
     /// Returns whether records older than `timestamp` could still be among the newest matches.

@@ -25,7 +25,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-pub(crate) use views::describe_record_schema;
+pub(crate) use views::{RecordSchema, describe_record_schema};
 
 /// Timeout for reading the whole `_schemas` topic.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,13 +46,16 @@ impl ConsoleService {
         let mut snapshot = self.schemas.snapshot.lock().await;
         let refreshed = tokio::time::timeout(LOAD_TIMEOUT, snapshot.refresh(client)).await;
         *self.schemas_read.lock() = Some(Instant::now());
+
         let failed = |error: Error| {
             let message =
                 format!("the console's own Kafka client cannot read {SCHEMAS_TOPIC}: {error}");
             HttpError::new(HttpError::from(error).status(), message)
         };
         let timed_out = |_| HttpError::new(503, format!("timed out reading {SCHEMAS_TOPIC}"));
-        if refreshed.map_err(timed_out)?.map_err(failed)? {
+        let has_changed = refreshed.map_err(timed_out)?.map_err(failed)?;
+
+        if has_changed {
             let state = &snapshot.state;
             let has_contexts = state
                 .contexts_json()
@@ -64,6 +67,7 @@ impl ConsoleService {
             );
             *self.reader.lock() = SchemaRecordDecoder::new(state.clone());
         }
+
         Ok(snapshot.clone())
     }
 }
@@ -104,19 +108,22 @@ struct RestCall {
 
 impl RestCall {
     fn new(method: &'static str, segments: &[&str], body: &Value) -> RestCall {
-        let path = segments
-            .iter()
-            .flat_map(|segment| ["/".to_owned(), percent_encode(segment).to_string()])
-            .collect();
+        let mut path = String::new();
+        for segment in segments {
+            path.push('/');
+            path.push_str(&percent_encode(segment));
+        }
+
+        let body = if body.is_null() {
+            String::new()
+        } else {
+            body.to_string()
+        };
         RestCall {
             method,
             path,
             query: "",
-            body: if body.is_null() {
-                String::new()
-            } else {
-                body.to_string()
-            },
+            body,
         }
     }
 
@@ -164,8 +171,8 @@ async fn has_permissions(
     ctx: &UserContext,
     needed: &[RequiredPermission],
 ) -> Result<bool, HttpError> {
-    for one in needed {
-        if !ctx.user.has_permission(one).await? {
+    for permission in needed {
+        if !ctx.user.has_permission(permission).await? {
             return Ok(false);
         }
     }

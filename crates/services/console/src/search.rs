@@ -9,8 +9,8 @@ mod download;
 
 use crate::caller::Caller;
 use crate::query::Query;
-use crate::render::RecordRenderer;
-use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE};
+use crate::render::{RecordRenderer, RecordRow};
+use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE, to_json_line};
 use crate::scan::{NewestMatches, PartitionScan};
 use crate::{ConsoleService, UserContext};
 use axum::extract::Path;
@@ -20,7 +20,7 @@ pub(crate) use download::download;
 use http_server::{Body, BodySender, Response};
 use record::{Batches, Codec};
 use record_filter::filter::SubstringPrefilter;
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{ControlFlow, Range};
 use std::sync::atomic::Ordering;
@@ -37,6 +37,26 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum bytes per fetch. Larger fetches would make the search only slightly faster, and would slow down producers on
 /// the same broker.
 const FETCH_BYTES: i32 = 512 << 10;
+
+/// One line of the response: an object whose only field is named after the variant.
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+enum SearchLine<'a> {
+    Record(&'a RecordRow),
+    Progress(ProgressReport),
+    /// The number of partitions that are being tailed.
+    Following(usize),
+    ErrorMessage(&'a str),
+    End(ProgressReport),
+}
+
+#[derive(Serialize)]
+struct ProgressReport {
+    offsets: i64,
+    total_offsets: i64,
+    bytes: u64,
+    ms: u64,
+}
 
 /// The search state of one partition.
 struct PartitionSearchState {
@@ -73,9 +93,15 @@ impl SearchProgress {
         }
     }
 
-    fn to_json(&self) -> Value {
-        let millis = u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
-        json!({"offsets": self.read, "total_offsets": self.total_offsets, "bytes": self.bytes, "ms": millis})
+    fn report(&self) -> ProgressReport {
+        let elapsed_ms = self.started_at.elapsed().as_millis();
+
+        ProgressReport {
+            offsets: self.read,
+            total_offsets: self.total_offsets,
+            bytes: self.bytes,
+            ms: u64::try_from(elapsed_ms).unwrap_or(u64::MAX),
+        }
     }
 }
 
@@ -92,26 +118,32 @@ pub(crate) async fn handle_search(
         criteria.offset_ranges(&ctx.client, &topic).await?
     };
     service.refresh_schemas().await;
-    let (lines, body) = Body::streamed();
-    let partitions = match criteria.is_tailing {
-        true => criteria.partitions(&ctx.client, &topic).await?,
-        false => Vec::new(),
+    let partitions = if criteria.is_tailing {
+        criteria.partitions(&ctx.client, &topic).await?
+    } else {
+        Vec::new()
     };
+
+    let (lines, body) = Body::streamed();
     fair_share::spawn(ctx.user.account(), async move {
-        let searched = match criteria.is_tailing {
-            true => tail(&service, &ctx, &topic, &criteria, &partitions, &lines).await,
-            false => search(&service, &ctx, &topic, &criteria, ranges, &lines).await,
+        let result = if criteria.is_tailing {
+            tail(&service, &ctx, &topic, &criteria, &partitions, &lines).await
+        } else {
+            search(&service, &ctx, &topic, &criteria, ranges, &lines).await
         };
-        match searched {
+
+        match result {
             Ok(()) => {}
             Err(SearchAbortReason::Disconnected) => {
                 tracing::debug!(topic, "search canceled by the client")
             }
             Err(SearchAbortReason::Failed(failure)) => {
-                drop(send_line(&lines, &json!({"error_message": failure.message()})).await)
+                // Ignore the error if the client has disconnected.
+                drop(send_line(&lines, SearchLine::ErrorMessage(failure.message())).await)
             }
         }
     });
+
     Ok(Response {
         status: 200,
         content_type: Some(NDJSON_CONTENT_TYPE.to_owned()),
@@ -132,11 +164,9 @@ impl<E: Into<HttpError>> From<E> for SearchAbortReason {
     }
 }
 
-async fn send_line(lines: &BodySender, line: &Value) -> Result<(), SearchAbortReason> {
-    lines
-        .send(format!("{line}\n").into())
-        .await
-        .map_err(|_| SearchAbortReason::Disconnected)
+async fn send_line(lines: &BodySender, line: SearchLine<'_>) -> Result<(), SearchAbortReason> {
+    let sent = lines.send(to_json_line(&line).into()).await;
+    sent.map_err(|_| SearchAbortReason::Disconnected)
 }
 
 /// A running search.
@@ -152,9 +182,10 @@ struct Search<'a> {
     newest_matches: NewestMatches,
     /// The results of an unfiltered search, which are buffered instead of streamed because such a search finishes
     /// quickly. Holds at most the requested number of records.
-    buffered_results: BTreeMap<RecordSortKey, Value>,
+    buffered_results: BTreeMap<RecordSortKey, RecordRow>,
 }
 
+/// Streams the newest matching records in the offset `ranges`, and then the final progress.
 async fn search(
     service: &ConsoleService,
     ctx: &UserContext,
@@ -171,11 +202,13 @@ async fn search(
         offset_reset: client::OffsetResetPolicy::Earliest,
         ..ConsumerOptions::default()
     };
-    let renderer = RecordRenderer::new(
-        service.settings.masks.for_topic(topic),
-        &service.reader,
-        &ctx.user,
-    );
+    let masks = service.settings.masks.for_topic(topic);
+    let renderer = RecordRenderer::new(masks, &service.reader, &ctx.user);
+    let total_offsets = ranges
+        .iter()
+        .map(|(_, range)| range.end - range.start)
+        .sum();
+
     let mut search = Search {
         topic,
         criteria,
@@ -184,27 +217,24 @@ async fn search(
         output,
         consumer: Consumer::new(ctx.client.clone(), options),
         partitions: BTreeMap::new(),
-        progress: SearchProgress::new(
-            ranges
-                .iter()
-                .map(|(_, range)| range.end - range.start)
-                .sum(),
-        ),
+        progress: SearchProgress::new(total_offsets),
         newest_matches: NewestMatches::new(criteria.limit),
         buffered_results: BTreeMap::new(),
     };
+
     // When searching for a key, scan the partition that the key hashes to first, because most producers partition by
     // key hash.
-    let likely = criteria.partition_for_key(ranges.len());
+    let key_partition = criteria.partition_for_key(ranges.len());
     let (first, others): (Vec<_>, Vec<_>) = ranges
         .into_iter()
-        .partition(|(one, _)| Some(*one) == likely);
+        .partition(|(partition, _)| Some(*partition) == key_partition);
     search.scan_partitions(first).await?;
     search.scan_partitions(others).await?;
-    for (_, record) in search.buffered_results.iter().rev() {
-        send_line(output, &json!({"record": record})).await?;
+
+    for record in search.buffered_results.values().rev() {
+        send_line(output, SearchLine::Record(record)).await?;
     }
-    send_line(output, &json!({"end": search.progress.to_json()})).await
+    send_line(output, SearchLine::End(search.progress.report())).await
 }
 
 impl Search<'_> {
@@ -213,60 +243,68 @@ impl Search<'_> {
         &mut self,
         ranges: Vec<(i32, Range<i64>)>,
     ) -> Result<(), SearchAbortReason> {
-        let first = i64::try_from(self.criteria.limit).unwrap_or(i64::MAX);
         for (partition, range) in ranges {
-            let mut scan = PartitionScan::new_backward(range, first);
-            if let Some(window) = scan.next_window() {
-                self.consumer
-                    .assign(self.topic, partition, Start::Offset(window.start))
-                    .await?;
-                self.partitions.insert(
-                    partition,
-                    PartitionSearchState {
-                        scan,
-                        window,
-                        bytes: 0,
-                        earliest_timestamp: i64::MAX,
-                    },
-                );
-            }
+            self.start_partition(partition, range).await?;
         }
+
         while !self.consumer.is_idle() {
-            let still = |_| {
-                HttpError::new(
-                    503,
-                    format!(
-                        "no records received from {} for {} s",
-                        self.topic,
-                        STALL_TIMEOUT.as_secs()
-                    ),
-                )
+            let Ok(polled) = self.consumer.poll_with_timeout(STALL_TIMEOUT).await else {
+                let seconds = STALL_TIMEOUT.as_secs();
+                let message = format!("no records received from {} for {seconds} s", self.topic);
+                return Err(HttpError::new(503, message).into());
             };
-            let polled = self
-                .consumer
-                .poll_with_timeout(STALL_TIMEOUT)
-                .await
-                .map_err(still)??;
+            let polled = polled?;
+
             // Yield to the runtime. This lets the consumer send the next fetch now, so that the broker works while this
             // task scans, and lets other users' requests run.
             tokio::task::yield_now().await;
+
             for records in polled {
                 self.renderer.authorize_schemas(&records).await?;
                 self.scan_records(&records).await?;
             }
         }
+
         Ok(())
     }
 
+    /// Starts to fetch the newest window of a partition's `range`, unless the range is empty.
+    async fn start_partition(
+        &mut self,
+        partition: i32,
+        range: Range<i64>,
+    ) -> Result<(), SearchAbortReason> {
+        let first_window_offsets = i64::try_from(self.criteria.limit).unwrap_or(i64::MAX);
+        let mut scan = PartitionScan::new_backward(range, first_window_offsets);
+        let Some(window) = scan.next_window() else {
+            return Ok(());
+        };
+
+        self.consumer
+            .assign(self.topic, partition, Start::Offset(window.start))
+            .await?;
+
+        let state = PartitionSearchState {
+            scan,
+            window,
+            bytes: 0,
+            earliest_timestamp: i64::MAX,
+        };
+        self.partitions.insert(partition, state);
+        Ok(())
+    }
+
+    /// Searches the records of one fetch, reports the matches, and advances their partition if its window is complete.
     async fn scan_records(&mut self, records: &PartitionRecords) -> Result<(), SearchAbortReason> {
         let Some(state) = self.partitions.get_mut(&records.partition) else {
             return Ok(());
         };
-        let passed = self
+
+        let earliest_skipped = self
             .prefilter
             .as_ref()
             .and_then(|needle| try_skip_batches(records.bytes(), needle));
-        let (found, decode_error) = match passed {
+        let (matches, decode_error) = match earliest_skipped {
             Some(earliest) => {
                 state.earliest_timestamp = state.earliest_timestamp.min(earliest);
                 (Vec::new(), None)
@@ -278,36 +316,67 @@ impl Search<'_> {
                 &mut self.newest_matches,
             ),
         };
+
         let bytes = records.bytes().len() as u64;
         self.progress.bytes += bytes;
         state.bytes += bytes;
+
+        self.report_matches(matches).await?;
+        if let Some(decode_error) = decode_error {
+            send_line(self.output, SearchLine::ErrorMessage(&decode_error)).await?;
+        }
+
+        self.advance_window(records.partition, records.next_offset())
+            .await?;
+
+        if self.progress.last_report.elapsed() >= PROGRESS_INTERVAL {
+            self.progress.last_report = Instant::now();
+            send_line(self.output, SearchLine::Progress(self.progress.report())).await?;
+        }
+        Ok(())
+    }
+
+    /// Streams `matches` in reverse order, or buffers the newest ones if the search has no filter.
+    async fn report_matches(
+        &mut self,
+        matches: Vec<(RecordSortKey, RecordRow)>,
+    ) -> Result<(), SearchAbortReason> {
         if self.criteria.is_unfiltered() {
-            self.buffered_results.extend(found);
+            self.buffered_results.extend(matches);
             while self.buffered_results.len() > self.criteria.limit {
                 self.buffered_results.pop_first();
             }
-        } else {
-            for (_, record) in found.into_iter().rev() {
-                send_line(self.output, &json!({"record": record})).await?;
+            return Ok(());
+        }
+
+        for (_, record) in matches.iter().rev() {
+            send_line(self.output, SearchLine::Record(record)).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves a partition to its next window if `next_offset` has reached the end of the current one. Stops fetching the
+    /// partition if it can yield no more results.
+    async fn advance_window(
+        &mut self,
+        partition: i32,
+        next_offset: i64,
+    ) -> Result<(), SearchAbortReason> {
+        let Some(state) = self.partitions.get_mut(&partition) else {
+            return Ok(());
+        };
+        if next_offset < state.window.end {
+            return Ok(());
+        }
+
+        self.progress.read += state.window.end - state.window.start;
+        match state.next_window_start(&self.newest_matches) {
+            Some(start) => {
+                self.consumer
+                    .assign(self.topic, partition, Start::Offset(start))
+                    .await?;
             }
-        }
-        if let Some(decode_error) = decode_error {
-            send_line(self.output, &json!({"error_message": decode_error})).await?;
-        }
-        if records.next_offset() >= state.window.end {
-            self.progress.read += state.window.end - state.window.start;
-            match state.next_window_start(&self.newest_matches) {
-                Some(start) => {
-                    self.consumer
-                        .assign(self.topic, records.partition, Start::Offset(start))
-                        .await?;
-                }
-                None => self.consumer.unassign(self.topic, records.partition),
-            }
-        }
-        if self.progress.last_report.elapsed() >= PROGRESS_INTERVAL {
-            self.progress.last_report = Instant::now();
-            send_line(self.output, &json!({"progress": self.progress.to_json()})).await?;
+            None => self.consumer.unassign(self.topic, partition),
         }
         Ok(())
     }
@@ -320,11 +389,14 @@ fn try_skip_batches(bytes: &[u8], needle: &SubstringPrefilter) -> Option<i64> {
     if !needle.rules_out(bytes) {
         return None;
     }
+
     let mut earliest = i64::MAX;
     for batch in Batches::new(bytes) {
-        let batch = batch
-            .ok()
-            .filter(|batch| batch.header.codec() == Some(Codec::None))?;
+        let batch = batch.ok()?;
+        if batch.header.codec() != Some(Codec::None) {
+            return None;
+        }
+
         batch.verify_crc().ok()?;
         earliest = earliest.min(batch.header.base_timestamp.0);
     }
@@ -340,22 +412,31 @@ impl PartitionSearchState {
         renderer: &RecordRenderer<'_>,
         criteria: &SearchCriteria,
         newest: &mut NewestMatches,
-    ) -> (Vec<(RecordSortKey, Value)>, Option<String>) {
-        let mut found = Vec::new();
+    ) -> (Vec<(RecordSortKey, RecordRow)>, Option<String>) {
+        let partition = records.partition;
+        let mut matches = Vec::new();
+
         let read = records.for_each(&mut |record| {
-            if record.offset.0 >= self.window.end {
+            let offset = record.offset.0;
+            let timestamp = record.timestamp.0;
+            if offset >= self.window.end {
                 return ControlFlow::Break(());
             }
-            self.earliest_timestamp = self.earliest_timestamp.min(record.timestamp.0);
-            if criteria.matches(renderer, records.partition, record)
-                && newest.try_insert(record.timestamp.0, records.partition, record.offset.0)
-            {
-                let rank = (record.timestamp.0, records.partition, record.offset.0);
-                found.push((rank, renderer.to_list_row(records.partition, record)));
+
+            self.earliest_timestamp = self.earliest_timestamp.min(timestamp);
+            if !criteria.matches(renderer, partition, record) {
+                return ControlFlow::Continue(());
+            }
+
+            let is_among_newest = newest.try_insert(timestamp, partition, offset);
+            if is_among_newest {
+                let row = renderer.to_list_row(partition, record);
+                matches.push(((timestamp, partition, offset), row));
             }
             ControlFlow::Continue(())
         });
-        (found, read.err().map(|error| error.to_string()))
+
+        (matches, read.err().map(|error| error.to_string()))
     }
 
     /// Advances to the next, older range of offsets and returns its first offset. Returns `None` if the partition can
@@ -365,6 +446,7 @@ impl PartitionSearchState {
         if !newest.accepts_older_than(self.earliest_timestamp) {
             return None;
         }
+
         self.window = self.scan.next_window()?;
         self.bytes = 0;
         Some(self.window.start)
@@ -385,6 +467,7 @@ async fn tail(
         &service.reader,
         &ctx.user,
     );
+
     let options = ConsumerOptions {
         isolation: criteria.isolation,
         offset_reset: client::OffsetResetPolicy::Latest,
@@ -394,43 +477,61 @@ async fn tail(
     for partition in partitions {
         consumer.assign(topic, *partition, Start::Latest).await?;
     }
-    send_line(lines, &json!({"following": partitions.len()})).await?;
+    send_line(lines, SearchLine::Following(partitions.len())).await?;
+
     loop {
         let Ok(polled) = timeout(KEEPALIVE_INTERVAL, consumer.poll()).await else {
             // No records have arrived for a while. Describe the topic, so that the client can be told whether the topic
             // is idle or the brokers are unreachable.
             match ctx.admin.describe_topic(topic).await {
-                Ok(_) => send_line(lines, &json!({"following": partitions.len()})).await?,
+                Ok(_) => send_line(lines, SearchLine::Following(partitions.len())).await?,
                 Err(error) => {
-                    send_line(lines, &json!({"error_message": error.to_string()})).await?
+                    send_line(lines, SearchLine::ErrorMessage(&error.to_string())).await?
                 }
             }
             continue;
         };
+
         for records in polled? {
             renderer.authorize_schemas(&records).await?;
 
-            let (mut found, mut lacks_schema) = (VecDeque::new(), false);
-            records.for_each(&mut |record| {
-                lacks_schema |= renderer.lacks_schema(record);
-                if criteria.matches(&renderer, records.partition, record) {
-                    found.push_back(renderer.to_list_row(records.partition, record));
-                }
-                // Send only the newest matches from each fetch, because a user cannot read thousands of records per
-                // second.
-                if found.len() > criteria.limit {
-                    found.pop_front();
-                }
-                ControlFlow::Continue(())
-            })?;
+            let (rows, lacks_schema) = newest_matching_rows(&records, &renderer, criteria)?;
             if lacks_schema {
                 // A record references a schema that is not loaded, so reload the schemas. They are used starting with
                 // the next fetch.
                 service.refresh_schemas().await;
             }
-            for record in found {
-                send_line(lines, &json!({"record": record})).await?;
+
+            for row in &rows {
+                send_line(lines, SearchLine::Record(row)).await?;
             }
         }
     }
+}
+
+/// Returns the last matching records of one fetch, and whether any record references a schema that is not loaded.
+fn newest_matching_rows(
+    records: &PartitionRecords,
+    renderer: &RecordRenderer<'_>,
+    criteria: &SearchCriteria,
+) -> Result<(VecDeque<RecordRow>, bool), client::Error> {
+    let mut rows = VecDeque::new();
+    let mut lacks_schema = false;
+
+    records.for_each(&mut |record| {
+        if renderer.lacks_schema(record) {
+            lacks_schema = true;
+        }
+        if criteria.matches(renderer, records.partition, record) {
+            rows.push_back(renderer.to_list_row(records.partition, record));
+        }
+
+        // Send only the newest matches from each fetch, because a user cannot read thousands of records per second.
+        if rows.len() > criteria.limit {
+            rows.pop_front();
+        }
+        ControlFlow::Continue(())
+    })?;
+
+    Ok((rows, lacks_schema))
 }

@@ -38,31 +38,34 @@ impl Sessions {
         self.0
             .retain(|_, session| now.duration_since(session.last_used) < IDLE_MAX);
         if self.0.len() >= SESSIONS_MAX {
-            let oldest = self
-                .0
-                .iter()
-                .min_by_key(|(_, session)| session.last_used)
-                .map(|(name, _)| name.clone());
-            oldest.and_then(|name| self.0.remove(&name));
+            self.evict_least_recently_used();
         }
+
         let name = network::random_hex();
-        self.0.insert(
-            name.clone(),
-            Session {
-                credentials,
-                last_used: now,
-                refresh,
-            },
-        );
+        let session = Session {
+            credentials,
+            last_used: now,
+            refresh,
+        };
+        self.0.insert(name.clone(), session);
         name
+    }
+
+    fn evict_least_recently_used(&mut self) {
+        let oldest = self.0.iter().min_by_key(|(_, session)| session.last_used);
+        if let Some((name, _)) = oldest {
+            let name = name.clone();
+            self.0.remove(&name);
+        }
     }
 
     /// Returns the session's credentials and marks it as used.
     pub(crate) fn credentials(&mut self, now: Instant, name: &str) -> Option<Credentials> {
-        let session = self
-            .0
-            .get_mut(name)
-            .filter(|session| now.duration_since(session.last_used) < IDLE_MAX)?;
+        let session = self.0.get_mut(name)?;
+        if now.duration_since(session.last_used) >= IDLE_MAX {
+            return None;
+        }
+
         session.last_used = now;
         Some(session.credentials.clone())
     }
@@ -103,6 +106,7 @@ pub(crate) fn set_cookie_header(
     };
     // With `Secure`, the browser never sends the cookie in cleartext, even if it is directed to a plaintext port.
     let secure = if is_secure { "; Secure" } else { "" };
+
     let name = name.unwrap_or_default();
     let value = format!(
         "{SESSION_COOKIE}={name}; Path={prefix}/; Max-Age={age}; HttpOnly; SameSite=Strict{secure}"

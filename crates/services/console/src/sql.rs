@@ -7,13 +7,14 @@ use crate::ConsoleService;
 use crate::caller::Caller;
 use crate::masking::MaskingRules;
 use crate::query::{JsonBody, Query};
-use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE};
+use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE, to_json_line};
 use auth::Credentials;
 use axum::http::Method;
 use catalog::Catalog;
 use client::Client;
 use http_server::{Body, BodySender, Response};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use std::fmt;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -62,6 +63,14 @@ pub trait SqlExecutor: Send + Sync + fmt::Debug {
     fn list(&self, request: SqlRequest) -> ListingFuture;
 }
 
+/// The last line of a statement's response: an object whose only field is named after the variant.
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+enum LastLine {
+    End {},
+    ErrorMessage(String),
+}
+
 fn executor(service: &ConsoleService) -> Result<&dyn SqlExecutor, HttpError> {
     service
         .settings
@@ -85,18 +94,21 @@ pub(crate) async fn list_queries(caller: Caller) -> HandlerResult {
 }
 
 pub(crate) async fn execute_from_link(caller: Caller, query: Query) -> HandlerResult {
-    execute(
-        caller,
-        &json!({"statement": query.get("statement")}),
-        Method::GET,
-    )
+    execute(caller, query.get("statement"), Value::Null, Method::GET)
 }
 
 pub(crate) async fn execute_from_body(caller: Caller, JsonBody(body): JsonBody) -> HandlerResult {
-    execute(caller, &body, Method::POST)
+    let statement = body["statement"].as_str();
+    execute(caller, statement, body["settings"].clone(), Method::POST)
 }
 
-fn execute(caller: Caller, body: &Value, method: Method) -> HandlerResult {
+/// Starts a statement and streams its results. A statement that can change the cluster is audited, and may be rejected.
+fn execute(
+    caller: Caller,
+    statement: Option<&str>,
+    settings: Value,
+    method: Method,
+) -> HandlerResult {
     let Caller {
         service,
         ctx,
@@ -105,31 +117,22 @@ fn execute(caller: Caller, body: &Value, method: Method) -> HandlerResult {
     } = caller;
     let sql = executor(&service)?;
 
-    let statement = body["statement"]
-        .as_str()
-        .ok_or_else(|| HttpError::bad_request("`statement` is missing"))?;
+    let statement = statement.ok_or_else(|| HttpError::bad_request("`statement` is missing"))?;
     let statement = blank_leading_comments(statement);
     let is_read_only = is_read_only(&statement);
-    let restriction = if service.settings.is_read_only {
-        Some("this console was started in read-only mode")
-    } else if !service.settings.masks.is_empty() {
-        // A persistent query or an export could copy masked fields to a place where they are visible.
-        Some("this console masks fields")
-    } else {
-        // Any web page can link to a GET request.
-        (method == Method::GET)
-            .then_some("the statement came from a link or a GET request (press Run, or use POST)")
-    };
+
     if !is_read_only {
+        let restriction = reason_to_reject_changes(&service, &method);
         // Record the statement before it runs, because it can take effect even if it fails or the client disconnects.
         audit::record(&service, &ctx, client_ip, &statement, restriction.is_none());
+
+        if let Some(restriction) = restriction {
+            let message =
+                format!("only queries, SHOW, DESCRIBE and EXPLAIN can run: {restriction}");
+            return Err(HttpError::new(403, message));
+        }
     }
-    if let Some(restriction) = restriction.filter(|_| !is_read_only) {
-        return Err(HttpError::new(
-            403,
-            format!("only queries, SHOW, DESCRIBE and EXPLAIN can run: {restriction}"),
-        ));
-    }
+
     let request = SqlRequest {
         principal: ctx.user.to_string(),
         credentials,
@@ -137,29 +140,49 @@ fn execute(caller: Caller, body: &Value, method: Method) -> HandlerResult {
         client: ctx.client.clone(),
         statement,
         is_read_only,
-        settings: body["settings"].clone(),
+        settings,
         masks: service.settings.masks.clone(),
     };
     let (lines, body) = Body::streamed();
-    let answering = sql.execute(request, lines.clone());
-    tokio::task::spawn_local(async move {
-        let last = tokio::select! {
-            result = answering => match result {
-                Ok(()) => json!({"end": {}}),
-                Err(error) => json!({"error_message": error.to_string()}),
-            },
-            // Watch for the client to disconnect. Waiting for a write to fail is not enough, because a streaming query
-            // may never produce a row to write.
-            () = lines.closed() => return,
-        };
-        // Ignore the error if the client has disconnected.
-        drop(lines.send(format!("{last}\n").into()).await);
-    });
+    let execution = sql.execute(request, lines.clone());
+    tokio::task::spawn_local(run_to_last_line(execution, lines));
+
     Ok(Response {
         status: 200,
         content_type: Some(NDJSON_CONTENT_TYPE.to_owned()),
         body,
     })
+}
+
+fn reason_to_reject_changes(service: &ConsoleService, method: &Method) -> Option<&'static str> {
+    if service.settings.is_read_only {
+        Some("this console was started in read-only mode")
+    } else if !service.settings.masks.is_empty() {
+        // A persistent query or an export could copy masked fields to a place where they are visible.
+        Some("this console masks fields")
+    } else if method == Method::GET {
+        // Any web page can link to a GET request.
+        Some("the statement came from a link or a GET request (press Run, or use POST)")
+    } else {
+        None
+    }
+}
+
+/// Runs a statement and sends its outcome, unless the client disconnects first.
+async fn run_to_last_line(execution: StatementFuture, lines: BodySender) {
+    let result = tokio::select! {
+        result = execution => result,
+        // Watch for the client to disconnect. Waiting for a write to fail is not enough, because a streaming query may
+        // never produce a row to write.
+        () = lines.closed() => return,
+    };
+
+    let last_line = match result {
+        Ok(()) => LastLine::End {},
+        Err(error) => LastLine::ErrorMessage(error.to_string()),
+    };
+    // Ignore the error if the client has disconnected.
+    drop(lines.send(to_json_line(&last_line).into()).await);
 }
 
 /// Replaces the comments before a statement's first word with spaces, so that the SQL engine sees the same first word
@@ -197,6 +220,7 @@ fn is_read_only(statement: &str) -> bool {
         .split(|c: char| c.is_whitespace() || matches!(c, '(' | '*' | ';'))
         .next()
         .unwrap_or_default();
+
     statement.starts_with('(')
         || READ_ONLY_KEYWORDS
             .iter()

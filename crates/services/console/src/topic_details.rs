@@ -1,15 +1,19 @@
 //! Endpoints of a topic's page: its partitions, consumer groups and tiered storage, adding partitions and deletion.
 
 use crate::caller::Caller;
-use crate::cluster::value_or_error_json;
+use crate::configs::ConfigView;
+use crate::json_fields::{array_items, as_i32, optional_flag};
 use crate::query::JsonBody;
-use crate::response::{HandlerResult, HttpError, json_integer, ok_json_response};
+use crate::response::{
+    HandlerResult, HttpError, JsonInteger, Section, ok_empty_response, ok_json_response,
+};
 use crate::{
     EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext, configs, consumer_lag, remote_segments,
 };
 use axum::extract::Path;
 use client::{ConfigResource, Error, ErrorCode, Isolation, PartitionMetadata, TopicMetadata};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use types::CollectMap;
 
@@ -21,6 +25,81 @@ const LATEST_TIERED_TIMESTAMP: i64 = -5;
 /// Sizes in bytes, by partition and broker.
 pub(crate) type ReplicaSizes = BTreeMap<(i32, i32), i64>;
 
+#[derive(Serialize)]
+struct TopicView<'a> {
+    name: &'a str,
+    id: String,
+    is_internal: bool,
+    partitions: Vec<PartitionView<'a>>,
+    all_replicas_bytes: Option<i64>,
+    configs: Section<Vec<ConfigView>>,
+    has_hidden: bool,
+}
+
+#[derive(Serialize)]
+struct PartitionView<'a> {
+    partition: i32,
+    leader: Option<i32>,
+    replicas: &'a [i32],
+    in_sync: &'a [i32],
+    start: Option<JsonInteger>,
+    end: Option<JsonInteger>,
+    /// The size of the leader's replica.
+    bytes: Option<i64>,
+}
+
+#[derive(Serialize)]
+struct ConsumerList<'a> {
+    groups: Vec<ConsumerView<'a>>,
+}
+
+#[derive(Serialize)]
+struct ConsumerView<'a> {
+    id: &'a str,
+    #[serde(rename = "type")]
+    group_type: &'a str,
+    state: &'a str,
+    lag: &'a Value,
+}
+
+#[derive(Serialize)]
+struct TiersView {
+    is_available: Option<bool>,
+    is_enabled: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partitions: Option<Vec<PartitionTiers>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remote: Option<Section<RemoteSize>>,
+}
+
+#[derive(Serialize)]
+struct PartitionTiers {
+    partition: i32,
+    start: Option<JsonInteger>,
+    local_start: Option<JsonInteger>,
+    last_uploaded: Option<JsonInteger>,
+    end: Option<JsonInteger>,
+    /// The number of offsets that are only on the leader's disk.
+    upload_lag: Option<i64>,
+    local_bytes: Option<i64>,
+    remote_bytes: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct RemoteSize {
+    bytes: u64,
+}
+
+/// The offsets and sizes of a tiered topic, by partition.
+struct TieredLogs {
+    starts: BTreeMap<i32, i64>,
+    local_starts: BTreeMap<i32, i64>,
+    last_uploaded: BTreeMap<i32, i64>,
+    ends: BTreeMap<i32, i64>,
+    local_sizes: ReplicaSizes,
+    remote_sizes: Result<BTreeMap<i32, u64>, Error>,
+}
+
 /// Describes a topic with its partitions and configs.
 pub(crate) async fn get_topic(
     Caller { service, ctx, .. }: Caller,
@@ -30,24 +109,27 @@ pub(crate) async fn get_topic(
     let starts = offsets_at(&ctx, &topic, EARLIEST_TIMESTAMP).await?;
     let ends = offsets_at(&ctx, &topic, LATEST_TIMESTAMP).await?;
     let sizes = replica_sizes(&ctx, &topic).await?;
-    let partition = |one: &PartitionMetadata| {
-        json!({
-            "partition": one.partition,
-            "leader": (one.leader >= 0).then_some(one.leader),
-            "replicas": one.replicas,
-            "in_sync": one.isr,
-            "start": starts.get(&one.partition).copied().map(json_integer),
-            "end": ends.get(&one.partition).copied().map(json_integer),
-            "bytes": sizes.get(&(one.partition, one.leader)),
-        })
-    };
-    Ok(ok_json_response(&json!({
-        "name": topic.name, "id": topic.id.to_string(), "is_internal": crate::topics::is_internal_topic(&name),
-        "partitions": topic.partitions.iter().map(partition).collect::<Vec<_>>(),
-        "all_replicas_bytes": (!sizes.is_empty()).then(|| sizes.values().sum::<i64>()),
-        "configs": value_or_error_json(configs::topic_configs(&ctx, &name).await),
-        "has_hidden": !service.settings.masks.for_topic(&name).is_empty(),
-    })))
+    let configs = configs::topic_configs(&ctx, &name).await;
+
+    let partitions = topic.partitions.iter().map(|metadata| PartitionView {
+        partition: metadata.partition,
+        leader: (metadata.leader >= 0).then_some(metadata.leader),
+        replicas: &metadata.replicas,
+        in_sync: &metadata.isr,
+        start: starts.get(&metadata.partition).copied().map(JsonInteger),
+        end: ends.get(&metadata.partition).copied().map(JsonInteger),
+        bytes: sizes.get(&(metadata.partition, metadata.leader)).copied(),
+    });
+
+    Ok(ok_json_response(&TopicView {
+        name: &topic.name,
+        id: topic.id.to_string(),
+        is_internal: crate::topics::is_internal_topic(&name),
+        partitions: partitions.collect(),
+        all_replicas_bytes: (!sizes.is_empty()).then(|| sizes.values().sum()),
+        configs: configs.into(),
+        has_hidden: !service.settings.masks.for_topic(&name).is_empty(),
+    }))
 }
 
 /// Returns the offset at a ListOffsets timestamp for each partition that has a leader.
@@ -56,10 +138,13 @@ pub(crate) async fn offsets_at(
     topic: &TopicMetadata,
     timestamp: i64,
 ) -> Result<BTreeMap<i32, i64>, Error> {
-    let led = topic.partitions.iter().filter(|one| one.leader >= 0);
-    let partitions: Vec<(&str, i32)> = led
-        .map(|one| (topic.name.as_str(), one.partition))
+    let partitions: Vec<(&str, i32)> = topic
+        .partitions
+        .iter()
+        .filter(|metadata| metadata.leader >= 0)
+        .map(|metadata| (topic.name.as_str(), metadata.partition))
         .collect();
+
     let offsets = ctx
         .client
         .list_offsets(&partitions, timestamp, Isolation::ReadUncommitted)
@@ -75,17 +160,16 @@ pub(crate) async fn replica_sizes(
     ctx: &UserContext,
     topic: &TopicMetadata,
 ) -> Result<ReplicaSizes, Error> {
-    let brokers: BTreeSet<i32> = topic
+    let mut brokers: BTreeSet<i32> = topic
         .partitions
         .iter()
-        .flat_map(|one| one.replicas.iter().copied())
+        .flat_map(|partition| partition.replicas.iter().copied())
         .collect();
     let metadata = ctx.client.metadata();
+    brokers.retain(|broker| metadata.brokers.contains_key(broker));
+
     let mut sizes = ReplicaSizes::new();
-    for broker in brokers
-        .into_iter()
-        .filter(|broker| metadata.brokers.contains_key(broker))
-    {
+    for broker in brokers {
         let dirs = match ctx
             .admin
             .describe_topic_log_dirs(broker, std::slice::from_ref(topic))
@@ -94,6 +178,7 @@ pub(crate) async fn replica_sizes(
             Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => break,
             dirs => dirs?,
         };
+
         let replicas = dirs
             .into_iter()
             .flat_map(|dir| dir.replicas)
@@ -108,17 +193,24 @@ pub(crate) async fn get_consumers(
     Caller { ctx, .. }: Caller,
     Path(name): Path<String>,
 ) -> HandlerResult {
-    let groups = consumer_lag::list_groups_with_lag(&ctx).await?;
-    let consumers = groups.iter().filter_map(|(group, lag)| {
-        let lag = lag.as_ref()?["topics"]
-            .as_array()?
-            .iter()
-            .find(|lag| lag["topic"] == name)?;
-        Some(json!({"id": group.id, "type": group.group_type, "state": group.state, "lag": lag}))
-    });
-    Ok(ok_json_response(
-        &json!({"groups": consumers.collect::<Vec<_>>()}),
-    ))
+    let all_groups = consumer_lag::list_groups_with_lag(&ctx).await?;
+
+    let mut groups = Vec::new();
+    for (group, summary) in &all_groups {
+        let Some(summary) = summary else {
+            continue;
+        };
+        if let Some(lag) = array_items(&summary["topics"]).find(|lag| lag["topic"] == name) {
+            groups.push(ConsumerView {
+                id: &group.id,
+                group_type: &group.group_type,
+                state: &group.state,
+                lag,
+            });
+        }
+    }
+
+    Ok(ok_json_response(&ConsumerList { groups }))
 }
 
 /// Shows where each partition's records are stored. `is_available` is null if the user may not see broker configs.
@@ -131,52 +223,92 @@ pub(crate) async fn get_tiers(
         .describe_configs(&ConfigResource::Topic(name.to_owned()))
         .await?;
     if !configs::is_enabled(&entries, "remote.storage.enable") {
-        let is_available = match configs::any_broker_configs(&ctx).await {
-            Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => None,
-            broker => Some(configs::is_enabled(
-                &broker?,
-                "remote.log.storage.system.enable",
-            )),
-        };
-        return Ok(ok_json_response(
-            &json!({"is_available": is_available, "is_enabled": false}),
-        ));
+        return Ok(ok_json_response(&TiersView {
+            is_available: brokers_have_tiered_storage(&ctx).await?,
+            is_enabled: false,
+            partitions: None,
+            remote: None,
+        }));
     }
+
     let topic = ctx.admin.describe_topic(&name).await?;
-    let starts = offsets_at(&ctx, &topic, EARLIEST_TIMESTAMP).await?;
-    let local_starts = offsets_at(&ctx, &topic, EARLIEST_LOCAL_TIMESTAMP).await?;
-    let last_uploaded = offsets_at(&ctx, &topic, LATEST_TIERED_TIMESTAMP).await?;
-    let ends = offsets_at(&ctx, &topic, LATEST_TIMESTAMP).await?;
-    let sizes = replica_sizes(&ctx, &topic).await?;
-    let remote_sizes = remote_segments::remote_partition_sizes(&ctx.client, &topic).await;
-    let partition = |one: &PartitionMetadata| {
-        let offset = |offsets: &BTreeMap<i32, i64>| {
+    let logs = TieredLogs::load(&ctx, &topic).await?;
+    let partitions = topic
+        .partitions
+        .iter()
+        .map(|partition| logs.describe(partition))
+        .collect();
+    let remote = logs.remote_sizes.map(|sizes| RemoteSize {
+        bytes: sizes.values().sum(),
+    });
+
+    Ok(ok_json_response(&TiersView {
+        is_available: Some(true),
+        is_enabled: true,
+        partitions: Some(partitions),
+        remote: Some(remote.into()),
+    }))
+}
+
+/// Returns `None` if the user may not see broker configs.
+async fn brokers_have_tiered_storage(ctx: &UserContext) -> Result<Option<bool>, Error> {
+    let entries = match configs::any_broker_configs(ctx).await {
+        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+            return Ok(None);
+        }
+        entries => entries?,
+    };
+
+    let is_enabled = configs::is_enabled(&entries, "remote.log.storage.system.enable");
+    Ok(Some(is_enabled))
+}
+
+impl TieredLogs {
+    async fn load(ctx: &UserContext, topic: &TopicMetadata) -> Result<TieredLogs, Error> {
+        Ok(TieredLogs {
+            starts: offsets_at(ctx, topic, EARLIEST_TIMESTAMP).await?,
+            local_starts: offsets_at(ctx, topic, EARLIEST_LOCAL_TIMESTAMP).await?,
+            last_uploaded: offsets_at(ctx, topic, LATEST_TIERED_TIMESTAMP).await?,
+            ends: offsets_at(ctx, topic, LATEST_TIMESTAMP).await?,
+            local_sizes: replica_sizes(ctx, topic).await?,
+            remote_sizes: remote_segments::remote_partition_sizes(&ctx.client, topic).await,
+        })
+    }
+
+    /// Shows one partition's offsets and sizes in both tiers. A negative offset counts as unknown.
+    fn describe(&self, metadata: &PartitionMetadata) -> PartitionTiers {
+        let partition = metadata.partition;
+        let offset_in = |offsets: &BTreeMap<i32, i64>| {
             offsets
-                .get(&one.partition)
+                .get(&partition)
                 .copied()
                 .filter(|offset| *offset >= 0)
         };
-        let first_pending = offset(&last_uploaded)
-            .map(|last| last + 1)
-            .max(offset(&local_starts));
-        json!({
-            "partition": one.partition,
-            "start": offset(&starts).map(json_integer),
-            "local_start": offset(&local_starts).map(json_integer),
-            "last_uploaded": offset(&last_uploaded).map(json_integer),
-            "end": offset(&ends).map(json_integer),
-            "upload_lag": offset(&ends).zip(first_pending).map(|(end, first)| (end - first).max(0)),
-            "local_bytes": sizes.get(&(one.partition, one.leader)),
-            "remote_bytes": remote_sizes.as_ref().ok().map(|sizes| sizes.get(&one.partition).unwrap_or(&0)),
-        })
-    };
-    let partitions: Vec<Value> = topic.partitions.iter().map(partition).collect();
-    let remote = value_or_error_json(
-        remote_sizes.map(|sizes| json!({"bytes": sizes.values().sum::<u64>()})),
-    );
-    Ok(ok_json_response(
-        &json!({"is_available": true, "is_enabled": true, "partitions": partitions, "remote": remote}),
-    ))
+        let local_start = offset_in(&self.local_starts);
+        let last_uploaded = offset_in(&self.last_uploaded);
+        let end = offset_in(&self.ends);
+
+        let first_pending = last_uploaded.map(|offset| offset + 1).max(local_start);
+        let upload_lag = match (first_pending, end) {
+            (Some(first_pending), Some(end)) => Some((end - first_pending).max(0)),
+            _ => None,
+        };
+        let remote_bytes = match &self.remote_sizes {
+            Ok(sizes) => Some(sizes.get(&partition).copied().unwrap_or(0)),
+            Err(_) => None,
+        };
+
+        PartitionTiers {
+            partition,
+            start: offset_in(&self.starts).map(JsonInteger),
+            local_start: local_start.map(JsonInteger),
+            last_uploaded: last_uploaded.map(JsonInteger),
+            end: end.map(JsonInteger),
+            upload_lag,
+            local_bytes: self.local_sizes.get(&(partition, metadata.leader)).copied(),
+            remote_bytes,
+        }
+    }
 }
 
 /// Raises a topic's partition count to `count`. With `validate_only`, only checks that the cluster would accept it.
@@ -185,24 +317,14 @@ pub(crate) async fn add_partitions(
     Path(name): Path<String>,
     JsonBody(body): JsonBody,
 ) -> HandlerResult {
-    let count = body["count"]
-        .as_i64()
-        .and_then(|count| i32::try_from(count).ok());
-    let count = count
+    let count = as_i32(&body["count"])
         .ok_or_else(|| HttpError::bad_request("`count` must be the new number of partitions"))?;
-    let validate_only = match body["validate_only"] {
-        Value::Null => false,
-        Value::Bool(validate_only) => validate_only,
-        _ => {
-            return Err(HttpError::bad_request(
-                "`validate_only` must be true or false",
-            ));
-        }
-    };
+    let validate_only = optional_flag(&body, "validate_only")?;
+
     ctx.admin
         .create_partitions(&name, count, validate_only)
         .await?;
-    Ok(ok_json_response(&json!({})))
+    Ok(ok_empty_response())
 }
 
 pub(crate) async fn delete_topic(
@@ -211,5 +333,5 @@ pub(crate) async fn delete_topic(
     _: JsonBody,
 ) -> HandlerResult {
     ctx.admin.delete_topic(&name).await?;
-    Ok(ok_json_response(&json!({})))
+    Ok(ok_empty_response())
 }

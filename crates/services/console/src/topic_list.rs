@@ -5,14 +5,14 @@
 
 use crate::caller::Caller;
 use crate::group_list::{self, GroupSnapshot, TopicConsumer};
-use crate::listing::{ListRequest, MAX_CACHED_AGE, SortKey};
+use crate::listing::{ListPage, ListRequest, MAX_CACHED_AGE, Snapshot, SortKey};
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
-use crate::topics::is_internal_topic;
+use crate::topics::{ReplicationSummary, is_internal_topic};
 use crate::{LATEST_TIMESTAMP, UserContext};
-use client::{Isolation, TopicMetadata};
+use client::{Isolation, LogDirDescription, TopicMetadata};
 use futures_util::future::join_all;
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::OnceLock;
@@ -68,22 +68,16 @@ struct TopicRow {
 
 impl TopicRow {
     fn new(topic: &TopicMetadata, size: Option<i64>) -> TopicRow {
-        let partitions = &topic.partitions;
+        let replication = ReplicationSummary::new(topic);
+
         TopicRow {
             name: topic.name.clone(),
             lowercase_name: topic.name.to_lowercase(),
             is_internal: is_internal_topic(&topic.name),
-            partitions: partitions.len(),
-            replicas: partitions
-                .iter()
-                .map(|one| one.replicas.len())
-                .min()
-                .unwrap_or(0),
-            under_replicated: partitions
-                .iter()
-                .filter(|one| one.isr.len() < one.replicas.len())
-                .count(),
-            offline: partitions.iter().filter(|one| one.leader < 0).count(),
+            partitions: topic.partitions.len(),
+            replicas: replication.min_replicas,
+            under_replicated: replication.under_replicated,
+            offline: replication.offline,
             size,
             cleanup_policy: OnceLock::new(),
         }
@@ -92,6 +86,32 @@ impl TopicRow {
     fn cleanup_policy(&self) -> Option<&str> {
         self.cleanup_policy.get()?.as_deref()
     }
+}
+
+#[derive(Serialize)]
+struct TopicRowView<'a> {
+    name: &'a str,
+    is_internal: bool,
+    partitions: usize,
+    replicas: usize,
+    under_replicated: usize,
+    offline: usize,
+    cleanup_policy: Option<&'a str>,
+    size: Option<i64>,
+    records_in: Option<f64>,
+    /// The groups with the most lag.
+    consumers: Vec<&'a TopicConsumer>,
+    consumer_count: Option<usize>,
+}
+
+#[derive(Serialize)]
+struct TopicTotals {
+    topics: usize,
+    partitions: usize,
+    under_replicated: usize,
+    offline: usize,
+    size: Option<i64>,
+    records_in: Option<f64>,
 }
 
 /// The progress of each topic whose partitions all have a leader.
@@ -141,58 +161,60 @@ impl Activity<'_> {
         }
     }
 
-    fn row_json(&self, topic: &TopicRow) -> Value {
+    fn row_view<'a>(&'a self, topic: &'a TopicRow) -> TopicRowView<'a> {
         let consumers = self.consumers(topic);
         let named = consumers.into_iter().flatten().take(MAX_NAMED_CONSUMERS);
-        let named =
-            named.map(|one| json!({"id": one.id, "records": one.records, "is_upper_bound": one.is_upper_bound}));
-        json!({
-            "name": topic.name, "is_internal": topic.is_internal, "partitions": topic.partitions,
-            "replicas": topic.replicas, "under_replicated": topic.under_replicated, "offline": topic.offline,
-            "cleanup_policy": topic.cleanup_policy(), "size": topic.size, "records_in": self.rate(topic),
-            "consumers": named.collect::<Vec<_>>(), "consumer_count": consumers.map(<[_]>::len),
-        })
+
+        TopicRowView {
+            name: &topic.name,
+            is_internal: topic.is_internal,
+            partitions: topic.partitions,
+            replicas: topic.replicas,
+            under_replicated: topic.under_replicated,
+            offline: topic.offline,
+            cleanup_policy: topic.cleanup_policy(),
+            size: topic.size,
+            records_in: self.rate(topic),
+            consumers: named.collect(),
+            consumer_count: consumers.map(<[_]>::len),
+        }
     }
 
-    fn summary(&self, topics: &[&TopicRow]) -> Value {
-        let sum =
-            |count: fn(&TopicRow) -> usize| topics.iter().map(|topic| count(topic)).sum::<usize>();
-        json!({
-            "topics": topics.len(),
-            "partitions": sum(|topic| topic.partitions),
-            "under_replicated": sum(|topic| topic.under_replicated),
-            "offline": sum(|topic| topic.offline),
-            "size": topics.iter().filter_map(|topic| topic.size).reduce(i64::saturating_add),
-            "records_in": topics.iter().filter_map(|topic| self.rate(topic)).reduce(|a, b| a + b),
-        })
+    fn totals(&self, topics: &[&TopicRow]) -> TopicTotals {
+        let sizes = topics.iter().filter_map(|topic| topic.size);
+        let rates = topics.iter().filter_map(|topic| self.rate(topic));
+
+        TopicTotals {
+            topics: topics.len(),
+            partitions: topics.iter().map(|topic| topic.partitions).sum(),
+            under_replicated: topics.iter().map(|topic| topic.under_replicated).sum(),
+            offline: topics.iter().map(|topic| topic.offline).sum(),
+            size: sizes.reduce(i64::saturating_add),
+            records_in: rates.reduce(|sum, rate| sum + rate),
+        }
     }
 }
 
+/// Responds with one page of the topics that match the query, and with totals that ignore its search text.
 pub(crate) async fn list_topics(Caller { ctx, .. }: Caller, query: Query) -> HandlerResult {
     let request = ListRequest::parse(&query, &COLUMNS)?;
     let oldest = ctx.snapshot_expiry.oldest_usable(request.max_age());
+
     let (snapshot, groups) = tokio::join!(
         ctx.topic_snapshot.get(oldest, load(&ctx)),
         group_list::snapshot(&ctx, oldest)
     );
     let snapshot = snapshot?;
-    // A rate needs two samples, so waiting for the first one would only delay the page.
-    let rates = match request.accepts_cached {
-        true => Ok(ctx.record_rates.peek(oldest)),
-        false => ctx
-            .record_rates
-            .get(oldest, load_rates(&ctx))
-            .await
-            .map(Some),
-    };
+    let rates = rates_for_request(&ctx, &request, oldest).await;
+
+    let mut warnings = Vec::new();
+    let groups = ok_or_warn(groups, "Consumer groups", &mut warnings);
+    let rates = ok_or_warn(rates, "Record rates", &mut warnings).flatten();
     let activity = Activity {
-        rates: rates
-            .as_ref()
-            .ok()
-            .and_then(Option::as_ref)
-            .map(|rates| &rates.value),
-        groups: groups.as_ref().ok().map(|groups| &groups.value),
+        rates: rates.as_ref().map(|rates| &rates.value),
+        groups: groups.as_ref().map(|groups| &groups.value),
     };
+
     let all = &snapshot.value.topics;
     let shown: Vec<&TopicRow> = all
         .iter()
@@ -201,28 +223,52 @@ pub(crate) async fn list_topics(Caller { ctx, .. }: Caller, query: Query) -> Han
     let matching: Vec<&TopicRow> = shown
         .iter()
         .copied()
-        .filter(|one| request.matches(&one.lowercase_name))
+        .filter(|topic| request.matches(&topic.lowercase_name))
         .collect();
+
     if request.sort == Column::CleanupPolicy {
         load_cleanup_policies(&ctx, &matching).await?;
     }
     let page = request.page(&matching, |topic| activity.sort_key(topic, request.sort));
     let policies = load_cleanup_policies(&ctx, &page).await;
-    let failures = [
-        ("Consumer groups", groups.as_ref().err()),
-        ("Record rates", rates.as_ref().err()),
-        ("Cleanup policies", policies.as_ref().err()),
-    ];
-    let warnings =
-        failures.map(|(what, error)| Some(format!("{what} are unavailable: {}", error?.message())));
-    Ok(ok_json_response(&json!({
-        "total": matching.len(),
-        "rows": page.iter().map(|topic| activity.row_json(topic)).collect::<Vec<_>>(),
-        "summary": activity.summary(&shown),
-        "internal": all.iter().filter(|topic| topic.is_internal).count(),
-        "warnings": warnings.iter().chain([&snapshot.value.size_warning]).flatten().collect::<Vec<_>>(),
-        "age_ms": snapshot.at.elapsed().as_millis(),
-    })))
+    ok_or_warn(policies, "Cleanup policies", &mut warnings);
+    warnings.extend(snapshot.value.size_warning.clone());
+
+    Ok(ok_json_response(&ListPage {
+        total: matching.len(),
+        rows: page.iter().map(|topic| activity.row_view(topic)).collect(),
+        summary: activity.totals(&shown),
+        internal: all.iter().filter(|topic| topic.is_internal).count(),
+        warnings,
+        age_ms: snapshot.at.elapsed().as_millis(),
+    }))
+}
+
+/// Returns record rates sampled no earlier than `oldest`. A request that accepts cached data never loads them.
+async fn rates_for_request(
+    ctx: &UserContext,
+    request: &ListRequest<Column>,
+    oldest: Option<Instant>,
+) -> Result<Option<Arc<Snapshot<RecordRates>>>, HttpError> {
+    // A rate needs two samples, so waiting for the first one would only delay the page.
+    if request.accepts_cached {
+        return Ok(ctx.record_rates.peek(oldest));
+    }
+
+    let rates = ctx.record_rates.get(oldest, load_rates(ctx)).await?;
+    Ok(Some(rates))
+}
+
+/// Returns the loaded value, or adds a warning that `what` is unavailable.
+fn ok_or_warn<T>(
+    loaded: Result<T, HttpError>,
+    what: &str,
+    warnings: &mut Vec<String>,
+) -> Option<T> {
+    if let Err(error) = &loaded {
+        warnings.push(format!("{what} are unavailable: {}", error.message()));
+    }
+    loaded.ok()
 }
 
 /// Renews the user's snapshots in the background before they expire, because the lists are likely to be opened next.
@@ -237,6 +283,7 @@ pub(crate) fn prefetch(ctx: &Arc<UserContext>) {
             .get(oldest, load_rates(&ctx))
             .await
             .map(drop);
+
         // A list repeats a failed load when it is opened, and shows the error then.
         if let Err(failure) = topics.and(groups).and(rates) {
             tracing::debug!(
@@ -247,6 +294,7 @@ pub(crate) fn prefetch(ctx: &Arc<UserContext>) {
     });
 }
 
+/// Loads all topics with their sizes. A broker that does not report its sizes only causes a warning.
 async fn load(ctx: &UserContext) -> Result<TopicSnapshot, HttpError> {
     let metadata = ctx.client.refresh_all().await?;
     let responses = join_all(
@@ -256,10 +304,12 @@ async fn load(ctx: &UserContext) -> Result<TopicSnapshot, HttpError> {
             .map(|broker| ctx.admin.describe_log_dirs(*broker)),
     )
     .await;
-    let (mut dirs, mut size_warning) = (Vec::new(), None);
+
+    let mut dirs = Vec::new();
+    let mut size_warning = None;
     for response in responses {
         match response.map_err(HttpError::from) {
-            Ok(found) => dirs.extend(found),
+            Ok(broker_dirs) => dirs.extend(broker_dirs),
             Err(error) if error.status() == 403 => {
                 size_warning =
                     Some("Sizes require the Describe permission on the cluster.".to_owned());
@@ -269,6 +319,25 @@ async fn load(ctx: &UserContext) -> Result<TopicSnapshot, HttpError> {
             }
         }
     }
+
+    let partition_sizes = largest_replica_sizes(&dirs);
+    let mut topics = Vec::new();
+    for topic in metadata.topics.values() {
+        let sizes = topic.partitions.iter().filter_map(|partition| {
+            partition_sizes.get(&(topic.name.as_str(), partition.partition))
+        });
+        let size = sizes.copied().reduce(i64::saturating_add);
+        topics.push(TopicRow::new(topic, size));
+    }
+
+    Ok(TopicSnapshot {
+        topics,
+        size_warning,
+    })
+}
+
+/// Returns the size in bytes of each partition's largest replica.
+fn largest_replica_sizes(dirs: &[LogDirDescription]) -> BTreeMap<(&str, i32), i64> {
     let mut largest: BTreeMap<(&str, i32), i64> = BTreeMap::new();
     for replica in dirs
         .iter()
@@ -280,82 +349,92 @@ async fn load(ctx: &UserContext) -> Result<TopicSnapshot, HttpError> {
             .or_default();
         *bytes = replica.size_bytes.max(*bytes);
     }
-    let row = |topic: &TopicMetadata| {
-        let sizes = topic
-            .partitions
-            .iter()
-            .filter_map(|one| largest.get(&(topic.name.as_str(), one.partition)));
-        TopicRow::new(topic, sizes.copied().reduce(i64::saturating_add))
-    };
-    Ok(TopicSnapshot {
-        topics: metadata.topics.values().map(row).collect(),
-        size_warning,
-    })
+    largest
 }
 
 /// Samples the log end offsets of the topics in the client's metadata, and compares them with the previous sample.
 async fn load_rates(ctx: &UserContext) -> Result<RecordRates, HttpError> {
     let now = Instant::now();
     let previous = ctx.record_rates.peek(now.checked_sub(MAX_CACHED_AGE));
-    let metadata = ctx.client.metadata();
-    let online = metadata
-        .topics
-        .values()
-        .filter(|topic| topic.partitions.iter().all(|one| one.leader >= 0));
-    let partitions = online.flat_map(|topic| {
-        topic
-            .partitions
-            .iter()
-            .map(|one| (topic.name.as_str(), one.partition))
-    });
-    let partitions: Vec<(&str, i32)> = partitions.collect();
-    let mut ends: BTreeMap<&str, i64> = BTreeMap::new();
-    for ((topic, _), end) in ctx
-        .client
-        .list_offsets(&partitions, LATEST_TIMESTAMP, Isolation::ReadUncommitted)
-        .await?
-    {
-        let sum = ends.entry(topic).or_default();
-        *sum = sum.saturating_add(end);
+    let ends = sum_end_offsets(ctx).await?;
+
+    let mut rates = BTreeMap::new();
+    for (topic, end) in ends {
+        let per_second = previous
+            .as_ref()
+            .and_then(|previous| rate_since(previous, &topic, end, now));
+        rates.insert(topic, TopicProgress { end, per_second });
     }
-    let rate = |topic: &str, end: i64| {
-        let previous = previous.as_ref()?;
-        let (added, seconds) = (
-            end - previous.value.0.get(topic)?.end,
-            (now - previous.at).as_secs_f64(),
-        );
-        // Offsets decrease if the topic was re-created.
-        (added >= 0 && seconds > 0.0).then(|| added as f64 / seconds)
-    };
-    let progress = |(topic, end): (&str, i64)| {
-        (
-            topic.to_owned(),
-            TopicProgress {
-                end,
-                per_second: rate(topic, end),
-            },
-        )
-    };
-    Ok(RecordRates(ends.into_iter().map(progress).collect()))
+    Ok(RecordRates(rates))
 }
 
+/// Returns the sum of the log end offsets of each topic whose partitions all have a leader.
+async fn sum_end_offsets(ctx: &UserContext) -> Result<BTreeMap<String, i64>, HttpError> {
+    let metadata = ctx.client.metadata();
+    let mut partitions = Vec::new();
+    for topic in metadata.topics.values() {
+        let is_online = topic
+            .partitions
+            .iter()
+            .all(|partition| partition.leader >= 0);
+        if is_online {
+            let indexes = topic.partitions.iter().map(|partition| partition.partition);
+            partitions.extend(indexes.map(|index| (topic.name.as_str(), index)));
+        }
+    }
+
+    let ends = ctx
+        .client
+        .list_offsets(&partitions, LATEST_TIMESTAMP, Isolation::ReadUncommitted)
+        .await?;
+
+    let mut sums: BTreeMap<&str, i64> = BTreeMap::new();
+    for ((topic, _), end) in ends {
+        let sum = sums.entry(topic).or_default();
+        *sum = sum.saturating_add(end);
+    }
+    Ok(sums
+        .into_iter()
+        .map(|(topic, sum)| (topic.to_owned(), sum))
+        .collect())
+}
+
+/// Returns the offsets per second by which a topic has grown to `end` since the `previous` snapshot.
+fn rate_since(
+    previous: &Snapshot<RecordRates>,
+    topic: &str,
+    end: i64,
+    now: Instant,
+) -> Option<f64> {
+    let RecordRates(previous_topics) = &previous.value;
+    let added = end - previous_topics.get(topic)?.end;
+    let seconds = (now - previous.at).as_secs_f64();
+
+    // Offsets decrease if the topic was re-created.
+    (added >= 0 && seconds > 0.0).then(|| added as f64 / seconds)
+}
+
+/// Loads the cleanup policies of those `topics` that lack one.
 async fn load_cleanup_policies(ctx: &UserContext, topics: &[&TopicRow]) -> Result<(), HttpError> {
     let missing: Vec<&TopicRow> = topics
         .iter()
         .copied()
-        .filter(|one| one.cleanup_policy.get().is_none())
+        .filter(|topic| topic.cleanup_policy.get().is_none())
         .collect();
+
     for batch in missing.chunks(MAX_TOPICS_PER_DESCRIBE) {
         let names: Vec<&str> = batch.iter().map(|topic| topic.name.as_str()).collect();
         let mut policies = ctx
             .admin
             .describe_topic_config(&names, "cleanup.policy")
             .await?;
+
         for topic in batch {
             topic
                 .cleanup_policy
                 .get_or_init(|| policies.remove(&topic.name));
         }
     }
+
     Ok(())
 }

@@ -2,12 +2,13 @@
 
 use crate::UserContext;
 use crate::caller::Caller;
+use crate::json_fields::as_i32;
 use crate::produce::now_ms;
 use crate::query::{JsonBody, Query};
-use crate::response::{HandlerResult, HttpError, json_integer, ok_json_response};
+use crate::response::{HandlerResult, HttpError, JsonInteger, json_integer, ok_json_response};
 use authorizer::Operation;
 use client::{HangingTransaction, ListedTransaction, TransactionDescription};
-use serde_json::{Value, json};
+use serde::Serialize;
 use types::ErrorCode;
 
 const OPEN_STATES: [&str; 4] = [
@@ -24,22 +25,80 @@ const MAX_LISTED: usize = 10_000;
 /// `transaction.max.timeout.ms`.
 const DEFAULT_IDLE_MS: u32 = 20 * 60_000;
 
+#[derive(Serialize)]
+struct TransactionList {
+    transactions: Vec<TransactionView>,
+    total: usize,
+}
+
+#[derive(Serialize)]
+struct TransactionView {
+    id: String,
+    state: String,
+    is_open: bool,
+    producer_id: JsonInteger,
+    coordinator: i32,
+    #[serde(flatten)]
+    open: Option<OpenTransaction>,
+}
+
+/// The fields that only an open transaction has, if it was described.
+#[derive(Serialize)]
+struct OpenTransaction {
+    producer_epoch: i16,
+    timeout_ms: i32,
+    started_ms: i64,
+    age_ms: i64,
+    partitions: Vec<(String, i32)>,
+}
+
+#[derive(Serialize)]
+struct HangingList<'a> {
+    hanging: Vec<HangingView<'a>>,
+    /// The number of partitions that were searched.
+    checked: usize,
+    /// The number of partitions that are offline, or that the user may not read.
+    skipped: usize,
+}
+
+#[derive(Serialize)]
+struct HangingView<'a> {
+    topic: &'a str,
+    partition: i32,
+    producer_id: JsonInteger,
+    first_offset: JsonInteger,
+    last_write_ms: i64,
+}
+
+/// The transactional ID or the producer ID of an aborted transaction.
+#[derive(Serialize)]
+struct Aborted<Id> {
+    aborted: Id,
+}
+
 /// Lists the transactional IDs that the user may describe, those with an open transaction first.
 pub(crate) async fn list_transactions(Caller { ctx, .. }: Caller) -> HandlerResult {
-    let is_open = |state: &str| OPEN_STATES.contains(&state);
     let mut listed = ctx.admin.list_transactions(&[]).await?;
-    listed.sort_by_key(|one| !is_open(&one.state));
+    listed.sort_by_key(|transaction| !is_open(&transaction.state));
+
     let mut transactions = Vec::new();
-    for (index, one) in listed.iter().take(MAX_LISTED).enumerate() {
-        let described = match index < MAX_DESCRIBED && is_open(&one.state) {
-            true => describe(&ctx, &one.id).await?,
-            false => None,
+    for (index, transaction) in listed.iter().take(MAX_LISTED).enumerate() {
+        let described = if index < MAX_DESCRIBED && is_open(&transaction.state) {
+            describe(&ctx, &transaction.id).await?
+        } else {
+            None
         };
-        transactions.push(transaction_json(one, described));
+        transactions.push(transaction_view(transaction, described));
     }
-    Ok(ok_json_response(
-        &json!({"transactions": transactions, "total": listed.len()}),
-    ))
+
+    Ok(ok_json_response(&TransactionList {
+        transactions,
+        total: listed.len(),
+    }))
+}
+
+fn is_open(state: &str) -> bool {
+    OPEN_STATES.contains(&state)
 }
 
 /// Returns `None` if the transactional ID does not exist.
@@ -53,24 +112,36 @@ async fn describe(
     }
 }
 
-fn transaction_json(
+/// Combines a listed transactional ID with its description, whose state is newer.
+fn transaction_view(
     listed: &ListedTransaction,
     described: Option<TransactionDescription>,
-) -> Value {
-    let state = described.as_ref().map_or(&listed.state, |one| &one.state);
-    let is_open = OPEN_STATES.contains(&state.as_str());
-    let mut json = json!({
-        "id": listed.id, "state": state, "is_open": is_open, "producer_id": json_integer(listed.producer_id),
-        "coordinator": listed.coordinator,
-    });
-    if let Some(one) = described.filter(|one| is_open && one.started_ms >= 0) {
-        json["producer_epoch"] = json!(one.producer_epoch);
-        json["timeout_ms"] = json!(one.timeout_ms);
-        json["started_ms"] = json!(one.started_ms);
-        json["age_ms"] = json!((now_ms() - one.started_ms).max(0));
-        json["partitions"] = json!(one.partitions);
+) -> TransactionView {
+    let state = match &described {
+        Some(described) => described.state.clone(),
+        None => listed.state.clone(),
+    };
+    let is_open = is_open(&state);
+
+    let open = match described {
+        Some(described) if is_open && described.started_ms >= 0 => Some(OpenTransaction {
+            producer_epoch: described.producer_epoch,
+            timeout_ms: described.timeout_ms,
+            started_ms: described.started_ms,
+            age_ms: (now_ms() - described.started_ms).max(0),
+            partitions: described.partitions,
+        }),
+        _ => None,
+    };
+
+    TransactionView {
+        id: listed.id.clone(),
+        state,
+        is_open,
+        producer_id: JsonInteger(listed.producer_id),
+        coordinator: listed.coordinator,
+        open,
     }
-    json
 }
 
 /// Aborts the transaction of `id` that started at `started_ms`, and fences its producer.
@@ -81,18 +152,20 @@ pub(crate) async fn abort_transaction(
     let (Some(id), Some(started_ms)) = (body["id"].as_str(), body["started_ms"].as_i64()) else {
         return Err(HttpError::bad_request("`id` and `started_ms` are required"));
     };
+
     // A producer that has finished the transaction in the meantime is healthy, and must not be fenced.
-    if !describe(&ctx, id)
-        .await?
-        .is_some_and(|one| one.state == "Ongoing" && one.started_ms == started_ms)
-    {
+    let current = describe(&ctx, id).await?;
+    let is_still_open = current
+        .is_some_and(|current| current.state == "Ongoing" && current.started_ms == started_ms);
+    if !is_still_open {
         return Err(HttpError::new(
             409,
             format!("this transaction of {id} has already ended; nothing was changed"),
         ));
     }
+
     ctx.admin.terminate_transaction(id).await?;
-    Ok(ok_json_response(&json!({"aborted": id})))
+    Ok(ok_json_response(&Aborted { aborted: id }))
 }
 
 /// Searches the partitions that the user may read for hanging transactions.
@@ -100,55 +173,65 @@ pub(crate) async fn list_hanging(Caller { ctx, .. }: Caller, query: Query) -> Ha
     let idle_ms = query
         .get_parsed::<u32>("idle_ms")?
         .unwrap_or(DEFAULT_IDLE_MS);
+
     let metadata = ctx.client.refresh_all().await?;
     let names: Vec<&str> = metadata.topics.keys().map(String::as_str).collect();
     let allowed = ctx.admin.topic_authorized_operations(&names).await?;
-    let (mut partitions, mut skipped) = (Vec::new(), 0);
+
+    let mut partitions = Vec::new();
+    let mut skipped = 0;
     for ((name, topic), allowed) in metadata.topics.iter().zip(allowed) {
         for partition in &topic.partitions {
-            match allowed.allow(Operation::Read) && partition.leader >= 0 {
-                true => partitions.push((name.clone(), partition.partition)),
-                false => skipped += 1,
+            if allowed.allow(Operation::Read) && partition.leader >= 0 {
+                partitions.push((name.clone(), partition.partition));
+            } else {
+                skipped += 1;
             }
         }
     }
-    let hanging_json = |one: &HangingTransaction| {
-        json!({
-            "topic": one.topic, "partition": one.partition, "producer_id": json_integer(one.producer.producer_id),
-            "first_offset": json_integer(one.producer.transaction_start_offset),
-            "last_write_ms": one.producer.last_timestamp_ms,
-        })
-    };
-    let found = find_hanging(&ctx, &partitions, now_ms() - i64::from(idle_ms)).await?;
-    let found: Vec<Value> = found.iter().map(hanging_json).collect();
-    Ok(ok_json_response(
-        &json!({"hanging": found, "checked": partitions.len(), "skipped": skipped}),
-    ))
+
+    let hanging = find_hanging(&ctx, &partitions, now_ms() - i64::from(idle_ms)).await?;
+    Ok(ok_json_response(&HangingList {
+        hanging: hanging.iter().map(hanging_view).collect(),
+        checked: partitions.len(),
+        skipped,
+    }))
 }
 
+fn hanging_view(transaction: &HangingTransaction) -> HangingView<'_> {
+    HangingView {
+        topic: &transaction.topic,
+        partition: transaction.partition,
+        producer_id: JsonInteger(transaction.producer.producer_id),
+        first_offset: JsonInteger(transaction.producer.transaction_start_offset),
+        last_write_ms: transaction.producer.last_timestamp_ms,
+    }
+}
+
+/// Returns the hanging transactions in `partitions` whose last write was before `before_ms`.
 async fn find_hanging(
     ctx: &UserContext,
     partitions: &[(String, i32)],
     before_ms: i64,
 ) -> Result<Vec<HangingTransaction>, HttpError> {
-    let found = ctx
+    let hanging = ctx
         .admin
         .find_hanging_transactions(partitions, before_ms)
         .await?;
+    if hanging.is_empty() {
+        return Ok(hanging);
+    }
+
     // Coordinators omit the IDs that the user may not describe, so a healthy transaction would appear to hang. Test
     // for a wildcard permission with an ID that is unlikely to have its own ACL.
-    if !found.is_empty() {
-        describe(ctx, "thalweg-console-permission-check")
-            .await
-            .map_err(|error| match error.code() {
-                Some(ErrorCode::TransactionalIdAuthorizationFailed) => HttpError::new(
-                    403,
-                    "finding hanging transactions requires DESCRIBE on all transactional IDs",
-                ),
-                _ => error.into(),
-            })?;
+    match describe(ctx, "thalweg-console-permission-check").await {
+        Ok(_) => Ok(hanging),
+        Err(error) if error.code() == Some(ErrorCode::TransactionalIdAuthorizationFailed) => {
+            let message = "finding hanging transactions requires DESCRIBE on all transactional IDs";
+            Err(HttpError::new(403, message))
+        }
+        Err(error) => Err(error.into()),
     }
-    Ok(found)
 }
 
 /// Aborts the transaction that starts at `first_offset` of a partition, if it is still hanging.
@@ -156,30 +239,27 @@ pub(crate) async fn abort_hanging(
     Caller { ctx, .. }: Caller,
     JsonBody(body): JsonBody,
 ) -> HandlerResult {
-    let partition = body["partition"]
-        .as_i64()
-        .and_then(|partition| i32::try_from(partition).ok());
-    let (Some(topic), Some(partition), false) = (
-        body["topic"].as_str(),
-        partition,
-        body["first_offset"].is_null(),
-    ) else {
-        return Err(HttpError::bad_request(
-            "`topic`, `partition` and `first_offset` are required",
-        ));
-    };
-    let found = find_hanging(&ctx, &[(topic.to_owned(), partition)], i64::MAX).await?;
-    let hanging = found
-        .iter()
-        .find(|one| json_integer(one.producer.transaction_start_offset) == body["first_offset"]);
+    let missing = || HttpError::bad_request("`topic`, `partition` and `first_offset` are required");
+    let topic = body["topic"].as_str().ok_or_else(missing)?;
+    let partition = as_i32(&body["partition"]).ok_or_else(missing)?;
+    let first_offset = &body["first_offset"];
+    if first_offset.is_null() {
+        return Err(missing());
+    }
+
+    let candidates = find_hanging(&ctx, &[(topic.to_owned(), partition)], i64::MAX).await?;
+    let hanging = candidates.iter().find(|candidate| {
+        json_integer(candidate.producer.transaction_start_offset) == *first_offset
+    });
     let hanging = hanging.ok_or_else(|| {
         HttpError::new(
             409,
             format!("this transaction in {topic}-{partition} is not hanging; nothing was changed"),
         )
     })?;
+
     ctx.admin.abort_in_partition(hanging).await?;
-    Ok(ok_json_response(
-        &json!({"aborted": json_integer(hanging.producer.producer_id)}),
-    ))
+    Ok(ok_json_response(&Aborted {
+        aborted: JsonInteger(hanging.producer.producer_id),
+    }))
 }

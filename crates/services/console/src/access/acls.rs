@@ -8,51 +8,87 @@ use authorizer::{
     Acl, AclFilter, Action, Operation, PatternFilter, PatternType, Permission, Principal, Resource,
     ResourceType,
 };
-use serde_json::{Value, json};
+use serde::{Serialize, Serializer};
+use serde_json::Value;
 use std::net::{IpAddr, Ipv4Addr};
 
 /// The maximum number of ACLs that one request adds, and that it removes.
 const MAX_ACLS: usize = 100;
 
-pub(super) fn acl_json(acl: &Acl) -> Value {
-    json!({
-        "principal": acl.principal, "host": acl.host, "permission": acl.permission.name(),
-        "operation": acl.operation.name(), "type": acl.resource_type.name(), "name": acl.name,
-        "pattern": acl.pattern.name(),
-    })
+#[derive(Serialize)]
+pub(super) struct AclView {
+    principal: Box<str>,
+    host: Box<str>,
+    permission: &'static str,
+    operation: &'static str,
+    #[serde(rename = "type")]
+    resource_type: &'static str,
+    name: Box<str>,
+    pattern: &'static str,
 }
 
-fn operations_entry(
-    kind: ResourceType,
-    operations: &[Operation],
-) -> (&'static str, Vec<&'static str>) {
-    (
-        kind.name(),
-        operations
+impl AclView {
+    pub(super) fn new(acl: Acl) -> AclView {
+        AclView {
+            principal: acl.principal,
+            host: acl.host,
+            permission: acl.permission.name(),
+            operation: acl.operation.name(),
+            resource_type: acl.resource_type.name(),
+            name: acl.name,
+            pattern: acl.pattern.name(),
+        }
+    }
+}
+
+/// A JSON object that maps resource types to operations, in the order of this list.
+pub(super) struct OperationsByType(Vec<(ResourceType, &'static [Operation])>);
+
+impl Serialize for OperationsByType {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let entries = self
+            .0
             .iter()
-            .map(|operation| operation.name())
-            .collect(),
-    )
+            .map(|(resource_type, operations)| (resource_type.name(), operation_names(operations)));
+        serializer.collect_map(entries)
+    }
 }
 
-/// Returns the operations of each resource type.
-pub(super) fn operations_json() -> Value {
-    ResourceType::ALL
+fn operation_names(operations: &[Operation]) -> Vec<&'static str> {
+    operations
         .iter()
-        .map(|kind| operations_entry(*kind, kind.operations()))
+        .map(|operation| operation.name())
         .collect()
 }
 
-pub(super) fn roles_json() -> Value {
-    let role = |role: &AclRole| {
-        let operations: Value = role
-            .permissions
-            .iter()
-            .map(|(kind, list)| operations_entry(*kind, list))
-            .collect();
-        json!({"name": role.name, "description": role.description, "operations": operations})
+/// Returns the operations of each resource type.
+pub(super) fn all_operations() -> OperationsByType {
+    let entries = ResourceType::ALL
+        .iter()
+        .map(|resource_type| (*resource_type, resource_type.operations()));
+    OperationsByType(entries.collect())
+}
+
+#[derive(Serialize)]
+pub(super) struct RoleView {
+    name: &'static str,
+    description: &'static str,
+    operations: OperationsByType,
+}
+
+pub(super) fn roles() -> Vec<RoleView> {
+    let to_view = |role: &AclRole| RoleView {
+        name: role.name,
+        description: role.description,
+        operations: OperationsByType(role.permissions.to_vec()),
     };
-    ACL_ROLES.iter().map(role).collect()
+    ACL_ROLES.iter().map(to_view).collect()
+}
+
+#[derive(Serialize)]
+struct AclsChanged {
+    added: usize,
+    removed: usize,
 }
 
 /// Creates the ACLs in `add`, and then deletes exactly those in `remove`. In that order, an edit never leaves a
@@ -61,35 +97,36 @@ pub(crate) async fn change_acls(
     Caller { ctx, .. }: Caller,
     JsonBody(body): JsonBody,
 ) -> HandlerResult {
-    let (add, remove) = (parse_acls(&body, "add")?, parse_acls(&body, "remove")?);
+    let add = parse_acls(&body, "add")?;
+    let remove = parse_acls(&body, "remove")?;
     if add.is_empty() && remove.is_empty() {
         return Err(HttpError::bad_request(
             "nothing to change: specify ACLs in `add` or `remove`",
         ));
     }
+
     add.iter().try_for_each(validate_new_acl)?;
     if !add.is_empty() {
         ctx.admin.create_acls(&add).await?;
     }
+
     let mut removed = 0;
     for acl in remove.iter().filter(|acl| !add.contains(acl)) {
-        let deleted = ctx
-            .admin
-            .delete_acls(&exact_filter(acl))
-            .await
-            .map_err(HttpError::from);
-        let note = if add.is_empty() {
-            ""
-        } else {
-            "; the new ACLs were created"
-        };
-        removed += deleted
-            .map_err(|error| HttpError::new(error.status(), format!("{}{note}", error.message())))?
-            .len();
+        match ctx.admin.delete_acls(&exact_filter(acl)).await {
+            Ok(deleted) => removed += deleted.len(),
+            Err(error) if add.is_empty() => return Err(error.into()),
+            Err(error) => {
+                let error = HttpError::from(error);
+                let message = format!("{}; the new ACLs were created", error.message());
+                return Err(HttpError::new(error.status(), message));
+            }
+        }
     }
-    Ok(ok_json_response(
-        &json!({"added": add.len(), "removed": removed}),
-    ))
+
+    Ok(ok_json_response(&AclsChanged {
+        added: add.len(),
+        removed,
+    }))
 }
 
 fn exact_filter(acl: &Acl) -> AclFilter {
@@ -112,23 +149,27 @@ fn validate_new_acl(acl: &Acl) -> Result<(), HttpError> {
         host,
         ..
     } = acl;
-    let reason = match acl.validate() {
-        Err(error) => error.message.to_string(),
-        Ok(()) if acl.has_unmatchable_host() => {
-            format!(
-                "brokers do not resolve the host name {host}; use an IP address, a CIDR range or *"
-            )
-        }
-        Ok(())
-            if *operation != Operation::All && !resource_type.operations().contains(operation) =>
-        {
-            format!("{operation} does not apply to a {resource_type}")
-        }
-        Ok(()) => return Ok(()),
-    };
-    Err(HttpError::bad_request(format!(
-        "cannot create the ACL: {reason}"
-    )))
+    let rejected =
+        |reason: &str| HttpError::bad_request(format!("cannot create the ACL: {reason}"));
+
+    if let Err(error) = acl.validate() {
+        return Err(rejected(&error.message));
+    }
+
+    if acl.has_unmatchable_host() {
+        let advice = "use an IP address, a CIDR range or *";
+        let reason = format!("brokers do not resolve the host name {host}; {advice}");
+        return Err(rejected(&reason));
+    }
+
+    let is_applicable =
+        *operation == Operation::All || resource_type.operations().contains(operation);
+    if !is_applicable {
+        let reason = format!("{operation} does not apply to a {resource_type}");
+        return Err(rejected(&reason));
+    }
+
+    Ok(())
 }
 
 fn parse_acls(body: &Value, key: &str) -> Result<Vec<Acl>, HttpError> {
@@ -147,6 +188,7 @@ fn parse_acl(acl: &Value) -> Result<Acl, HttpError> {
             .as_str()
             .ok_or_else(|| HttpError::bad_request(format!("an ACL needs `{key}`")))
     };
+
     Ok(Acl {
         resource_type: find_by_name(ResourceType::ALL, text("type")?, ResourceType::name)?,
         name: text("name")?.into(),
@@ -158,70 +200,102 @@ fn parse_acl(acl: &Value) -> Result<Acl, HttpError> {
     })
 }
 
+#[derive(Serialize)]
+struct AuthorizationView {
+    principal: String,
+    operation: &'static str,
+    resource: String,
+    is_allowed: bool,
+    reason: String,
+    knows_super_users: bool,
+}
+
 /// Returns whether a broker would allow the operation described in `query`, and why.
 pub(crate) async fn explain_authorization(
     Caller { ctx, .. }: Caller,
     query: Query,
 ) -> HandlerResult {
-    let needed = |name: &'static str| {
-        query.get(name).ok_or_else(|| {
-            HttpError::bad_request(format!("required query parameter `{name}` is missing"))
-        })
-    };
-    let principal = needed("principal")?;
-    let principal = match principal.contains(':') {
-        true => principal.to_owned(),
-        false => format!("User:{principal}"),
-    };
+    let principal = with_principal_type(required_parameter(&query, "principal")?);
     let principal = Principal::parse(&principal)
         .ok_or_else(|| HttpError::bad_request("the user name must not be empty"))?;
-    let operation = find_by_name(Operation::ALL, needed("operation")?, |one| one.name())?;
-    let resource_type = find_by_name(ResourceType::ALL, needed("type")?, |one| one.name())?;
-    let name = if resource_type == ResourceType::Cluster {
-        Resource::CLUSTER.name
-    } else {
-        needed("name")?
-    };
+
+    let operation = required_parameter(&query, "operation")?;
+    let operation = find_by_name(Operation::ALL, operation, Operation::name)?;
+    let resource = requested_resource(&query)?;
     let host = query
         .get_parsed::<IpAddr>("host")?
         .unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-    let (authorizer, knows_super_users) = ctx.admin.build_authorizer().await?;
     let action = Action {
         principal,
         host,
         operation,
-        resource: Resource {
-            resource_type,
-            name,
-        },
+        resource,
     };
+
+    let (authorizer, knows_super_users) = ctx.admin.build_authorizer().await?;
     let authorizer = ctx
         .admin
         .with_topic_origins(&authorizer, action.resource)
         .await?;
 
     let result = authorizer.authorize(&action);
-    Ok(ok_json_response(&json!({
-        "principal": principal.to_string(), "operation": operation.name(), "resource": action.resource.to_string(),
-        "is_allowed": result.is_allowed, "reason": result.reason.to_string(),
-        "knows_super_users": knows_super_users,
-    })))
+
+    Ok(ok_json_response(&AuthorizationView {
+        principal: principal.to_string(),
+        operation: operation.name(),
+        resource: action.resource.to_string(),
+        is_allowed: result.is_allowed,
+        reason: result.reason.to_string(),
+        knows_super_users,
+    }))
 }
 
+fn required_parameter<'q>(query: &'q Query, name: &str) -> Result<&'q str, HttpError> {
+    query.get(name).ok_or_else(|| {
+        HttpError::bad_request(format!("required query parameter `{name}` is missing"))
+    })
+}
+
+/// Adds the type `User` to a principal that has none.
+fn with_principal_type(principal: &str) -> String {
+    if principal.contains(':') {
+        principal.to_owned()
+    } else {
+        format!("User:{principal}")
+    }
+}
+
+fn requested_resource(query: &Query) -> Result<Resource<'_>, HttpError> {
+    let type_name = required_parameter(query, "type")?;
+    let resource_type = find_by_name(ResourceType::ALL, type_name, ResourceType::name)?;
+
+    let name = if resource_type == ResourceType::Cluster {
+        Resource::CLUSTER.name
+    } else {
+        required_parameter(query, "name")?
+    };
+    Ok(Resource {
+        resource_type,
+        name,
+    })
+}
+
+/// Returns the element of `all` that has this name, ignoring case.
 fn find_by_name<T: Copy>(
     all: &[T],
     name: &str,
     name_of: fn(T) -> &'static str,
 ) -> Result<T, HttpError> {
-    let found = all
-        .iter()
-        .find(|one| name_of(**one).eq_ignore_ascii_case(name))
-        .copied();
-    found.ok_or_else(|| {
-        let known: Vec<&str> = all.iter().map(|one| name_of(*one)).collect();
-        HttpError::bad_request(format!(
-            "invalid value `{name}`: expected one of {}",
-            known.join(", ")
-        ))
-    })
+    for candidate in all {
+        if name_of(*candidate).eq_ignore_ascii_case(name) {
+            return Ok(*candidate);
+        }
+    }
+
+    let names: Vec<&str> = all.iter().copied().map(name_of).collect();
+    let message = format!(
+        "invalid value `{name}`: expected one of {}",
+        names.join(", ")
+    );
+    Err(HttpError::bad_request(message))
 }

@@ -4,11 +4,29 @@ use crate::caller::Caller;
 use crate::query::JsonBody;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use client::QuotaEntity;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use std::collections::BTreeMap;
 
-pub(super) fn quota_json((entity, values): &(QuotaEntity, BTreeMap<String, f64>)) -> Value {
-    json!({"entity": entity.iter().cloned().collect::<Value>(), "values": values})
+#[derive(Serialize)]
+pub(super) struct QuotaView {
+    /// An object that maps each entity type to a name, or to null for the default, in the broker's order.
+    entity: Value,
+    values: BTreeMap<String, f64>,
+}
+
+impl QuotaView {
+    pub(super) fn new(entity: QuotaEntity, values: BTreeMap<String, f64>) -> QuotaView {
+        QuotaView {
+            entity: entity.into_iter().collect(),
+            values,
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct QuotasChanged {
+    changed: usize,
 }
 
 /// Sets the quotas in `values` for `entity`. The controller validates the names and values.
@@ -22,6 +40,7 @@ pub(crate) async fn change_quotas(
             "`entity` must map user, client-id or ip to a name, or to null for the default",
         )
     })?;
+
     let values: BTreeMap<String, Option<f64>> = serde_json::from_value(body["values"].clone())
         .map_err(|_| {
             HttpError::bad_request(
@@ -33,8 +52,10 @@ pub(crate) async fn change_quotas(
             "nothing to change: specify at least one quota",
         ));
     }
-    ctx.admin
-        .alter_quotas(&entity.into_iter().collect(), &values)
-        .await?;
-    Ok(ok_json_response(&json!({"changed": values.len()})))
+
+    let entity: QuotaEntity = entity.into_iter().collect();
+    ctx.admin.alter_quotas(&entity, &values).await?;
+    Ok(ok_json_response(&QuotasChanged {
+        changed: values.len(),
+    }))
 }

@@ -2,33 +2,48 @@
 
 use crate::UserContext;
 use crate::caller::Caller;
+use crate::json_fields::optional_flag;
 use crate::query::JsonBody;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use auth::{Mechanism, ScramHash};
 use authorizer::AclFilter;
 use axum::extract::Path;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use types::CollectMap;
 
 const ALL_HASHES: [ScramHash; 2] = [ScramHash::Sha256, ScramHash::Sha512];
 const PASSWORD_BYTES_MAX: usize = 1024;
 
+#[derive(Serialize)]
+struct PasswordSet<'a> {
+    name: &'a str,
+    /// The password, if it was generated.
+    password: Option<String>,
+}
+
+#[derive(Serialize)]
+struct UserDeleted {
+    deleted: String,
+}
+
 pub(crate) async fn create_user(
     Caller { ctx, .. }: Caller,
     JsonBody(body): JsonBody,
 ) -> HandlerResult {
-    let name = body["name"]
-        .as_str()
-        .map(|name| name.strip_prefix("User:").unwrap_or(name));
-    let name = name
-        .filter(|name| !name.is_empty())
-        .ok_or_else(|| HttpError::bad_request("`name` is required"))?;
+    let name = body["name"].as_str().unwrap_or_default();
+    let name = name.strip_prefix("User:").unwrap_or(name);
+    if name.is_empty() {
+        return Err(HttpError::bad_request("`name` is required"));
+    }
+
     if !ctx.admin.scram_hashes(name).await?.is_empty() {
         return Err(HttpError::new(
             409,
             format!("user {name} already exists: change the password instead"),
         ));
     }
+
     set_password(&ctx, name, &body, &[]).await
 }
 
@@ -37,7 +52,8 @@ pub(crate) async fn change_password(
     Path(name): Path<String>,
     JsonBody(body): JsonBody,
 ) -> HandlerResult {
-    set_password(&ctx, &name, &body, &existing_hashes(&ctx, &name).await?).await
+    let previous = existing_hashes(&ctx, &name).await?;
+    set_password(&ctx, &name, &body, &previous).await
 }
 
 async fn existing_hashes(ctx: &UserContext, name: &str) -> Result<Vec<ScramHash>, HttpError> {
@@ -59,33 +75,43 @@ async fn set_password(
     let hashes = match &body["mechanism"] {
         Value::Null if previous.is_empty() => ALL_HASHES.to_vec(),
         Value::Null => previous.to_vec(),
-        mechanism => {
-            let hash = ALL_HASHES
-                .into_iter()
-                .find(|hash| *mechanism == Mechanism::Scram(*hash).name());
-            vec![hash.ok_or_else(|| {
-                HttpError::bad_request("`mechanism` must be SCRAM-SHA-256 or SCRAM-SHA-512")
-            })?]
-        }
+        mechanism => vec![parse_mechanism(mechanism)?],
     };
-    let is_valid = |text: &str| {
-        (1..=PASSWORD_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control)
+
+    let is_generated = body["password"].is_null();
+    let password = if is_generated {
+        network::random_hex()
+    } else {
+        parse_password(&body["password"])?
     };
-    let (password, is_generated) = match &body["password"] {
-        Value::Null => (network::random_hex(), true),
-        Value::String(password) if is_valid(password) => (password.clone(), false),
-        _ => {
-            return Err(HttpError::bad_request(format!(
-                "the password must have 1 to {PASSWORD_BYTES_MAX} bytes and no control characters"
-            )));
-        }
-    };
+
     ctx.admin
         .replace_scram_password(name, &password, &hashes, previous)
         .await?;
-    Ok(ok_json_response(
-        &json!({"name": name, "password": is_generated.then_some(password)}),
-    ))
+
+    Ok(ok_json_response(&PasswordSet {
+        name,
+        password: is_generated.then_some(password),
+    }))
+}
+
+fn parse_mechanism(mechanism: &Value) -> Result<ScramHash, HttpError> {
+    let hash = ALL_HASHES
+        .into_iter()
+        .find(|hash| *mechanism == Mechanism::Scram(*hash).name());
+    hash.ok_or_else(|| HttpError::bad_request("`mechanism` must be SCRAM-SHA-256 or SCRAM-SHA-512"))
+}
+
+fn parse_password(password: &Value) -> Result<String, HttpError> {
+    let password = password.as_str().unwrap_or_default();
+    let has_valid_length = (1..=PASSWORD_BYTES_MAX).contains(&password.len());
+    if !has_valid_length || password.contains(char::is_control) {
+        return Err(HttpError::bad_request(format!(
+            "the password must have 1 to {PASSWORD_BYTES_MAX} bytes and no control characters"
+        )));
+    }
+
+    Ok(password.to_owned())
 }
 
 /// Deletes a user's credentials, and the user's `quotas` and `acls` if those options are true.
@@ -94,21 +120,18 @@ pub(crate) async fn delete_user(
     Path(name): Path<String>,
     JsonBody(body): JsonBody,
 ) -> HandlerResult {
-    let option = |key: &str| match body[key] {
-        Value::Null => Ok(false),
-        Value::Bool(is_set) => Ok(is_set),
-        _ => Err(HttpError::bad_request(format!(
-            "`{key}` must be true or false"
-        ))),
-    };
-    let (with_quotas, with_acls) = (option("quotas")?, option("acls")?);
+    let with_quotas = optional_flag(&body, "quotas")?;
+    let with_acls = optional_flag(&body, "acls")?;
     let hashes = existing_hashes(&ctx, &name).await?;
+
     if with_quotas {
         delete_quotas(&ctx, &name).await?;
     }
+
     for hash in hashes {
         ctx.admin.delete_scram_credential(&name, hash).await?;
     }
+
     // The ACLs go last, because users who delete themselves need them for the other steps.
     if with_acls {
         let filter = AclFilter {
@@ -123,22 +146,20 @@ pub(crate) async fn delete_user(
         };
         ctx.admin.delete_acls(&filter).await.map_err(failed)?;
     }
-    Ok(ok_json_response(&json!({"deleted": name})))
+
+    Ok(ok_json_response(&UserDeleted { deleted: name }))
 }
 
 async fn delete_quotas(ctx: &UserContext, name: &str) -> Result<(), HttpError> {
     for (entity, values) in ctx.admin.quotas().await? {
-        if entity
+        let names_user = entity
             .iter()
-            .any(|(kind, user)| kind == "user" && user.as_deref() == Some(name))
-        {
-            ctx.admin
-                .alter_quotas(
-                    &entity,
-                    &values.into_keys().map(|quota| (quota, None)).collect_map(),
-                )
-                .await?;
+            .any(|(kind, user)| kind == "user" && user.as_deref() == Some(name));
+        if names_user {
+            let removals = values.into_keys().map(|quota| (quota, None)).collect_map();
+            ctx.admin.alter_quotas(&entity, &removals).await?;
         }
     }
+
     Ok(())
 }

@@ -2,8 +2,10 @@
 
 use super::secrets::{Config, SecretRules, restore_secrets};
 use super::workers::{ConnectWorkers, path_segment};
+use crate::json_fields::array_items;
 use crate::response::HttpError;
 use hyper::Method;
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -18,6 +20,27 @@ pub(super) struct ConnectorConfig {
     rules: SecretRules,
     /// The names of the configs whose secrets a request has left hidden, and which therefore have their stored values.
     kept_secrets: BTreeSet<String>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Validation {
+    errors: Vec<ConfigError>,
+    changes: Vec<ConfigChange>,
+}
+
+#[derive(Serialize)]
+struct ConfigError {
+    /// The config's name, as the worker reported it.
+    name: Value,
+    message: String,
+}
+
+/// A config's stored and new value, without secrets.
+#[derive(Serialize)]
+struct ConfigChange {
+    name: String,
+    from: Option<String>,
+    to: Option<String>,
 }
 
 impl ConnectorConfig {
@@ -55,32 +78,34 @@ impl ConnectorConfig {
         Ok(edited)
     }
 
+    /// Looks up the plugins that `values` selects, to learn which of its configs are passwords.
     async fn with_rules(
         workers: &ConnectWorkers,
         values: Config,
     ) -> Result<ConnectorConfig, HttpError> {
         let mut rules = SecretRules::default();
-        let plugins = values
-            .iter()
-            .filter_map(|(name, class)| Some((plugin_prefix(name)?, class)));
-        for (index, (prefix, class)) in plugins.enumerate() {
-            let found = if index < PLUGIN_LOOKUPS_MAX {
+        let mut plugin_count = 0;
+
+        for (name, class) in &values {
+            let Some(prefix) = plugin_prefix(name) else {
+                continue;
+            };
+
+            plugin_count += 1;
+            let definitions = if plugin_count <= PLUGIN_LOOKUPS_MAX {
                 plugin_definitions(workers, class).await?
             } else {
                 None
             };
-            let Some(definitions) = found else {
-                rules.unknown_prefixes.push(prefix);
-                continue;
-            };
-            let passwords = definitions
-                .iter()
-                .filter(|definition| definition["type"] == "PASSWORD");
-            let names = passwords.filter_map(|definition| definition["name"].as_str());
-            rules
-                .passwords
-                .extend(names.map(|name| format!("{prefix}{name}")));
+
+            match definitions {
+                Some(definitions) => rules
+                    .passwords
+                    .extend(password_names(&prefix, &definitions)),
+                None => rules.unknown_prefixes.push(prefix),
+            }
         }
+
         Ok(ConnectorConfig {
             values,
             rules,
@@ -94,10 +119,10 @@ impl ConnectorConfig {
             .map(|value| self.rules.redact_value(name, value))
     }
 
-    pub(super) fn redacted(&self) -> Value {
+    pub(super) fn redacted(&self) -> Config {
         self.values
-            .keys()
-            .map(|name| (name.clone(), json!(self.redacted_value(name))))
+            .iter()
+            .map(|(name, value)| (name.clone(), self.rules.redact_value(name, value)))
             .collect()
     }
 
@@ -121,7 +146,7 @@ impl ConnectorConfig {
         &self,
         workers: &ConnectWorkers,
         stored: &ConnectorConfig,
-    ) -> Result<Value, HttpError> {
+    ) -> Result<Validation, HttpError> {
         let class = self
             .values
             .get("connector.class")
@@ -133,37 +158,55 @@ impl ConnectorConfig {
         let result = self
             .send(workers, (Method::PUT, &path), Some(&json!(self.values)))
             .await?;
+
         let mut errors = Vec::new();
-        for config in result["configs"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .map(|config| &config["value"])
-        {
-            let messages = config["errors"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(Value::as_str);
-            errors
-                .extend(messages.map(
-                    |text| json!({"name": config["name"], "message": self.redact_text(text)}),
-                ));
+        for config in array_items(&result["configs"]) {
+            let value = &config["value"];
+            for message in array_items(&value["errors"]).filter_map(Value::as_str) {
+                errors.push(ConfigError {
+                    name: value["name"].clone(),
+                    message: self.redact_text(message),
+                });
+            }
         }
-        Ok(json!({"errors": errors, "changes": self.changes(stored)}))
+
+        Ok(Validation {
+            errors,
+            changes: self.changes(stored),
+        })
     }
 
     /// Lists the differences from `stored` as the user sees it. A secret that was typed in always counts as a change,
     /// because comparing it with the stored secret would confirm a guess.
-    fn changes(&self, stored: &ConnectorConfig) -> Value {
+    fn changes(&self, stored: &ConnectorConfig) -> Vec<ConfigChange> {
         let names: BTreeSet<&String> = stored.values.keys().chain(self.values.keys()).collect();
-        let changed = names.into_iter().filter(|name| {
-            !self.kept_secrets.contains(*name)
-                && stored.redacted_value(name).as_ref() != self.values.get(*name)
-        });
-        let change = |name: &String| json!({"name": name, "from": stored.redacted_value(name), "to": self.redacted_value(name)});
-        changed.map(change).collect()
+
+        let mut changes = Vec::new();
+        for name in names {
+            if self.kept_secrets.contains(name) {
+                continue;
+            }
+
+            let shown = stored.redacted_value(name);
+            if shown.as_ref() != self.values.get(name) {
+                changes.push(ConfigChange {
+                    name: name.clone(),
+                    from: shown,
+                    to: self.redacted_value(name),
+                });
+            }
+        }
+        changes
     }
+}
+
+/// Returns the names of a plugin's configs of type `PASSWORD`, each with the plugin's `prefix`.
+fn password_names(prefix: &str, definitions: &[Value]) -> impl Iterator<Item = String> {
+    definitions
+        .iter()
+        .filter(|definition| definition["type"] == "PASSWORD")
+        .filter_map(|definition| definition["name"].as_str())
+        .map(move |name| format!("{prefix}{name}"))
 }
 
 fn text_values(config: &Value) -> Config {
@@ -181,8 +224,8 @@ fn plugin_prefix(name: &str) -> Option<String> {
         "key.converter" | "value.converter" | "header.converter" => Some(format!("{name}.")),
         _ => {
             let (kind, alias) = name.strip_suffix(".type")?.split_once('.')?;
-            (matches!(kind, "transforms" | "predicates") && !alias.contains('.'))
-                .then(|| format!("{kind}.{alias}."))
+            let is_plugin = matches!(kind, "transforms" | "predicates") && !alias.contains('.');
+            is_plugin.then(|| format!("{kind}.{alias}."))
         }
     }
 }
@@ -195,6 +238,7 @@ pub(super) async fn plugin_definitions(
     let Ok(class) = path_segment(class.trim()) else {
         return Ok(None);
     };
+
     match workers
         .get(&format!("/connector-plugins/{class}/config"))
         .await
@@ -214,22 +258,27 @@ fn parse_config(connector: &str, config: &Value) -> Result<Config, HttpError> {
                 "`config` must be a JSON object with at most {CONFIGS_MAX} entries"
             ))
         })?;
-    let entry = |(name, value): (&String, &Value)| match value {
-        Value::String(text) => Ok((name.clone(), text.clone())),
-        Value::Bool(_) | Value::Number(_) => Ok((name.clone(), value.to_string())),
-        _ => Err(HttpError::bad_request(format!(
-            "the value of {name} must be a string, number or boolean"
-        ))),
-    };
-    let mut values = object.iter().map(entry).collect::<Result<Config, _>>()?;
-    if values
-        .insert("name".to_owned(), connector.to_owned())
-        .is_some_and(|name| name != connector)
-    {
+
+    let mut values = Config::new();
+    for (name, value) in object {
+        let text = match value {
+            Value::String(text) => text.clone(),
+            Value::Bool(_) | Value::Number(_) => value.to_string(),
+            _ => {
+                let message = format!("the value of {name} must be a string, number or boolean");
+                return Err(HttpError::bad_request(message));
+            }
+        };
+        values.insert(name.clone(), text);
+    }
+
+    let requested_name = values.insert("name".to_owned(), connector.to_owned());
+    if requested_name.is_some_and(|name| name != connector) {
         return Err(HttpError::bad_request(format!(
             "`name` must be {connector}; a connector cannot be renamed"
         )));
     }
+
     if !values.contains_key("connector.class") {
         return Err(HttpError::bad_request("the config needs a connector.class"));
     }
@@ -262,7 +311,7 @@ mod tests {
                 (&mut edited.values, &edited.rules),
             )
             .unwrap();
-            edited.changes(&stored)
+            json!(edited.changes(&stored))
         };
         assert_eq!(changes("right"), changes("wrong"));
         assert_eq!(changes("right").as_array().unwrap().len(), 2);

@@ -60,47 +60,53 @@ impl SecretRules {
             .iter()
             .any(|prefix| name.starts_with(prefix));
         let is_secret_name = self.passwords.contains(name) || SECRET_NAME.is_match(name);
-        (is_secret_name || (is_unknown && !PUBLIC_NAMES.contains(&name)))
-            && !matches!(value, "" | "true" | "false")
-            && !PLACEHOLDER.is_match(value)
+        let may_be_secret = is_secret_name || (is_unknown && !PUBLIC_NAMES.contains(&name));
+
+        may_be_secret && !matches!(value, "" | "true" | "false") && !PLACEHOLDER.is_match(value)
     }
 
     /// Returns a config value as users may see it.
     pub(super) fn redact_value(&self, name: &str, value: &str) -> String {
-        match self.is_secret(name, value) {
-            true => HIDDEN.to_owned(),
-            false if PLACEHOLDER.is_match(value) => value.to_owned(),
-            false => redact_embedded(value),
+        if self.is_secret(name, value) {
+            HIDDEN.to_owned()
+        } else if PLACEHOLDER.is_match(value) {
+            value.to_owned()
+        } else {
+            redact_embedded(value)
         }
     }
 
     /// Returns a trace or message without the secrets of `configs`, and without anything that looks like a credential.
     pub(super) fn redact_text(&self, configs: &[&Config], text: &str) -> String {
         let entries = || configs.iter().copied().flatten();
-        let whole = entries()
-            .filter(|(name, value)| self.is_secret(name, value))
-            .map(|(_, value)| value.as_str());
-        let embedded = entries().flat_map(|(_, value)| EMBEDDED_SECRET.captures_iter(value));
-        let embedded =
-            embedded.map(|found| secret_match(&found).as_str().trim_matches(['"', '\'']));
-        let mut secrets: Vec<&str> = whole
-            .chain(embedded)
-            .filter(|secret| !secret.is_empty())
-            .collect();
+        let mut secrets: Vec<&str> = Vec::new();
+        for (name, value) in entries() {
+            if self.is_secret(name, value) {
+                secrets.push(value);
+            }
+        }
+        for (_, value) in entries() {
+            for captures in EMBEDDED_SECRET.captures_iter(value) {
+                secrets.push(secret_match(&captures).as_str().trim_matches(['"', '\'']));
+            }
+        }
+
         // One secret may contain another, so the longest goes first. A secret of only asterisks is skipped, because it
         // would multiply the earlier replacements.
         secrets.retain(|secret| secret.contains(|c| c != '*'));
         secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
-        redact_embedded(
-            &secrets
-                .iter()
-                .fold(text.to_owned(), |text, secret| text.replace(secret, HIDDEN)),
-        )
+
+        let mut redacted = text.to_owned();
+        for secret in secrets {
+            redacted = redacted.replace(secret, HIDDEN);
+        }
+        redact_embedded(&redacted)
     }
 }
 
-fn secret_match<'t>(found: &Captures<'t>) -> regex::Match<'t> {
-    found
+/// Returns the secret part of a match of [`EMBEDDED_SECRET`].
+fn secret_match<'t>(captures: &Captures<'t>) -> regex::Match<'t> {
+    captures
         .iter()
         .skip(1)
         .flatten()
@@ -109,17 +115,15 @@ fn secret_match<'t>(found: &Captures<'t>) -> regex::Match<'t> {
 }
 
 fn redact_embedded(text: &str) -> String {
-    let replace = |found: &Captures<'_>| {
-        let (whole, secret) = (
-            found.get(0).expect("group 0 is the match"),
-            secret_match(found),
-        );
-        format!(
-            "{}{HIDDEN}{}",
-            &text[whole.start()..secret.start()],
-            &text[secret.end()..whole.end()]
-        )
+    let replace = |captures: &Captures<'_>| {
+        let whole = captures.get(0).expect("group 0 is the match");
+        let secret = secret_match(captures);
+
+        let before = &text[whole.start()..secret.start()];
+        let after = &text[secret.end()..whole.end()];
+        format!("{before}{HIDDEN}{after}")
     };
+
     EMBEDDED_SECRET.replace_all(text, replace).into_owned()
 }
 
@@ -134,10 +138,11 @@ pub(super) fn restore_secrets(
     (edited, edited_rules): (&mut Config, &SecretRules),
 ) -> Result<BTreeSet<String>, HttpError> {
     let mut restored = BTreeSet::new();
-    for (name, value) in edited
-        .iter_mut()
-        .filter(|(_, value)| value.contains(HIDDEN))
-    {
+    for (name, value) in edited.iter_mut() {
+        if !value.contains(HIDDEN) {
+            continue;
+        }
+
         let is_unchanged = |original: &&String| {
             [stored_rules, edited_rules]
                 .iter()
@@ -149,6 +154,7 @@ pub(super) fn restore_secrets(
             );
             return Err(HttpError::new(422, message));
         };
+
         value.clone_from(original);
         restored.insert(name.clone());
     }
@@ -163,6 +169,7 @@ pub(super) fn restore_secrets(
         );
         return Err(HttpError::new(422, message));
     }
+
     Ok(restored)
 }
 

@@ -1,10 +1,13 @@
 //! The state of connectors and their tasks.
 
 use super::configs::ConnectorConfig;
+use super::secrets::Config;
 use super::workers::{ConnectWorkers, path_segment};
+use crate::json_fields::array_items;
 use crate::masking::MaskingRules;
 use crate::response::HttpError;
 use futures_util::{StreamExt, stream};
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,33 +20,64 @@ const ACTIVE_TOPICS_TIMEOUT: Duration = Duration::from_secs(5);
 const MASKED_TRACE: &str =
     "This trace is hidden, because it could contain a record field that the console masks.";
 
-pub(super) async fn list_connectors(workers: &ConnectWorkers) -> Result<Vec<Value>, HttpError> {
+/// A connector's summary. The fields of type [`Value`] are as the worker reported them.
+#[derive(Serialize)]
+pub(super) struct ConnectorView {
+    name: String,
+    #[serde(rename = "type")]
+    kind: String,
+    class: Value,
+    state: String,
+    worker: Value,
+    tasks: Vec<TaskView>,
+    topics: BTreeSet<String>,
+    /// The consumer group of a sink connector.
+    group: Option<String>,
+}
+
+#[derive(Serialize)]
+struct TaskView {
+    id: Value,
+    state: Value,
+    worker: Value,
+    /// Absent in the list of connectors. In the details of a connector, null if the task has no trace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trace: Option<Option<String>>,
+}
+
+#[derive(Serialize)]
+pub(super) struct ConnectorDetails {
+    #[serde(flatten)]
+    summary: ConnectorView,
+    trace: Option<String>,
+    config: Config,
+}
+
+pub(super) async fn list_connectors(
+    workers: &ConnectWorkers,
+) -> Result<Vec<ConnectorView>, HttpError> {
     let Value::Object(all) = workers.get("/connectors?expand=status&expand=info").await? else {
         return Err(HttpError::new(
             502,
             "unexpected list of connectors; the console needs Kafka Connect 2.3 or later",
         ));
     };
+
     let deadline = Instant::now() + ACTIVE_TOPICS_TIMEOUT;
     let describe = async |(name, connector): (String, Value)| {
-        let active = match Instant::now() < deadline {
-            true => timeout_at(deadline, active_topics(workers, &name))
-                .await
-                .unwrap_or_default(),
-            false => BTreeSet::new(),
-        };
+        let topics = active_topics_until(workers, &name, deadline).await;
         summarize(
             &name,
             &connector["status"],
             &connector["info"]["config"],
-            active,
+            topics,
         )
     };
-    Ok(stream::iter(all)
+
+    let summaries = stream::iter(all)
         .map(describe)
-        .buffered(CONCURRENT_REQUESTS)
-        .collect()
-        .await)
+        .buffered(CONCURRENT_REQUESTS);
+    Ok(summaries.collect().await)
 }
 
 /// Returns the summary of a connector, with its config and the traces of its failures.
@@ -51,58 +85,75 @@ pub(super) async fn describe_connector(
     workers: &ConnectWorkers,
     masks: &MaskingRules,
     name: &str,
-) -> Result<Value, HttpError> {
+) -> Result<ConnectorDetails, HttpError> {
     let config = ConnectorConfig::load(workers, name).await?;
-    let status = match workers
-        .get(&format!("/connectors/{}/status", path_segment(name)?))
-        .await
-    {
+    let path = format!("/connectors/{}", path_segment(name)?);
+    let status = match workers.get(&format!("{path}/status")).await {
         // A new connector has no status until a worker has started it.
         Err(error) if error.status() == 404 => Value::Null,
         status => status?,
     };
-    let mut connector = summarize(
-        name,
-        &status,
-        &json!(config.values),
-        active_topics(workers, name).await,
-    );
-    let mut topics = connector["topics"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_str);
-    // A task may fail on a record before Connect has registered its topic as active.
-    let has_unlisted_topics =
-        connector["type"] != "sink" || config.values.contains_key("topics.regex");
-    let is_masked =
-        !masks.is_empty() && (has_unlisted_topics || topics.any(|topic| masks.applies_to(topic)));
 
-    let tasks = status["tasks"].as_array().map_or(&[][..], Vec::as_slice);
-    let task_configs = if tasks.iter().any(|task| task["trace"].is_string()) {
-        workers
-            .get(&format!("/connectors/{}/tasks", path_segment(name)?))
-            .await?
+    let topics = active_topics(workers, name).await;
+    let mut summary = summarize(name, &status, &json!(config.values), topics);
+
+    let has_task_trace = array_items(&status["tasks"]).any(|task| task["trace"].is_string());
+    let task_configs = if has_task_trace {
+        workers.get(&format!("{path}/tasks")).await?
     } else {
         Value::Null
     };
 
-    let trace = |status: &Value, task_config: &Value| match status["trace"].as_str() {
-        None => Value::Null,
-        Some(_) if is_masked => json!(MASKED_TRACE),
-        Some(text) => json!(config.redact_trace(task_config, text)),
+    let is_masked = may_read_masked_topic(&summary, &config.values, masks);
+    let visible_trace = |status: &Value, task_config: &Value| match status["trace"].as_str() {
+        None => None,
+        Some(_) if is_masked => Some(MASKED_TRACE.to_owned()),
+        Some(trace) => Some(config.redact_trace(task_config, trace)),
     };
-    connector["trace"] = trace(&status["connector"], &Value::Null);
-    for (index, task) in tasks.iter().enumerate() {
-        let mut configs = task_configs.as_array().into_iter().flatten();
-        let own = configs.find(|one| one["id"]["task"] == task["id"]);
 
-        connector["tasks"][index]["trace"] =
-            trace(task, own.map_or(&Value::Null, |own| &own["config"]));
+    for (view, task) in summary.tasks.iter_mut().zip(array_items(&status["tasks"])) {
+        let task_config = find_task_config(&task_configs, &task["id"]);
+        view.trace = Some(visible_trace(task, task_config));
     }
 
-    connector["config"] = config.redacted();
-    Ok(connector)
+    Ok(ConnectorDetails {
+        summary,
+        trace: visible_trace(&status["connector"], &Value::Null),
+        config: config.redacted(),
+    })
+}
+
+fn may_read_masked_topic(connector: &ConnectorView, config: &Config, masks: &MaskingRules) -> bool {
+    if masks.is_empty() {
+        return false;
+    }
+
+    // A task may fail on a record before Connect has registered its topic as active.
+    let has_unlisted_topics = connector.kind != "sink" || config.contains_key("topics.regex");
+    has_unlisted_topics || connector.topics.iter().any(|topic| masks.applies_to(topic))
+}
+
+/// Returns the config of a task from a worker's list of tasks, or null if the task is not listed.
+fn find_task_config<'a>(tasks: &'a Value, task_id: &Value) -> &'a Value {
+    match array_items(tasks).find(|task| task["id"]["task"] == *task_id) {
+        Some(task) => &task["config"],
+        None => &Value::Null,
+    }
+}
+
+/// Returns a connector's active topics, or none if they have not arrived by `deadline`.
+async fn active_topics_until(
+    workers: &ConnectWorkers,
+    name: &str,
+    deadline: Instant,
+) -> BTreeSet<String> {
+    if Instant::now() >= deadline {
+        return BTreeSet::new();
+    }
+
+    timeout_at(deadline, active_topics(workers, name))
+        .await
+        .unwrap_or_default()
 }
 
 /// Returns the topics that a connector has used (KIP-558), or none if the worker does not track them.
@@ -110,56 +161,70 @@ async fn active_topics(workers: &ConnectWorkers, name: &str) -> BTreeSet<String>
     let Ok(segment) = path_segment(name) else {
         return BTreeSet::new();
     };
-    let response = workers
-        .get(&format!("/connectors/{segment}/topics"))
-        .await
-        .unwrap_or_else(|error| {
+
+    let response = match workers.get(&format!("/connectors/{segment}/topics")).await {
+        Ok(response) => response,
+        Err(error) => {
             tracing::debug!(
                 connector = name,
                 reason = error.message(),
                 "failed to list a connector's active topics"
             );
-            Value::Null
-        });
-    response[name]["topics"]
-        .as_array()
-        .into_iter()
-        .flatten()
+            return BTreeSet::new();
+        }
+    };
+
+    array_items(&response[name]["topics"])
         .filter_map(Value::as_str)
         .map(str::to_owned)
         .collect()
 }
 
-fn summarize(name: &str, status: &Value, config: &Value, mut topics: BTreeSet<String>) -> Value {
-    let configured = ["topics", "topic", "kafka.topic"]
-        .into_iter()
-        .filter_map(|name| config[name].as_str());
-    // Some connectors accept templates here, which are not topic names.
-    let is_topic = |name: &&str| {
-        !name.is_empty()
-            && name
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+/// Summarizes a connector from the worker's `status` and `config`. Adds the configured topics to the active `topics`.
+fn summarize(
+    name: &str,
+    status: &Value,
+    config: &Value,
+    mut topics: BTreeSet<String>,
+) -> ConnectorView {
+    for key in ["topics", "topic", "kafka.topic"] {
+        let list = config[key].as_str().unwrap_or_default();
+        let names = list.split(',').map(str::trim);
+        // Some connectors accept templates here, which are not topic names.
+        topics.extend(names.filter(|name| is_topic_name(name)).map(str::to_owned));
+    }
+
+    let is_sink = status["type"] == "sink";
+    let group = match config["consumer.override.group.id"].as_str() {
+        Some(group) => group.to_owned(),
+        None => format!("connect-{name}"),
     };
-    topics.extend(
-        configured
-            .flat_map(|list| list.split(','))
-            .map(str::trim)
-            .filter(is_topic)
-            .map(str::to_owned),
-    );
-    let task = |task: &Value| json!({"id": task["id"], "state": task["state"], "worker": task["worker_id"]});
-    let group = config["consumer.override.group.id"]
-        .as_str()
-        .map_or_else(|| format!("connect-{name}"), str::to_owned);
-    json!({
-        "name": name,
-        "type": status["type"].as_str().unwrap_or("unknown"),
-        "class": config["connector.class"],
-        "state": status["connector"]["state"].as_str().unwrap_or("UNASSIGNED"),
-        "worker": status["connector"]["worker_id"],
-        "tasks": status["tasks"].as_array().into_iter().flatten().map(task).collect::<Value>(),
-        "topics": topics,
-        "group": (status["type"] == "sink").then_some(group),
-    })
+
+    let state = status["connector"]["state"].as_str();
+    ConnectorView {
+        name: name.to_owned(),
+        kind: status["type"].as_str().unwrap_or("unknown").to_owned(),
+        class: config["connector.class"].clone(),
+        state: state.unwrap_or("UNASSIGNED").to_owned(),
+        worker: status["connector"]["worker_id"].clone(),
+        tasks: array_items(&status["tasks"]).map(task_view).collect(),
+        topics,
+        group: is_sink.then_some(group),
+    }
+}
+
+fn is_topic_name(name: &str) -> bool {
+    !name.is_empty()
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+}
+
+fn task_view(task: &Value) -> TaskView {
+    TaskView {
+        id: task["id"].clone(),
+        state: task["state"].clone(),
+        worker: task["worker_id"].clone(),
+        trace: None,
+    }
 }

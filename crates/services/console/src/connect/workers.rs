@@ -49,23 +49,26 @@ impl ConnectWorkers {
         if urls.iter().any(|url| url.contains('@')) {
             return Err("a URL must not contain credentials; use --console-connect-credentials");
         }
+
         let is_http =
             |url: Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.query().is_none();
         if urls.is_empty() || !urls.iter().all(|url| url.parse().is_ok_and(is_http)) {
             return Err("expected URLs such as http://HOST:8083 or https://HOST:8083");
         }
+
         if user_info.is_some_and(|user_info| !user_info.contains(':')) {
             return Err("the credentials must have the form USER:PASSWORD");
         }
+
+        let urls = urls.iter().map(|url| url.trim_end_matches('/').to_owned());
+        let authorization =
+            user_info.map(|login| Secret::new(format!("Basic {}", BASE64_STANDARD.encode(login))));
+
         Ok(ConnectWorkers {
-            urls: urls
-                .iter()
-                .map(|url| url.trim_end_matches('/').to_owned())
-                .collect(),
+            urls: urls.collect(),
             preferred: AtomicUsize::new(0),
             tls: tls.map(Arc::new),
-            authorization: user_info
-                .map(|login| Secret::new(format!("Basic {}", BASE64_STANDARD.encode(login)))),
+            authorization,
         })
     }
 
@@ -152,7 +155,9 @@ impl ConnectWorkers {
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization.expose_secret());
         }
+
         let request = request.body(body.map(Value::to_string).unwrap_or_default())?;
+
         let response = network::fetch(self.tls.clone(), request, RESPONSE_BYTES_MAX);
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await;
         response.map_err(|_| network::HttpError::Timeout(RESPONSE_TIMEOUT))?
@@ -178,36 +183,40 @@ fn is_refused_for_rebalance(status: u16, body: &[u8]) -> bool {
     message.starts_with(expected_start)
 }
 
+/// Returns the JSON of a successful response from the worker at `url`, or the error to show to the console's user.
 fn parse_response(url: &str, status: u16, body: &[u8]) -> Result<Value, HttpError> {
     let json = if body.is_empty() {
         Some(Value::Null)
     } else {
         serde_json::from_slice(body).ok()
     };
-    let message = json
-        .as_ref()
-        .and_then(|json| json["message"].as_str())
-        .map(str::to_owned);
-    match (status, json, message) {
-        (200..300, Some(json), _) => Ok(json),
-        // The worker's 401 is not passed on, because it would ask the console's user to log in.
-        (401, ..) => Err(HttpError::new(
-            502,
-            format!(
-                "Kafka Connect at {url} rejected the console's credentials; check --console-connect-credentials"
-            ),
-        )),
-        (403 | 404 | 409, _, Some(message)) => {
-            Err(HttpError::new(status, format!("Kafka Connect: {message}")))
-        }
-        (400.., _, Some(message)) => Err(HttpError::new(422, format!("Kafka Connect: {message}"))),
-        _ => Err(HttpError::new(
-            502,
-            format!(
-                "unexpected response with status {status} from {url}; check that it is a Kafka Connect worker"
-            ),
-        )),
+
+    if (200..300).contains(&status)
+        && let Some(json) = json
+    {
+        return Ok(json);
     }
+
+    let worker_message = json.as_ref().and_then(|json| json["message"].as_str());
+    let error = match (status, worker_message) {
+        // The worker's 401 is not passed on, because it would ask the console's user to log in.
+        (401, _) => {
+            let advice = "check --console-connect-credentials";
+            let message =
+                format!("Kafka Connect at {url} rejected the console's credentials; {advice}");
+            HttpError::new(502, message)
+        }
+        (403 | 404 | 409, Some(message)) => {
+            HttpError::new(status, format!("Kafka Connect: {message}"))
+        }
+        (400.., Some(message)) => HttpError::new(422, format!("Kafka Connect: {message}")),
+        _ => {
+            let advice = "check that it is a Kafka Connect worker";
+            let message = format!("unexpected response with status {status} from {url}; {advice}");
+            HttpError::new(502, message)
+        }
+    };
+    Err(error)
 }
 
 /// Encodes the name of a connector or plugin as one path segment.
@@ -216,11 +225,9 @@ pub(super) fn path_segment(name: &str) -> Result<String, HttpError> {
     let has_dot_segment = name
         .split(['/', '\\', ';'])
         .any(|part| matches!(part, "." | ".."));
-    if name.is_empty()
-        || name.len() > NAME_BYTES_MAX
-        || has_dot_segment
-        || name.contains(char::is_control)
-    {
+    let has_valid_length = (1..=NAME_BYTES_MAX).contains(&name.len());
+
+    if !has_valid_length || has_dot_segment || name.contains(char::is_control) {
         let rule = format!(
             "it must have 1 to {NAME_BYTES_MAX} bytes, no control characters, and no `.` or `..` segment"
         );
@@ -228,6 +235,7 @@ pub(super) fn path_segment(name: &str) -> Result<String, HttpError> {
             "invalid connector or plugin name: {rule}"
         )));
     }
+
     Ok(percent_encode(name))
 }
 

@@ -1,11 +1,11 @@
 //! Finds the consumer groups that need attention, and those with the most lag.
 
-use super::{format_thousands, notice_json};
+use super::{Notice, Severity, format_thousands};
 use crate::response::HttpError;
 use crate::{UserContext, consumer_lag};
-use client::ListedGroup;
 use futures_util::{StreamExt, stream};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use std::cmp::Reverse;
 
 /// The maximum number of groups whose current lag is measured for one overview.
@@ -23,7 +23,44 @@ enum Problem {
     Abandoned,
 }
 
+impl Problem {
+    fn severity(self) -> Severity {
+        match self {
+            Problem::Stalled => Severity::Error,
+            Problem::Slow | Problem::FarBehind | Problem::Abandoned => Severity::Warning,
+        }
+    }
+
+    fn suggested_action(self) -> &'static str {
+        match self {
+            Problem::Stalled => "check the logs of its consumers",
+            Problem::Slow => "add consumers, or check the partition with the most lag",
+            Problem::FarBehind => "check the partition and the member with the most lag",
+            Problem::Abandoned => {
+                "start its application; deleting the group instead discards its committed offsets"
+            }
+        }
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct GroupsSummary {
+    count: usize,
+    lag: TotalLag,
+    /// The groups with the most lag.
+    top: Vec<Group>,
+    omitted_notices: usize,
+    without_time_lag: usize,
+}
+
+#[derive(Serialize)]
+struct TotalLag {
+    records: i64,
+    is_upper_bound: bool,
+}
+
 /// A group with its lag report, which is null if the group has no committed offsets.
+#[derive(Clone, Serialize)]
 struct Group {
     id: String,
     state: String,
@@ -47,67 +84,74 @@ impl Group {
         self.records() > 0 && self.lag["seconds"].is_null()
     }
 
+    /// Returns whether the group has a lag report that does not count its records yet.
+    fn is_new(&self) -> bool {
+        self.lag.is_object() && self.lag["records"].is_null()
+    }
+
     fn problem(&self) -> Option<Problem> {
+        if self.records() == 0 {
+            return None;
+        }
+
         let is_far_behind = self.lag["seconds"]
             .as_f64()
             .is_some_and(|seconds| seconds >= consumer_lag::FAR_BEHIND_SECONDS);
         match self.lag["trend"]["state"].as_str() {
-            _ if self.records() == 0 => None,
             Some("stalled") => Some(Problem::Stalled),
             Some("falling_behind") => Some(Problem::Slow),
             Some("abandoned") => Some(Problem::Abandoned),
             None if self.state.eq_ignore_ascii_case("empty") => Some(Problem::Abandoned),
-            _ => is_far_behind.then_some(Problem::FarBehind),
+            _ if is_far_behind => Some(Problem::FarBehind),
+            _ => None,
         }
     }
 
-    fn notice(&self) -> Option<Value> {
-        let trend = &self.lag["trend"];
-        let trend_text = trend["text"]
-            .as_str()
-            .filter(|_| trend["state"] != "unknown");
-        let (severity, status, next) = match self.problem()? {
-            Problem::Stalled => ("error", trend_text, "check the logs of its consumers"),
-            Problem::Slow => (
-                "warning",
-                trend_text,
-                "add consumers, or check the partition with the most lag",
-            ),
-            Problem::FarBehind => (
-                "warning",
-                trend_text,
-                "check the partition and the member with the most lag",
-            ),
-            Problem::Abandoned => (
-                "warning",
-                Some("has no members"),
-                "start its application; deleting the group instead discards its committed offsets",
-            ),
+    fn notice(&self) -> Option<Notice> {
+        let problem = self.problem()?;
+        let status = match problem {
+            Problem::Stalled | Problem::Slow | Problem::FarBehind => self.trend_text(),
+            Problem::Abandoned => Some("has no members"),
         };
+
+        let lag = self.format_lag();
+        let text = match status {
+            Some(status) => format!("has a lag of {lag} and {status}"),
+            None => format!("has a lag of {lag}"),
+        };
+
+        Some(Notice {
+            severity: problem.severity(),
+            subject: self.id.clone(),
+            text,
+            next: problem.suggested_action().to_owned(),
+            page: format!("/groups/{}", self.id),
+        })
+    }
+
+    /// Returns the coordinator's description of the lag trend, if the trend is known.
+    fn trend_text(&self) -> Option<&str> {
+        let trend = &self.lag["trend"];
+        if trend["state"] == "unknown" {
+            return None;
+        }
+        trend["text"].as_str()
+    }
+
+    /// Formats the lag, as in `up to 5,000 records (3 min behind)`.
+    fn format_lag(&self) -> String {
         let bound = if self.lag["is_upper_bound"] == true {
             "up to "
         } else {
             ""
         };
         let plural = if self.records() == 1 { "" } else { "s" };
-        let text = format!(
-            "has a lag of {bound}{} record{plural}{}{}",
-            format_thousands(self.records()),
-            self.lag["seconds"]
-                .as_f64()
-                .map_or(String::new(), |seconds| format!(
-                    " ({})",
-                    format_time_lag(seconds)
-                )),
-            status.map_or(String::new(), |status| format!(" and {status}")),
-        );
-        Some(notice_json(
-            severity,
-            &self.id,
-            text,
-            next.to_owned(),
-            format!("/groups/{}", self.id),
-        ))
+        let records = format!("{bound}{} record{plural}", format_thousands(self.records()));
+
+        match self.lag["seconds"].as_f64() {
+            Some(seconds) => format!("{records} ({})", format_time_lag(seconds)),
+            None => records,
+        }
     }
 }
 
@@ -123,46 +167,57 @@ fn format_time_lag(seconds: f64) -> String {
 /// Returns a notice for each group that needs attention, the most urgent first, and a summary of all groups.
 pub(super) async fn notices_and_summary(
     ctx: &UserContext,
-) -> Result<(Vec<Value>, Value), HttpError> {
-    let group = |(listed, lag): (ListedGroup, Option<Value>)| Group {
-        id: listed.id,
-        state: listed.state,
-        lag: lag.unwrap_or_default(),
-    };
-    let mut groups: Vec<Group> = consumer_lag::list_groups_with_lag(ctx)
-        .await?
-        .into_iter()
-        .map(group)
-        .collect();
+) -> Result<(Vec<Notice>, GroupsSummary), HttpError> {
+    let mut groups = Vec::new();
+    for (listed, lag) in consumer_lag::list_groups_with_lag(ctx).await? {
+        groups.push(Group {
+            id: listed.id,
+            state: listed.state,
+            lag: lag.unwrap_or_default(),
+        });
+    }
+
     measure_doubtful_groups(ctx, &mut groups).await;
     groups.sort_by_cached_key(Group::lag_order);
+
     let mut with_problem: Vec<&Group> = groups
         .iter()
         .filter(|group| group.problem().is_some())
         .collect();
     with_problem.sort_by_cached_key(|group| group.problem());
+
+    let notices = with_problem
+        .iter()
+        .take(MAX_NOTICES)
+        .filter_map(|group| group.notice())
+        .collect();
+    let omitted_notices = with_problem.len().saturating_sub(MAX_NOTICES);
+    Ok((notices, summarize(&groups, omitted_notices)))
+}
+
+/// Summarizes `groups`, which are sorted by descending lag.
+fn summarize(groups: &[Group], omitted_notices: usize) -> GroupsSummary {
+    let lag = TotalLag {
+        records: groups
+            .iter()
+            .map(Group::records)
+            .fold(0, i64::saturating_add),
+        is_upper_bound: groups
+            .iter()
+            .any(|group| group.lag["is_upper_bound"] == true),
+    };
     let top = groups
         .iter()
         .filter(|group| !group.lag["records"].is_null())
         .take(MAX_TOP_GROUPS);
-    let summary = json!({
-        "count": groups.len(),
-        "lag": {
-            "records": groups.iter().map(Group::records).fold(0, i64::saturating_add),
-            "is_upper_bound": groups.iter().any(|group| group.lag["is_upper_bound"] == true),
-        },
-        "top": top.map(|group| json!({"id": group.id, "state": group.state, "lag": group.lag})).collect::<Value>(),
-        "omitted_notices": with_problem.len().saturating_sub(MAX_NOTICES),
-        "without_time_lag": groups.iter().filter(|group| group.lacks_time_lag()).count(),
-    });
-    Ok((
-        with_problem
-            .iter()
-            .take(MAX_NOTICES)
-            .filter_map(|group| group.notice())
-            .collect(),
-        summary,
-    ))
+
+    GroupsSummary {
+        count: groups.len(),
+        lag,
+        top: top.cloned().collect(),
+        omitted_notices,
+        without_time_lag: groups.iter().filter(|group| group.lacks_time_lag()).count(),
+    }
 }
 
 /// Updates the lag of the groups for which the listed lag could be misleading.
@@ -170,11 +225,10 @@ pub(super) async fn notices_and_summary(
 /// A coordinator's sample is up to a minute old: a stalled group may have committed since, and a new group's sample has
 /// no topics. A lag computed from offsets has no time lag, and may consist of transaction markers.
 async fn measure_doubtful_groups(ctx: &UserContext, groups: &mut [Group]) {
-    let is_new = |group: &Group| group.lag.is_object() && group.lag["records"].is_null();
     let is_doubtful =
-        |group: &&mut Group| group.lacks_time_lag() || group.problem().is_some() || is_new(group);
+        |group: &&mut Group| group.lacks_time_lag() || group.problem().is_some() || group.is_new();
     let mut doubtful: Vec<&mut Group> = groups.iter_mut().filter(is_doubtful).collect();
-    doubtful.sort_by_cached_key(|group| (is_new(group), group.problem(), group.lag_order()));
+    doubtful.sort_by_cached_key(|group| (group.is_new(), group.problem(), group.lag_order()));
 
     let measurements: Vec<_> = doubtful
         .into_iter()
@@ -233,10 +287,7 @@ mod tests {
         let notice = group("Stable", 5_000, 10_860.0, Some("unknown"))
             .notice()
             .unwrap();
-        assert_eq!(
-            notice["text"],
-            "has a lag of 5,000 records (3 h 1 min behind)"
-        );
+        assert_eq!(notice.text, "has a lag of 5,000 records (3 h 1 min behind)");
     }
 
     #[test]

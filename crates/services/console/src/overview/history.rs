@@ -3,18 +3,39 @@
 use client::protocol::broker_history::{
     BrokerHistory, BrokerSample, LATENCY_BUCKETS, LatencyCounts,
 };
-use serde_json::{Value, json};
+use serde::Serialize;
+use std::ops::RangeInclusive;
 
 /// The percentile of request latency that the overview shows.
 const LATENCY_PERCENTILE: f64 = 0.99;
 /// The maximum length of a series, whatever step the brokers report.
 const MAX_POINTS: i64 = 1_000;
 
+/// One value per step, or `None` if no broker has a sample for it.
+type Series = Vec<Option<f64>>;
+
+#[derive(Debug, PartialEq, Serialize)]
+pub(super) struct ClusterHistory {
+    /// The start of each step, in ms since the Unix epoch.
+    times: Vec<i64>,
+    bytes_in: Series,
+    bytes_out: Series,
+    records_in: Series,
+    records_out: Series,
+    produce_p99_ms: Series,
+    fetch_p99_ms: Series,
+    lag: Series,
+    disk_used: Series,
+    brokers: Series,
+}
+
 /// The sum of all brokers' values for one step.
 #[derive(Clone, Default)]
 struct Point {
-    /// Bytes in, bytes out, records in and records out, per second.
-    rates: [f64; 4],
+    bytes_in_per_second: f64,
+    bytes_out_per_second: f64,
+    records_in_per_second: f64,
+    records_out_per_second: f64,
     produce_latency: [u64; LATENCY_BUCKETS],
     fetch_latency: [u64; LATENCY_BUCKETS],
     lag_records: u64,
@@ -25,22 +46,13 @@ struct Point {
 impl Point {
     /// Adds what one broker did between two samples.
     fn add(&mut self, before: &BrokerSample, after: &BrokerSample) {
-        let counters = |sample: &BrokerSample| {
-            [
-                sample.bytes_in,
-                sample.bytes_out,
-                sample.records_in,
-                sample.records_out,
-            ]
-        };
         let seconds = (after.at_ms - before.at_ms).max(1) as f64 / 1e3;
-        for (rate, (before, after)) in self
-            .rates
-            .iter_mut()
-            .zip(counters(before).into_iter().zip(counters(after)))
-        {
-            *rate += after.saturating_sub(before) as f64 / seconds;
-        }
+        let rate = |before: u64, after: u64| after.saturating_sub(before) as f64 / seconds;
+        self.bytes_in_per_second += rate(before.bytes_in, after.bytes_in);
+        self.bytes_out_per_second += rate(before.bytes_out, after.bytes_out);
+        self.records_in_per_second += rate(before.records_in, after.records_in);
+        self.records_out_per_second += rate(before.records_out, after.records_out);
+
         add_difference(
             &mut self.produce_latency,
             &before.produce_latency,
@@ -51,6 +63,7 @@ impl Point {
             &before.fetch_latency,
             &after.fetch_latency,
         );
+
         self.lag_records = self.lag_records.saturating_add(after.lag_records);
         self.disk_used_ppm = self.disk_used_ppm.max(after.disk_used_ppm);
         self.brokers_online = self.brokers_online.max(after.brokers_online);
@@ -70,76 +83,114 @@ fn add_difference(
 /// Returns [`LATENCY_PERCENTILE`] in ms, interpolated within its bucket, or `None` if there were no requests.
 fn latency_ms(counts: &[u64; LATENCY_BUCKETS], bounds_us: &[u64]) -> Option<f64> {
     let total = counts.iter().sum::<u64>();
-    let mut rank = (total > 0).then_some(total as f64 * LATENCY_PERCENTILE)?;
-    let mut lower = 0.0;
-    for (count, upper) in counts
-        .iter()
-        .zip(bounds_us)
-        .map(|(count, upper)| (*count as f64, *upper as f64))
-    {
-        if rank <= count {
-            return Some((lower + (upper - lower) * rank / count) / 1e3);
-        }
-        (rank, lower) = (rank - count, upper);
+    if total == 0 {
+        return None;
     }
-    Some(lower / 1e3)
+
+    let mut rank = total as f64 * LATENCY_PERCENTILE;
+    let mut lower_us = 0.0;
+    for (count, upper_us) in counts.iter().zip(bounds_us) {
+        let count = *count as f64;
+        let upper_us = *upper_us as f64;
+        if rank <= count {
+            return Some((lower_us + (upper_us - lower_us) * rank / count) / 1e3);
+        }
+
+        rank -= count;
+        lower_us = upper_us;
+    }
+    Some(lower_us / 1e3)
 }
 
 /// Returns the cluster's series for the last `period_ms`, or `None` if no broker has a history. The series start with
 /// the oldest sample. A value is null if no broker has a sample for it.
-pub(super) fn merge(histories: &[&BrokerHistory], period_ms: i64) -> Option<Value> {
+pub(super) fn merge(histories: &[&BrokerHistory], period_ms: i64) -> Option<ClusterHistory> {
     let BrokerHistory {
         step_ms,
         latency_bounds_us,
         ..
     } = histories.first()?;
-    let step = |sample: &BrokerSample| sample.at_ms / step_ms;
-    let last_steps = || {
-        histories
-            .iter()
-            .filter_map(|history| history.samples.last())
-            .map(step)
-    };
-    let newest = last_steps().max().unwrap_or(0);
+    let steps = steps_in_period(histories, *step_ms, period_ms);
+    let points = sum_samples(histories, *step_ms, &steps);
+
+    Some(ClusterHistory {
+        times: steps.map(|step| step * step_ms).collect(),
+        bytes_in: series(&points, |point| Some(point.bytes_in_per_second)),
+        bytes_out: series(&points, |point| Some(point.bytes_out_per_second)),
+        records_in: series(&points, |point| Some(point.records_in_per_second)),
+        records_out: series(&points, |point| Some(point.records_out_per_second)),
+        produce_p99_ms: series(&points, |point| {
+            latency_ms(&point.produce_latency, latency_bounds_us)
+        }),
+        fetch_p99_ms: series(&points, |point| {
+            latency_ms(&point.fetch_latency, latency_bounds_us)
+        }),
+        lag: series(&points, |point| Some(point.lag_records as f64)),
+        disk_used: series(&points, |point| Some(point.disk_used_ppm as f64 / 1e6)),
+        brokers: series(&points, |point| Some(point.brokers_online as f64)),
+    })
+}
+
+/// Returns the steps that the series cover. A sample belongs to the step `at_ms / step_ms`.
+fn steps_in_period(
+    histories: &[&BrokerHistory],
+    step_ms: i64,
+    period_ms: i64,
+) -> RangeInclusive<i64> {
+    let step_of = |sample: &BrokerSample| sample.at_ms / step_ms;
+    let first_samples = histories
+        .iter()
+        .filter_map(|history| history.samples.first());
+    let last_samples = histories
+        .iter()
+        .filter_map(|history| history.samples.last());
+
+    let last_steps: Vec<i64> = last_samples.map(step_of).collect();
+    let newest = last_steps.iter().copied().max().unwrap_or(0);
     // Leave out the newest step if a broker is about to sample it, because the sums would be too low.
-    let last = newest - i64::from(last_steps().any(|last| last == newest - 1));
-    let oldest = histories
-        .iter()
-        .filter_map(|history| history.samples.first())
-        .map(step)
-        .min()
-        .unwrap_or(0);
-    let first = oldest.max(last - (period_ms / step_ms).min(MAX_POINTS)) + 1;
-    let mut points: Vec<Option<Point>> = (first..=last).map(|_| None).collect();
-    for [before, after] in histories
-        .iter()
-        .flat_map(|history| history.samples.array_windows())
-    {
-        // A late sample covers all steps since the previous one.
-        for covered in (step(before) + 1).max(first)..=step(after).min(last) {
-            points[(covered - first) as usize]
-                .get_or_insert_default()
-                .add(before, after);
+    let last = if last_steps.contains(&(newest - 1)) {
+        newest - 1
+    } else {
+        newest
+    };
+
+    let oldest = first_samples.map(step_of).min().unwrap_or(0);
+    let max_points = (period_ms / step_ms).min(MAX_POINTS);
+    let first = oldest.max(last - max_points) + 1;
+    first..=last
+}
+
+/// Returns the sum over all brokers for each of `steps`, or `None` for a step that no sample covers.
+fn sum_samples(
+    histories: &[&BrokerHistory],
+    step_ms: i64,
+    steps: &RangeInclusive<i64>,
+) -> Vec<Option<Point>> {
+    let mut points: Vec<Option<Point>> = steps.clone().map(|_| None).collect();
+
+    for history in histories {
+        for [before, after] in history.samples.array_windows() {
+            // A late sample covers all steps since the previous one.
+            let first_covered = (before.at_ms / step_ms + 1).max(*steps.start());
+            let last_covered = (after.at_ms / step_ms).min(*steps.end());
+
+            for step in first_covered..=last_covered {
+                let index = (step - steps.start()) as usize;
+                points[index].get_or_insert_default().add(before, after);
+            }
         }
     }
-    let series = |value: &dyn Fn(&Point) -> Option<f64>| {
-        points
-            .iter()
-            .map(|point| Some((value(point.as_ref()?)? * 1e4).round() / 1e4))
-            .collect::<Value>()
+
+    points
+}
+
+/// Returns one value of each point, rounded to four decimal places.
+fn series(points: &[Option<Point>], value_of: impl Fn(&Point) -> Option<f64>) -> Series {
+    let rounded_value = |point: &Option<Point>| {
+        let value = value_of(point.as_ref()?)?;
+        Some((value * 1e4).round() / 1e4)
     };
-    Some(json!({
-        "times": (first..=last).map(|step| step * step_ms).collect::<Value>(),
-        "bytes_in": series(&|point| Some(point.rates[0])),
-        "bytes_out": series(&|point| Some(point.rates[1])),
-        "records_in": series(&|point| Some(point.rates[2])),
-        "records_out": series(&|point| Some(point.rates[3])),
-        "produce_p99_ms": series(&|point| latency_ms(&point.produce_latency, latency_bounds_us)),
-        "fetch_p99_ms": series(&|point| latency_ms(&point.fetch_latency, latency_bounds_us)),
-        "lag": series(&|point| Some(point.lag_records as f64)),
-        "disk_used": series(&|point| Some(point.disk_used_ppm as f64 / 1e6)),
-        "brokers": series(&|point| Some(point.brokers_online as f64)),
-    }))
+    points.iter().map(rounded_value).collect()
 }
 
 #[cfg(test)]
@@ -171,6 +222,7 @@ mod tests {
     #[test]
     fn rates_are_summed_without_dips_from_late_samples() {
         let merged = merge(&[&history(&[0, 5, 10, 15, 20]), &history(&[6, 16])], 60_000).unwrap();
+        let merged = json!(merged);
         assert_eq!(merged["times"], json!([5_000, 10_000, 15_000]));
         assert_eq!(merged["bytes_in"], json!([10.0, 20.0, 20.0]));
         assert_eq!(merged["produce_p99_ms"], json!([1.99, 1.99, 1.99]));
@@ -180,10 +232,13 @@ mod tests {
     #[test]
     fn series_are_limited_to_the_period() {
         assert_eq!(
-            merge(&[&history(&[0, 5, 10, 15])], 10_000).unwrap()["times"],
+            json!(merge(&[&history(&[0, 5, 10, 15])], 10_000).unwrap())["times"],
             json!([10_000, 15_000])
         );
-        assert_eq!(merge(&[&history(&[])], 10_000).unwrap()["times"], json!([]));
+        assert_eq!(
+            json!(merge(&[&history(&[])], 10_000).unwrap())["times"],
+            json!([])
+        );
         assert_eq!(merge(&[], 10_000), None);
     }
 }

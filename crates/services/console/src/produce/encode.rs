@@ -13,8 +13,10 @@ use axum::extract::Path;
 use record_filter::filter::Headers;
 use schema_formats::registry::{RegistryState, SchemaVersion};
 use schema_formats::rest::RequiredPermission;
-use schema_formats::{Schema, wire_format};
-use serde_json::{Value, json};
+use schema_formats::{Schema, ValidationError, wire_format};
+use serde::Serialize;
+use serde_json::Value;
+use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -39,32 +41,66 @@ pub(super) struct Original<'a> {
     pub(super) record: &'a OwnedRecord,
 }
 
-fn schema_header(field: &str) -> &'static str {
-    if field == "key" {
-        wire_format::KEY_HEADER
-    } else {
-        wire_format::VALUE_HEADER
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RecordField {
+    Key,
+    Value,
+}
+
+impl RecordField {
+    fn name(self) -> &'static str {
+        match self {
+            RecordField::Key => "key",
+            RecordField::Value => "value",
+        }
+    }
+
+    /// Returns the name of the header that can identify the field's schema.
+    fn schema_header(self) -> &'static str {
+        match self {
+            RecordField::Key => wire_format::KEY_HEADER,
+            RecordField::Value => wire_format::VALUE_HEADER,
+        }
     }
 }
 
-impl<'a> Original<'a> {
-    /// Returns the bytes of the key or value, and its schema header.
-    fn field(self, field: &str) -> Option<(&'a [u8], Option<&'a [u8]>)> {
-        let bytes = if field == "key" {
-            &self.record.key
-        } else {
-            &self.record.value
-        };
-        let header = self
-            .record
-            .headers
-            .iter()
-            .find(|(name, _)| name == schema_header(field));
-        Some((
-            bytes.as_deref()?,
-            header.and_then(|(_, value)| value.as_deref()),
-        ))
+impl fmt::Display for RecordField {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.name())
     }
+}
+
+/// The key or value of the record that a request copies.
+#[derive(Clone, Copy)]
+struct OriginalField<'a> {
+    topic: &'a str,
+    bytes: &'a [u8],
+    schema_header: Option<&'a [u8]>,
+    schema_id: Option<i32>,
+}
+
+#[derive(Serialize)]
+struct TopicSchemas {
+    key: Option<FieldSchema>,
+    value: Option<FieldSchema>,
+    warning: Option<String>,
+}
+
+#[derive(Serialize)]
+struct FieldSchema {
+    subject: String,
+    version: i32,
+    id: i32,
+    #[serde(rename = "type")]
+    schema_type: &'static str,
+    samples: Vec<Sample>,
+}
+
+#[derive(Serialize)]
+struct Sample {
+    /// The Protobuf message type.
+    message: Option<String>,
+    text: String,
 }
 
 impl<'a> TopicEncoder<'a> {
@@ -77,6 +113,7 @@ impl<'a> TopicEncoder<'a> {
         // Check that the topic exists first. An unknown topic name is probably a typo, and producing to it would make
         // the broker auto-create it.
         ctx.admin.describe_topic(topic).await?;
+
         let (state, warning) = match service.read_schemas().await {
             Ok(snapshot) => (snapshot.state, None),
             // Brokers deny access whether or not `_schemas` exists, so this must not stop users of clusters that have
@@ -90,6 +127,7 @@ impl<'a> TopicEncoder<'a> {
             }
             Err(failure) => return Err(failure),
         };
+
         Ok(TopicEncoder {
             service,
             ctx,
@@ -101,22 +139,27 @@ impl<'a> TopicEncoder<'a> {
     }
 
     /// Returns the latest schema for the topic's keys or values.
-    fn latest(&self, field: &str) -> Option<&Arc<SchemaVersion>> {
-        self.state
-            .live_versions(&self.state.subject_for_topic(self.topic, field))
-            .next_back()
+    fn latest(&self, field: RecordField) -> Option<&Arc<SchemaVersion>> {
+        let subject = self.state.subject_for_topic(self.topic, field.name());
+        self.state.live_versions(&subject).next_back()
     }
 
     /// Parses a schema, if the user may read it and the schemas that it references.
     async fn parse(&self, version: &SchemaVersion) -> Result<Schema, HttpError> {
-        let subjects = self.state.referenced_subjects(version);
-        let subjects =
-            std::iter::once(version.subject.as_str()).chain(subjects.iter().map(AsRef::as_ref));
-        let needed: Vec<RequiredPermission> = subjects
-            .flat_map(|name| {
-                RequiredPermission::for_subject(&self.state, Operation::Describe, name)
-            })
-            .collect();
+        let mut needed = Vec::new();
+        needed.extend(RequiredPermission::for_subject(
+            &self.state,
+            Operation::Describe,
+            &version.subject,
+        ));
+        for subject in self.state.referenced_subjects(version) {
+            needed.extend(RequiredPermission::for_subject(
+                &self.state,
+                Operation::Describe,
+                subject.as_ref(),
+            ));
+        }
+
         self.ctx
             .user
             .check_permissions(self.client_ip, &needed)
@@ -124,107 +167,198 @@ impl<'a> TopicEncoder<'a> {
         Ok(self.state.parse_version_schema(version)?)
     }
 
-    /// Returns the bytes of `field`, which is `key` or `value`. Without `input`, they are copied from `original`.
+    /// Returns the bytes of a record's key or value. Without `input`, they are copied from `original`.
     /// Removes the field's schema header from `headers` if the result has a schema ID prefix instead.
     pub(super) async fn encode(
         &self,
-        field: &str,
+        field: RecordField,
         input: Option<&Value>,
         original: Option<Original<'_>>,
         headers: &mut Headers,
     ) -> Result<Option<Vec<u8>>, HttpError> {
-        let latest = self.latest(field);
-        let source = original.and_then(|original| original.field(field));
-        let source_id =
-            source.and_then(|(bytes, header)| self.service.reader.lock().schema_id(bytes, header));
-        // Any version of the topic's subject is acceptable, so that an edited copy keeps the schema of its original.
-        let fits_topic = latest.is_none_or(|latest| {
-            self.state
-                .versions(&latest.subject)
-                .any(|version| Some(version.id) == source_id)
-        });
+        let original = original.and_then(|original| self.original_field(field, original));
         let Some(input) = input else {
-            // A key that is already in the topic must keep its bytes, or a tombstone could not delete it.
-            let is_same_key =
-                field == "key" && original.is_some_and(|original| original.topic == self.topic);
-            return match latest.filter(|_| source.is_some() && !fits_topic && !is_same_key) {
-                Some(latest) => Err(mismatch_error(
-                    field,
-                    latest,
-                    "the original was not written with this subject",
-                )),
-                None => Ok(source.map(|(bytes, _)| bytes.to_vec())),
-            };
+            return self.copy_unedited(field, original);
         };
         check_input(field, input)?;
-        let json = input["json"].as_str();
-        let keeps_schema = source_id.is_some() && fits_topic && input["message"].is_null();
-        if let (Some(text), Some((bytes, header)), true) = (json, source, keeps_schema) {
-            // A mismatch would reveal the schema's field names.
-            if let Some(id) = source_id {
-                let needed = RequiredPermission::for_schema_subjects(&self.state, id);
-                self.ctx
-                    .user
-                    .check_permissions(self.client_ip, &needed)
-                    .await?;
-            }
 
-            let edited = editable_json::encode_edited_json(
-                &mut self.service.reader.lock(),
-                text,
-                bytes,
-                header,
-            );
-            let mismatch = |reason| {
-                HttpError::new(
-                    422,
-                    format!("the {field} does not match its schema: {reason}"),
-                )
-            };
-            return edited.map(Some).map_err(mismatch);
+        let json = input["json"].as_str();
+        let names_message_type = !input["message"].is_null();
+        if let (Some(json), Some(original)) = (json, original)
+            && let Some(schema_id) = original.schema_id
+            && self.accepts_schema(field, Some(schema_id))
+            && !names_message_type
+        {
+            let edited = self
+                .encode_like_original(field, json, original, schema_id)
+                .await?;
+            return Ok(Some(edited));
         }
-        let text = json.or(input["text"].as_str().filter(|_| input["raw"] != true));
-        match (text, latest) {
-            (Some(text), Some(latest)) => {
-                let schema = self.parse(latest).await?;
-                let payload =
-                    schema.encode_user_text(text, &message_indexes(&schema, &input["message"])?);
-                let payload = payload.map_err(|reason| mismatch_error(field, latest, &reason.0))?;
-                headers.retain(|(name, _)| name != schema_header(field));
-                Ok(Some(wire_format::prefix_with_schema_id(
-                    latest.id, &payload,
-                )))
+
+        let Some(latest) = self.latest(field) else {
+            if json.is_some() || names_message_type {
+                return Err(self.no_schema_error(field));
             }
-            (_, None) if json.is_some() || !input["message"].is_null() => Err(HttpError::new(
-                422,
-                format!(
-                    "cannot encode the {field}: {} has no schema for it. Send it as `text`",
-                    self.topic
-                ),
-            )),
-            _ => decode_input_bytes(field, input),
-        }
+            return decode_input_bytes(field.name(), input);
+        };
+
+        let is_raw = input["raw"] == true;
+        let text = match (json, input["text"].as_str()) {
+            (Some(json), _) => json,
+            (None, Some(text)) if !is_raw => text,
+            _ => return decode_input_bytes(field.name(), input),
+        };
+
+        let encoded = self
+            .encode_with_schema_id(field, latest, text, &input["message"])
+            .await?;
+        headers.retain(|(name, _)| name != field.schema_header());
+        Ok(Some(encoded))
     }
 
-    async fn describe(&self, field: &str) -> Result<Value, HttpError> {
-        let Some(latest) = self.latest(field) else {
-            return Ok(Value::Null);
+    /// Returns the key or value of `original`, or `None` if it is null.
+    fn original_field<'o>(
+        &self,
+        field: RecordField,
+        original: Original<'o>,
+    ) -> Option<OriginalField<'o>> {
+        let Original { topic, record } = original;
+        let bytes = match field {
+            RecordField::Key => record.key.as_deref()?,
+            RecordField::Value => record.value.as_deref()?,
         };
+
+        let header = record
+            .headers
+            .iter()
+            .find(|(name, _)| name == field.schema_header());
+        let schema_header = header.and_then(|(_, value)| value.as_deref());
+        let schema_id = self.service.reader.lock().schema_id(bytes, schema_header);
+
+        Some(OriginalField {
+            topic,
+            bytes,
+            schema_header,
+            schema_id,
+        })
+    }
+
+    /// Returns whether the topic accepts a key or value that was written with `schema_id`, or without a schema.
+    fn accepts_schema(&self, field: RecordField, schema_id: Option<i32>) -> bool {
+        let Some(latest) = self.latest(field) else {
+            return true;
+        };
+
+        // Any version of the topic's subject is acceptable, so that an edited copy keeps the schema of its original.
+        self.state
+            .versions(&latest.subject)
+            .any(|version| Some(version.id) == schema_id)
+    }
+
+    /// Returns the bytes of `original` unchanged, if the topic accepts them.
+    fn copy_unedited(
+        &self,
+        field: RecordField,
+        original: Option<OriginalField<'_>>,
+    ) -> Result<Option<Vec<u8>>, HttpError> {
+        let Some(original) = original else {
+            return Ok(None);
+        };
+
+        // A key that is already in the topic must keep its bytes, or a tombstone could not delete it.
+        let is_same_key = field == RecordField::Key && original.topic == self.topic;
+        let is_accepted = is_same_key || self.accepts_schema(field, original.schema_id);
+        if !is_accepted && let Some(latest) = self.latest(field) {
+            let reason = "the original was not written with this subject";
+            return Err(mismatch_error(field, latest, reason));
+        }
+
+        Ok(Some(original.bytes.to_vec()))
+    }
+
+    /// Encodes edited JSON with `schema_id`, the schema of `original`, if the user may read that schema.
+    async fn encode_like_original(
+        &self,
+        field: RecordField,
+        json: &str,
+        original: OriginalField<'_>,
+        schema_id: i32,
+    ) -> Result<Vec<u8>, HttpError> {
+        // A mismatch would reveal the schema's field names.
+        let needed = RequiredPermission::for_schema_subjects(&self.state, schema_id);
+        self.ctx
+            .user
+            .check_permissions(self.client_ip, &needed)
+            .await?;
+
+        let edited = editable_json::encode_edited_json(
+            &mut self.service.reader.lock(),
+            json,
+            original.bytes,
+            original.schema_header,
+        );
+        edited.map_err(|reason| {
+            HttpError::new(
+                422,
+                format!("the {field} does not match its schema: {reason}"),
+            )
+        })
+    }
+
+    /// Encodes `text` with a schema, and prefixes it with that schema's ID.
+    async fn encode_with_schema_id(
+        &self,
+        field: RecordField,
+        version: &SchemaVersion,
+        text: &str,
+        message_type: &Value,
+    ) -> Result<Vec<u8>, HttpError> {
+        let schema = self.parse(version).await?;
+        let indexes = message_indexes(&schema, message_type)?;
+
+        let payload = schema
+            .encode_user_text(text, &indexes)
+            .map_err(|ValidationError(reason)| mismatch_error(field, version, &reason))?;
+        Ok(wire_format::prefix_with_schema_id(version.id, &payload))
+    }
+
+    fn no_schema_error(&self, field: RecordField) -> HttpError {
+        let topic = self.topic;
+        let message =
+            format!("cannot encode the {field}: {topic} has no schema for it. Send it as `text`");
+        HttpError::new(422, message)
+    }
+
+    /// Describes the latest schema of the topic's keys or values, with one sample per message type.
+    async fn describe(&self, field: RecordField) -> Result<Option<FieldSchema>, HttpError> {
+        let Some(latest) = self.latest(field) else {
+            return Ok(None);
+        };
+
         let schema = self.parse(latest).await?;
         let names = match &schema {
             Schema::Protobuf(schema) => schema.message_names().into_iter().map(Some).collect(),
             Schema::Avro(_) | Schema::Json(_) => vec![None],
         };
-        let sample = |(index, name)| json!({"message": name, "text": format!("{:#}", schema.sample(&[index]))});
-        Ok(json!({
-            "subject": latest.subject, "version": latest.version, "id": latest.id, "type": latest.kind.name(),
-            "samples": names.into_iter().take(MAX_MESSAGE_TYPES).enumerate().map(sample).collect::<Vec<_>>(),
+
+        let mut samples = Vec::new();
+        for (index, message) in names.into_iter().take(MAX_MESSAGE_TYPES).enumerate() {
+            let text = format!("{:#}", schema.sample(&[index]));
+            samples.push(Sample { message, text });
+        }
+
+        Ok(Some(FieldSchema {
+            subject: latest.subject.clone(),
+            version: latest.version,
+            id: latest.id,
+            schema_type: latest.kind.name(),
+            samples,
         }))
     }
 }
 
 /// Rejects a key or value whose properties contradict each other or are unknown.
-fn check_input(field: &str, input: &Value) -> Result<(), HttpError> {
+fn check_input(field: RecordField, input: &Value) -> Result<(), HttpError> {
     let given = input
         .as_object()
         .into_iter()
@@ -232,6 +366,7 @@ fn check_input(field: &str, input: &Value) -> Result<(), HttpError> {
         .filter(|(_, value)| !value.is_null());
     let mut names: Vec<&str> = given.map(|(name, _)| name.as_str()).collect();
     names.sort_unstable();
+
     match names[..] {
         [] | ["base64" | "json" | "text"] | ["json", "message"] | ["message" | "raw", "text"] => {
             Ok(())
@@ -244,12 +379,12 @@ fn check_input(field: &str, input: &Value) -> Result<(), HttpError> {
 
 /// Returns the indexes of the Protobuf message type `name`, or of the first one if `name` is null.
 fn message_indexes(schema: &Schema, name: &Value) -> Result<Vec<usize>, HttpError> {
-    let found = match (schema, name) {
+    let indexes = match (schema, name) {
         (_, Value::Null) => Some(vec![0]),
         (Schema::Protobuf(schema), Value::String(name)) => schema.message_indexes(name),
         _ => None,
     };
-    found.ok_or_else(|| {
+    indexes.ok_or_else(|| {
         HttpError::new(
             422,
             format!("the topic's schema has no Protobuf message type {name}"),
@@ -257,7 +392,7 @@ fn message_indexes(schema: &Schema, name: &Value) -> Result<Vec<usize>, HttpErro
     })
 }
 
-fn mismatch_error(field: &str, schema: &SchemaVersion, reason: &str) -> HttpError {
+fn mismatch_error(field: RecordField, schema: &SchemaVersion, reason: &str) -> HttpError {
     let SchemaVersion {
         subject, version, ..
     } = schema;
@@ -280,11 +415,12 @@ pub(crate) async fn describe_topic_schemas(
     Path(topic): Path<String>,
 ) -> HandlerResult {
     let encoder = TopicEncoder::new(&service, &ctx, client_ip, &topic).await?;
-    let (key, value) = (
-        encoder.describe("key").await?,
-        encoder.describe("value").await?,
-    );
-    Ok(ok_json_response(
-        &json!({"key": key, "value": value, "warning": encoder.warning}),
-    ))
+
+    let key = encoder.describe(RecordField::Key).await?;
+    let value = encoder.describe(RecordField::Value).await?;
+    Ok(ok_json_response(&TopicSchemas {
+        key,
+        value,
+        warning: encoder.warning,
+    }))
 }

@@ -5,11 +5,12 @@
 
 use super::{RestCall, SchemaRequest};
 use crate::query::{JsonBody, Query};
-use crate::response::{HandlerResult, HttpError, ok_json_response};
+use crate::response::{HandlerResult, HttpError, ok_empty_response, ok_json_response};
 use axum::extract::Path;
 use schema_formats::registry::{NewSchema, RegistryChange};
 use schema_formats::rest::{RouteOutcome, route_request};
 use schema_registry::SchemaStore;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 /// The protocol type of the group in which the instances of Confluent Schema Registry elect their leader.
@@ -18,6 +19,33 @@ pub(super) const FOREIGN_REGISTRY: &str = "Another schema registry manages the _
     change it. Make changes through that registry. If you have replaced it with Thalweg's registry, make one change \
     there or with `thalweg schema` first.";
 
+#[derive(Serialize)]
+struct CompatibilityCheck {
+    compatibility: &'static str,
+    latest: Option<i32>,
+    conflict: Option<Conflict>,
+}
+
+/// An existing version with which a schema is incompatible.
+#[derive(Serialize)]
+struct Conflict {
+    version: i32,
+    reasons: Vec<String>,
+}
+
+/// The part of the registry's response that identifies a new version.
+#[derive(Serialize)]
+struct Registered<'a> {
+    id: &'a Value,
+    version: &'a Value,
+}
+
+#[derive(Serialize)]
+struct Deleted {
+    /// The registry's response, unchanged.
+    deleted: Value,
+}
+
 impl SchemaRequest {
     pub(crate) async fn check_compatibility(
         self,
@@ -25,24 +53,24 @@ impl SchemaRequest {
         JsonBody(body): JsonBody,
     ) -> HandlerResult {
         let schema = parse_schema(&body)?;
-        self.authorize(&RestCall::new(
-            "POST",
-            &["compatibility", "subjects", &subject, "versions"],
-            &body,
-        ))
-        .await?;
+        let path = ["compatibility", "subjects", &subject, "versions"];
+        self.authorize(&RestCall::new("POST", &path, &body)).await?;
+
         let conflict = self
             .state
             .test_compatibility(&subject, None, &schema, false)?;
+        let conflict = conflict.map(|conflict| Conflict {
+            version: conflict.version.version,
+            reasons: conflict.readable_messages(),
+        });
+
         let subject = self.state.resolve_alias(&subject);
-        let conflict = conflict.map(
-            |found| json!({"version": found.version.version, "reasons": found.readable_messages()}),
-        );
-        Ok(ok_json_response(&json!({
-            "compatibility": self.state.compatibility_level(Some(&subject)).name(),
-            "latest": self.state.live_versions(&subject).next_back().map(|latest| latest.version),
-            "conflict": conflict,
-        })))
+        let latest = self.state.live_versions(&subject).next_back();
+        Ok(ok_json_response(&CompatibilityCheck {
+            compatibility: self.state.compatibility_level(Some(&subject)).name(),
+            latest: latest.map(|latest| latest.version),
+            conflict,
+        }))
     }
 
     pub(crate) async fn register(
@@ -51,16 +79,13 @@ impl SchemaRequest {
         JsonBody(body): JsonBody,
     ) -> HandlerResult {
         parse_schema(&body)?;
-        let registered = self
-            .apply(RestCall::new(
-                "POST",
-                &["subjects", &subject, "versions"],
-                &body,
-            ))
-            .await?;
-        Ok(ok_json_response(
-            &json!({"id": registered["id"], "version": registered["version"]}),
-        ))
+
+        let call = RestCall::new("POST", &["subjects", &subject, "versions"], &body);
+        let registered = self.apply(call).await?;
+        Ok(ok_json_response(&Registered {
+            id: &registered["id"],
+            version: &registered["version"],
+        }))
     }
 
     /// Sets the level of a subject, or the global level. A null level deletes the settings.
@@ -84,7 +109,7 @@ impl SchemaRequest {
         };
 
         self.apply(call).await?;
-        Ok(ok_json_response(&json!({})))
+        Ok(ok_empty_response())
     }
 
     pub(crate) async fn delete_subject(
@@ -115,24 +140,28 @@ impl SchemaRequest {
         };
 
         let deleted = self.apply(RestCall { query, ..call }).await?;
-        Ok(ok_json_response(&json!({"deleted": deleted})))
+        Ok(ok_json_response(&Deleted { deleted }))
     }
 
+    /// Authorizes a change and writes it to the schemas topic, unless another registry manages that topic.
     async fn apply(&self, call: RestCall) -> Result<Value, HttpError> {
         self.authorize(&call).await?;
+
         let change = self.to_change(&call)?;
         // Reject an invalid change before the writer is opened, which would create the topic.
         self.state.plan_change(&change)?;
+
         let client = self.service.service_client().await?;
         let groups = client::Admin::new(client.clone())
             .list_groups(&[], &[])
             .await?;
-        let is_running = groups
+        let is_other_registry_running = groups
             .iter()
-            .any(|one| one.protocol_type == REGISTRY_GROUP_PROTOCOL && one.state != "Empty");
-        if self.has_foreign_writer || is_running {
+            .any(|group| group.protocol_type == REGISTRY_GROUP_PROTOCOL && group.state != "Empty");
+        if self.has_foreign_writer || is_other_registry_running {
             return Err(HttpError::new(409, FOREIGN_REGISTRY));
         }
+
         let store = self
             .service
             .schemas

@@ -7,6 +7,7 @@ use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use client::{Client, Isolation};
 use record::RecordView;
 use record_filter::filter::{RecordFilter, SubstringPrefilter};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Default number of records per page.
@@ -19,8 +20,10 @@ pub(super) struct SearchCriteria {
     /// The exact key to search for.
     key: Option<String>,
     partition: Option<i32>,
-    /// The time range, in ms since the Unix epoch: inclusive start and exclusive end.
-    time_range: (Option<i64>, Option<i64>),
+    /// The inclusive start of the time range, in ms since the Unix epoch.
+    from_ms: Option<i64>,
+    /// The exclusive end of the time range, in ms since the Unix epoch.
+    to_ms: Option<i64>,
     /// The lowest offset to search in each partition.
     offset: Option<i64>,
     pub(super) isolation: Isolation,
@@ -39,16 +42,19 @@ impl SearchCriteria {
                     .map_err(|error| HttpError::bad_request(error.to_string()))?,
             );
         }
+
         let isolation = if query.is_set("uncommitted") {
             Isolation::ReadUncommitted
         } else {
             Isolation::ReadCommitted
         };
+
         Ok(SearchCriteria {
             filter: (!filters.is_empty()).then(|| RecordFilter::all_of(filters)),
             key: query.get("key").map(str::to_owned),
             partition: query.get_parsed("partition")?,
-            time_range: (query.get_parsed("from")?, query.get_parsed("to")?),
+            from_ms: query.get_parsed("from")?,
+            to_ms: query.get_parsed("to")?,
             offset: query.get_parsed("offset")?,
             isolation,
             limit: query
@@ -61,7 +67,11 @@ impl SearchCriteria {
 
     /// Returns the partition that the searched key hashes to, given the partition count.
     pub(super) fn partition_for_key(&self, partitions: usize) -> Option<i32> {
-        let key = self.key.as_ref().filter(|_| self.partition.is_none())?;
+        if self.partition.is_some() {
+            return None;
+        }
+
+        let key = self.key.as_ref()?;
         Some(client::partition_for_key(key.as_bytes(), partitions))
     }
 
@@ -77,10 +87,11 @@ impl SearchCriteria {
         renderer: &RecordRenderer<'_>,
         has_schemas: bool,
     ) -> Option<SubstringPrefilter> {
-        self.filter
-            .as_ref()
-            .filter(|_| !has_schemas && renderer.masks.is_empty())?
-            .prefilter()
+        if has_schemas || !renderer.masks.is_empty() {
+            return None;
+        }
+
+        self.filter.as_ref()?.prefilter()
     }
 
     pub(super) fn matches(
@@ -92,32 +103,33 @@ impl SearchCriteria {
         let Some(filter) = &self.filter else {
             return true;
         };
-        renderer.with_decoded_record(partition, record, |seen| filter.matches(seen))
+        renderer.with_decoded_record(partition, record, |decoded| filter.matches(decoded))
     }
 
+    /// Returns the partitions to search: the requested one, or else all of them.
     pub(super) async fn partitions(
         &self,
         client: &Client,
         topic: &str,
     ) -> Result<Vec<i32>, HttpError> {
         let described = client.refresh_topic(topic, false).await?;
-        let all = described
+        let mut partitions: Vec<i32> = described
             .partitions
             .iter()
-            .map(|partition| partition.partition);
-        let chosen: Vec<i32> = all
-            .filter(|one| self.partition.is_none_or(|requested| requested == *one))
+            .map(|partition| partition.partition)
             .collect();
-        match (chosen.is_empty(), self.partition) {
-            (true, Some(partition)) => {
-                let count = described.partitions.len();
-                Err(HttpError::new(
-                    404,
-                    format!("{topic} has {count} partitions; partition {partition} does not exist"),
-                ))
-            }
-            _ => Ok(chosen),
+        let Some(requested) = self.partition else {
+            return Ok(partitions);
+        };
+
+        partitions.retain(|partition| *partition == requested);
+        if partitions.is_empty() {
+            let count = described.partitions.len();
+            let message =
+                format!("{topic} has {count} partitions; partition {requested} does not exist");
+            return Err(HttpError::new(404, message));
         }
+        Ok(partitions)
     }
 
     /// Returns the offset range to read in each partition.
@@ -127,33 +139,60 @@ impl SearchCriteria {
         topic: &str,
     ) -> Result<Vec<(i32, Range<i64>)>, HttpError> {
         let partitions = self.partitions(client, topic).await?;
-        let tps: Vec<(&str, i32)> = partitions
+        let topic_partitions: Vec<(&str, i32)> = partitions
             .iter()
             .map(|partition| (topic, *partition))
             .collect();
+
         let starts = client
-            .list_offsets(&tps, EARLIEST_TIMESTAMP, self.isolation)
+            .list_offsets(&topic_partitions, EARLIEST_TIMESTAMP, self.isolation)
             .await?;
         let ends = client
-            .list_offsets(&tps, LATEST_TIMESTAMP, self.isolation)
+            .list_offsets(&topic_partitions, LATEST_TIMESTAMP, self.isolation)
             .await?;
-        let at = async |time: Option<i64>| match time {
-            Some(millis) => client
-                .list_offsets(&tps, millis.max(0), self.isolation)
-                .await
-                .map(Some),
-            None => Ok(None),
-        };
-        let (first, last) = (at(self.time_range.0).await?, at(self.time_range.1).await?);
-        let range = |tp: &(&str, i32)| {
-            let (start, end) = (starts[tp], ends[tp]);
+        let from_offsets = self
+            .offsets_at(client, &topic_partitions, self.from_ms)
+            .await?;
+        let to_offsets = self
+            .offsets_at(client, &topic_partitions, self.to_ms)
+            .await?;
+
+        let mut ranges = Vec::new();
+        for partition in partitions {
+            let key = (topic, partition);
+            let start = starts[&key];
+            let end = ends[&key];
+
             // If a partition has no record at or after the requested timestamp, use its end offset.
-            let of_time = |found: i64| if found < 0 { end } else { found };
-            let from = first.as_ref().map_or(start, |first| of_time(first[tp]));
-            let to = last.as_ref().map_or(end, |last| of_time(last[tp]));
+            let or_end = |offset: i64| if offset < 0 { end } else { offset };
+            let from = from_offsets
+                .as_ref()
+                .map_or(start, |offsets| or_end(offsets[&key]));
+            let to = to_offsets
+                .as_ref()
+                .map_or(end, |offsets| or_end(offsets[&key]));
+
             let from = from.max(self.offset.unwrap_or(start)).max(start);
-            (tp.1, from..to.min(end).max(from))
+            let to = to.min(end).max(from);
+            ranges.push((partition, from..to));
+        }
+        Ok(ranges)
+    }
+
+    /// Returns each partition's first offset at or after `time_ms`, if a time is given.
+    async fn offsets_at<'t>(
+        &self,
+        client: &Client,
+        partitions: &[(&'t str, i32)],
+        time_ms: Option<i64>,
+    ) -> Result<Option<BTreeMap<(&'t str, i32), i64>>, HttpError> {
+        let Some(time_ms) = time_ms else {
+            return Ok(None);
         };
-        Ok(tps.iter().map(range).collect())
+
+        let offsets = client
+            .list_offsets(partitions, time_ms.max(0), self.isolation)
+            .await?;
+        Ok(Some(offsets))
     }
 }

@@ -4,8 +4,10 @@
 use super::{STALL_TIMEOUT, SearchAbortReason, SearchCriteria};
 use crate::caller::Caller;
 use crate::query::Query;
-use crate::render::RecordRenderer;
-use crate::response::{HttpError, NDJSON_CONTENT_TYPE};
+use crate::render::{DecodedField, ExportedField, RecordRenderer};
+use crate::response::{
+    ErrorBody, HttpError, NDJSON_CONTENT_TYPE, to_json_line, to_json_text, to_json_value,
+};
 use crate::{ConsoleService, UserContext};
 use axum::extract::Path;
 use axum::http::header::CONTENT_DISPOSITION;
@@ -13,7 +15,8 @@ use axum::response::IntoResponse;
 use client::{Consumer, ConsumerOptions, PartitionRecords, Start};
 use http_server::{Body, BodySender, Response};
 use record::RecordView;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use std::ops::{ControlFlow, Range};
 use tokio::time::Duration;
 
@@ -26,6 +29,75 @@ enum Format {
     Csv,
 }
 
+impl Format {
+    fn from_query(query: &Query) -> Result<Format, HttpError> {
+        match query.get("as") {
+            None | Some("jsonl") => Ok(Format::JsonLines),
+            Some("csv") => Ok(Format::Csv),
+            Some(other) => {
+                let message = format!("the `as` parameter must be jsonl or csv, not `{other}`");
+                Err(HttpError::bad_request(message))
+            }
+        }
+    }
+
+    fn content_type(self) -> &'static str {
+        match self {
+            Format::JsonLines => NDJSON_CONTENT_TYPE,
+            Format::Csv => CSV_CONTENT_TYPE,
+        }
+    }
+
+    /// Returns the `Content-Disposition` header that names the file after `topic`.
+    fn content_disposition(self, topic: &str) -> String {
+        let extension = match self {
+            Format::JsonLines => "jsonl",
+            Format::Csv => "csv",
+        };
+
+        // Keep only the characters that are valid in topic names, so that the file name is safe to use in a header.
+        let safe: String = topic
+            .chars()
+            .filter(|c| c.is_ascii_alphanumeric() || "._-".contains(*c))
+            .collect();
+        format!("attachment; filename=\"{safe}.{extension}\"")
+    }
+}
+
+#[derive(Serialize)]
+struct ExportedRecord<'a> {
+    topic: &'a str,
+    partition: i32,
+    offset: i64,
+    timestamp: i64,
+    key: Option<ExportedField>,
+    value: Option<ExportedField>,
+    headers: Vec<ExportedHeader>,
+}
+
+#[derive(Serialize)]
+struct ExportedHeader {
+    key: String,
+    value: Option<ExportedField>,
+}
+
+impl ExportedRecord<'_> {
+    fn to_csv_row(&self) -> String {
+        let key = format_csv_cell(&to_json_value(&self.key));
+        let value = format_csv_cell(&to_json_value(&self.value));
+        let headers = if self.headers.is_empty() {
+            String::new()
+        } else {
+            format_csv_cell(&Value::String(to_json_text(&self.headers)))
+        };
+
+        format!(
+            "{},{},{},{key},{value},{headers}\r\n",
+            self.partition, self.offset, self.timestamp
+        )
+    }
+}
+
 /// Starts a download. Without `limit`, it includes all matching records.
 pub(crate) async fn download(
     Caller { service, ctx, .. }: Caller,
@@ -34,54 +106,31 @@ pub(crate) async fn download(
 ) -> Result<impl IntoResponse, HttpError> {
     let criteria = SearchCriteria::from_query(&query)?;
     let remaining_records = query.get_parsed::<u64>("limit")?.unwrap_or(u64::MAX);
-    let (format, ending, content_type) = match query.get("as") {
-        None | Some("jsonl") => (Format::JsonLines, "jsonl", NDJSON_CONTENT_TYPE),
-        Some("csv") => (Format::Csv, "csv", CSV_CONTENT_TYPE),
-        Some(other) => {
-            return Err(HttpError::bad_request(format!(
-                "the `as` parameter must be jsonl or csv, not `{other}`"
-            )));
-        }
-    };
+    let format = Format::from_query(&query)?;
+    let disposition = format.content_disposition(&topic);
+
     let ranges = criteria.offset_ranges(&ctx.client, &topic).await?;
     service.refresh_schemas().await;
+
     let (chunks, body) = Body::streamed();
-    let name = topic.clone();
     fair_share::spawn(ctx.user.account(), async move {
         let mut file = DownloadWriter {
             format,
-            topic: &name,
+            topic: &topic,
             remaining_records,
             body_sender: &chunks,
         };
         match file.write(&service, &ctx, &criteria, ranges).await {
             Ok(()) | Err(SearchAbortReason::Disconnected) => {}
-            // The file is incomplete, so write the reason as its last line.
-            Err(SearchAbortReason::Failed(failure)) => {
-                tracing::warn!(
-                    topic = name,
-                    reason = failure.message(),
-                    "record download failed before completion"
-                );
-                drop(
-                    chunks
-                        .send(format!("{}\n", json!({"error": failure.message()})).into())
-                        .await,
-                );
-            }
+            Err(SearchAbortReason::Failed(failure)) => file.write_failure(&failure).await,
         }
     });
+
     let response = Response {
         status: 200,
-        content_type: Some(content_type.to_owned()),
+        content_type: Some(format.content_type().to_owned()),
         body,
     };
-    // Keep only the characters that are valid in topic names, so that the file name is safe to use in a header.
-    let safe: String = topic
-        .chars()
-        .filter(|c| c.is_ascii_alphanumeric() || "._-".contains(*c))
-        .collect();
-    let disposition = format!("attachment; filename=\"{safe}.{ending}\"");
     Ok(([(CONTENT_DISPOSITION, disposition)], response))
 }
 
@@ -105,47 +154,78 @@ impl DownloadWriter<'_> {
             &service.reader,
             &ctx.user,
         );
+
         if self.format == Format::Csv {
-            self.body_sender
-                .send(CSV_HEADER_ROW.into())
-                .await
-                .map_err(|_| SearchAbortReason::Disconnected)?;
+            self.send(CSV_HEADER_ROW.to_owned()).await?;
         }
-        for (partition, range) in ranges.into_iter().filter(|(_, range)| !range.is_empty()) {
-            let options = ConsumerOptions {
-                isolation: criteria.isolation,
-                max_wait: Duration::ZERO,
-                offset_reset: client::OffsetResetPolicy::Earliest,
-                ..ConsumerOptions::default()
-            };
-            let mut consumer = Consumer::new(ctx.client.clone(), options);
-            consumer
-                .assign(self.topic, partition, Start::Offset(range.start))
-                .await?;
-            let mut next = range.start;
-            while next < range.end && self.remaining_records > 0 {
-                let still = |_| HttpError::new(503, "timed out waiting for records");
-                for records in consumer
-                    .poll_with_timeout(STALL_TIMEOUT)
-                    .await
-                    .map_err(still)??
-                {
-                    next = next.max(records.next_offset());
-                    renderer.authorize_schemas(&records).await?;
-                    let text = self.format_records(&renderer, criteria, &records, range.end)?;
-                    if !text.is_empty() {
-                        self.body_sender
-                            .send(text.into())
-                            .await
-                            .map_err(|_| SearchAbortReason::Disconnected)?;
-                    }
-                }
-                tokio::task::yield_now().await;
+
+        for (partition, range) in ranges {
+            if !range.is_empty() {
+                self.write_partition(ctx, &mut renderer, criteria, partition, range)
+                    .await?;
             }
         }
         Ok(())
     }
 
+    /// Writes the matching records in one partition's offset `range`, until the download's limit is reached.
+    async fn write_partition(
+        &mut self,
+        ctx: &UserContext,
+        renderer: &mut RecordRenderer<'_>,
+        criteria: &SearchCriteria,
+        partition: i32,
+        range: Range<i64>,
+    ) -> Result<(), SearchAbortReason> {
+        let options = ConsumerOptions {
+            isolation: criteria.isolation,
+            max_wait: Duration::ZERO,
+            offset_reset: client::OffsetResetPolicy::Earliest,
+            ..ConsumerOptions::default()
+        };
+        let mut consumer = Consumer::new(ctx.client.clone(), options);
+        consumer
+            .assign(self.topic, partition, Start::Offset(range.start))
+            .await?;
+
+        let timed_out = |_| HttpError::new(503, "timed out waiting for records");
+        let mut next_offset = range.start;
+        while next_offset < range.end && self.remaining_records > 0 {
+            let polled = consumer.poll_with_timeout(STALL_TIMEOUT).await;
+            for records in polled.map_err(timed_out)?? {
+                next_offset = next_offset.max(records.next_offset());
+                renderer.authorize_schemas(&records).await?;
+
+                let text = self.format_records(renderer, criteria, &records, range.end)?;
+                if !text.is_empty() {
+                    self.send(text).await?;
+                }
+            }
+
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Ends an incomplete file with a line that gives the reason.
+    async fn write_failure(&self, failure: &HttpError) {
+        let reason = failure.message();
+        tracing::warn!(
+            topic = self.topic,
+            reason,
+            "record download failed before completion"
+        );
+
+        // Ignore the error if the client has disconnected.
+        drop(self.send(to_json_line(&ErrorBody { error: reason })).await);
+    }
+
+    async fn send(&self, text: String) -> Result<(), SearchAbortReason> {
+        let sent = self.body_sender.send(text.into()).await;
+        sent.map_err(|_| SearchAbortReason::Disconnected)
+    }
+
+    /// Formats the matching records before the offset `end`, and counts them against the download's limit.
     fn format_records(
         &mut self,
         renderer: &RecordRenderer<'_>,
@@ -154,16 +234,19 @@ impl DownloadWriter<'_> {
         end: i64,
     ) -> Result<String, HttpError> {
         let mut text = String::new();
+
         records.for_each(&mut |record| {
             if record.offset.0 >= end || self.remaining_records == 0 {
                 return ControlFlow::Break(());
             }
+
             if criteria.matches(renderer, records.partition, record) {
                 self.remaining_records -= 1;
                 text.push_str(&self.format_line(renderer, records.partition, record));
             }
             ControlFlow::Continue(())
         })?;
+
         Ok(text)
     }
 
@@ -173,41 +256,28 @@ impl DownloadWriter<'_> {
         partition: i32,
         record: &RecordView<'_>,
     ) -> String {
-        let key = renderer
-            .key(record)
-            .map_or(Value::Null, |part| part.to_produce_json());
-        let value = renderer
-            .value(record)
-            .map_or(Value::Null, |part| part.to_produce_json());
-        let headers: Vec<Value> = renderer
-            .headers(record)
-            .into_iter()
-            .map(|(name, value)| {
-                let value = value.map(|value| {
-                    crate::render::DecodedField::without_schema(value.into()).to_produce_json()
-                });
-                json!({"key": name, "value": value})
-            })
-            .collect();
-        let (offset, timestamp) = (record.offset.0, record.timestamp.0);
-        if self.format == Format::JsonLines {
-            let line = json!({
-                "topic": self.topic, "partition": partition, "offset": offset, "timestamp": timestamp,
-                "key": key, "value": value, "headers": headers,
-            });
-            return format!("{line}\n");
+        let key = renderer.key(record).map(|key| key.export());
+        let value = renderer.value(record).map(|value| value.export());
+
+        let mut headers = Vec::new();
+        for (key, bytes) in renderer.headers(record) {
+            let value = bytes.map(|bytes| DecodedField::without_schema(bytes.into()).export());
+            headers.push(ExportedHeader { key, value });
         }
-        let headers = if headers.is_empty() {
-            Value::Null
-        } else {
-            json!(Value::from(headers).to_string())
+
+        let exported = ExportedRecord {
+            topic: self.topic,
+            partition,
+            offset: record.offset.0,
+            timestamp: record.timestamp.0,
+            key,
+            value,
+            headers,
         };
-        format!(
-            "{partition},{offset},{timestamp},{},{},{}\r\n",
-            format_csv_cell(&key),
-            format_csv_cell(&value),
-            format_csv_cell(&headers)
-        )
+        match self.format {
+            Format::JsonLines => to_json_line(&exported),
+            Format::Csv => exported.to_csv_row(),
+        }
     }
 }
 
@@ -218,13 +288,17 @@ fn format_csv_cell(value: &Value) -> String {
         Value::String(text) => text.clone(),
         other => other.to_string(),
     };
+
     let is_formula = text.starts_with(['=', '+', '-', '@', '\t', '\r'])
         && record_filter::decimal::Decimal::parse(&text).is_none();
     let safe = if is_formula { format!("'{text}") } else { text };
+
     // Quote an empty string to distinguish it from null.
-    match safe.is_empty() || safe.contains(['"', ',', '\n', '\r']) {
-        true => format!("\"{}\"", safe.replace('"', "\"\"")),
-        false => safe,
+    let needs_quotes = safe.is_empty() || safe.contains(['"', ',', '\n', '\r']);
+    if needs_quotes {
+        format!("\"{}\"", safe.replace('"', "\"\""))
+    } else {
+        safe
     }
 }
 

@@ -33,58 +33,70 @@ pub(super) fn record(
     is_allowed: bool,
 ) {
     let statement = kind_and_object(sql);
-    let (principal, cluster) = (
-        &ctx.user.to_string(),
-        service.settings.cluster_name.as_deref(),
-    );
+    let principal = &ctx.user.to_string();
+    let cluster = service.settings.cluster_name.as_deref();
     tracing::info!(principal, %client_ip, cluster, statement, api = API, allowed = is_allowed, "SQL change requested");
-    if let Some(audit) = &service.audit_callback {
-        let operation = match statement.split(' ').next() {
-            Some("CREATE") => Operation::Create,
-            Some("DROP") => Operation::Delete,
-            _ => Operation::Alter,
-        };
-        let resource = Resource {
-            name: &format!("sql/{statement}"),
-            ..Resource::CLUSTER
-        };
-        audit(&AuthzDecision {
-            api: API,
-            principal,
-            client_ip,
-            operation,
-            resource,
-            is_allowed,
-        });
-    }
+
+    let Some(audit) = &service.audit_callback else {
+        return;
+    };
+
+    let operation = match statement.split(' ').next() {
+        Some("CREATE") => Operation::Create,
+        Some("DROP") => Operation::Delete,
+        _ => Operation::Alter,
+    };
+    let resource = Resource {
+        name: &format!("sql/{statement}"),
+        ..Resource::CLUSTER
+    };
+    audit(&AuthzDecision {
+        api: API,
+        principal,
+        client_ip,
+        operation,
+        resource,
+        is_allowed,
+    });
 }
 
 /// Returns a statement up to the name of its object, such as `DROP TABLE prices`, or `OTHER` if its verb is unknown.
 fn kind_and_object(statement: &str) -> String {
-    let (mut words, mut rest) = (Vec::new(), skip_comments(statement));
-    while let Some(word) = WORD
-        .find(rest)
-        .map(|word| word.as_str())
-        .filter(|_| words.len() < MAX_WORDS)
+    let Some((first_word, mut rest)) = next_word(statement) else {
+        return "OTHER".to_owned();
+    };
+    let Some(verb) = find_keyword(VERBS, first_word) else {
+        return "OTHER".to_owned();
+    };
+
+    let mut words = vec![verb.to_owned()];
+    while words.len() < MAX_WORDS
+        && let Some((word, after_word)) = next_word(rest)
     {
-        let keywords = if words.is_empty() { VERBS } else { QUALIFIERS };
-        let Some(keyword) = keywords
-            .split(' ')
-            .find(|keyword| keyword.eq_ignore_ascii_case(word))
-        else {
-            if !words.is_empty() {
-                words.push(word.chars().take(MAX_NAME_CHARS).collect());
-            }
+        let Some(qualifier) = find_keyword(QUALIFIERS, word) else {
+            let object_name = word.chars().take(MAX_NAME_CHARS).collect();
+            words.push(object_name);
             break;
         };
-        words.push(keyword.to_owned());
-        rest = skip_comments(&rest[word.len()..]);
+
+        words.push(qualifier.to_owned());
+        rest = after_word;
     }
-    if words.is_empty() {
-        "OTHER".to_owned()
-    } else {
-        words.join(" ")
-    }
+    words.join(" ")
+}
+
+/// Returns the first word after any leading comments, and the text that follows it.
+fn next_word(text: &str) -> Option<(&str, &str)> {
+    let text = skip_comments(text);
+    let word = WORD.find(text)?;
+    Some(text.split_at(word.end()))
+}
+
+/// Returns the one of the space-separated `keywords` that equals `word`, ignoring case.
+fn find_keyword(keywords: &'static str, word: &str) -> Option<&'static str> {
+    keywords
+        .split(' ')
+        .find(|keyword| keyword.eq_ignore_ascii_case(word))
 }
 
 #[cfg(test)]

@@ -3,17 +3,74 @@
 use super::{SqlRequest, executor};
 use crate::UserContext;
 use crate::caller::Caller;
+use crate::json_fields::array_items;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::topics::is_internal_topic;
-use serde_json::{Value, json};
+use client::TopicMetadata;
+use serde::Serialize;
+use serde_json::Value;
 use std::collections::BTreeMap;
-use types::CollectMap;
 
 /// The response to these statements has the layout that [`Catalog`] expects.
 const STATEMENTS: &str = "SHOW STREAMS; SHOW TABLES; SHOW QUERIES;";
 
 /// The SQL server's response to [`STATEMENTS`], or null if the cluster has no SQL server.
 pub(super) struct Catalog(Value);
+
+#[derive(Serialize)]
+struct SourceList<'a> {
+    has_server: bool,
+    sources: Vec<SourceView<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum SourceView<'a> {
+    /// A stream, table or view, with the values that the SQL server reported.
+    Declared {
+        name: &'a Value,
+        kind: &'static str,
+        topic: &'a Value,
+        format: &'a Value,
+    },
+    Topic {
+        name: &'a str,
+        kind: &'static str,
+        is_internal: bool,
+    },
+}
+
+#[derive(Serialize)]
+struct QueryList<'a> {
+    has_server: bool,
+    queries: Vec<QueryView<'a>>,
+}
+
+/// A persistent query, with the values that the SQL server reported.
+#[derive(Serialize)]
+struct QueryView<'a> {
+    id: &'a Value,
+    state: &'a Value,
+    statement: &'a Value,
+    group: &'a Value,
+    sources: Vec<QuerySource<'a>>,
+    sink: QuerySink<'a>,
+    error: &'a Value,
+    skipped: &'a Value,
+    dead_letter_topic: &'a Value,
+}
+
+#[derive(Serialize)]
+struct QuerySource<'a> {
+    name: &'a Value,
+    topic: Option<&'a str>,
+}
+
+#[derive(Serialize)]
+struct QuerySink<'a> {
+    name: &'a Value,
+    topic: &'a Value,
+}
 
 impl Catalog {
     pub(super) async fn load(caller: &Caller) -> Result<Catalog, HttpError> {
@@ -28,98 +85,132 @@ impl Catalog {
             settings: Value::Null,
             masks: service.settings.masks.clone(),
         };
+
         let listings = executor(service)?.list(request).await;
-        Ok(Catalog(
-            listings
-                .map_err(|error| HttpError::new(503, error.to_string()))?
-                .unwrap_or_default(),
-        ))
+        let listings = listings.map_err(|error| HttpError::new(503, error.to_string()))?;
+        Ok(Catalog(listings.unwrap_or_default()))
     }
 
     /// Responds with the streams, tables, views and topics that a statement can read.
     pub(super) async fn sources_response(&self, ctx: &UserContext) -> HandlerResult {
-        let source = |source: &Value| {
-            let kind = if source["isView"] == true {
-                "view"
-            } else if source["type"] == "TABLE" {
-                "table"
-            } else {
-                "stream"
-            };
-            json!({"name": source["name"], "kind": kind, "topic": source["topic"], "format": source["valueFormat"]})
-        };
-        let topic = |topic: &client::TopicMetadata| {
-            let is_internal = topic.internal || is_internal_topic(&topic.name);
-            json!({"name": topic.name, "kind": "topic", "is_internal": is_internal})
-        };
         let topics = ctx.admin.list_topics().await?;
-        let sources: Vec<Value> = self
-            .sources()
-            .map(source)
-            .chain(topics.iter().map(topic))
-            .collect();
-        Ok(ok_json_response(
-            &json!({"has_server": !self.0.is_null(), "sources": sources}),
-        ))
+
+        let mut sources: Vec<SourceView<'_>> = self.sources().map(declared_source).collect();
+        sources.extend(topics.iter().map(topic_source));
+
+        Ok(ok_json_response(&SourceList {
+            has_server: !self.0.is_null(),
+            sources,
+        }))
     }
 
     /// Responds with the persistent queries. The topic of a source is null if the user may not see that source.
     pub(super) async fn queries_response(&self, ctx: &UserContext) -> HandlerResult {
-        let declared: BTreeMap<&str, &str> = self
-            .sources()
-            .filter_map(|source| source["name"].as_str().zip(source["topic"].as_str()))
-            .collect_map();
-        let mut names = self
+        let mut declared_topics = BTreeMap::new();
+        for source in self.sources() {
+            if let (Some(name), Some(topic)) = (source["name"].as_str(), source["topic"].as_str()) {
+                declared_topics.insert(name, topic);
+            }
+        }
+
+        let are_all_declared = self
             .queries()
-            .flat_map(|query| items(&query["sources"]))
-            .filter_map(Value::as_str);
-        let are_all_declared = names.all(|name| declared.contains_key(name));
+            .flat_map(|query| array_items(&query["sources"]))
+            .filter_map(Value::as_str)
+            .all(|name| declared_topics.contains_key(name));
         let topics = if are_all_declared {
             Vec::new()
         } else {
             ctx.admin.list_topics().await?
         };
-        // A source that was not declared is a topic, whose name is case-insensitive unless it was quoted.
-        let topic_of = |name: &str| {
-            let matching = topics
-                .iter()
-                .map(|topic| &*topic.name)
-                .filter(|topic| topic.eq_ignore_ascii_case(name));
-            declared
-                .get(name)
-                .copied()
-                .or_else(|| matching.min_by_key(|topic| *topic != name))
-        };
-        let source =
-            |name: &Value| json!({"name": name, "topic": name.as_str().and_then(topic_of)});
-        let query = |query: &Value| {
-            json!({
-                "id": query["id"],
-                "state": query["state"],
-                "statement": query["queryString"],
-                "group": query["consumerGroupId"],
-                "sources": items(&query["sources"]).map(source).collect::<Vec<_>>(),
-                "sink": {"name": query["sinks"][0], "topic": query["sinkKafkaTopics"][0]},
-                "error": query["queryErrors"][0]["errorMessage"],
-                "skipped": query["skippedRecords"],
-                "dead_letter_topic": query["deadLetterTopic"],
-            })
-        };
-        let queries: Vec<Value> = self.queries().map(query).collect();
-        Ok(ok_json_response(
-            &json!({"has_server": !self.0.is_null(), "queries": queries}),
-        ))
+
+        let queries = self
+            .queries()
+            .map(|query| query_view(query, &declared_topics, &topics));
+        Ok(ok_json_response(&QueryList {
+            has_server: !self.0.is_null(),
+            queries: queries.collect(),
+        }))
     }
 
     fn sources(&self) -> impl Iterator<Item = &Value> {
-        items(&self.0[0]["streams"]).chain(items(&self.0[1]["tables"]))
+        array_items(&self.0[0]["streams"]).chain(array_items(&self.0[1]["tables"]))
     }
 
     fn queries(&self) -> impl Iterator<Item = &Value> {
-        items(&self.0[2]["queries"])
+        array_items(&self.0[2]["queries"])
     }
 }
 
-fn items(array: &Value) -> impl Iterator<Item = &Value> {
-    array.as_array().into_iter().flatten()
+fn declared_source(source: &Value) -> SourceView<'_> {
+    let kind = if source["isView"] == true {
+        "view"
+    } else if source["type"] == "TABLE" {
+        "table"
+    } else {
+        "stream"
+    };
+
+    SourceView::Declared {
+        name: &source["name"],
+        kind,
+        topic: &source["topic"],
+        format: &source["valueFormat"],
+    }
+}
+
+fn topic_source(topic: &TopicMetadata) -> SourceView<'_> {
+    SourceView::Topic {
+        name: &topic.name,
+        kind: "topic",
+        is_internal: topic.internal || is_internal_topic(&topic.name),
+    }
+}
+
+/// Describes a persistent query. `declared_topics` maps the names of streams, tables and views to their topics.
+fn query_view<'a>(
+    query: &'a Value,
+    declared_topics: &BTreeMap<&str, &'a str>,
+    topics: &'a [TopicMetadata],
+) -> QueryView<'a> {
+    let mut sources = Vec::new();
+    for name in array_items(&query["sources"]) {
+        let topic = name
+            .as_str()
+            .and_then(|name| source_topic(name, declared_topics, topics));
+        sources.push(QuerySource { name, topic });
+    }
+
+    QueryView {
+        id: &query["id"],
+        state: &query["state"],
+        statement: &query["queryString"],
+        group: &query["consumerGroupId"],
+        sources,
+        sink: QuerySink {
+            name: &query["sinks"][0],
+            topic: &query["sinkKafkaTopics"][0],
+        },
+        error: &query["queryErrors"][0]["errorMessage"],
+        skipped: &query["skippedRecords"],
+        dead_letter_topic: &query["deadLetterTopic"],
+    }
+}
+
+/// Returns the topic that the source `name` reads. An exact match is preferred to one that differs in case.
+fn source_topic<'a>(
+    name: &str,
+    declared_topics: &BTreeMap<&str, &'a str>,
+    topics: &'a [TopicMetadata],
+) -> Option<&'a str> {
+    if let Some(topic) = declared_topics.get(name) {
+        return Some(topic);
+    }
+
+    // A source that was not declared is a topic, whose name is case-insensitive unless it was quoted.
+    let matching = topics
+        .iter()
+        .map(|topic| &*topic.name)
+        .filter(|topic| topic.eq_ignore_ascii_case(name));
+    matching.min_by_key(|topic| *topic != name)
 }
