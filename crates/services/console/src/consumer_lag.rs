@@ -5,7 +5,8 @@
 //! as the exact lag that some group coordinators report.
 
 use crate::response::{HttpError, to_json_value};
-use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext, produce};
+use crate::snapshots::LagsByGroup;
+use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext, timestamps};
 use client::{
     DescribeGroupOptions, GroupDescription, GroupLag, Isolation, ListedGroup, NextRecord,
     TopicPartition,
@@ -96,9 +97,6 @@ enum OffsetState {
     PastEnd,
     Committed,
 }
-
-/// Lag summaries by group ID.
-pub(crate) type LagsByGroup = BTreeMap<String, Value>;
 
 /// How long to cache the lag summaries that the console computes from committed offsets and log end offsets.
 const CACHE_TTL: Duration = Duration::from_secs(15);
@@ -294,7 +292,7 @@ pub(crate) async fn describe_with_lag(
         Some(counted) => parse_coordinator_json(counted)?,
         None => {
             let owners = partition_owners(&description);
-            lag_by_partition(ctx, group, &owners, produce::now_ms()).await?
+            lag_by_partition(ctx, group, &owners, timestamps::now_ms()).await?
         }
     };
     Ok((description, lag))

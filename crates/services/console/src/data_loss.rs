@@ -6,10 +6,11 @@
 use crate::caller::Caller;
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, Section, ok_json_response};
-use crate::topic_details::{EARLIEST_LOCAL_TIMESTAMP, offsets_at, replica_sizes};
+use crate::timestamps::EARLIEST_LOCAL_TIMESTAMP;
+use crate::topic_details::{offsets_at, replica_sizes};
 use crate::{
-    EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, REQUEST_TIMEOUT, UserContext, configs, produce,
-    remote_segments,
+    EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, REQUEST_TIMEOUT, UserContext, configs, remote_segments,
+    timestamps,
 };
 use axum::extract::Path;
 use client::{
@@ -139,7 +140,7 @@ async fn apply_change(
     logs: &mut BTreeMap<i32, PartitionLog>,
 ) -> Result<(), HttpError> {
     if let Some(retention_ms) = query.get_parsed::<u64>("retention_ms")? {
-        let cutoff_ms = produce::now_ms()
+        let cutoff_ms = timestamps::now_ms()
             .saturating_sub_unsigned(retention_ms)
             .max(0);
         for (partition, offset) in offsets_at(ctx, topic, cutoff_ms).await? {

@@ -5,6 +5,7 @@ use crate::json_fields::array_items;
 use crate::listing::{ListPage, ListRequest, Snapshot, SortKey};
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
+use crate::snapshots::{GroupRow, GroupSnapshot, TopicConsumer};
 use crate::{UserContext, consumer_lag};
 use client::ListedGroup;
 use futures_util::{StreamExt, stream};
@@ -49,29 +50,6 @@ const COLUMNS: [(&str, Column); 7] = [
     ("time_lag", Column::TimeLag),
     ("trend", Column::Trend),
 ];
-
-/// All groups that a user can see.
-pub(crate) struct GroupSnapshot {
-    groups: Vec<GroupRow>,
-    /// The groups that have committed offsets in each topic, sorted by descending lag.
-    pub(crate) consumers: BTreeMap<String, Vec<TopicConsumer>>,
-}
-
-/// A group and its lag in one topic.
-#[derive(Serialize)]
-pub(crate) struct TopicConsumer {
-    pub(crate) id: String,
-    pub(crate) records: Option<i64>,
-    pub(crate) is_upper_bound: bool,
-}
-
-struct GroupRow {
-    group: ListedGroup,
-    lowercase_id: String,
-    lag: Value,
-    /// The number of members, loaded when first needed. `None` if the group could not be described.
-    members: OnceLock<Option<usize>>,
-}
 
 #[derive(Serialize)]
 struct GroupRowView<'a> {

@@ -3,16 +3,18 @@
 
 mod groups;
 mod history;
+mod notice;
 
 use crate::caller::Caller;
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, Section, ok_json_response};
-use crate::{LATEST_TIMESTAMP, UserContext, cluster, produce};
+use crate::{LATEST_TIMESTAMP, UserContext, cluster, timestamps};
 use admin_tools::{ClusterHealth, HealthFinding};
 use client::{BrokerNode, BrokerStatus, Error, Isolation, LogDirDescription};
 use futures_util::future::join_all;
 use groups::GroupsSummary;
 use history::ClusterHistory;
+use notice::{Notice, Severity};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -68,25 +70,6 @@ struct BrokerSummary<'a> {
 struct EndOffsets {
     sum: f64,
     partitions: usize,
-}
-
-/// A problem that needs attention.
-#[derive(Serialize)]
-struct Notice {
-    severity: Severity,
-    subject: String,
-    text: String,
-    /// The suggested action.
-    next: String,
-    /// The path of the page that has the details.
-    page: String,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Severity {
-    Error,
-    Warning,
 }
 
 /// Responds with the cluster's problems, brokers and groups, and with its history of the last `since` ms.
@@ -147,7 +130,7 @@ pub(crate) async fn get_overview(Caller { ctx, .. }: Caller, query: Query) -> Ha
         brokers: brokers.iter().map(broker_summary).collect(),
         history,
         end_offsets,
-        at_ms: produce::now_ms(),
+        at_ms: timestamps::now_ms(),
     }))
 }
 
@@ -299,24 +282,9 @@ fn disk_notice(broker_id: i32, dir: &LogDirDescription) -> Option<Notice> {
     Some(notice(Severity::Warning, text, next))
 }
 
-/// Formats a number with thousands separators, as in `1,234,567`.
-fn format_thousands(number: i64) -> String {
-    let digits = number.to_string();
-
-    let mut formatted = String::new();
-    for (index, digit) in digits.char_indices() {
-        let remaining_digits = digits.len() - index;
-        if index > 0 && remaining_digits.is_multiple_of(3) {
-            formatted.push(',');
-        }
-        formatted.push(digit);
-    }
-    formatted
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{format_thousands, health_notices};
+    use super::health_notices;
     use admin_tools::{ClusterHealth, HealthProblem, HealthSeverity};
 
     #[test]
@@ -341,14 +309,6 @@ mod tests {
         assert_eq!(
             (notices.len(), notices[0].subject.as_str()),
             (1, "100 partitions")
-        );
-    }
-
-    #[test]
-    fn numbers_have_thousands_separators() {
-        assert_eq!(
-            [7, 123, 1_234, 123_456, 1_234_567].map(format_thousands),
-            ["7", "123", "1,234", "123,456", "1,234,567"]
         );
     }
 }

@@ -5,6 +5,7 @@
 //! from the broker instead of taking it from the browser.
 
 mod encode;
+mod input;
 
 use crate::caller::Caller;
 use crate::dead_letters::{self, DeadLetterOrigin};
@@ -12,13 +13,13 @@ use crate::json_fields::{as_i32, optional_integer};
 use crate::query::JsonBody;
 use crate::records::{OwnedRecord, PartitionAndOffset, read_records};
 use crate::response::{HandlerResult, HttpError, JsonInteger, ok_json_response};
+use crate::timestamps::now_ms;
 use crate::{ConsoleService, UserContext};
 use axum::extract::Path;
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use client::ProducerRecord;
 pub(crate) use encode::describe_topic_schemas;
 use encode::{Original, RecordField, TopicEncoder};
+use input::parse_headers;
 use record::Header;
 use record_filter::filter::Headers;
 use serde::Serialize;
@@ -213,40 +214,6 @@ fn parse_position(partition: &Value, offset: &Value) -> Option<PartitionAndOffse
     Some((partition, offset))
 }
 
-/// Decodes `{"text": ".."}`, `{"base64": ".."}`, or null. Null means no bytes, which differs from the text `null`.
-fn decode_input_bytes(name: &str, input: &Value) -> Result<Option<Vec<u8>>, HttpError> {
-    let invalid = || {
-        HttpError::bad_request(format!(
-            "`{name}` must be null, {{\"text\": ..}} or {{\"base64\": ..}}"
-        ))
-    };
-    if input.is_null() {
-        return Ok(None);
-    }
-
-    match (input["text"].as_str(), input["base64"].as_str()) {
-        (Some(text), None) => Ok(Some(text.as_bytes().to_vec())),
-        (None, Some(encoded)) => BASE64_STANDARD
-            .decode(encoded)
-            .map(Some)
-            .map_err(|_| invalid()),
-        _ => Err(invalid()),
-    }
-}
-
-fn parse_headers(input: &Value) -> Result<Headers, HttpError> {
-    let invalid =
-        || HttpError::bad_request("`headers` must be a list of {\"name\": .., \"value\": ..}");
-
-    let mut headers = Headers::new();
-    for header in input.as_array().ok_or_else(invalid)? {
-        let name = header["name"].as_str().ok_or_else(invalid)?;
-        let value = decode_input_bytes("header value", &header["value"])?;
-        headers.push((name.to_owned(), value));
-    }
-    Ok(headers)
-}
-
 /// Sends dead-letter records back to their source topics. Unless the request sets `execute`, nothing is produced and
 /// the response only reports where each record would go.
 pub(crate) async fn redrive_dead_letters(
@@ -384,57 +351,4 @@ async fn restore_original_record(
         let message = format!("{topic}-{partition} no longer has a record at offset {offset}");
         HttpError::new(404, message)
     })
-}
-
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the console is not simulated; a record without a timestamp gets the current time"
-)]
-pub(crate) fn now_ms() -> i64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.map_or(0, |since| {
-        i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{decode_input_bytes, parse_headers};
-    use serde_json::json;
-
-    #[test]
-    fn json_null_produces_a_tombstone_but_text_null_does_not() {
-        let parse = |input| decode_input_bytes("value", &input).expect("bytes");
-        assert_eq!(parse(json!(null)), None);
-        assert_eq!(parse(json!({"text": "null"})), Some(b"null".to_vec()));
-        assert_eq!(parse(json!({"text": ""})), Some(Vec::new()));
-        assert_eq!(parse(json!({"base64": "AP8="})), Some(vec![0, 255]));
-        for invalid in [
-            json!("text"),
-            json!({}),
-            json!({"text": "a", "base64": "AA=="}),
-            json!({"base64": "?"}),
-            json!(5),
-        ] {
-            assert!(decode_input_bytes("value", &invalid).is_err(), "{invalid}");
-        }
-    }
-
-    #[test]
-    fn headers_must_be_a_json_array_and_each_needs_a_name() {
-        let input = json!([{"name": "a", "value": {"text": "1"}}, {"name": "a", "value": null}, {"name": ""}]);
-        let read = parse_headers(&input).expect("headers");
-        assert_eq!(
-            read,
-            [
-                ("a".to_owned(), Some(b"1".to_vec())),
-                ("a".to_owned(), None),
-                (String::new(), None)
-            ]
-        );
-        assert!(
-            parse_headers(&json!({"a": "1"})).is_err()
-                && parse_headers(&json!([{"value": null}])).is_err()
-        );
-    }
 }

@@ -2,6 +2,10 @@
 
 use crate::caller::Caller;
 use crate::json_fields::as_i32;
+use crate::plan_execution::{
+    ClusterProgress, ExecutionState, ExecutionView, PlanExecution, ReplicaSizes, RunningMove,
+    bytes_to_copy,
+};
 use crate::query::{JsonBody, Query};
 use crate::response::{HandlerResult, HttpError, Section, ok_empty_response, ok_json_response};
 use crate::{UserContext, configs};
@@ -16,105 +20,14 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 use types::CollectMap;
 
-/// A plan that the console executes, or has executed, in the background.
-pub(crate) struct PlanExecution {
-    plan: Vec<PlannedReassignment>,
-    state: ExecutionState,
-    /// The latest progress report, or the error.
-    status: String,
-    stop: Arc<Notify>,
-    /// The progress at the first request after the end of the plan, so that later reassignments do not change it.
-    final_progress: Option<PlanProgress>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum ExecutionState {
-    Running,
-    Completed,
-    Stopped,
-    Failed,
-}
-
-impl PlanExecution {
-    fn is_running(&self) -> bool {
-        self.state == ExecutionState::Running
-    }
-
-    /// Describes the execution. `had_ended` says whether it ended before `cluster` was loaded, which makes this
-    /// progress final.
-    fn describe(&mut self, cluster: &ClusterProgress, had_ended: bool) -> ExecutionView {
-        let mut progress = match &self.final_progress {
-            Some(progress) => progress.clone(),
-            None => cluster.plan_progress(&self.plan),
-        };
-
-        // A broker's metadata can trail the controller, so a completed plan does not depend on it.
-        if self.state == ExecutionState::Completed {
-            progress.done = progress.partitions;
-            progress.copied_bytes = progress.total_bytes;
-        }
-
-        if had_ended && !self.is_running() {
-            self.final_progress = Some(progress.clone());
-        }
-
-        ExecutionView {
-            state: self.state,
-            status: self.status.clone(),
-            progress,
-        }
-    }
-}
-
-/// Sizes in bytes, by topic, partition and broker.
-type ReplicaSizes = BTreeMap<(String, i32, i32), i64>;
-
 /// A topic, a partition, and either the target replicas or `None` to cancel the partition's reassignment.
 type RequestedMove = (String, i32, Option<Vec<i32>>);
-
-/// The reassignments in progress, and the metadata and replica sizes that show how far they are.
-struct ClusterProgress {
-    running: Vec<Reassignment>,
-    topics: Vec<TopicMetadata>,
-    sizes: ReplicaSizes,
-}
 
 #[derive(Serialize)]
 struct ReassignmentsView<'a> {
     moves: Vec<RunningMove<'a>>,
     execution: Option<ExecutionView>,
     balancer: Section<Option<BalancerView>>,
-}
-
-#[derive(Serialize)]
-struct RunningMove<'a> {
-    topic: &'a str,
-    partition: i32,
-    replicas: &'a [i32],
-    adding: &'a [i32],
-    removing: &'a [i32],
-    /// The bytes that the new replicas have copied.
-    copied_bytes: u64,
-    /// The bytes that the new replicas must copy in total.
-    total_bytes: u64,
-}
-
-#[derive(Serialize)]
-struct ExecutionView {
-    state: ExecutionState,
-    status: String,
-    progress: PlanProgress,
-}
-
-#[derive(Clone, Default, Serialize)]
-struct PlanProgress {
-    partitions: usize,
-    done: usize,
-    copied_bytes: u64,
-    total_bytes: u64,
-    /// The partitions that are being reassigned, as `TOPIC-PARTITION`.
-    moving: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -173,7 +86,7 @@ pub(crate) async fn get_reassignments(Caller { ctx, .. }: Caller) -> HandlerResu
         .plan_execution
         .lock()
         .as_ref()
-        .is_some_and(|execution| execution.final_progress.is_none());
+        .is_some_and(|execution| !execution.has_final_progress());
     let topics = if needs_topics || !running.is_empty() {
         ctx.admin.list_topics().await?
     } else {
@@ -241,69 +154,6 @@ async fn moving_replica_sizes(
         }
     }
     Ok(sizes)
-}
-
-fn bytes_to_copy(planned: &PlannedReassignment) -> u64 {
-    planned.current.size_bytes * planned.added_replicas().count() as u64
-}
-
-impl ClusterProgress {
-    fn running_move<'a>(&self, reassignment: &'a Reassignment) -> RunningMove<'a> {
-        let size_on = |broker: &i32| {
-            let replica = (reassignment.topic.clone(), reassignment.partition, *broker);
-            self.sizes
-                .get(&replica)
-                .map_or(0, |size| size.unsigned_abs())
-        };
-        let largest_size = reassignment.replicas.iter().map(size_on).max().unwrap_or(0);
-
-        RunningMove {
-            topic: &reassignment.topic,
-            partition: reassignment.partition,
-            replicas: &reassignment.replicas,
-            adding: &reassignment.adding,
-            removing: &reassignment.removing,
-            copied_bytes: reassignment.adding.iter().map(size_on).sum(),
-            total_bytes: largest_size * reassignment.adding.len() as u64,
-        }
-    }
-
-    /// Measures the progress of `plan`. A partition is done if it has its target replicas and is not being reassigned.
-    fn plan_progress(&self, plan: &[PlannedReassignment]) -> PlanProgress {
-        let running: BTreeMap<_, _> = self
-            .running
-            .iter()
-            .map(|reassignment| ((&reassignment.topic, reassignment.partition), reassignment))
-            .collect_map();
-
-        let mut current_replicas = BTreeMap::new();
-        for topic in &self.topics {
-            for partition in &topic.partitions {
-                current_replicas.insert((&topic.name, partition.partition), &partition.replicas);
-            }
-        }
-
-        let mut progress = PlanProgress {
-            partitions: plan.len(),
-            ..PlanProgress::default()
-        };
-        for planned in plan {
-            let topic = &planned.current.topic;
-            let partition = planned.current.partition;
-            let planned_bytes = bytes_to_copy(planned);
-            progress.total_bytes += planned_bytes;
-
-            if let Some(reassignment) = running.get(&(topic, partition)) {
-                let copied_bytes = self.running_move(reassignment).copied_bytes;
-                progress.copied_bytes += copied_bytes.min(planned_bytes);
-                progress.moving.push(format!("{topic}-{partition}"));
-            } else if current_replicas.get(&(topic, partition)) == Some(&&planned.target_replicas) {
-                progress.done += 1;
-                progress.copied_bytes += planned_bytes;
-            }
-        }
-        progress
-    }
 }
 
 /// Returns the automatic balancer's configs without their prefix, or `None` for Apache Kafka, which has no balancer.
@@ -526,7 +376,7 @@ fn start_execution(
     plan: Vec<PlannedReassignment>,
     options: ExecutionOptions,
 ) -> Result<(), HttpError> {
-    if has_running_plan(&ctx) {
+    if ctx.has_running_plan() {
         return Err(HttpError::new(
             409,
             "your previous plan is still running: wait until it completes, or stop it",
@@ -535,13 +385,7 @@ fn start_execution(
 
     let schedule = Schedule::new(cluster, plan.clone());
     let stop = Arc::new(Notify::new());
-    let execution = PlanExecution {
-        plan,
-        state: ExecutionState::Running,
-        status: String::new(),
-        stop: Arc::clone(&stop),
-        final_progress: None,
-    };
+    let execution = PlanExecution::new(plan, Arc::clone(&stop));
     *ctx.plan_execution.lock() = Some(execution);
 
     tokio::task::spawn_local(async move { run_plan(&ctx, schedule, &options, &stop).await });
@@ -573,24 +417,16 @@ async fn run_plan(
     }
 }
 
-pub(crate) fn has_running_plan(ctx: &UserContext) -> bool {
-    ctx.plan_execution
-        .lock()
-        .as_ref()
-        .is_some_and(PlanExecution::is_running)
-}
-
 fn set_state(ctx: &UserContext, state: ExecutionState, status: &str) {
     if let Some(execution) = ctx.plan_execution.lock().as_mut() {
-        execution.state = state;
-        status.clone_into(&mut execution.status);
+        execution.record_state(state, status);
     }
 }
 
 /// Stops the user's running plan, which cancels its current batch and removes its throttles.
 pub(crate) async fn stop_execution(Caller { ctx, .. }: Caller, _: JsonBody) -> HandlerResult {
     match &*ctx.plan_execution.lock() {
-        Some(execution) if execution.is_running() => execution.stop.notify_one(),
+        Some(execution) if execution.is_running() => execution.request_stop(),
         _ => return Err(HttpError::new(409, "you have no running plan")),
     }
 

@@ -12,65 +12,12 @@ use crate::response::HttpError;
 use crate::{ConsoleService, UserContext};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use client::Error;
-use schema_formats::data::SchemaRecordDecoder;
 use schema_formats::registry::RegistryState;
 use schema_formats::rest::{self, RequiredPermission, percent_encode};
-use schema_registry::{SCHEMAS_TOPIC, SchemaSnapshot, SchemaStore};
 use serde_json::Value;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::OnceLock;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-use tokio::sync::Mutex;
-use tokio::time::Instant;
 pub(crate) use views::{RecordSchema, describe_record_schema};
-
-/// Timeout for reading the whole `_schemas` topic.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The console's access to the `_schemas` topic.
-#[derive(Default)]
-pub(crate) struct SchemaAccess {
-    /// The lock makes concurrent requests share one reload.
-    snapshot: Mutex<SchemaSnapshot>,
-    /// The writer. It is opened for the first change, because opening it creates the topic.
-    store: OnceLock<SchemaStore>,
-}
-
-impl ConsoleService {
-    /// Returns the current schemas, and updates the record decoder if they have changed.
-    pub(crate) async fn read_schemas(&self) -> Result<SchemaSnapshot, HttpError> {
-        let client = self.service_client().await?;
-        let mut snapshot = self.schemas.snapshot.lock().await;
-        let refreshed = tokio::time::timeout(LOAD_TIMEOUT, snapshot.refresh(client)).await;
-        *self.schemas_read.lock() = Some(Instant::now());
-
-        let failed = |error: Error| {
-            let message =
-                format!("the console's own Kafka client cannot read {SCHEMAS_TOPIC}: {error}");
-            HttpError::new(HttpError::from(error).status(), message)
-        };
-        let timed_out = |_| HttpError::new(503, format!("timed out reading {SCHEMAS_TOPIC}"));
-        let has_changed = refreshed.map_err(timed_out)?.map_err(failed)?;
-
-        if has_changed {
-            let state = &snapshot.state;
-            let has_contexts = state
-                .contexts_json()
-                .as_array()
-                .is_some_and(|contexts| contexts.len() > 1);
-            self.has_schemas.store(
-                has_contexts || state.highest_id(None) > 0,
-                Ordering::Relaxed,
-            );
-            *self.reader.lock() = SchemaRecordDecoder::new(state.clone());
-        }
-
-        Ok(snapshot.clone())
-    }
-}
 
 /// The extractor for one user's request, and the schemas against which it is authorized and answered.
 pub(crate) struct SchemaRequest {

@@ -2,22 +2,20 @@
 
 mod audit;
 mod catalog;
+mod comments;
+mod executor;
 
 use crate::ConsoleService;
 use crate::caller::Caller;
-use crate::masking::MaskingRules;
 use crate::query::{JsonBody, Query};
 use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE, to_json_line};
-use auth::Credentials;
 use axum::http::Method;
 use catalog::Catalog;
-use client::Client;
+use comments::blank_leading_comments;
+pub use executor::{ListingFuture, SqlExecutor, SqlRequest, StatementFuture};
 use http_server::{Body, BodySender, Response};
 use serde::Serialize;
 use serde_json::Value;
-use std::fmt;
-use std::net::IpAddr;
-use std::pin::Pin;
 
 /// The first words of the statements that change nothing in the cluster. A query may also start with a parenthesis.
 const READ_ONLY_KEYWORDS: [&str; 14] = [
@@ -25,58 +23,12 @@ const READ_ONLY_KEYWORDS: [&str; 14] = [
     "UNDEFINE", "UNSET", "VALUES", "WITH",
 ];
 
-/// A SQL statement and the user who submitted it.
-pub struct SqlRequest {
-    /// The user, such as `User:alice`.
-    pub principal: String,
-    /// The user's credentials, which the console has verified. `None` for an anonymous user.
-    pub credentials: Option<Credentials>,
-    /// The user's address.
-    pub host: IpAddr,
-    /// The user's connection to the cluster.
-    pub client: Client,
-    /// The SQL statement, which the console's settings allow.
-    pub statement: String,
-    /// Whether the statement changes nothing in the cluster.
-    pub is_read_only: bool,
-    /// The `settings` that an earlier statement returned, or null.
-    pub settings: Value,
-    /// The masking rules. Topics with masked fields cannot be queried.
-    pub masks: MaskingRules,
-}
-
-/// The future that executes a SQL statement. If it fails, the error message is shown to the user.
-pub type StatementFuture = Pin<Box<dyn Future<Output = std::io::Result<()>>>>;
-
-/// The future of [`SqlExecutor::list`].
-pub type ListingFuture = Pin<Box<dyn Future<Output = std::io::Result<Option<Value>>> + Send>>;
-
-/// A SQL engine. It streams a statement's results as JSON lines: first `{"columns": [..]}`, which for a query also has
-/// `types` and `is_continuous`, then one `{"row": [..]}` per row, with each value as a string or null. A statement
-/// without rows returns `{"message": "..", "settings": {..}}`. Each warning follows as `{"warning": ".."}`.
-pub trait SqlExecutor: Send + Sync + fmt::Debug {
-    /// Starts executing a statement. Stops early if the client disconnects.
-    fn execute(&self, request: SqlRequest, lines: BodySender) -> StatementFuture;
-
-    /// Sends `SHOW` statements to the SQL server, and returns the response of ksqlDB's `POST /ksql`. Returns `None` if
-    /// the cluster has no SQL server.
-    fn list(&self, request: SqlRequest) -> ListingFuture;
-}
-
 /// The last line of a statement's response: an object whose only field is named after the variant.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 enum LastLine {
     End {},
     ErrorMessage(String),
-}
-
-fn executor(service: &ConsoleService) -> Result<&dyn SqlExecutor, HttpError> {
-    service
-        .settings
-        .sql
-        .as_deref()
-        .ok_or_else(|| HttpError::new(501, "this console does not provide SQL"))
 }
 
 pub(crate) async fn get_catalog(caller: Caller) -> HandlerResult {
@@ -115,7 +67,7 @@ fn execute(
         client_ip,
         credentials,
     } = caller;
-    let sql = executor(&service)?;
+    let sql = service.settings.sql_executor()?;
 
     let statement = statement.ok_or_else(|| HttpError::bad_request("`statement` is missing"))?;
     let statement = blank_leading_comments(statement);
@@ -183,34 +135,6 @@ async fn run_to_last_line(execution: StatementFuture, lines: BodySender) {
     };
     // Ignore the error if the client has disconnected.
     drop(lines.send(to_json_line(&last_line).into()).await);
-}
-
-/// Replaces the comments before a statement's first word with spaces, so that the SQL engine sees the same first word
-/// as [`is_read_only`], however it reads comments.
-fn blank_leading_comments(statement: &str) -> String {
-    let rest = skip_comments(statement);
-    let skipped = &statement[..statement.len() - rest.len()];
-    skipped
-        .chars()
-        .map(|c| if c == '\n' { c } else { ' ' })
-        .chain(rest.chars())
-        .collect()
-}
-
-/// Returns `text` without its leading whitespace and comments.
-fn skip_comments(text: &str) -> &str {
-    let mut rest = text.trim_start();
-    loop {
-        let comment = match rest.get(..2) {
-            Some("--") => rest[2..].split_once('\n'),
-            Some("/*") => rest[2..].split_once("*/"),
-            _ => None,
-        };
-        let Some((_, after)) = comment else {
-            return rest;
-        };
-        rest = after.trim_start();
-    }
 }
 
 /// Returns whether a statement without leading comments changes nothing. The engine runs only one statement at a time.

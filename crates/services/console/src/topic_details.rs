@@ -7,6 +7,7 @@ use crate::query::JsonBody;
 use crate::response::{
     HandlerResult, HttpError, JsonInteger, Section, ok_empty_response, ok_json_response,
 };
+use crate::timestamps::{EARLIEST_LOCAL_TIMESTAMP, LATEST_TIERED_TIMESTAMP};
 use crate::{
     EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext, configs, consumer_lag, remote_segments,
 };
@@ -16,11 +17,6 @@ use serde::Serialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use types::CollectMap;
-
-/// Kafka's ListOffsets timestamp for the first offset on the leader's disk (KIP-405).
-pub(crate) const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
-/// Kafka's ListOffsets timestamp for the last offset in tiered storage (KIP-1005).
-const LATEST_TIERED_TIMESTAMP: i64 = -5;
 
 /// Sizes in bytes, by partition and broker.
 pub(crate) type ReplicaSizes = BTreeMap<(i32, i32), i64>;

@@ -4,10 +4,13 @@
 //! null and `warnings` gives the reason.
 
 use crate::caller::Caller;
-use crate::group_list::{self, GroupSnapshot, TopicConsumer};
+use crate::group_list;
 use crate::listing::{ListPage, ListRequest, MAX_CACHED_AGE, Snapshot, SortKey};
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
+use crate::snapshots::{
+    GroupSnapshot, RecordRates, TopicConsumer, TopicProgress, TopicRow, TopicSnapshot,
+};
 use crate::topics::{ReplicationSummary, is_internal_topic};
 use crate::{LATEST_TIMESTAMP, UserContext};
 use client::{Isolation, LogDirDescription, TopicMetadata};
@@ -45,26 +48,6 @@ const COLUMNS: [(&str, Column); 8] = [
     ("consumers", Column::Consumers),
     ("health", Column::Health),
 ];
-
-/// All topics that a user can see, sorted by name.
-pub(crate) struct TopicSnapshot {
-    topics: Vec<TopicRow>,
-    size_warning: Option<String>,
-}
-
-struct TopicRow {
-    name: String,
-    lowercase_name: String,
-    is_internal: bool,
-    partitions: usize,
-    replicas: usize,
-    under_replicated: usize,
-    offline: usize,
-    /// The size in bytes of the largest replica of each partition, summed over the partitions.
-    size: Option<i64>,
-    /// The cleanup policy, loaded when first needed. `None` if the user cannot describe the topic's configs.
-    cleanup_policy: OnceLock<Option<String>>,
-}
 
 impl TopicRow {
     fn new(topic: &TopicMetadata, size: Option<i64>) -> TopicRow {
@@ -112,16 +95,6 @@ struct TopicTotals {
     offline: usize,
     size: Option<i64>,
     records_in: Option<f64>,
-}
-
-/// The progress of each topic whose partitions all have a leader.
-pub(crate) struct RecordRates(BTreeMap<String, TopicProgress>);
-
-struct TopicProgress {
-    /// The sum of the log end offsets.
-    end: i64,
-    /// Offsets per second since the previous snapshot, if there was one.
-    per_second: Option<f64>,
 }
 
 /// The values of a row that come from other snapshots.

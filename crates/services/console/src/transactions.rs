@@ -3,9 +3,9 @@
 use crate::UserContext;
 use crate::caller::Caller;
 use crate::json_fields::as_i32;
-use crate::produce::now_ms;
 use crate::query::{JsonBody, Query};
 use crate::response::{HandlerResult, HttpError, JsonInteger, json_integer, ok_json_response};
+use crate::timestamps::now_ms;
 use authorizer::Operation;
 use client::{HangingTransaction, ListedTransaction, TransactionDescription};
 use serde::Serialize;

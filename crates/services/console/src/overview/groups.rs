@@ -1,6 +1,6 @@
 //! Finds the consumer groups that need attention, and those with the most lag.
 
-use super::{Notice, Severity, format_thousands};
+use super::notice::{Notice, Severity, format_thousands};
 use crate::response::HttpError;
 use crate::{UserContext, consumer_lag};
 use futures_util::{StreamExt, stream};

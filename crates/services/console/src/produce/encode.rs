@@ -3,7 +3,7 @@
 //! If the topic has a registered schema, input is encoded with it or rejected, because the topic's consumers could not
 //! read plain text. Only `base64` input and `"raw": true` bypass the schema. `thalweg produce` follows the same rules.
 
-use super::decode_input_bytes;
+use super::input::decode_input_bytes;
 use crate::caller::Caller;
 use crate::records::OwnedRecord;
 use crate::response::{HandlerResult, HttpError, ok_json_response};

@@ -2,7 +2,7 @@
 //!
 //! An entry has a statement's kind and object. The rest is omitted, because literals and comments can hold secrets.
 
-use super::skip_comments;
+use super::comments::skip_comments;
 use crate::{ConsoleService, UserContext};
 use authorizer::{Operation, Resource};
 use regex::Regex;

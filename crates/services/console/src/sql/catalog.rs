@@ -1,6 +1,6 @@
 //! The SQL catalog and the persistent queries, as far as the user may see them.
 
-use super::{SqlRequest, executor};
+use super::executor::SqlRequest;
 use crate::UserContext;
 use crate::caller::Caller;
 use crate::json_fields::array_items;
@@ -86,7 +86,7 @@ impl Catalog {
             masks: service.settings.masks.clone(),
         };
 
-        let listings = executor(service)?.list(request).await;
+        let listings = service.settings.sql_executor()?.list(request).await;
         let listings = listings.map_err(|error| HttpError::new(503, error.to_string()))?;
         Ok(Catalog(listings.unwrap_or_default()))
     }

@@ -1,0 +1,189 @@
+//! The state of a reassignment plan that runs in the background, and the progress of its partitions.
+//!
+//! A plan starts as running, and ends as completed, stopped or failed. This module does no I/O.
+
+use admin_tools::plan::PlannedReassignment;
+use client::{Reassignment, TopicMetadata};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::Notify;
+use types::CollectMap;
+
+/// A plan that the console executes, or has executed, in the background.
+pub(crate) struct PlanExecution {
+    plan: Vec<PlannedReassignment>,
+    state: ExecutionState,
+    /// The latest progress report, or the error.
+    status: String,
+    stop: Arc<Notify>,
+    /// The progress at the first request after the end of the plan, so that later reassignments do not change it.
+    final_progress: Option<PlanProgress>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum ExecutionState {
+    Running,
+    Completed,
+    Stopped,
+    Failed,
+}
+
+impl PlanExecution {
+    /// Creates a running execution. [`PlanExecution::request_stop`] notifies `stop`.
+    pub(crate) fn new(plan: Vec<PlannedReassignment>, stop: Arc<Notify>) -> PlanExecution {
+        PlanExecution {
+            plan,
+            state: ExecutionState::Running,
+            status: String::new(),
+            stop,
+            final_progress: None,
+        }
+    }
+
+    pub(crate) fn record_state(&mut self, state: ExecutionState, status: &str) {
+        self.state = state;
+        status.clone_into(&mut self.status);
+    }
+
+    pub(crate) fn request_stop(&self) {
+        self.stop.notify_one();
+    }
+
+    pub(crate) fn has_final_progress(&self) -> bool {
+        self.final_progress.is_some()
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.state == ExecutionState::Running
+    }
+
+    /// Describes the execution. `had_ended` says whether it ended before `cluster` was loaded, which makes this
+    /// progress final.
+    pub(crate) fn describe(&mut self, cluster: &ClusterProgress, had_ended: bool) -> ExecutionView {
+        let mut progress = match &self.final_progress {
+            Some(progress) => progress.clone(),
+            None => cluster.plan_progress(&self.plan),
+        };
+
+        // A broker's metadata can trail the controller, so a completed plan does not depend on it.
+        if self.state == ExecutionState::Completed {
+            progress.done = progress.partitions;
+            progress.copied_bytes = progress.total_bytes;
+        }
+
+        if had_ended && !self.is_running() {
+            self.final_progress = Some(progress.clone());
+        }
+
+        ExecutionView {
+            state: self.state,
+            status: self.status.clone(),
+            progress,
+        }
+    }
+}
+
+/// Sizes in bytes, by topic, partition and broker.
+pub(crate) type ReplicaSizes = BTreeMap<(String, i32, i32), i64>;
+
+/// The reassignments in progress, and the metadata and replica sizes that show how far they are.
+pub(crate) struct ClusterProgress {
+    pub(crate) running: Vec<Reassignment>,
+    pub(crate) topics: Vec<TopicMetadata>,
+    pub(crate) sizes: ReplicaSizes,
+}
+
+#[derive(Serialize)]
+pub(crate) struct RunningMove<'a> {
+    topic: &'a str,
+    partition: i32,
+    replicas: &'a [i32],
+    adding: &'a [i32],
+    removing: &'a [i32],
+    /// The bytes that the new replicas have copied.
+    copied_bytes: u64,
+    /// The bytes that the new replicas must copy in total.
+    total_bytes: u64,
+}
+
+#[derive(Serialize)]
+pub(crate) struct ExecutionView {
+    state: ExecutionState,
+    status: String,
+    progress: PlanProgress,
+}
+
+#[derive(Clone, Default, Serialize)]
+struct PlanProgress {
+    partitions: usize,
+    done: usize,
+    copied_bytes: u64,
+    total_bytes: u64,
+    /// The partitions that are being reassigned, as `TOPIC-PARTITION`.
+    moving: Vec<String>,
+}
+
+impl ClusterProgress {
+    pub(crate) fn running_move<'a>(&self, reassignment: &'a Reassignment) -> RunningMove<'a> {
+        let size_on = |broker: &i32| {
+            let replica = (reassignment.topic.clone(), reassignment.partition, *broker);
+            self.sizes
+                .get(&replica)
+                .map_or(0, |size| size.unsigned_abs())
+        };
+        let largest_size = reassignment.replicas.iter().map(size_on).max().unwrap_or(0);
+
+        RunningMove {
+            topic: &reassignment.topic,
+            partition: reassignment.partition,
+            replicas: &reassignment.replicas,
+            adding: &reassignment.adding,
+            removing: &reassignment.removing,
+            copied_bytes: reassignment.adding.iter().map(size_on).sum(),
+            total_bytes: largest_size * reassignment.adding.len() as u64,
+        }
+    }
+
+    /// Measures the progress of `plan`. A partition is done if it has its target replicas and is not being reassigned.
+    fn plan_progress(&self, plan: &[PlannedReassignment]) -> PlanProgress {
+        let running: BTreeMap<_, _> = self
+            .running
+            .iter()
+            .map(|reassignment| ((&reassignment.topic, reassignment.partition), reassignment))
+            .collect_map();
+
+        let mut current_replicas = BTreeMap::new();
+        for topic in &self.topics {
+            for partition in &topic.partitions {
+                current_replicas.insert((&topic.name, partition.partition), &partition.replicas);
+            }
+        }
+
+        let mut progress = PlanProgress {
+            partitions: plan.len(),
+            ..PlanProgress::default()
+        };
+        for planned in plan {
+            let topic = &planned.current.topic;
+            let partition = planned.current.partition;
+            let planned_bytes = bytes_to_copy(planned);
+            progress.total_bytes += planned_bytes;
+
+            if let Some(reassignment) = running.get(&(topic, partition)) {
+                let copied_bytes = self.running_move(reassignment).copied_bytes;
+                progress.copied_bytes += copied_bytes.min(planned_bytes);
+                progress.moving.push(format!("{topic}-{partition}"));
+            } else if current_replicas.get(&(topic, partition)) == Some(&&planned.target_replicas) {
+                progress.done += 1;
+                progress.copied_bytes += planned_bytes;
+            }
+        }
+        progress
+    }
+}
+
+pub(crate) fn bytes_to_copy(planned: &PlannedReassignment) -> u64 {
+    planned.current.size_bytes * planned.added_replicas().count() as u64
+}
