@@ -10,6 +10,7 @@
 //! This crate does no I/O and uses no threads or clocks.
 
 pub mod assignor;
+mod errors;
 mod fetch;
 mod group_configs;
 mod group_id;
@@ -28,8 +29,8 @@ pub use group_id::GroupId;
 pub use groups::classic::ClassicGroup;
 pub use groups::consumer::regex::compile_anchored;
 pub use groups::consumer::{ConsumerGroup, TopicAuthorizer};
-pub use groups::stats::{EventCounters, GroupCounts};
-pub use groups::{Group, GroupShardState, Reply, RequestContext, Timer};
+pub use groups::stats::GroupCounts;
+pub use groups::{EventCounters, Group, GroupShardState, Reply, RequestContext, Timer};
 pub use groups::{classic, consumer, offsets, share, streams};
 pub use lag_view::{ConsumedTopic, GroupLagView};
 pub use list::ListGroupsFilter;
@@ -44,7 +45,6 @@ use protocol::messages::leave_group_request::LeaveGroupRequest;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 use protocol::messages::sync_group_request::SyncGroupRequest;
-use types::{ApiError, ErrorCode};
 
 /// Requests of the classic protocol.
 impl GroupShardState {
@@ -146,9 +146,4 @@ impl GroupShardState {
     ) {
         share::heartbeat(self, cx, request, effects);
     }
-}
-
-/// Returns an error whose message is the name of `code`.
-pub(crate) fn error_from_code(code: ErrorCode) -> ApiError {
-    ApiError::new(code, code.name())
 }

@@ -1,9 +1,10 @@
 //! Handles ListGroups, DescribeGroups and DeleteGroups for the groups of one `__consumer_offsets` partition.
 
+use crate::ClassicGroup;
+use crate::errors::error_from_code;
 use crate::groups::classic::State;
 use crate::groups::offsets::Offsets;
 use crate::groups::{Group, GroupShardState, Reply, RequestContext};
-use crate::{ClassicGroup, error_from_code};
 use coordinator_core::Effects;
 use protocol::custom_tagged_fields::REBALANCE_HISTORY_TAG;
 use protocol::messages::delete_groups_response::DeletableGroupResult;

@@ -6,6 +6,9 @@ use protocol::messages::sync_group_response::SyncGroupResponse;
 use std::borrow::Cow;
 use types::ErrorCode;
 
+/// First JoinGroup version in which a member without an ID is assigned one and must rejoin with it (KIP-394).
+pub(crate) const MEMBER_ID_REQUIRED_MIN_VERSION: i16 = 4;
+
 /// Builds a JoinGroup error response.
 pub(crate) fn join_error(code: ErrorCode, member_id: &str) -> Reply {
     Reply::Join(JoinGroupResponse {

@@ -1,6 +1,6 @@
 //! Handles JoinGroup for classic groups.
 
-use super::errors::{join_error, sync_error};
+use super::errors::{MEMBER_ID_REQUIRED_MIN_VERSION, join_error, sync_error};
 use super::member::{Member, copy_protocols};
 use super::rebalance::{prepare_rebalance, prepare_rebalance_or_complete_join, try_complete_join};
 use super::{ClassicGroup, OperationContext, State};
@@ -13,8 +13,6 @@ use std::borrow::Cow;
 use std::fmt::Write;
 use types::{ErrorCode, SeededRng};
 
-/// First JoinGroup version in which a member without an ID is assigned one and must rejoin with it (KIP-394).
-pub(crate) const MEMBER_ID_REQUIRED_MIN_VERSION: i16 = 4;
 /// First JoinGroup version in which the leader can be told to skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_MIN_VERSION: i16 = 9;
 /// Maximum length of a member ID in bytes. This is the longest string that protocol messages and log records can hold.

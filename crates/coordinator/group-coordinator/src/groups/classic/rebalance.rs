@@ -2,7 +2,8 @@
 //! when the next generation begins.
 
 use super::errors::{join_error, sync_error};
-use super::{ClassicGroup, JoinWait, OperationContext, State};
+use super::group::JoinWait;
+use super::{ClassicGroup, OperationContext, State};
 use crate::groups::Reply;
 use crate::rebalance_history::PartitionOwners;
 use types::ErrorCode;

@@ -3,7 +3,7 @@
 use super::errors::sync_error;
 use super::rebalance::prepare_rebalance;
 use super::{ClassicGroup, OperationContext, State};
-use crate::error_from_code;
+use crate::errors::error_from_code;
 use crate::groups::{GroupShardState, Reply, RequestContext, consumer};
 use crate::record::RECORD_BYTES_MAX;
 use coordinator_core::Effects;

@@ -1,10 +1,11 @@
 //! Classic group timers: sessions, the join and sync phases, and pending member IDs.
 
+use super::group::JoinWait;
 use super::rebalance::{
     complete_join, prepare_rebalance, rebalance_after_removal, remove_member,
     try_complete_initial_delay, try_complete_join,
 };
-use super::{ClassicGroup, JoinWait, OperationContext, State};
+use super::{ClassicGroup, OperationContext, State};
 use types::MonotonicTime;
 
 /// Restarts session timers after the group is loaded. If the group exceeds its size limit, starts a rebalance to shrink

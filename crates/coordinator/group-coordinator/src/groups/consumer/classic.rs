@@ -9,7 +9,9 @@ use super::{
     ConsumerGroup, ConsumerRuntimeState, Member, MemberState, OperationContext, convert, leave,
     target, validate,
 };
+use crate::Settings;
 use crate::assignor::TopicPartitions;
+use crate::errors::error_from_code;
 use crate::group_id::GroupId;
 use crate::groups::classic::{CONSUMER_PROTOCOL_TYPE, join_error, sync_error};
 use crate::groups::{Group, GroupShardState, Reply, RequestContext, classic};
@@ -17,7 +19,6 @@ use crate::membership::{UNCHANGED_TIMEOUT_MS, leave_reason, unknown_member};
 use crate::record::RECORD_BYTES_MAX;
 use crate::settings::MigrationPolicy;
 use crate::text::owned_cow;
-use crate::{Settings, error_from_code};
 use coordinator_core::Effects;
 use metadata::MetadataImage;
 use protocol::consumer_protocol;

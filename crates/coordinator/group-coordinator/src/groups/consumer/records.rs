@@ -183,5 +183,31 @@ impl ReplayableGroup for ConsumerGroup {
     }
 }
 
+impl ConsumerGroup {
+    /// Returns the tombstones that delete the group, in Kafka's order.
+    pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
+        let mut tombstones = Vec::new();
+        for member in self.members.keys() {
+            tombstones.push(current_assignment_tombstone(id, member));
+        }
+
+        for member in self.members.keys() {
+            tombstones.push(target_assignment_tombstone(id, member));
+        }
+        tombstones.push(target_epoch_tombstone(id));
+
+        for member in self.members.keys() {
+            tombstones.push(member_tombstone(id, member));
+        }
+        for regex in self.resolved_regexes.keys() {
+            tombstones.push(regex_tombstone(id, regex));
+        }
+
+        tombstones.push(partition_metadata_tombstone(id));
+        tombstones.push(group_epoch_tombstone(id));
+        tombstones
+    }
+}
+
 #[cfg(test)]
 mod tests;

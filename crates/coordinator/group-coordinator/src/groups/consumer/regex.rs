@@ -5,7 +5,9 @@
 
 mod re2;
 
-use super::{ConsumerGroup, ConsumerRuntimeState, OperationContext, TopicAuthorizer, records};
+use super::{
+    ConsumerGroup, ConsumerRuntimeState, OperationContext, ResolvedRegex, TopicAuthorizer, records,
+};
 use coordinator_core::CurrentTime;
 use metadata::MetadataImage;
 use regex::{Regex, RegexBuilder};
@@ -17,17 +19,6 @@ const MAX_COMPILED_BYTES: usize = 1 << 20;
 /// Minimum interval in ms between two resolutions of a group's regexes. Resolving a regex means matching it against all
 /// topic names.
 const MIN_REFRESH_INTERVAL_MS: i64 = 10_000;
-
-/// The topics that a regex matches.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ResolvedRegex {
-    /// The matching topics.
-    pub topics: BTreeSet<String>,
-    /// The metadata offset at which the regex was resolved.
-    pub version: i64,
-    /// When the regex was resolved, in ms since the Unix epoch.
-    pub timestamp: i64,
-}
 
 /// Describes whether a change to a member's regex subscription requires matching the regex against the topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,10 +1,11 @@
 //! Handles OffsetCommit, OffsetDelete and offset expiration.
 
 use super::{CommittedOffset, tombstone};
+use crate::errors::error_from_code;
 use crate::group_id::GroupId;
 use crate::groups::share::not_consumer_group_error;
 use crate::groups::{Group, GroupShardState, Reply, RequestContext, Timer};
-use crate::{ClassicGroup, Record, error_from_code};
+use crate::{ClassicGroup, Record};
 use coordinator_core::{
     CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, TransactionEnd,
 };

@@ -5,6 +5,9 @@ use crate::assignor::{GroupAssignment, TopicPartitions};
 use std::collections::BTreeSet;
 use types::{CollectMap, Uuid};
 
+/// The name of the only assignor.
+pub(super) const ASSIGNOR_NAME: &str = "simple";
+
 /// The assignor's view of a member.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MemberSpec<'a> {

@@ -1,6 +1,8 @@
 //! ShareGroupDescribe (KIP-932).
 
-use super::{ASSIGNOR_NAME, Member, ShareGroup, not_found_error};
+use super::assignor::ASSIGNOR_NAME;
+use super::errors::not_found_error;
+use super::{Member, ShareGroup};
 use crate::groups::{Group, GroupShardState, Reply, RequestContext};
 use crate::text::owned_cow;
 use coordinator_core::Effects;

@@ -1,10 +1,11 @@
 //! Handles ShareGroupHeartbeat (KIP-932): a member joins, reports its subscription and receives the partitions to fetch
 //! from.
 
-use super::states::{self, InitializeStateRequest};
+use super::errors::not_found_error;
+use super::group::LEAVE_EPOCH;
 use super::{
-    LEAVE_EPOCH, Member, OperationContext, ShareGroup, ShareRuntimeState, leave, not_found_error,
-    records, target,
+    HeartbeatOutcome, Member, OperationContext, ShareGroup, ShareRuntimeState, initialization,
+    leave, records, target,
 };
 use crate::group_id::GroupId;
 use crate::groups::{Group, GroupShardState, Reply, RequestContext};
@@ -18,16 +19,6 @@ use protocol::messages::share_group_heartbeat_response::{
 };
 use std::borrow::Cow;
 use types::{ApiError, ErrorCode};
-
-/// A ShareGroupHeartbeat response, together with the partition states that the share coordinator must initialize. The
-/// response is sent without waiting for the initialization.
-#[derive(Clone, Debug, PartialEq)]
-pub struct HeartbeatOutcome {
-    /// The response.
-    pub response: ShareGroupHeartbeatResponse<'static>,
-    /// The partition states to initialize.
-    pub initialize: Option<InitializeStateRequest>,
-}
 
 /// Handles a ShareGroupHeartbeat request.
 pub(crate) fn heartbeat(
@@ -203,8 +194,11 @@ fn apply_heartbeat(
         ..ShareGroupHeartbeatResponse::default()
     };
 
-    let initialize =
-        states::request_state_initialization(group, &mut runtime.init_requested_at, operation);
+    let initialize = initialization::request_state_initialization(
+        group,
+        &mut runtime.init_requested_at,
+        operation,
+    );
     HeartbeatOutcome {
         response,
         initialize,

@@ -1,8 +1,7 @@
 //! Removes share group members that leave or time out.
 
-use super::{
-    HeartbeatOutcome, OperationContext, ShareGroup, ShareRuntimeState, not_found_error, records,
-};
+use super::errors::not_found_error;
+use super::{HeartbeatOutcome, OperationContext, ShareGroup, ShareRuntimeState, records};
 use crate::group_id::GroupId;
 use crate::groups::{GroupShardState, RequestContext};
 use crate::membership::unknown_member;

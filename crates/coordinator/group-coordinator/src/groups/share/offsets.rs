@@ -3,10 +3,11 @@
 //! The offsets themselves are stored by the share coordinator. Each request therefore runs in two steps in the group
 //! coordinator, with a call to the share coordinator in between.
 
+use super::errors::not_found_error;
 use super::states::partitions_entry;
 use super::{
-    InitializeStateRequest, OperationContext, PartitionsByTopicId, ShareGroup, ShareRuntimeState,
-    StatePartitionMetadata, not_found_error, records,
+    AlterOffsetsResult, InitializeStateRequest, OperationContext, PartitionsByTopicId, ShareGroup,
+    ShareRuntimeState, ShareStateDeletion, StatePartitionMetadata, records,
 };
 use crate::group_id::GroupId;
 use crate::groups::{Group, GroupShardState, Reply, RequestContext};
@@ -21,27 +22,6 @@ use protocol::messages::alter_share_group_offsets_response::{
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ApiError, CollectMap, ErrorCode, Uuid};
-
-/// An AlterShareGroupOffsets response, together with the partition states that the share coordinator must reinitialize
-/// before the response is sent.
-#[derive(Clone, Debug, PartialEq)]
-pub struct AlterOffsetsResult {
-    /// The per-partition results to return to the client, provided that the share coordinator succeeds in
-    /// reinitializing the partitions' state.
-    pub topics: Vec<AlterShareGroupOffsetsResponseTopic<'static>>,
-    /// The states to initialize.
-    pub initialize: InitializeStateRequest,
-}
-
-/// The topics whose state the share coordinator must delete for a group.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct ShareStateDeletion {
-    /// The topics to delete, with all partitions that have state.
-    pub topics: PartitionsByTopicId,
-    /// Requested topics that cannot be deleted because they do not exist or the group has no state for them, each with
-    /// the error to return.
-    pub unknown: Vec<(String, ApiError)>,
-}
 
 fn unknown_partition() -> ApiError {
     ApiError::new(

@@ -1,5 +1,6 @@
 //! The records of a share group.
 
+use super::group::LEAVE_EPOCH;
 use super::{Member, ShareGroup, ShareRuntimeState, StatePartitionMetadata};
 use crate::assignor::TopicPartitions;
 use crate::groups::Group;
@@ -162,8 +163,8 @@ impl ReplayableGroup for ShareGroup {
             }
             Record::ShareCurrent(key, None) => {
                 if let Some(member) = self.members.get_mut(&*key.member_id) {
-                    member.epoch = super::LEAVE_EPOCH;
-                    member.previous_epoch = super::LEAVE_EPOCH;
+                    member.epoch = LEAVE_EPOCH;
+                    member.previous_epoch = LEAVE_EPOCH;
                     member.assigned.clear();
                 }
             }
@@ -176,5 +177,28 @@ impl ReplayableGroup for ShareGroup {
             // another group type.
             _ => {}
         }
+    }
+}
+
+impl ShareGroup {
+    /// Returns the tombstones that delete the group, in Kafka's order.
+    pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
+        let mut tombstones = Vec::new();
+        for member in self.members.keys() {
+            tombstones.push(current_assignment_tombstone(id, member));
+        }
+
+        for member in self.members.keys() {
+            tombstones.push(target_assignment_tombstone(id, member));
+        }
+        tombstones.push(target_epoch_tombstone(id));
+
+        for member in self.members.keys() {
+            tombstones.push(member_tombstone(id, member));
+        }
+
+        tombstones.push(state_metadata_tombstone(id));
+        tombstones.push(group_epoch_tombstone(id));
+        tombstones
     }
 }

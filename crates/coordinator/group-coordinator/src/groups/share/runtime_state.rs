@@ -1,18 +1,13 @@
 //! A share group's in-memory state: member sessions and recent requests to the share coordinator.
 
-use super::{OperationContext, ShareGroup, leave};
-use crate::group_id::GroupId;
-use crate::groups::GroupShardState;
-use crate::membership::format_ids;
-use coordinator_core::{CurrentTime, Effects};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use types::{MonotonicTime, Uuid};
 
 /// A share group's state that is not persisted in records.
 #[derive(Debug, Default)]
 pub struct ShareRuntimeState {
     /// The session deadline of each member.
-    members: BTreeMap<String, MonotonicTime>,
+    pub(super) members: BTreeMap<String, MonotonicTime>,
     /// Whether the group's metadata hash is up to date, meaning that no subscribed topic has changed since the hash was
     /// computed.
     pub(super) is_hash_current: bool,
@@ -22,21 +17,6 @@ pub struct ShareRuntimeState {
 }
 
 impl ShareRuntimeState {
-    /// Renews a member's session.
-    pub(super) fn renew_session(&mut self, operation: &mut OperationContext<'_>, id: &str) {
-        let deadline = operation.deadline_in_ms(operation.config.session_timeout_ms);
-        let old_deadline = match self.members.get_mut(id) {
-            Some(stored) => Some(std::mem::replace(stored, deadline)),
-            None => self.members.insert(id.to_owned(), deadline),
-        };
-
-        // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group
-        // rechecks its deadlines and schedules the next timer.
-        if old_deadline.is_none_or(|old_deadline| old_deadline > deadline) {
-            operation.set_timer(deadline);
-        }
-    }
-
     pub(super) fn remove_member(&mut self, id: &str) {
         self.members.remove(id);
     }
@@ -44,45 +24,5 @@ impl ShareRuntimeState {
     /// Marks the subscribed topics' metadata as possibly changed.
     pub(crate) fn invalidate_metadata_hash(&mut self) {
         self.is_hash_current = false;
-    }
-}
-
-/// Restarts session timers after the group is loaded.
-pub(crate) fn on_loaded(
-    group: &ShareGroup,
-    runtime: &mut ShareRuntimeState,
-    operation: &mut OperationContext<'_>,
-) {
-    for id in group.members().keys() {
-        runtime.renew_session(operation, id);
-    }
-}
-
-/// Removes members whose session has expired and schedules the next timer.
-pub(crate) fn on_timer(
-    shard: &mut GroupShardState,
-    id: &GroupId,
-    now: CurrentTime,
-    effects: &mut Effects<GroupShardState>,
-) {
-    let Some((group, runtime, mut operation)) = shard.share_context(id, now, effects) else {
-        return;
-    };
-
-    let mut expired = BTreeSet::new();
-    for (member_id, deadline) in &runtime.members {
-        if *deadline <= now.monotonic {
-            expired.insert(member_id.clone());
-        }
-    }
-    leave::remove_members(group, runtime, &mut operation, &expired, || {
-        format!(
-            "removed members whose sessions timed out: {}",
-            format_ids(&expired)
-        )
-    });
-
-    if let Some(deadline) = runtime.members.values().min() {
-        operation.set_timer(*deadline);
     }
 }

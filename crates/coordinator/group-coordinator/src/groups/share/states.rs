@@ -2,14 +2,13 @@
 //! coordinator to initialize the state of each subscribed partition. It records the partition in its own log as
 //! initializing before that request, and as initialized once the request succeeds.
 
-use super::{OperationContext, ShareGroup, records};
 use metadata::{MetadataImage, TopicImage};
 use protocol::messages::share_group_state_partition_metadata_value::{
     ShareGroupStatePartitionMetadataValue, TopicInfo, TopicPartitionsInfo,
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{MonotonicTime, Uuid};
+use types::Uuid;
 
 /// Start offset for a partition that the group has never consumed. The partition leader determines where to start.
 const UNINITIALIZED_START_OFFSET: i64 = -1;
@@ -118,7 +117,11 @@ impl StatePartitionMetadata {
 
     /// Returns the partitions of `topic` that are neither initialized nor initializing. With `retry_initializing`, it
     /// also returns those that are initializing.
-    fn partitions_to_initialize(&self, topic: &TopicImage, retry_initializing: bool) -> Vec<i32> {
+    pub(super) fn partitions_to_initialize(
+        &self,
+        topic: &TopicImage,
+        retry_initializing: bool,
+    ) -> Vec<i32> {
         let mut missing = Vec::new();
         for (index, _) in topic.partitions_from(0) {
             let is_initialized = contains_partition(&self.initialized, topic.id(), index);
@@ -133,7 +136,7 @@ impl StatePartitionMetadata {
     }
 
     /// Returns the start offset for a partition of `topic` that has no state yet.
-    fn start_offset(&self, topic: Uuid) -> i64 {
+    pub(super) fn start_offset(&self, topic: Uuid) -> i64 {
         // If the group already has state for this topic, the missing partitions were added later. Start them at offset
         // 0, because all of their records are new to the group.
         match self.initialized.get(&topic) {
@@ -181,79 +184,4 @@ fn from_topic_infos(infos: &[TopicPartitionsInfo<'_>]) -> PartitionsByTopicId {
     }
 
     topics
-}
-
-impl ShareGroup {
-    /// Returns whether a subscribed topic has an initialized partition that is not in any member's target assignment.
-    pub(super) fn has_unassigned_partitions(&self) -> bool {
-        let Some(states) = &self.states else {
-            return false;
-        };
-
-        let subscribed = self.subscribed_topics();
-        for (topic, (name, initialized)) in &states.initialized {
-            if !subscribed.contains(name.as_str()) {
-                continue;
-            }
-
-            let targets = self
-                .target_assignments
-                .values()
-                .filter_map(|target| target.get(topic));
-            let assigned: BTreeSet<i32> = targets.flatten().copied().collect();
-            if assigned != *initialized {
-                return true;
-            }
-        }
-
-        false
-    }
-}
-
-/// Builds a request for the share coordinator to initialize every subscribed partition that has no state yet.
-/// Partitions whose initialization was requested recently are skipped.
-pub(super) fn request_state_initialization(
-    group: &mut ShareGroup,
-    requested_at: &mut BTreeMap<Uuid, MonotonicTime>,
-    operation: &mut OperationContext<'_>,
-) -> Option<InitializeStateRequest> {
-    let now = operation.now.monotonic;
-    let mut states = group.states.clone().unwrap_or_default();
-    let mut topics: BTreeMap<Uuid, BTreeMap<i32, i64>> = BTreeMap::new();
-
-    for name in group.subscribed_topics() {
-        let Some(topic) = operation.image.topics().by_name(name) else {
-            continue;
-        };
-
-        let id = topic.id();
-        let is_retry_due = match requested_at.get(&id) {
-            Some(last_request) => {
-                now >= last_request.plus_millis(operation.config.initialize_retry_ms)
-            }
-            None => true,
-        };
-        let missing = states.partitions_to_initialize(topic, is_retry_due);
-        if missing.is_empty() {
-            continue;
-        }
-
-        let start_offset = states.start_offset(id);
-        let start_offsets = missing.iter().map(|partition| (*partition, start_offset));
-        topics.insert(id, start_offsets.collect());
-        states.start_initializing(id, name, missing);
-        requested_at.insert(id, now);
-    }
-
-    if topics.is_empty() {
-        return None;
-    }
-
-    let record = records::state_metadata_record(&operation.id, &states);
-    operation.apply_and_append(group, record);
-    Some(InitializeStateRequest {
-        state_epoch: group.epoch,
-        topics,
-        replaces_existing: false,
-    })
 }

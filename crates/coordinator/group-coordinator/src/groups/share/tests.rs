@@ -1,13 +1,16 @@
 //! Tests of the share protocol's responses and log records.
 
+use super::group::LEAVE_EPOCH;
 use super::*;
 use crate::groups::consumer::test_support::image_with_topics;
 use crate::testing::Harness;
-use crate::{Reply, Settings};
+use crate::{Record, Reply, Settings};
 use protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
+use std::collections::{BTreeMap, BTreeSet};
+use types::{ApiError, ErrorCode};
 use types::{Timestamp, Uuid};
 
 const TOPIC_T: Uuid = Uuid(1);

@@ -1,12 +1,13 @@
 //! Handles StreamsGroupHeartbeat (KIP-1071): a member joins, reports its topology and owned tasks, and receives its
 //! assignment.
 
+use super::group::{LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use super::reconcile::Reconciliation;
 use super::tasks::Task;
 use super::validate::{self, ValidatedHeartbeat, not_found_error};
 use super::{
-    LEAVE_EPOCH, Member, OperationContext, STATIC_LEAVE_EPOCH, State, StreamsGroup,
-    StreamsHeartbeatResult, StreamsRuntimeState, Tasks, leave, records, response, target,
+    Member, OperationContext, State, StreamsGroup, StreamsHeartbeatResult, StreamsRuntimeState,
+    Tasks, leave, records, response, target,
 };
 use crate::ClassicGroup;
 use crate::group_id::GroupId;

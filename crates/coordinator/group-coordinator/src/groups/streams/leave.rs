@@ -1,9 +1,10 @@
 //! Removes streams group members that leave, leave temporarily or are fenced.
 
+use super::group::STATIC_LEAVE_EPOCH;
 use super::validate::{check_static_member, not_found_error};
 use super::{
-    Member, OperationContext, STATIC_LEAVE_EPOCH, StreamsGroup, StreamsHeartbeatResult,
-    StreamsRuntimeState, Tasks, records,
+    Member, OperationContext, StreamsGroup, StreamsHeartbeatResult, StreamsRuntimeState, Tasks,
+    records,
 };
 use crate::group_id::GroupId;
 use crate::groups::{GroupShardState, RequestContext};

@@ -1,7 +1,8 @@
 //! The records of a streams group.
 
+use super::group::LEAVE_EPOCH;
 use super::tasks::{Task, collect_tasks, group_by_subtopology};
-use super::{LEAVE_EPOCH, Member, StreamsGroup, StreamsRuntimeState, Tasks};
+use super::{Member, StreamsGroup, StreamsRuntimeState, Tasks};
 use crate::groups::Group;
 use crate::groups::operation_context::ReplayableGroup;
 use crate::membership::NO_TARGET_EPOCH;
@@ -191,5 +192,28 @@ impl ReplayableGroup for StreamsGroup {
             // whole group, which the caller handles.
             _ => {}
         }
+    }
+}
+
+impl StreamsGroup {
+    /// Returns the tombstones that delete the group, in Kafka's order.
+    pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
+        let mut tombstones = Vec::new();
+        for member in self.members.keys() {
+            tombstones.push(current_assignment_tombstone(id, member));
+        }
+
+        for member in self.members.keys() {
+            tombstones.push(target_assignment_tombstone(id, member));
+        }
+        tombstones.push(target_epoch_tombstone(id));
+
+        for member in self.members.keys() {
+            tombstones.push(member_tombstone(id, member));
+        }
+
+        tombstones.push(group_epoch_tombstone(id));
+        tombstones.push(topology_tombstone(id));
+        tombstones
     }
 }

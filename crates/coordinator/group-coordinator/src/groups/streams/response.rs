@@ -2,9 +2,8 @@
 
 use super::tasks::{Task, group_by_subtopology};
 use super::topology::ConfiguredTopology;
-use super::{Member, OperationContext, StreamsGroup, StreamsRuntimeState};
+use super::{Member, OperationContext, StreamsGroup, StreamsHeartbeatResult, StreamsRuntimeState};
 use crate::groups::RequestContext;
-use protocol::messages::create_topics_request::CreatableTopic;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 use protocol::messages::streams_group_heartbeat_response::{
     Endpoint, EndpointToPartitions, Status, StreamsGroupHeartbeatResponse, TaskIds, TopicPartition,
@@ -27,16 +26,6 @@ const STATUS_STALE_TOPOLOGY: i8 = 0;
 const SHUTDOWN_APPLICATION: i8 = 4;
 const STATUS_ASSIGNMENT_DELAYED: i8 = 5;
 const STATUS_MISSING_CLIENT_TAGS: i8 = 6;
-
-/// A StreamsGroupHeartbeat response, together with the application's internal topics that do not exist yet. The topics
-/// are created under the member's principal, because the coordinator has no permissions of its own.
-#[derive(Clone, Debug, PartialEq)]
-pub struct StreamsHeartbeatResult {
-    /// The response.
-    pub response: StreamsGroupHeartbeatResponse<'static>,
-    /// The topics to create.
-    pub topics_to_create: Vec<CreatableTopic<'static>>,
-}
 
 /// Builds the heartbeat response. It contains the member's epoch and one status entry for each problem that prevents
 /// the application from running. The member's tasks are included only if `send_assignment` is true.

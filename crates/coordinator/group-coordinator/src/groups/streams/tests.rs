@@ -618,7 +618,7 @@ fn empty_streams_group_keeps_offsets_when_it_becomes_a_classic_group() {
     world.heartbeat_summary(&join_heartbeat("a", "p"));
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
     world
-        .streams_heartbeat(&plain_heartbeat("a", super::LEAVE_EPOCH))
+        .streams_heartbeat(&plain_heartbeat("a", super::group::LEAVE_EPOCH))
         .expect("the member should leave");
     let unknown_member = world.join(&join_request("stranger"));
     assert_eq!(

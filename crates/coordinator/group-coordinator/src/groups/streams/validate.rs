@@ -1,8 +1,9 @@
 //! Validates StreamsGroupHeartbeat requests. All checks run before any state changes.
 
+use super::group::STATIC_LEAVE_EPOCH;
 use super::tasks::{Task, Tasks, collect_tasks};
 use super::topology::{self, ConfiguredTopology};
-use super::{Member, STATIC_LEAVE_EPOCH, StreamsGroup, StreamsRuntimeState};
+use super::{Member, StreamsGroup, StreamsRuntimeState};
 use crate::groups::Group;
 use crate::membership::{
     self, JOIN_EPOCH, UNCHANGED_TIMEOUT_MS, check_instance, invalid_request_error, is_blank,
@@ -11,10 +12,9 @@ use crate::membership::{
 use crate::record::RECORD_BYTES_MAX;
 use crate::text::{owned_cow, owned_cows};
 use metadata::MetadataImage;
-use protocol::messages::streams_group_heartbeat_request as m;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
-use protocol::messages::streams_group_topology_value as v;
 use protocol::messages::streams_group_topology_value::StreamsGroupTopologyValue;
+use protocol::messages::{streams_group_heartbeat_request as m, streams_group_topology_value as v};
 use protocol::wire::Encode;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,0 +1,71 @@
+//! The configs of consumer groups: per-group overrides and the broker-level defaults.
+
+use crate::Settings;
+use crate::group_configs::{GROUP_RESOURCE, dynamic_broker_config};
+use metadata::MetadataImage;
+use std::collections::BTreeMap;
+
+/// A group's timeout and interval overrides, in ms.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ConfigOverrides {
+    pub(super) session_timeout_ms: Option<i32>,
+    pub(super) heartbeat_interval_ms: Option<i32>,
+    pub(crate) assignment_interval_ms: Option<i32>,
+}
+
+/// Per-group config overrides and the broker-level defaults. Every heartbeat reads these values, so they are extracted
+/// from the cluster metadata once per metadata change.
+#[derive(Debug, Default)]
+pub(crate) struct GroupConfigOverrides {
+    by_group: BTreeMap<Box<str>, ConfigOverrides>,
+    /// The broker-level defaults that are set through dynamic configs. Only the assignment interval can be set this
+    /// way.
+    pub(super) defaults: ConfigOverrides,
+}
+
+impl GroupConfigOverrides {
+    pub(crate) fn from_image(image: &MetadataImage, node_id: i32) -> Self {
+        let assignment_interval_ms =
+            dynamic_broker_config(image, node_id, "group.consumer.assignment.interval.ms");
+        let defaults = ConfigOverrides {
+            assignment_interval_ms,
+            ..ConfigOverrides::default()
+        };
+
+        let mut by_group = BTreeMap::new();
+        for group in image.config_resources(GROUP_RESOURCE) {
+            let mut overrides = defaults;
+            for (name, value) in image.configs(GROUP_RESOURCE, group) {
+                match name {
+                    "consumer.session.timeout.ms" => {
+                        overrides.session_timeout_ms = value.parse().ok()
+                    }
+                    "consumer.heartbeat.interval.ms" => {
+                        overrides.heartbeat_interval_ms = value.parse().ok()
+                    }
+                    "consumer.assignment.interval.ms" => {
+                        overrides.assignment_interval_ms = value.parse().ok()
+                    }
+                    _ => {}
+                }
+            }
+            by_group.insert(group.into(), overrides);
+        }
+
+        Self { by_group, defaults }
+    }
+
+    pub(crate) fn for_group(&self, group: &str) -> ConfigOverrides {
+        self.by_group.get(group).copied().unwrap_or(self.defaults)
+    }
+}
+
+/// The settings of one consumer group.
+#[derive(Clone, Copy)]
+pub(crate) struct ConsumerGroupConfig<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) overrides: ConfigOverrides,
+    /// The metadata log offset of the most recent topic creation. Regex subscriptions that were resolved before this
+    /// offset must be resolved again.
+    pub(crate) last_new_topic_offset: i64,
+}

@@ -1,0 +1,338 @@
+//! The persisted state of a consumer group.
+
+use super::Member;
+use crate::assignor::TopicPartitions;
+use crate::rebalance_history::PartitionOwners;
+use metadata::MetadataImage;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use types::Uuid;
+
+/// The member epoch that signals leaving the group.
+pub(crate) const LEAVE_EPOCH: i32 = -1;
+/// The member epoch that signals a static member leaving temporarily.
+pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
+/// The owner epoch of a partition that no member owns.
+const NO_OWNER_EPOCH: i32 = -1;
+
+/// A group of the consumer protocol.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ConsumerGroup {
+    pub(super) epoch: i32,
+    /// Hash of the subscribed topics' metadata at the time when the current group epoch began (KIP-1101).
+    pub(super) metadata_hash: i64,
+    pub(super) target_epoch: i32,
+    /// When the target assignment was computed, in ms since the Unix epoch. If this is 0, the next assignment can be
+    /// computed without waiting for `group.consumer.assignment.interval.ms`.
+    pub(super) target_timestamp: i64,
+    pub(super) members: BTreeMap<String, Member>,
+    pub(super) target_assignments: BTreeMap<String, TopicPartitions>,
+    pub(super) resolved_regexes: BTreeMap<String, ResolvedRegex>,
+    /// Whether the log still contains the legacy partition metadata record, which Kafka wrote before version 4.1.
+    pub(super) has_partition_metadata: bool,
+    /// Member ids by instance id.
+    pub(super) static_members: BTreeMap<String, String>,
+    /// Maps each owned partition to the member epoch of the member that owns it.
+    pub(super) owners: BTreeMap<(Uuid, i32), i32>,
+    /// The number of members subscribed to each regular expression.
+    pub(super) regex_subscribers: BTreeMap<String, usize>,
+}
+
+impl Default for ConsumerGroup {
+    /// Creates a group to which no records have been applied. As in Kafka, the group starts at epoch 1 with an empty
+    /// target assignment for that epoch.
+    fn default() -> Self {
+        Self {
+            epoch: 1,
+            metadata_hash: 0,
+            target_epoch: 1,
+            target_timestamp: 0,
+            members: BTreeMap::new(),
+            target_assignments: BTreeMap::new(),
+            resolved_regexes: BTreeMap::new(),
+            has_partition_metadata: false,
+            static_members: BTreeMap::new(),
+            owners: BTreeMap::new(),
+            regex_subscribers: BTreeMap::new(),
+        }
+    }
+}
+
+/// The state of a consumer group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// No members.
+    Empty,
+    /// The target epoch is behind the group epoch.
+    Assigning,
+    /// Some members have not reached the target assignment.
+    Reconciling,
+    /// All members have reached the target assignment.
+    Stable,
+}
+
+impl State {
+    /// All states.
+    pub const ALL: [State; 4] = [
+        State::Empty,
+        State::Assigning,
+        State::Reconciling,
+        State::Stable,
+    ];
+
+    /// Returns Kafka's name for the state.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            State::Empty => "Empty",
+            State::Assigning => "Assigning",
+            State::Reconciling => "Reconciling",
+            State::Stable => "Stable",
+        }
+    }
+}
+
+/// The topics that a regex matches.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ResolvedRegex {
+    /// The matching topics.
+    pub topics: BTreeSet<String>,
+    /// The metadata offset at which the regex was resolved.
+    pub version: i64,
+    /// When the regex was resolved, in ms since the Unix epoch.
+    pub timestamp: i64,
+}
+
+impl ConsumerGroup {
+    /// Returns the group epoch.
+    #[must_use]
+    pub fn epoch(&self) -> i32 {
+        self.epoch
+    }
+
+    /// Returns the epoch of the target assignment.
+    #[must_use]
+    pub fn target_epoch(&self) -> i32 {
+        self.target_epoch
+    }
+
+    /// Returns the members by ID.
+    #[must_use]
+    pub fn members(&self) -> &BTreeMap<String, Member> {
+        &self.members
+    }
+
+    /// Returns a member's target assignment.
+    #[must_use]
+    pub fn target_assignment(&self, member: &str) -> Option<&TopicPartitions> {
+        self.target_assignments.get(member)
+    }
+
+    /// Returns the group's state.
+    #[must_use]
+    pub fn state(&self) -> State {
+        if self.members.is_empty() {
+            State::Empty
+        } else if self.epoch > self.target_epoch {
+            State::Assigning
+        } else if self
+            .members
+            .values()
+            .all(|member| member.is_reconciled_to(self.target_epoch))
+        {
+            State::Stable
+        } else {
+            State::Reconciling
+        }
+    }
+
+    /// Returns whether the group has no members.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    /// Returns whether any member subscribes to `topic`.
+    #[must_use]
+    pub fn is_subscribed_to(&self, topic: &str) -> bool {
+        self.subscriptions().any(|topics| topics.contains(topic))
+    }
+
+    /// Returns whether any member subscribes to one of `topics`.
+    pub(crate) fn is_subscribed_to_any(&self, topics: &BTreeSet<String>) -> bool {
+        self.subscriptions()
+            .any(|subscribed| !subscribed.is_disjoint(topics))
+    }
+
+    /// Returns the topics that members subscribe to by name or by regular expression.
+    pub(crate) fn subscribed_topics(&self) -> BTreeSet<&str> {
+        self.subscriptions().flatten().map(String::as_str).collect()
+    }
+
+    /// Returns each member's topic names, followed by the topics that each regular expression matches.
+    fn subscriptions(&self) -> impl Iterator<Item = &BTreeSet<String>> {
+        let by_name = self.members.values().map(|member| &member.topics);
+        let by_regex = self
+            .resolved_regexes
+            .values()
+            .map(|resolved| &resolved.topics);
+        by_name.chain(by_regex)
+    }
+
+    /// Returns the topics that a member subscribes to by name or by regular expression.
+    fn subscribed_topics_of<'a>(&'a self, member: &'a Member) -> impl Iterator<Item = &'a str> {
+        let resolved = member
+            .subscribed_regex()
+            .and_then(|regex| self.resolved_regexes.get(regex));
+        let by_regex = resolved.into_iter().flat_map(|resolved| &resolved.topics);
+        member.topics.iter().chain(by_regex).map(String::as_str)
+    }
+
+    /// Returns the IDs of the member's subscribed topics that exist.
+    pub(super) fn topic_ids_of(&self, member: &Member, image: &MetadataImage) -> BTreeSet<Uuid> {
+        self.subscribed_topics_of(member)
+            .filter_map(|name| Some(image.topics().by_name(name)?.id()))
+            .collect()
+    }
+
+    pub(super) fn static_member(&self, instance: &str) -> Option<(&str, &Member)> {
+        let id = self.static_members.get(instance)?;
+        self.members
+            .get_key_value(id)
+            .map(|(id, member)| (id.as_str(), member))
+    }
+
+    /// Returns the epoch of a partition's owner, or -1 if it has none.
+    pub(super) fn owner_epoch(&self, topic: Uuid, partition: i32) -> i32 {
+        self.owners
+            .get(&(topic, partition))
+            .copied()
+            .unwrap_or(NO_OWNER_EPOCH)
+    }
+
+    /// Returns whether a member owns the partition or is still revoking it.
+    pub(super) fn has_owner(&self, topic: Uuid, partition: i32) -> bool {
+        self.owner_epoch(topic, partition) != NO_OWNER_EPOCH
+    }
+
+    /// Returns the assignor that most members request, or `None` if no member requests one. Ties are broken by name.
+    pub(crate) fn preferred_assignor(&self) -> Option<&str> {
+        let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
+        for member in self.members.values() {
+            if let Some(name) = &member.assignor {
+                *votes.entry(name).or_default() += 1;
+            }
+        }
+
+        let most_votes = votes.values().max().copied()?;
+        let (winner, _) = votes.into_iter().find(|(_, count)| *count == most_votes)?;
+        Some(winner)
+    }
+
+    pub(super) fn regex_subscriber_count(&self, regex: &str) -> usize {
+        self.regex_subscribers.get(regex).copied().unwrap_or(0)
+    }
+
+    /// Returns the owner of each partition, for the rebalance history.
+    pub(crate) fn partition_owners(&self, image: &MetadataImage) -> PartitionOwners {
+        let mut owners = PartitionOwners::new();
+        for (id, member) in &self.members {
+            let id: Arc<str> = id.as_str().into();
+            for (topic, partition) in member.all_partitions() {
+                if let Some(topic) = image.topics().by_id(topic) {
+                    owners.insert((Arc::clone(topic.name()), partition), Arc::clone(&id));
+                }
+            }
+        }
+        owners
+    }
+}
+
+/// Mutators used when applying records.
+impl ConsumerGroup {
+    pub(crate) fn set_epoch(&mut self, epoch: i32, metadata_hash: i64) {
+        self.epoch = epoch;
+        self.metadata_hash = metadata_hash;
+    }
+
+    pub(crate) fn set_target_epoch(&mut self, epoch: i32, timestamp: i64) {
+        self.target_epoch = epoch;
+        self.target_timestamp = timestamp;
+    }
+
+    pub(crate) fn set_target(&mut self, member: &str, target: Option<TopicPartitions>) {
+        match target {
+            Some(target) => drop(self.target_assignments.insert(member.to_owned(), target)),
+            None => drop(self.target_assignments.remove(member)),
+        }
+    }
+
+    pub(crate) fn set_has_partition_metadata(&mut self, has: bool) {
+        self.has_partition_metadata = has;
+    }
+
+    pub(crate) fn set_regex(&mut self, regex: &str, resolved: Option<ResolvedRegex>) {
+        match resolved {
+            Some(resolved) => drop(self.resolved_regexes.insert(regex.to_owned(), resolved)),
+            None => drop(self.resolved_regexes.remove(regex)),
+        }
+    }
+
+    /// Updates a member, creating it if necessary.
+    pub(crate) fn update_member(&mut self, id: &str, change: impl FnOnce(&mut Member)) {
+        let mut member = self.take_member(id).unwrap_or_default();
+        change(&mut member);
+
+        if let Some(instance) = &member.instance_id {
+            self.static_members.insert(instance.clone(), id.to_owned());
+        }
+        if let Some(regex) = member.subscribed_regex() {
+            *self.regex_subscribers.entry(regex.to_owned()).or_default() += 1;
+        }
+        for (topic, partition) in member.all_partitions() {
+            self.owners.insert((topic, partition), member.epoch);
+        }
+
+        self.members.insert(id.to_owned(), member);
+    }
+
+    pub(crate) fn remove_member(&mut self, id: &str) {
+        drop(self.take_member(id));
+    }
+
+    /// Removes a member and its entries in the indexes of partition owners, instance IDs and regex subscribers.
+    fn take_member(&mut self, id: &str) -> Option<Member> {
+        let member = self.members.remove(id)?;
+        self.release_partitions(&member);
+
+        if let Some(instance) = &member.instance_id
+            && self
+                .static_members
+                .get(instance)
+                .is_some_and(|owner| owner == id)
+        {
+            self.static_members.remove(instance);
+        }
+
+        if let Some(regex) = member.subscribed_regex()
+            && let Some(count) = self.regex_subscribers.get_mut(regex)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.regex_subscribers.remove(regex);
+            }
+        }
+
+        Some(member)
+    }
+
+    /// Removes a member's partitions from the map of partition owners. A partition's entry is kept if another member
+    /// has acquired that partition in the meantime.
+    fn release_partitions(&mut self, member: &Member) {
+        for topic_partition in member.all_partitions() {
+            if self.owners.get(&topic_partition) == Some(&member.epoch) {
+                self.owners.remove(&topic_partition);
+            }
+        }
+    }
+}
