@@ -1,11 +1,13 @@
 //! All groups that belong to one partition of `__consumer_offsets`. Routes each request and record to its group by ID
 //! and group type.
 
+mod assignment_state;
 pub mod classic;
 pub mod consumer;
 mod event_counters;
 mod group;
 mod lookup;
+mod modern_group;
 pub mod offsets;
 pub(crate) mod operation_context;
 mod reply;

@@ -64,6 +64,15 @@ impl<C> OperationContext<'_, C> {
             .schedule_timer(Timer::Group(GroupId::clone(&self.id)), at);
     }
 
+    /// Sets the timer for a member's session, whose deadline has moved from `old` to `new`.
+    pub(crate) fn update_session_timer(&mut self, old: Option<MonotonicTime>, new: MonotonicTime) {
+        // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group
+        // rechecks its deadlines and schedules the next timer.
+        if old.is_none_or(|old| old > new) {
+            self.set_timer(new);
+        }
+    }
+
     pub(crate) fn deadline_in_ms(&self, ms: i32) -> MonotonicTime {
         self.now.monotonic.plus_millis(i64::from(ms))
     }

@@ -203,7 +203,7 @@ fn apply_join(
         update_subscription(group, runtime, operation, member_id, changed);
 
     // A group that is about to be downgraded gets no new target, so its target may be stale.
-    let has_stale_target = joining.is_downgrade && group.target_epoch() < group.epoch();
+    let has_stale_target = joining.is_downgrade && group.assignment.is_target_stale();
     if !joining.is_downgrade {
         target::update_target_assignment(group, operation)?;
     }
@@ -231,7 +231,7 @@ fn apply_join(
 
 /// Returns why the group must rebalance once the join of `member_id` has downgraded it, or `None` if it need not.
 fn rebalance_reason_after_downgrade(group: &ConsumerGroup, member_id: &str) -> Option<String> {
-    let has_stale_target = group.target_epoch() < group.epoch();
+    let has_stale_target = group.assignment.is_target_stale();
 
     // Kafka rebalances the downgraded group only if the target assignment is stale. Thalweg also rebalances if any
     // other member has not reached its target, because that member may still own partitions that are assigned to

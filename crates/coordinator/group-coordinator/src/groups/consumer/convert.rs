@@ -50,13 +50,15 @@ pub(super) fn build_upgraded_group(
     for (member_id, member) in group.members() {
         let member = from_classic_member(group, member, image)
             .map_err(|error| upgrade_error(id, error.reason()))?;
-        upgraded.set_target(member_id, Some(without_epochs(&member.assigned)));
+        upgraded
+            .assignment
+            .set_target(member_id, Some(without_epochs(&member.assigned)));
         upgraded.update_member(member_id, |new| *new = member);
     }
 
     let hash = hashes.combined_hash(image, &upgraded.subscribed_topics());
-    upgraded.set_epoch(group.generation(), hash);
-    upgraded.set_target_epoch(group.generation(), 0);
+    upgraded.assignment.set_epoch(group.generation(), hash);
+    upgraded.assignment.set_target_epoch(group.generation(), 0);
 
     let records = upgraded.creation_records(id);
     if records
@@ -272,7 +274,11 @@ impl ConsumerGroup {
         for (member_id, member) in self.members() {
             creation.push(records::member_record(id, member_id, member));
         }
-        creation.push(records::epoch_record(id, self.epoch(), self.metadata_hash));
+        creation.push(records::epoch_record(
+            id,
+            self.epoch(),
+            self.assignment.metadata_hash,
+        ));
 
         let no_partitions = TopicPartitions::new();
         for member_id in self.members().keys() {
@@ -282,7 +288,7 @@ impl ConsumerGroup {
         creation.push(records::target_epoch(
             id,
             self.target_epoch(),
-            self.target_timestamp,
+            self.assignment.target_timestamp,
         ));
 
         for (member_id, member) in self.members() {

@@ -66,7 +66,7 @@ fn describe_not_found(id: &str, reason: String) -> m::DescribedGroup<'static> {
 impl ConsumerGroup {
     fn to_described_group(&self, id: &str, image: &MetadataImage) -> m::DescribedGroup<'static> {
         let members = self.members.iter().map(|(id, member)| {
-            let target = self.target_assignments.get(id).into_iter().flatten();
+            let target = self.assignment.targets.get(id).into_iter().flatten();
             let target = target
                 .map(|(topic, partitions)| (*topic, partitions.iter().copied().collect()))
                 .collect_map();
@@ -76,8 +76,8 @@ impl ConsumerGroup {
         m::DescribedGroup {
             group_id: owned_cow(id),
             group_state: Cow::Borrowed(self.state().name()),
-            group_epoch: self.epoch,
-            assignment_epoch: self.target_epoch,
+            group_epoch: self.assignment.group_epoch,
+            assignment_epoch: self.assignment.target_epoch,
             members: members.collect(),
             ..m::DescribedGroup::default()
         }

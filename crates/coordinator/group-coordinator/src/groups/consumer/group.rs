@@ -2,6 +2,7 @@
 
 use super::Member;
 use crate::assignor::TopicPartitions;
+use crate::groups::assignment_state::AssignmentState;
 use crate::rebalance_history::PartitionOwners;
 use metadata::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,17 +17,10 @@ pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
 const NO_OWNER_EPOCH: i32 = -1;
 
 /// A group of the consumer protocol.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConsumerGroup {
-    pub(super) epoch: i32,
-    /// Hash of the subscribed topics' metadata at the time when the current group epoch began (KIP-1101).
-    pub(super) metadata_hash: i64,
-    pub(super) target_epoch: i32,
-    /// When the target assignment was computed, in ms since the Unix epoch. If this is 0, the next assignment can be
-    /// computed without waiting for `group.consumer.assignment.interval.ms`.
-    pub(super) target_timestamp: i64,
+    pub(super) assignment: AssignmentState,
     pub(super) members: BTreeMap<String, Member>,
-    pub(super) target_assignments: BTreeMap<String, TopicPartitions>,
     pub(super) resolved_regexes: BTreeMap<String, ResolvedRegex>,
     /// Whether the log still contains the legacy partition metadata record, which Kafka wrote before version 4.1.
     pub(super) has_partition_metadata: bool,
@@ -36,26 +30,6 @@ pub struct ConsumerGroup {
     pub(super) owners: BTreeMap<(Uuid, i32), i32>,
     /// The number of members subscribed to each regular expression.
     pub(super) regex_subscribers: BTreeMap<String, usize>,
-}
-
-impl Default for ConsumerGroup {
-    /// Creates a group to which no records have been applied. As in Kafka, the group starts at epoch 1 with an empty
-    /// target assignment for that epoch.
-    fn default() -> Self {
-        Self {
-            epoch: 1,
-            metadata_hash: 0,
-            target_epoch: 1,
-            target_timestamp: 0,
-            members: BTreeMap::new(),
-            target_assignments: BTreeMap::new(),
-            resolved_regexes: BTreeMap::new(),
-            has_partition_metadata: false,
-            static_members: BTreeMap::new(),
-            owners: BTreeMap::new(),
-            regex_subscribers: BTreeMap::new(),
-        }
-    }
 }
 
 /// The state of a consumer group.
@@ -107,13 +81,13 @@ impl ConsumerGroup {
     /// Returns the group epoch.
     #[must_use]
     pub fn epoch(&self) -> i32 {
-        self.epoch
+        self.assignment.group_epoch
     }
 
     /// Returns the epoch of the target assignment.
     #[must_use]
     pub fn target_epoch(&self) -> i32 {
-        self.target_epoch
+        self.assignment.target_epoch
     }
 
     /// Returns the members by ID.
@@ -125,7 +99,7 @@ impl ConsumerGroup {
     /// Returns a member's target assignment.
     #[must_use]
     pub fn target_assignment(&self, member: &str) -> Option<&TopicPartitions> {
-        self.target_assignments.get(member)
+        self.assignment.targets.get(member)
     }
 
     /// Returns the group's state.
@@ -133,12 +107,12 @@ impl ConsumerGroup {
     pub fn state(&self) -> State {
         if self.members.is_empty() {
             State::Empty
-        } else if self.epoch > self.target_epoch {
+        } else if self.assignment.is_target_stale() {
             State::Assigning
         } else if self
             .members
             .values()
-            .all(|member| member.is_reconciled_to(self.target_epoch))
+            .all(|member| member.is_reconciled_to(self.assignment.target_epoch))
         {
             State::Stable
         } else {
@@ -250,23 +224,6 @@ impl ConsumerGroup {
 
 /// Mutators used when applying records.
 impl ConsumerGroup {
-    pub(crate) fn set_epoch(&mut self, epoch: i32, metadata_hash: i64) {
-        self.epoch = epoch;
-        self.metadata_hash = metadata_hash;
-    }
-
-    pub(crate) fn set_target_epoch(&mut self, epoch: i32, timestamp: i64) {
-        self.target_epoch = epoch;
-        self.target_timestamp = timestamp;
-    }
-
-    pub(crate) fn set_target(&mut self, member: &str, target: Option<TopicPartitions>) {
-        match target {
-            Some(target) => drop(self.target_assignments.insert(member.to_owned(), target)),
-            None => drop(self.target_assignments.remove(member)),
-        }
-    }
-
     pub(crate) fn set_has_partition_metadata(&mut self, has: bool) {
         self.has_partition_metadata = has;
     }

@@ -7,11 +7,11 @@ use super::{
     ConsumerGroup, ConsumerRuntimeState, LEAVE_EPOCH, Member, OperationContext, STATIC_LEAVE_EPOCH,
     convert, leave, records, regex, target,
 };
+use crate::ClassicGroup;
 use crate::assignor::TopicPartitions;
 use crate::group_id::GroupId;
 use crate::groups::{Group, GroupShardState, Reply, RequestContext};
 use crate::membership::{JOIN_EPOCH, UNCHANGED_TIMEOUT_MS};
-use crate::{ClassicGroup, Record};
 use coordinator_core::{CurrentTime, Effects};
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use protocol::messages::consumer_group_heartbeat_response::{
@@ -262,7 +262,8 @@ pub(super) fn replace_static_member(
         ..member.clone()
     };
     let target = group
-        .target_assignments
+        .assignment
+        .targets
         .get(old)
         .cloned()
         .unwrap_or_default();
@@ -275,14 +276,11 @@ pub(super) fn replace_static_member(
         .rebalance_history
         .replace_member_id(&operation.id, old, new);
 
-    let group_id = GroupId::clone(&operation.id);
-    let records: [Record; 6] = [
-        records::current_assignment_tombstone(&group_id, old),
-        records::target_assignment_tombstone(&group_id, old),
-        records::member_tombstone(&group_id, old),
-        records::member_record(&group_id, new, &member),
-        records::target_record(&group_id, new, &target),
-        records::current_assignment_record(&group_id, new, &member),
+    operation.delete_member(group, old);
+    let records = [
+        records::member_record(&operation.id, new, &member),
+        records::target_record(&operation.id, new, &target),
+        records::current_assignment_record(&operation.id, new, &member),
     ];
     for record in records {
         operation.apply_and_append(group, record);
@@ -482,7 +480,7 @@ pub(super) fn reconcile(
     owned: Option<&TopicPartitions>,
 ) -> Result<bool, ApiError> {
     let member = &group.members[id];
-    if !has_subscription_changed && member.is_reconciled_to(group.target_epoch) {
+    if !has_subscription_changed && member.is_reconciled_to(group.assignment.target_epoch) {
         return Ok(false);
     }
 
@@ -490,8 +488,8 @@ pub(super) fn reconcile(
     let subscribed = group.topic_ids_of(member, operation.image);
     let reconciliation = Reconciliation {
         group,
-        target_epoch: group.target_epoch,
-        target: group.target_assignments.get(id).unwrap_or(&no_partitions),
+        target_epoch: group.assignment.target_epoch,
+        target: group.assignment.targets.get(id).unwrap_or(&no_partitions),
         subscribed: &subscribed,
         has_subscription_changed,
         owned,

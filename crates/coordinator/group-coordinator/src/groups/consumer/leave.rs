@@ -172,14 +172,7 @@ fn fence_members(
         };
         regexes.extend(member.subscribed_regex().map(str::to_owned));
 
-        let group_id = GroupId::clone(&operation.id);
-        for record in [
-            records::current_assignment_tombstone(&group_id, id),
-            records::target_assignment_tombstone(&group_id, id),
-            records::member_tombstone(&group_id, id),
-        ] {
-            operation.apply_and_append(group, record);
-        }
+        operation.delete_member(group, id);
         runtime.remove_member(id);
     }
 
@@ -190,12 +183,5 @@ fn fence_members(
         }
     }
 
-    let hash = operation.metadata_hash(group);
-    operation.bump_consumer_epoch(group, hash);
-    if group.is_empty() {
-        // Reset the assignment timestamp to 0, so that the next member to join gets an assignment without waiting for
-        // `group.consumer.assignment.interval.ms`.
-        let record = records::target_epoch(&operation.id, group.epoch, 0);
-        operation.apply_and_append(group, record);
-    }
+    operation.bump_epoch_after_removal(group);
 }

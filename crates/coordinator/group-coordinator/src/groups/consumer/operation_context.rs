@@ -1,4 +1,4 @@
-//! Helpers shared by consumer group operations, such as bumping the group epoch.
+//! Helpers shared by consumer group operations, such as refreshing the metadata hash.
 
 use super::{ConsumerGroup, ConsumerGroupConfig, ConsumerRuntimeState, State, records};
 
@@ -31,19 +31,6 @@ impl OperationContext<'_> {
             .effective_value(self.config.overrides.assignment_interval_ms)
     }
 
-    pub(super) fn metadata_hash(&mut self, group: &ConsumerGroup) -> i64 {
-        self.topic_hashes
-            .combined_hash(self.image, &group.subscribed_topics())
-    }
-
-    /// Bumps the group epoch.
-    pub(super) fn bump_consumer_epoch(&mut self, group: &mut ConsumerGroup, metadata_hash: i64) {
-        let epoch = group.epoch().saturating_add(1);
-        let record = records::epoch_record(&self.id, epoch, metadata_hash);
-        self.apply_and_append(group, record);
-        self.event_counters.consumer_rebalances += 1;
-    }
-
     /// Recomputes the hash of the subscribed topics' metadata, and bumps the group epoch if the hash changed. With
     /// `must_bump_epoch`, the epoch is bumped even if the hash is unchanged.
     pub(super) fn refresh_metadata(
@@ -54,10 +41,10 @@ impl OperationContext<'_> {
     ) {
         let hash = self.metadata_hash(group);
         if must_bump_epoch {
-            self.bump_consumer_epoch(group, hash);
-        } else if hash != group.metadata_hash {
+            self.bump_epoch(group, hash);
+        } else if hash != group.assignment.metadata_hash {
             self.record_rebalance_event("the subscribed topics changed".to_owned());
-            self.bump_consumer_epoch(group, hash);
+            self.bump_epoch(group, hash);
         }
         runtime.is_hash_current = true;
 

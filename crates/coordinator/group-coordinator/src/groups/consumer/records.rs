@@ -2,12 +2,15 @@
 
 use super::{ConsumerGroup, ConsumerRuntimeState, Member, ResolvedRegex};
 use crate::assignor::TopicPartitions;
-use crate::groups::Group;
+use crate::groups::assignment_state::AssignmentState;
+use crate::groups::modern_group::{ModernGroup, RecordBuilders};
 use crate::groups::operation_context::ReplayableGroup;
+use crate::groups::{EventCounters, Group};
 use crate::membership::NO_TARGET_EPOCH;
 use crate::record::{Record, keys};
 use protocol::messages as m;
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use types::CollectMap;
 
 keys! {
@@ -132,7 +135,9 @@ impl ReplayableGroup for ConsumerGroup {
 
     fn apply(&mut self, record: &Record) {
         match record {
-            Record::Consumer(_, Some(value)) => self.set_epoch(value.epoch, value.metadata_hash),
+            Record::Consumer(_, Some(value)) => {
+                self.assignment.set_epoch(value.epoch, value.metadata_hash)
+            }
             Record::ConsumerPartitions(_, value) => {
                 self.set_has_partition_metadata(value.is_some())
             }
@@ -143,17 +148,20 @@ impl ReplayableGroup for ConsumerGroup {
             Record::ConsumerMember(key, None) => self.remove_member(&key.member_id),
 
             Record::ConsumerTarget(_, Some(value)) => {
-                self.set_target_epoch(value.assignment_epoch, value.assignment_timestamp);
+                self.assignment
+                    .set_target_epoch(value.assignment_epoch, value.assignment_timestamp);
             }
-            Record::ConsumerTarget(_, None) => self.set_target_epoch(NO_TARGET_EPOCH, 0),
+            Record::ConsumerTarget(_, None) => self.assignment.set_target_epoch(NO_TARGET_EPOCH, 0),
             Record::ConsumerTargetMember(key, Some(value)) => {
                 let topics = value.topic_partitions.iter();
                 let target = topics
                     .map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect()))
                     .collect_map();
-                self.set_target(&key.member_id, Some(target));
+                self.assignment.set_target(&key.member_id, Some(target));
             }
-            Record::ConsumerTargetMember(key, None) => self.set_target(&key.member_id, None),
+            Record::ConsumerTargetMember(key, None) => {
+                self.assignment.set_target(&key.member_id, None)
+            }
 
             Record::ConsumerCurrent(key, Some(value)) => {
                 self.update_member(&key.member_id, |member| member.apply_current(value));
@@ -183,22 +191,38 @@ impl ReplayableGroup for ConsumerGroup {
     }
 }
 
+impl ModernGroup for ConsumerGroup {
+    const RECORDS: RecordBuilders = RecordBuilders {
+        group_epoch: epoch_record,
+        target_epoch,
+        target: target_record,
+        target_epoch_tombstone,
+        target_tombstone: target_assignment_tombstone,
+        current_assignment_tombstone,
+        member_tombstone,
+    };
+
+    fn assignment(&self) -> &AssignmentState {
+        &self.assignment
+    }
+
+    fn member_ids(&self) -> impl Iterator<Item = &String> {
+        self.members.keys()
+    }
+
+    fn assignment_topics(&self) -> BTreeSet<&str> {
+        self.subscribed_topics()
+    }
+
+    fn rebalance_counter(counters: &mut EventCounters) -> &mut u64 {
+        &mut counters.consumer_rebalances
+    }
+}
+
 impl ConsumerGroup {
     /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
-        let mut tombstones = Vec::new();
-        for member in self.members.keys() {
-            tombstones.push(current_assignment_tombstone(id, member));
-        }
-
-        for member in self.members.keys() {
-            tombstones.push(target_assignment_tombstone(id, member));
-        }
-        tombstones.push(target_epoch_tombstone(id));
-
-        for member in self.members.keys() {
-            tombstones.push(member_tombstone(id, member));
-        }
+        let mut tombstones = self.membership_tombstones(id);
         for regex in self.resolved_regexes.keys() {
             tombstones.push(regex_tombstone(id, regex));
         }

@@ -190,13 +190,13 @@ pub(super) fn resolve_all(
             "the topics matching these regular expressions changed: {}",
             changed_regexes.join(", ")
         ));
-    } else if hash != group.metadata_hash && !regexes.is_empty() {
+    } else if hash != group.assignment.metadata_hash && !regexes.is_empty() {
         operation.record_rebalance_event("the subscribed topics changed".to_owned());
     } else {
         return;
     }
 
-    operation.bump_consumer_epoch(group, hash);
+    operation.bump_epoch(group, hash);
     runtime.is_hash_current = true;
 }
 

@@ -1,6 +1,6 @@
 //! Computes a consumer group's target assignment.
 
-use super::{ConsumerGroup, OperationContext, records};
+use super::{ConsumerGroup, OperationContext};
 use crate::assignor::{AssignorKind, GroupSpec, MemberSpec, TopicPartitions};
 use crate::settings::ConsumerSettings;
 use metadata::MetadataImage;
@@ -19,32 +19,14 @@ pub(super) fn update_target_assignment(
     group: &mut ConsumerGroup,
     operation: &mut OperationContext<'_>,
 ) -> Result<(), ApiError> {
-    if group.target_epoch >= group.epoch || !has_assignment_interval_elapsed(group, operation) {
+    if !operation.is_assignment_due(group, operation.assignment_interval_ms()) {
         return Ok(());
     }
 
     let assignor = select_assignor(group, &operation.config.settings.consumer);
     let targets = assign(group, operation.image, assignor)?;
-    for (id, target) in targets {
-        if group.target_assignments.get(&id) != Some(&target) {
-            let record = records::target_record(&operation.id, &id, &target);
-            operation.apply_and_append(group, record);
-        }
-    }
-
-    let record = records::target_epoch(&operation.id, group.epoch, operation.now.wall.0);
-    operation.apply_and_append(group, record);
+    operation.write_targets(group, targets);
     Ok(())
-}
-
-/// Returns whether the assignment interval has elapsed since the target assignment was computed. Always returns `true`
-/// if the target has no timestamp, which is the case after the group has been empty.
-fn has_assignment_interval_elapsed(
-    group: &ConsumerGroup,
-    operation: &OperationContext<'_>,
-) -> bool {
-    let interval_ms = i64::from(operation.assignment_interval_ms());
-    group.target_timestamp == 0 || operation.age_ms(group.target_timestamp) >= interval_ms
 }
 
 /// Returns the name of the group's assignor: the one that most members request or, if no member requests one, the first
@@ -105,7 +87,7 @@ fn assign(
         let spec = MemberSpec {
             instance_id: member.instance_id.as_deref(),
             topics: &topics[&(&member.topics, member.subscribed_regex())],
-            assigned: group.target_assignments.get(id).unwrap_or(&no_partitions),
+            assigned: group.assignment.targets.get(id).unwrap_or(&no_partitions),
         };
         (id.as_str(), spec)
     });
@@ -118,7 +100,7 @@ fn assign(
     let mut assigned = assignor.assign(&spec).map_err(|error| {
         let reason = format!(
             "Failed to compute a new target assignment for epoch {}: {error}",
-            group.epoch
+            group.assignment.group_epoch
         );
         ApiError::new(ErrorCode::UnknownServerError, reason)
     })?;

@@ -58,8 +58,8 @@ impl ShareGroup {
         m::DescribedGroup {
             group_id: owned_cow(id),
             group_state: Cow::Borrowed(self.state().name()),
-            group_epoch: self.epoch,
-            assignment_epoch: self.target_epoch,
+            group_epoch: self.assignment.group_epoch,
+            assignment_epoch: self.assignment.target_epoch,
             assignor_name: Cow::Borrowed(ASSIGNOR_NAME),
             members: self
                 .members

@@ -1,7 +1,7 @@
 //! The persisted state of a share group.
 
 use super::{Member, StatePartitionMetadata};
-use crate::assignor::TopicPartitions;
+use crate::groups::assignment_state::AssignmentState;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The member epoch that signals leaving the group.
@@ -10,36 +10,13 @@ pub(super) const LEAVE_EPOCH: i32 = -1;
 pub(crate) const GROUP_TYPE: &str = "share";
 
 /// A group of the share protocol.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ShareGroup {
-    pub(super) epoch: i32,
-    /// Hash of the subscribed topics' metadata at the time when the current group epoch began.
-    pub(super) metadata_hash: i64,
-    pub(super) target_epoch: i32,
-    /// When the target assignment was computed, in ms since the Unix epoch. If this is 0, the next assignment can be
-    /// computed without waiting for `group.share.assignment.interval.ms`.
-    pub(super) target_timestamp: i64,
+    pub(super) assignment: AssignmentState,
     pub(super) members: BTreeMap<String, Member>,
-    pub(super) target_assignments: BTreeMap<String, TopicPartitions>,
     /// Tracks the partitions for which the share coordinator holds state for this group. It is `None` until the first
     /// record with this information is written.
     pub(super) states: Option<StatePartitionMetadata>,
-}
-
-impl Default for ShareGroup {
-    /// Creates a group to which no records have been applied. As in Kafka, the group starts at epoch 1 with an empty
-    /// target assignment for that epoch.
-    fn default() -> Self {
-        Self {
-            epoch: 1,
-            metadata_hash: 0,
-            target_epoch: 1,
-            target_timestamp: 0,
-            members: BTreeMap::new(),
-            target_assignments: BTreeMap::new(),
-            states: None,
-        }
-    }
 }
 
 /// The state of a share group.
@@ -69,7 +46,7 @@ impl ShareGroup {
     /// Returns the group epoch.
     #[must_use]
     pub fn epoch(&self) -> i32 {
-        self.epoch
+        self.assignment.group_epoch
     }
 
     /// Returns the members by ID.

@@ -163,16 +163,16 @@ fn apply_heartbeat(
 ) -> HeartbeatOutcome {
     let id = &*request.member_id;
     let is_target_incomplete =
-        group.target_epoch >= group.epoch && group.has_unassigned_partitions();
+        !group.assignment.is_target_stale() && group.has_unassigned_partitions();
     let has_subscription_changed = update_subscription(group, operation, cx, request);
     let must_assign = has_subscription_changed || is_target_incomplete;
 
     let mut has_new_epoch = false;
     if must_assign || !runtime.is_hash_current {
         let hash = operation.metadata_hash(group);
-        has_new_epoch = must_assign || hash != group.metadata_hash;
+        has_new_epoch = must_assign || hash != group.assignment.metadata_hash;
         if has_new_epoch {
-            operation.bump_share_epoch(group, hash);
+            operation.bump_epoch(group, hash);
         }
         runtime.is_hash_current = true;
     }
@@ -258,13 +258,14 @@ fn reconcile(
     has_new_epoch: bool,
 ) -> bool {
     let member = &group.members[id];
-    if !has_new_epoch && member.epoch == group.target_epoch {
+    if !has_new_epoch && member.epoch == group.assignment.target_epoch {
         return false;
     }
 
     let subscribed = target::topic_ids(&member.topics, operation);
     let mut assigned = group
-        .target_assignments
+        .assignment
+        .targets
         .get(id)
         .cloned()
         .unwrap_or_default();
@@ -274,9 +275,9 @@ fn reconcile(
         assigned,
         ..member.clone()
     };
-    if next.epoch != group.target_epoch {
+    if next.epoch != group.assignment.target_epoch {
         next.previous_epoch = next.epoch;
-        next.epoch = group.target_epoch;
+        next.epoch = group.assignment.target_epoch;
     }
     if next == *member {
         return false;

@@ -19,7 +19,8 @@ impl ShareGroup {
             }
 
             let targets = self
-                .target_assignments
+                .assignment
+                .targets
                 .values()
                 .filter_map(|target| target.get(topic));
             let assigned: BTreeSet<i32> = targets.flatten().copied().collect();
@@ -74,7 +75,7 @@ pub(super) fn request_state_initialization(
     let record = records::state_metadata_record(&operation.id, &states);
     operation.apply_and_append(group, record);
     Some(InitializeStateRequest {
-        state_epoch: group.epoch,
+        state_epoch: group.assignment.group_epoch,
         topics,
         replaces_existing: false,
     })

@@ -1,8 +1,7 @@
 //! Removes share group members that leave or time out.
 
 use super::errors::not_found_error;
-use super::{HeartbeatOutcome, OperationContext, ShareGroup, ShareRuntimeState, records};
-use crate::group_id::GroupId;
+use super::{HeartbeatOutcome, OperationContext, ShareGroup, ShareRuntimeState};
 use crate::groups::{GroupShardState, RequestContext};
 use crate::membership::unknown_member;
 use coordinator_core::Effects;
@@ -58,26 +57,11 @@ pub(super) fn remove_members(
     }
     operation.record_rebalance_event(reason());
 
-    let group_id = GroupId::clone(&operation.id);
     for id in leaving {
-        for record in [
-            records::current_assignment_tombstone(&group_id, id),
-            records::target_assignment_tombstone(&group_id, id),
-            records::member_tombstone(&group_id, id),
-        ] {
-            operation.apply_and_append(group, record);
-        }
+        operation.delete_member(group, id);
         runtime.remove_member(id);
     }
 
-    let hash = operation.metadata_hash(group);
-    operation.bump_share_epoch(group, hash);
-    if group.is_empty() {
-        // Reset the assignment timestamp to 0, so that the next member to join gets an assignment without waiting for
-        // `group.share.assignment.interval.ms`.
-        let record = records::target_epoch(&operation.id, group.epoch, 0);
-        operation.apply_and_append(group, record);
-    }
-
+    operation.bump_epoch_after_removal(group);
     operation.finish_rebalance_if_assigned(group);
 }

@@ -257,7 +257,7 @@ fn alter_offsets(
 ) -> AlterOffsetsResult {
     let mut states = group.states.clone().unwrap_or_default();
     let mut initialize = InitializeStateRequest {
-        state_epoch: group.epoch,
+        state_epoch: group.assignment.group_epoch,
         topics: BTreeMap::new(),
         replaces_existing: true,
     };

@@ -3,11 +3,14 @@
 use super::group::LEAVE_EPOCH;
 use super::{Member, ShareGroup, ShareRuntimeState, StatePartitionMetadata};
 use crate::assignor::TopicPartitions;
-use crate::groups::Group;
+use crate::groups::assignment_state::AssignmentState;
+use crate::groups::modern_group::{ModernGroup, RecordBuilders};
 use crate::groups::operation_context::ReplayableGroup;
+use crate::groups::{EventCounters, Group};
 use crate::membership::NO_TARGET_EPOCH;
 use crate::record::{Record, keys};
 use protocol::messages as m;
+use std::collections::BTreeSet;
 use types::CollectMap;
 
 keys! {
@@ -123,8 +126,7 @@ impl ReplayableGroup for ShareGroup {
     fn apply(&mut self, record: &Record) {
         match record {
             Record::Share(_, Some(value)) => {
-                self.epoch = value.epoch;
-                self.metadata_hash = value.metadata_hash;
+                self.assignment.set_epoch(value.epoch, value.metadata_hash);
             }
 
             Record::ShareMember(key, Some(value)) => {
@@ -136,23 +138,19 @@ impl ReplayableGroup for ShareGroup {
             Record::ShareMember(key, None) => drop(self.members.remove(&*key.member_id)),
 
             Record::ShareTarget(_, Some(value)) => {
-                self.target_epoch = value.assignment_epoch;
-                self.target_timestamp = value.assignment_timestamp;
+                self.assignment
+                    .set_target_epoch(value.assignment_epoch, value.assignment_timestamp);
             }
-            Record::ShareTarget(_, None) => {
-                self.target_epoch = NO_TARGET_EPOCH;
-                self.target_timestamp = 0;
-            }
+            Record::ShareTarget(_, None) => self.assignment.set_target_epoch(NO_TARGET_EPOCH, 0),
             Record::ShareTargetMember(key, Some(value)) => {
                 let topics = value.topic_partitions.iter();
                 let target = topics
                     .map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect()))
                     .collect_map();
-                self.target_assignments
-                    .insert(key.member_id.to_string(), target);
+                self.assignment.set_target(&key.member_id, Some(target));
             }
             Record::ShareTargetMember(key, None) => {
-                self.target_assignments.remove(&*key.member_id);
+                self.assignment.set_target(&key.member_id, None)
             }
 
             Record::ShareCurrent(key, Some(value)) => {
@@ -180,23 +178,38 @@ impl ReplayableGroup for ShareGroup {
     }
 }
 
+impl ModernGroup for ShareGroup {
+    const RECORDS: RecordBuilders = RecordBuilders {
+        group_epoch: epoch_record,
+        target_epoch,
+        target: target_record,
+        target_epoch_tombstone,
+        target_tombstone: target_assignment_tombstone,
+        current_assignment_tombstone,
+        member_tombstone,
+    };
+
+    fn assignment(&self) -> &AssignmentState {
+        &self.assignment
+    }
+
+    fn member_ids(&self) -> impl Iterator<Item = &String> {
+        self.members.keys()
+    }
+
+    fn assignment_topics(&self) -> BTreeSet<&str> {
+        self.subscribed_topics()
+    }
+
+    fn rebalance_counter(counters: &mut EventCounters) -> &mut u64 {
+        &mut counters.share_rebalances
+    }
+}
+
 impl ShareGroup {
     /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
-        let mut tombstones = Vec::new();
-        for member in self.members.keys() {
-            tombstones.push(current_assignment_tombstone(id, member));
-        }
-
-        for member in self.members.keys() {
-            tombstones.push(target_assignment_tombstone(id, member));
-        }
-        tombstones.push(target_epoch_tombstone(id));
-
-        for member in self.members.keys() {
-            tombstones.push(member_tombstone(id, member));
-        }
-
+        let mut tombstones = self.membership_tombstones(id);
         tombstones.push(state_metadata_tombstone(id));
         tombstones.push(group_epoch_tombstone(id));
         tombstones

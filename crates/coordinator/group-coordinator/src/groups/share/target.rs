@@ -1,7 +1,7 @@
 //! Computes a share group's target assignment: the partitions that each member fetches from.
 
 use super::assignor::{MemberSpec, assign};
-use super::{OperationContext, ShareGroup, records};
+use super::{OperationContext, ShareGroup};
 use crate::assignor::{GroupAssignment, TopicPartitions};
 use std::collections::BTreeSet;
 use types::{CollectMap, Uuid};
@@ -12,19 +12,10 @@ pub(super) fn update_target_assignment(
     group: &mut ShareGroup,
     operation: &mut OperationContext<'_>,
 ) {
-    if group.target_epoch >= group.epoch || !has_assignment_interval_elapsed(group, operation) {
-        return;
+    if operation.is_assignment_due(group, operation.config.assignment_interval_ms) {
+        let targets = compute_targets(group, operation);
+        operation.write_targets(group, targets);
     }
-
-    for (id, target) in compute_targets(group, operation) {
-        if group.target_assignments.get(&id) != Some(&target) {
-            let record = records::target_record(&operation.id, &id, &target);
-            operation.apply_and_append(group, record);
-        }
-    }
-
-    let record = records::target_epoch(&operation.id, group.epoch, operation.now.wall.0);
-    operation.apply_and_append(group, record);
 }
 
 /// Runs the assignor on the partitions whose state the share coordinator has initialized.
@@ -42,7 +33,7 @@ fn compute_targets(group: &ShareGroup, operation: &OperationContext<'_>) -> Grou
     let no_partitions = TopicPartitions::new();
     let mut members = Vec::with_capacity(topics.len());
     for (id, topics) in group.members.keys().zip(&topics) {
-        let previous_target = group.target_assignments.get(id).unwrap_or(&no_partitions);
+        let previous_target = group.assignment.targets.get(id).unwrap_or(&no_partitions);
         members.push(MemberSpec {
             id,
             topics,
@@ -62,9 +53,4 @@ pub(super) fn topic_ids(
         .iter()
         .filter_map(|name| Some(operation.image.topics().by_name(name)?.id()))
         .collect()
-}
-
-fn has_assignment_interval_elapsed(group: &ShareGroup, operation: &OperationContext<'_>) -> bool {
-    let interval_ms = i64::from(operation.config.assignment_interval_ms);
-    group.target_timestamp == 0 || operation.age_ms(group.target_timestamp) >= interval_ms
 }

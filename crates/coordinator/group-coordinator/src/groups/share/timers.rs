@@ -15,12 +15,7 @@ impl ShareRuntimeState {
             Some(stored) => Some(std::mem::replace(stored, deadline)),
             None => self.members.insert(id.to_owned(), deadline),
         };
-
-        // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group
-        // rechecks its deadlines and schedules the next timer.
-        if old_deadline.is_none_or(|old_deadline| old_deadline > deadline) {
-            operation.set_timer(deadline);
-        }
+        operation.update_session_timer(old_deadline, deadline);
     }
 }
 

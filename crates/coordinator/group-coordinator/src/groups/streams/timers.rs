@@ -15,12 +15,7 @@ impl StreamsRuntimeState {
             None => self.members.entry(id.to_owned()).or_default(),
         };
         let old_deadline = session.heartbeat_deadline.replace(deadline);
-
-        // Extending a session deadline needs no new timer. When the timer for the old deadline fires, the group
-        // rechecks its deadlines and schedules the next timer.
-        if old_deadline.is_none_or(|old_deadline| old_deadline > deadline) {
-            operation.set_timer(deadline);
-        }
+        operation.update_session_timer(old_deadline, deadline);
     }
 
     /// Starts the member's rebalance timeout if the member has tasks to revoke, and clears the timeout otherwise. The

@@ -38,9 +38,11 @@ fn rebuild_record(group: &ConsumerGroup, record: &Record) -> Record {
                 .target_assignment(&key.member_id)
                 .expect("the member should have a target assignment"),
         ),
-        Record::Consumer(_, Some(_)) => epoch_record("g", group.epoch(), group.metadata_hash),
+        Record::Consumer(_, Some(_)) => {
+            epoch_record("g", group.epoch(), group.assignment.metadata_hash)
+        }
         Record::ConsumerTarget(_, Some(_)) => {
-            target_epoch("g", group.target_epoch(), group.target_timestamp)
+            target_epoch("g", group.target_epoch(), group.assignment.target_timestamp)
         }
         Record::ConsumerRegex(key, Some(_)) => regex_record(
             "g",
@@ -76,7 +78,7 @@ fn consumer_group_records_match_kafka_byte_for_byte() {
                 tombstones.drain(..).for_each(|record| group.apply(&record));
                 assert!(
                     group.is_empty()
-                        && group.target_assignments.is_empty()
+                        && group.assignment.targets.is_empty()
                         && group.resolved_regexes.is_empty()
                         && group.owners.is_empty()
                 );
