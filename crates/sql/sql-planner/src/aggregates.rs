@@ -8,11 +8,12 @@ mod moments;
 
 use crate::decimal::Decimal;
 use crate::error::{Result, error_at};
-use crate::expr::{Expr, ExprKind as Node};
-use crate::functions::overloads;
+use crate::expr::{Expr, ExprKind as Node, cast_to};
+use crate::functions::{Signature, overloads};
 use crate::types::Type;
 use crate::value::Value;
 use moments::Moments;
+use std::cmp::Ordering;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AggregateKind {
@@ -232,6 +233,106 @@ fn literal_value(argument: &Expr) -> Option<&Value> {
     }
 }
 
+/// The settings of a call that are not evaluated for each row.
+struct CallOptions {
+    limit: Option<usize>,
+    ignores_null: bool,
+}
+
+/// Removes the trailing literal arguments that configure `aggregate`, and returns their values.
+fn take_call_options(
+    at: usize,
+    aggregate: &Aggregate,
+    arguments: &mut Vec<Expr>,
+    collection_limit: Option<usize>,
+) -> Result<CallOptions> {
+    let limit = match aggregate.kind {
+        AggregateKind::Earliest | AggregateKind::Latest => {
+            return take_by_offset_options(at, aggregate.name, arguments);
+        }
+        AggregateKind::TopK { .. } => Some(take_top_k_count(at, aggregate.name, arguments)?),
+        AggregateKind::Collect { .. } => collection_limit,
+        _ => None,
+    };
+
+    Ok(CallOptions {
+        limit,
+        ignores_null: true,
+    })
+}
+
+/// Removes all arguments of `EARLIEST_BY_OFFSET` or `LATEST_BY_OFFSET` but the first.
+fn take_by_offset_options(at: usize, name: &str, arguments: &mut Vec<Expr>) -> Result<CallOptions> {
+    let mut options = CallOptions {
+        limit: None,
+        ignores_null: true,
+    };
+
+    while arguments.len() > 1 {
+        let argument = arguments.pop();
+        match argument.as_ref().and_then(literal_value) {
+            Some(Value::Boolean(ignores_null)) => options.ignores_null = *ignores_null,
+            Some(Value::Int(count)) if *count > 0 => options.limit = Some(*count as usize),
+            _ => {
+                let allowed = "a positive count and a boolean that says whether to ignore NULLs";
+                return error_at(
+                    at,
+                    format!("the only optional arguments of {name} are {allowed}"),
+                );
+            }
+        }
+    }
+
+    Ok(options)
+}
+
+/// Removes the last argument of `TOPK` or `TOPKDISTINCT`, which must not be the only one.
+fn take_top_k_count(at: usize, name: &str, arguments: &mut Vec<Expr>) -> Result<usize> {
+    let last = arguments.pop();
+    match last.as_ref().and_then(literal_value) {
+        Some(Value::Int(count)) if *count > 0 && !arguments.is_empty() => Ok(*count as usize),
+        _ => error_at(
+            at,
+            format!("the last argument of {name} must be a positive count: {name}(price, 3)"),
+        ),
+    }
+}
+
+/// Selects the overload of `aggregate` for the argument types.
+fn resolve_signature(at: usize, aggregate: &Aggregate, types: &[Type]) -> Result<Signature> {
+    let name = aggregate.name;
+    let overloads = aggregate.overload_signatures;
+
+    let Some(signature) = overloads::best_overload(overloads, types) else {
+        let types: Vec<String> = types.iter().map(Type::to_string).collect();
+        let given = types.join(", ");
+        let expected = overloads.split("->").next().unwrap_or_default().trim();
+        return error_at(
+            at,
+            format!("{name} does not accept ({given}); expected {expected}"),
+        );
+    };
+    if signature.result == Type::Null {
+        return error_at(at, format!("{name} requires a typed value, not NULL"));
+    }
+
+    Ok(signature)
+}
+
+/// Returns the item type of `TOPK` with several columns: `STRUCT<sort_col, col0, col1, ..>`.
+fn top_k_row_type(types: &[Type]) -> Type {
+    let mut fields = Vec::new();
+    for (index, ty) in types.iter().enumerate() {
+        let name = match index {
+            0 => "sort_col".to_owned(),
+            _ => format!("col{}", index - 1),
+        };
+        fields.push((name, ty.clone()));
+    }
+
+    Type::Struct(fields.into())
+}
+
 impl AggregateCall {
     /// Returns whether the result depends on the order in which rows are added.
     pub(crate) fn depends_on_order(&self) -> bool {
@@ -265,7 +366,9 @@ impl AggregateCall {
             AggregateKind::Sum | AggregateKind::SumList | AggregateKind::Average
         );
 
-        self.is_exact |= is_sum && self.input_type == Type::Double;
+        if is_sum && self.input_type == Type::Double {
+            self.is_exact = true;
+        }
         self
     }
 
@@ -279,15 +382,11 @@ impl AggregateCall {
     /// Formats the call for `EXPLAIN`. `columns` holds the name of each input column.
     pub(crate) fn to_sql(&self, columns: &[String]) -> String {
         let arguments = Expr::list_to_sql(&self.arguments, columns);
-        format!(
-            "{}({})",
-            self.name(),
-            if arguments.is_empty() {
-                "*"
-            } else {
-                arguments.as_str()
-            }
-        )
+        if arguments.is_empty() {
+            format!("{}(*)", self.name())
+        } else {
+            format!("{}({arguments})", self.name())
+        }
     }
 
     pub(crate) fn is_count_distinct(&self) -> bool {
@@ -314,7 +413,7 @@ impl AggregateCall {
         };
         let arguments = (first..)
             .zip(&self.arguments)
-            .map(|(at, one)| Expr::column(at, one.ty.clone()))
+            .map(|(index, argument)| Expr::column(index, argument.ty.clone()))
             .collect();
         AggregateCall {
             kind,
@@ -331,102 +430,28 @@ impl AggregateCall {
         mut arguments: Vec<Expr>,
         collection_limit: Option<usize>,
     ) -> Result<AggregateCall> {
-        let (mut limit, mut ignores_null) = (None, true);
-        if let AggregateKind::Earliest | AggregateKind::Latest = aggregate.kind {
-            while arguments.len() > 1 {
-                match arguments.pop().as_ref().and_then(literal_value) {
-                    Some(Value::Boolean(ignores)) => ignores_null = *ignores,
-                    Some(Value::Int(count)) if *count > 0 => limit = Some(*count as usize),
-                    _ => {
-                        return error_at(
-                            at,
-                            format!(
-                                "the only optional arguments of {} are a positive count and a boolean that says whether to ignore NULLs",
-                                aggregate.name
-                            ),
-                        );
-                    }
-                }
-            }
-        }
-        if let AggregateKind::TopK { .. } = aggregate.kind {
-            match arguments.pop().as_ref().and_then(literal_value) {
-                Some(Value::Int(count)) if *count > 0 && !arguments.is_empty() => {
-                    limit = Some(*count as usize)
-                }
-                _ => {
-                    return error_at(
-                        at,
-                        format!(
-                            "the last argument of {} must be a positive count: {}(price, 3)",
-                            aggregate.name, aggregate.name
-                        ),
-                    );
-                }
-            }
-        }
-        if let AggregateKind::Collect { .. } = aggregate.kind {
-            limit = collection_limit;
-        }
+        let CallOptions {
+            limit,
+            ignores_null,
+        } = take_call_options(at, aggregate, &mut arguments, collection_limit)?;
+
         let types: Vec<Type> = arguments
             .iter()
             .map(|argument| argument.ty.clone())
             .collect();
-        let Some(signature) = overloads::best_overload(aggregate.overload_signatures, &types)
-        else {
-            let types: Vec<String> = types.iter().map(Type::to_string).collect();
-            let takes = aggregate
-                .overload_signatures
-                .split("->")
-                .next()
-                .unwrap_or_default()
-                .trim();
-            return error_at(
-                at,
-                format!(
-                    "{} does not accept ({}); expected {takes}",
-                    aggregate.name,
-                    types.join(", ")
-                ),
-            );
-        };
-        if signature.result == Type::Null {
-            return error_at(
-                at,
-                format!("{} requires a typed value, not NULL", aggregate.name),
-            );
-        }
-        let ty = match (aggregate.kind, limit) {
-            (AggregateKind::Earliest | AggregateKind::Latest, Some(_)) => {
+        let signature = resolve_signature(at, aggregate, &types)?;
+        let ty = match aggregate.kind {
+            AggregateKind::Earliest | AggregateKind::Latest if limit.is_some() => {
                 Type::array(signature.result)
             }
-            (AggregateKind::TopK { .. }, _) if arguments.len() > 1 => {
-                let name = |at: usize| {
-                    if at == 0 {
-                        "sort_col".to_owned()
-                    } else {
-                        format!("col{}", at - 1)
-                    }
-                };
-                let fields = types
-                    .iter()
-                    .enumerate()
-                    .map(|(at, ty)| (name(at), ty.clone()));
-                Type::array(Type::Struct(fields.collect()))
-            }
+            AggregateKind::TopK { .. } if types.len() > 1 => Type::array(top_k_row_type(&types)),
             _ => signature.result,
         };
-        let cast = |(argument, to): (Expr, Type)| match argument.ty == to {
-            true => argument,
-            false => Expr {
-                kind: Node::Cast(Box::new(argument)),
-                ty: to,
-            },
-        };
+
         let arguments = arguments
             .into_iter()
-            .zip(signature.arguments)
-            .map(cast)
+            .zip(&signature.arguments)
+            .map(|(argument, to)| cast_to(argument, to))
             .collect();
         Ok(AggregateCall {
             kind: aggregate.kind,
@@ -481,8 +506,10 @@ impl AggregateCall {
         self.update_state(state, row, -1);
     }
 
+    /// Adds a row to the state if `sign` is 1, and retracts it if `sign` is -1.
     fn update_state(&self, state: &mut Value, row: &[Value], sign: i64) {
         let Some(first) = self.arguments.first() else {
+            // Only `COUNT(*)` has no argument.
             if let Value::BigInt(count) = state {
                 *count += sign;
             }
@@ -495,81 +522,82 @@ impl AggregateCall {
             return;
         }
 
-        match (self.kind, &mut *state) {
-            (AggregateKind::Count, Value::BigInt(count)) => {
-                *count += if value.is_null() { 0 } else { sign }
+        match self.kind {
+            AggregateKind::Count => {
+                if let Value::BigInt(count) = state
+                    && !value.is_null()
+                {
+                    *count += sign;
+                }
             }
-            (AggregateKind::Sum, state) => update_sum(state, &value, sign),
-            (AggregateKind::SumList, state) => {
+            AggregateKind::Sum => update_sum(state, &value, sign),
+            AggregateKind::SumList => {
                 if let Value::Array(items) = &value {
                     items.iter().for_each(|item| update_sum(state, item, sign));
                 }
             }
-            (AggregateKind::Average, state) => {
-                if let Some(number) = value.as_f64() {
-                    assert_eq!(sign, 1, "an average that retracts should use exact sums");
-
-                    let [count, sum] = read_average_state(state);
-                    *state = average_state(count + 1.0, sum + number);
-                }
-            }
-            (AggregateKind::Min, state)
-                if !value.is_null() && (state.is_null() || value < *state) =>
-            {
-                *state = value
-            }
-            (AggregateKind::Max, state)
-                if !value.is_null() && (state.is_null() || value > *state) =>
-            {
-                *state = value
-            }
+            AggregateKind::Average => update_average(state, &value, sign),
+            AggregateKind::Min => keep_extreme(state, value, Ordering::Less),
+            AggregateKind::Max => keep_extreme(state, value, Ordering::Greater),
             // The state refers to a value set, which is updated afterward.
-            (AggregateKind::CountDistinct, Value::Array(_)) => {}
-            (AggregateKind::CountDistinct | AggregateKind::Histogram, _) if value.is_null() => {}
-            (
-                AggregateKind::CommonValue
-                | AggregateKind::CountDistinct
-                | AggregateKind::Histogram,
-                _,
-            ) => adjust_value_count(state, value, sign),
-            (AggregateKind::Collect { .. }, Value::Array(items)) if sign < 0 => {
-                if let Some(at) = items.iter().rposition(|item| *item == value) {
-                    *state = [&items[..at], &items[at + 1..]].concat().into();
-                }
-            }
-            (AggregateKind::Collect { is_set }, Value::Array(items)) => {
-                let is_full = self.limit.is_some_and(|limit| items.len() >= limit);
-                let is_duplicate = is_set && items.contains(&value);
+            AggregateKind::CountDistinct if matches!(state, Value::Array(_)) => {}
+            AggregateKind::CountDistinct | AggregateKind::Histogram if value.is_null() => {}
+            AggregateKind::CommonValue
+            | AggregateKind::CountDistinct
+            | AggregateKind::Histogram => adjust_value_count(state, value, sign),
+            AggregateKind::Collect { .. } if sign < 0 => remove_last_occurrence(state, &value),
+            AggregateKind::Collect { .. } => self.add_to_collection(state, value),
+            AggregateKind::Earliest | AggregateKind::Latest => self.add_by_offset(state, value),
+            AggregateKind::TopK { .. } => self.add_to_top_k(state, value, row),
+            // These always use exact sums.
+            AggregateKind::Variance { .. } | AggregateKind::Correlation => {}
+        }
+    }
 
-                if !is_full && !is_duplicate {
-                    *state = [&items[..], &[value]].concat().into();
-                }
-            }
-            (AggregateKind::Earliest | AggregateKind::Latest, Value::Array(items))
-                if !(value.is_null() && self.ignores_null) =>
-            {
-                let max_items = self.limit.unwrap_or(1);
-                if items.len() < max_items {
-                    *state = [&items[..], &[value]].concat().into();
-                } else if self.kind == AggregateKind::Latest {
-                    *state = [&items[1..], &[value]].concat().into();
-                }
-            }
-            (AggregateKind::TopK { .. }, Value::Array(items)) if !value.is_null() => {
-                let item = match self.arguments.len() {
-                    1 => value,
-                    _ => Value::Struct(
-                        self.arguments
-                            .iter()
-                            .map(|argument| argument.eval_or_null(row))
-                            .collect(),
-                    ),
-                };
-                if let Some(items) = self.insert_top_k(items, item) {
-                    *state = items.into();
-                }
-            }
-            _ => {}
+    fn add_to_collection(&self, state: &mut Value, value: Value) {
+        let Value::Array(items) = &*state else { return };
+
+        let is_set = self.kind == AggregateKind::Collect { is_set: true };
+        let is_full = self.limit.is_some_and(|limit| items.len() >= limit);
+        let is_duplicate = is_set && items.contains(&value);
+        if !is_full && !is_duplicate {
+            *state = [&items[..], &[value]].concat().into();
+        }
+    }
+
+    /// Updates the first or the last values of `EARLIEST_BY_OFFSET` or `LATEST_BY_OFFSET`.
+    fn add_by_offset(&self, state: &mut Value, value: Value) {
+        let Value::Array(items) = &*state else { return };
+        if value.is_null() && self.ignores_null {
+            return;
+        }
+
+        let max_items = self.limit.unwrap_or(1);
+        if items.len() < max_items {
+            *state = [&items[..], &[value]].concat().into();
+        } else if self.kind == AggregateKind::Latest {
+            *state = [&items[1..], &[value]].concat().into();
+        }
+    }
+
+    /// Adds a row to the state of `TOPK`. `sort_value` is the row's value of the first argument.
+    fn add_to_top_k(&self, state: &mut Value, sort_value: Value, row: &[Value]) {
+        let Value::Array(items) = &*state else { return };
+        if sort_value.is_null() {
+            return;
+        }
+
+        let item = if self.arguments.len() == 1 {
+            sort_value
+        } else {
+            let fields = self
+                .arguments
+                .iter()
+                .map(|argument| argument.eval_or_null(row));
+            Value::Struct(fields.collect())
+        };
+        if let Some(items) = self.insert_top_k(items, item) {
+            *state = items.into();
         }
     }
 
@@ -603,16 +631,19 @@ impl AggregateCall {
             Value::Struct(fields) if self.arguments.len() > 1 => fields[0].clone(),
             other => other.clone(),
         };
+
         let item_rank = rank(&item);
-        let at = items.partition_point(|known| rank(known) >= item_rank);
-        let is_known =
+        let index = items.partition_point(|existing| rank(existing) >= item_rank);
+        let is_duplicate =
             self.kind == AggregateKind::TopK { is_distinct: true } && items.contains(&item);
-        if is_known || at >= self.limit.unwrap_or(1) {
+        let limit = self.limit.unwrap_or(1);
+        if is_duplicate || index >= limit {
             return None;
         }
+
         let mut items = items.to_vec();
-        items.insert(at, item);
-        items.truncate(self.limit.unwrap_or(1));
+        items.insert(index, item);
+        items.truncate(limit);
         Some(items)
     }
 
@@ -638,6 +669,7 @@ impl AggregateCall {
                 average_state(a_count + b_count, a_sum + b_sum)
             }
             (AggregateKind::Min, a, b) if !a.is_null() && !b.is_null() => a.min(b),
+            // `NULL` sorts first, so the maximum is the state that has a value.
             (AggregateKind::Min | AggregateKind::Max, a, b) => a.max(b),
             (
                 AggregateKind::CommonValue
@@ -646,9 +678,9 @@ impl AggregateCall {
                 mut a,
                 Value::Map(pairs),
             ) => {
-                pairs.iter().for_each(|(value, times)| {
-                    adjust_value_count(&mut a, value.clone(), times.as_i64().unwrap_or(0))
-                });
+                for (value, times) in pairs.iter() {
+                    adjust_value_count(&mut a, value.clone(), times.as_i64().unwrap_or(0));
+                }
                 a
             }
             // The states refer to value sets in a separate store, which are merged afterward.
@@ -656,31 +688,44 @@ impl AggregateCall {
                 [&a[..], &b[..]].concat().into()
             }
             (AggregateKind::TopK { .. }, Value::Array(a), Value::Array(b)) => {
-                let all = b.iter().fold(a.to_vec(), |all, item| {
-                    self.insert_top_k(&all, item.clone()).unwrap_or(all)
-                });
-                all.into()
+                self.merge_top_k(&a, &b).into()
             }
-            (kind, Value::Array(a), Value::Array(b)) => {
-                let is_set = kind == AggregateKind::Collect { is_set: true };
-                let mut all = a.to_vec();
-                all.extend(
-                    b.iter()
-                        .filter(|item| !is_set || !a.contains(item))
-                        .cloned(),
-                );
-                let limit = match kind {
-                    AggregateKind::Collect { .. } => self.limit.unwrap_or(usize::MAX),
-                    _ => self.limit.unwrap_or(1),
-                };
-                if kind == AggregateKind::Latest && all.len() > limit {
-                    all.drain(..all.len() - limit);
-                }
-                all.truncate(limit);
-                all.into()
-            }
+            (_, Value::Array(a), Value::Array(b)) => self.merge_lists(&a, &b).into(),
             (_, a, _) => a,
         }
+    }
+
+    fn merge_top_k(&self, earlier: &[Value], later: &[Value]) -> Vec<Value> {
+        let mut merged = earlier.to_vec();
+        for item in later {
+            if let Some(with_item) = self.insert_top_k(&merged, item.clone()) {
+                merged = with_item;
+            }
+        }
+        merged
+    }
+
+    /// Merges the states of an aggregate that keeps values in the order in which they were added.
+    fn merge_lists(&self, earlier: &[Value], later: &[Value]) -> Vec<Value> {
+        let is_set = self.kind == AggregateKind::Collect { is_set: true };
+        let mut merged = earlier.to_vec();
+        for item in later {
+            let is_duplicate = is_set && earlier.contains(item);
+            if !is_duplicate {
+                merged.push(item.clone());
+            }
+        }
+
+        let limit = match self.kind {
+            AggregateKind::Collect { .. } => self.limit.unwrap_or(usize::MAX),
+            _ => self.limit.unwrap_or(1),
+        };
+        if self.kind == AggregateKind::Latest && merged.len() > limit {
+            merged.drain(..merged.len() - limit);
+        }
+        merged.truncate(limit);
+
+        merged
     }
 
     /// Computes the result from a state.
@@ -719,6 +764,33 @@ impl AggregateCall {
             _ => state.clone(),
         }
     }
+}
+
+/// Replaces the state with a non-null `value` if the state is `NULL` or if `value` compares to it as `order`.
+#[inline]
+fn keep_extreme(state: &mut Value, value: Value, order: Ordering) {
+    if value.is_null() {
+        return;
+    }
+    if state.is_null() || value.cmp(&*state) == order {
+        *state = value;
+    }
+}
+
+fn remove_last_occurrence(state: &mut Value, value: &Value) {
+    if let Value::Array(items) = &*state
+        && let Some(index) = items.iter().rposition(|item| item == value)
+    {
+        *state = [&items[..index], &items[index + 1..]].concat().into();
+    }
+}
+
+fn update_average(state: &mut Value, value: &Value, sign: i64) {
+    let Some(number) = value.as_f64() else { return };
+    assert_eq!(sign, 1, "an average that retracts should use exact sums");
+
+    let [count, sum] = read_average_state(state);
+    *state = average_state(count + 1.0, sum + number);
 }
 
 fn average_state(count: f64, sum: f64) -> Value {
@@ -772,12 +844,18 @@ fn update_sum(state: &mut Value, value: &Value, sign: i64) {
 fn adjust_value_count(state: &mut Value, value: Value, times: i64) {
     let Value::Map(pairs) = &*state else { return };
     let mut pairs = pairs.to_vec();
-    match pairs.binary_search_by(|(known, _)| known.cmp(&value)) {
-        Ok(at) => match pairs[at].1.as_i64().unwrap_or(0) + times {
-            0 => drop(pairs.remove(at)),
-            left => pairs[at].1 = Value::BigInt(left),
-        },
-        Err(at) => pairs.insert(at, (value, Value::BigInt(times))),
+
+    match pairs.binary_search_by(|(counted, _)| counted.cmp(&value)) {
+        Ok(index) => {
+            let (_, count) = &mut pairs[index];
+            let new_count = count.as_i64().unwrap_or(0) + times;
+            if new_count == 0 {
+                pairs.remove(index);
+            } else {
+                *count = Value::BigInt(new_count);
+            }
+        }
+        Err(index) => pairs.insert(index, (value, Value::BigInt(times))),
     }
     *state = Value::Map(pairs.into());
 }

@@ -1,7 +1,7 @@
 //! Casts between SQL types.
 
 use crate::decimal::Decimal;
-use crate::time;
+use crate::time::{self, MS_PER_DAY};
 use crate::types::Type;
 use crate::value::Value;
 use std::fmt::Write;
@@ -17,14 +17,22 @@ pub(crate) fn is_castable(from: &Type, to: &Type) -> bool {
         (from, to) if from.is_number() && to.is_number() => true,
         (Type::Timestamp, Type::Date | Type::Time) | (Type::Date, Type::Timestamp) => true,
         (Type::Array(a), Type::Array(b)) => is_castable(a, b),
-        (Type::Map(k1, v1), Type::Map(k2, v2)) => is_castable(k1, k2) && is_castable(v1, v2),
-        (Type::Struct(a), Type::Struct(b)) => {
-            let ty = |name| a.iter().find(|(known, _)| known == name).map(|(_, ty)| ty);
-            b.iter()
-                .all(|(name, to)| ty(name).is_none_or(|from| is_castable(from, to)))
+        (Type::Map(from_key, from_value), Type::Map(to_key, to_value)) => {
+            is_castable(from_key, to_key) && is_castable(from_value, to_value)
         }
+        (Type::Struct(from), Type::Struct(to)) => is_struct_castable(from, to),
         _ => false,
     }
+}
+
+/// Returns whether each field that both structs have can be cast. The other fields are dropped or become `NULL`.
+fn is_struct_castable(from: &[(String, Type)], to: &[(String, Type)]) -> bool {
+    to.iter().all(
+        |(name, to_type)| match from.iter().find(|(field, _)| field == name) {
+            Some((_, from_type)) => is_castable(from_type, to_type),
+            None => true,
+        },
+    )
 }
 
 /// Returns whether `from` converts to `to` implicitly, as when a number widens.
@@ -33,24 +41,32 @@ pub(crate) fn is_implicit_cast(from: &Type, to: &Type) -> bool {
         (a, b) if a == b => true,
         (Type::Null, _) => true,
         (Type::Int, Type::BigInt) | (Type::Date, Type::Timestamp) => true,
-        (Type::Decimal(p1, s1), Type::Decimal(p2, s2)) => s1 <= s2 && p1 - s1 <= p2 - s2,
-        (from, Type::Decimal(precision, scale)) => from
-            .precision_and_scale()
-            .is_some_and(|(digits, _)| digits <= precision - scale),
+        (_, Type::Decimal(precision, scale)) => fits_decimal(from, *precision, *scale),
         (from, Type::Double) => from.is_number(),
         (Type::Array(a), Type::Array(b)) => is_implicit_cast(a, b),
-        (Type::Map(k1, v1), Type::Map(k2, v2)) => {
-            is_implicit_cast(k1, k2) && is_implicit_cast(v1, v2)
+        (Type::Map(from_key, from_value), Type::Map(to_key, to_value)) => {
+            is_implicit_cast(from_key, to_key) && is_implicit_cast(from_value, to_value)
         }
-        (Type::Struct(a), Type::Struct(b)) => {
-            let into = |name: &String, from: &Type| {
-                b.iter()
-                    .any(|(known, to)| known == name && is_implicit_cast(from, to))
-            };
-            a.iter().all(|(name, from)| into(name, from))
-        }
+        (Type::Struct(from), Type::Struct(to)) => from
+            .iter()
+            .all(|(name, ty)| has_field_accepting(to, name, ty)),
         _ => false,
     }
+}
+
+/// Returns whether `from` is an exact numeric type whose values all fit in `DECIMAL(precision, scale)`.
+fn fits_decimal(from: &Type, precision: u32, scale: u32) -> bool {
+    let Some((from_precision, from_scale)) = from.precision_and_scale() else {
+        return false;
+    };
+
+    from_scale <= scale && from_precision - from_scale <= precision - scale
+}
+
+fn has_field_accepting(fields: &[(String, Type)], name: &str, from: &Type) -> bool {
+    fields
+        .iter()
+        .any(|(field, to)| field == name && is_implicit_cast(from, to))
 }
 
 /// Casts a value. Returns `None` if the target type cannot represent it.
@@ -58,7 +74,8 @@ pub(crate) fn cast(value: &Value, from: &Type, to: &Type) -> Option<Value> {
     if value.is_null() {
         return Some(Value::Null);
     }
-    Some(match (value, to) {
+
+    let result = match (value, to) {
         (_, to) if from == to => value.clone(),
         (_, Type::String) => {
             let mut formatted = String::new();
@@ -77,45 +94,54 @@ pub(crate) fn cast(value: &Value, from: &Type, to: &Type) -> Option<Value> {
             Value::decimal(to_decimal(value)?.round_to_type(*precision, *scale)?)
         }
         (Value::Timestamp(millis), Type::Date) => {
-            Value::Date(i32::try_from(millis.div_euclid(86_400_000)).ok()?)
+            Value::Date(i32::try_from(millis.div_euclid(MS_PER_DAY)).ok()?)
         }
         (Value::Timestamp(millis), Type::Time) => {
-            Value::Time(i32::try_from(millis.rem_euclid(86_400_000)).ok()?)
+            Value::Time(i32::try_from(millis.rem_euclid(MS_PER_DAY)).ok()?)
         }
-        (Value::Date(days), Type::Timestamp) => Value::Timestamp(i64::from(*days) * 86_400_000),
-        (Value::Array(items), Type::Array(to)) => {
-            let Type::Array(from) = from else { return None };
-            Value::Array(
-                items
-                    .iter()
-                    .map(|item| cast(item, from, to))
-                    .collect::<Option<Arc<[_]>>>()?,
-            )
+        (Value::Date(days), Type::Timestamp) => Value::Timestamp(i64::from(*days) * MS_PER_DAY),
+        _ => return cast_nested(value, from, to),
+    };
+
+    Some(result)
+}
+
+/// Casts the elements of an array, a map or a struct. Returns `None` for any other value.
+fn cast_nested(value: &Value, from: &Type, to: &Type) -> Option<Value> {
+    match (value, from, to) {
+        (Value::Array(items), Type::Array(from), Type::Array(to)) => {
+            let items: Option<Arc<[_]>> = items.iter().map(|item| cast(item, from, to)).collect();
+            items.map(Value::Array)
         }
-        (Value::Map(pairs), Type::Map(key_to, value_to)) => {
-            let Type::Map(key_from, value_from) = from else {
-                return None;
-            };
-            let pairs = pairs
+        (Value::Map(pairs), Type::Map(from_key, from_value), Type::Map(to_key, to_value)) => {
+            let mut cast_pairs = Vec::with_capacity(pairs.len());
+            for (key, value) in pairs.iter() {
+                let key = cast(key, from_key, to_key)?;
+                let value = cast(value, from_value, to_value)?;
+                cast_pairs.push((key, value));
+            }
+
+            Some(Value::map(cast_pairs))
+        }
+        (Value::Struct(values), Type::Struct(from), Type::Struct(to)) => {
+            let fields: Option<Arc<[_]>> = to
                 .iter()
-                .map(|(k, v)| Some((cast(k, key_from, key_to)?, cast(v, value_from, value_to)?)));
-            Value::map(pairs.collect::<Option<Vec<_>>>()?)
+                .map(|(name, ty)| cast_field(values, from, name, ty))
+                .collect();
+            fields.map(Value::Struct)
         }
-        (Value::Struct(values), Type::Struct(to)) => {
-            let Type::Struct(from) = from else {
-                return None;
-            };
-            let field = |(name, to): &(String, Type)| match from
-                .iter()
-                .position(|(known, _)| known == name)
-            {
-                Some(at) => cast(&values[at], &from[at].1, to),
-                None => Some(Value::Null),
-            };
-            Value::Struct(to.iter().map(field).collect::<Option<Arc<[_]>>>()?)
-        }
-        _ => return None,
-    })
+        _ => None,
+    }
+}
+
+/// Casts the field `name` of a struct. A field that the struct lacks is `NULL`.
+fn cast_field(values: &[Value], fields: &[(String, Type)], name: &str, to: &Type) -> Option<Value> {
+    let Some(index) = fields.iter().position(|(field, _)| field == name) else {
+        return Some(Value::Null);
+    };
+
+    let (_, from) = &fields[index];
+    cast(&values[index], from, to)
 }
 
 pub(crate) fn to_decimal(value: &Value) -> Option<Decimal> {
@@ -130,6 +156,7 @@ pub(crate) fn to_decimal(value: &Value) -> Option<Decimal> {
 /// Parses text as a value of the given type.
 pub(crate) fn parse_value(text: &str, to: &Type) -> Option<Value> {
     let trimmed = text.trim();
+
     Some(match to {
         Type::String => Value::text(text),
         Type::Boolean => Value::Boolean(parse_boolean(trimmed)?),
@@ -156,12 +183,15 @@ pub(crate) fn parse_value(text: &str, to: &Type) -> Option<Value> {
 /// Parses `true`, `yes`, `false`, `no`, or any prefix of them.
 pub(crate) fn parse_boolean(text: &str) -> Option<bool> {
     let lower = text.to_ascii_lowercase();
-    let is_prefix_of =
-        |words: [&str; 2]| !lower.is_empty() && words.iter().any(|word| word.starts_with(&lower));
-    match () {
-        () if is_prefix_of(["true", "yes"]) => Some(true),
-        () if is_prefix_of(["false", "no"]) => Some(false),
-        () => None,
+
+    if lower.is_empty() {
+        None
+    } else if "true".starts_with(&lower) || "yes".starts_with(&lower) {
+        Some(true)
+    } else if "false".starts_with(&lower) || "no".starts_with(&lower) {
+        Some(false)
+    } else {
+        None
     }
 }
 
@@ -174,6 +204,7 @@ pub(crate) fn format_value(value: &Value, ty: &Type) -> String {
     }
 }
 
+/// Appends a value as text. Returns `None` if a date is out of range, or if a nested value does not match `ty`.
 fn write_value_text(value: &Value, ty: &Type, to: &mut String) -> Option<()> {
     match (value, ty) {
         (Value::Null, _) => to.push_str("null"),
@@ -187,62 +218,88 @@ fn write_value_text(value: &Value, ty: &Type, to: &mut String) -> Option<()> {
         (Value::Date(days), _) => to.push_str(&time::format_date(*days)?),
         (Value::Time(millis), _) => to.push_str(&time::format_time(*millis)),
         (Value::Timestamp(millis), _) => to.push_str(&time::format_timestamp(*millis)?),
-        (Value::Array(items), Type::Array(ty)) => {
-            to.push('[');
-            for (at, item) in items.iter().enumerate() {
-                to.push_str(if at > 0 { ", " } else { "" });
-                write_value_text(item, ty, to)?;
-            }
-            to.push(']');
+        (Value::Array(items), Type::Array(item_type)) => write_array_text(items, item_type, to)?,
+        (Value::Map(pairs), Type::Map(key_type, value_type)) => {
+            write_map_text(pairs, key_type, value_type, to)?
         }
-        (Value::Map(pairs), Type::Map(key_of, value_of)) => {
-            to.push('{');
-            for (at, (key, value)) in pairs.iter().enumerate() {
-                to.push_str(if at > 0 { ", " } else { "" });
-                write_value_text(key, key_of, to)?;
-                to.push('=');
-                write_value_text(value, value_of, to)?;
-            }
-            to.push('}');
-        }
-        (Value::Struct(values), Type::Struct(fields)) => {
-            to.push_str("Struct{");
-            let set = fields
-                .iter()
-                .zip(values.iter())
-                .filter(|(_, value)| !value.is_null());
-            for (at, ((name, ty), value)) in set.enumerate() {
-                write!(to, "{}{name}=", if at > 0 { "," } else { "" }).ok()?;
-                write_value_text(value, ty, to)?;
-            }
-            to.push('}');
-        }
+        (Value::Struct(values), Type::Struct(fields)) => write_struct_text(values, fields, to)?,
         _ => return None,
     }
+
+    Some(())
+}
+
+fn write_array_text(items: &[Value], item_type: &Type, to: &mut String) -> Option<()> {
+    to.push('[');
+    for (index, item) in items.iter().enumerate() {
+        if index > 0 {
+            to.push_str(", ");
+        }
+        write_value_text(item, item_type, to)?;
+    }
+    to.push(']');
+
+    Some(())
+}
+
+fn write_map_text(
+    pairs: &[(Value, Value)],
+    key_type: &Type,
+    value_type: &Type,
+    to: &mut String,
+) -> Option<()> {
+    to.push('{');
+    for (index, (key, value)) in pairs.iter().enumerate() {
+        if index > 0 {
+            to.push_str(", ");
+        }
+        write_value_text(key, key_type, to)?;
+        to.push('=');
+        write_value_text(value, value_type, to)?;
+    }
+    to.push('}');
+
+    Some(())
+}
+
+/// Appends a struct as `Struct{name=value,..}`, without its `NULL` fields.
+fn write_struct_text(values: &[Value], fields: &[(String, Type)], to: &mut String) -> Option<()> {
+    let non_null_fields = fields
+        .iter()
+        .zip(values)
+        .filter(|(_, value)| !value.is_null());
+
+    to.push_str("Struct{");
+    for (index, ((name, ty), value)) in non_null_fields.enumerate() {
+        if index > 0 {
+            to.push(',');
+        }
+        write!(to, "{name}=").ok()?;
+        write_value_text(value, ty, to)?;
+    }
+    to.push('}');
+
     Some(())
 }
 
 /// Formats a double as Java does, such as `1.0` or `1.0E10`, with no more digits than needed.
 pub(crate) fn format_double(number: f64) -> String {
-    if !number.is_finite() {
-        return if number.is_nan() {
-            "NaN"
-        } else if number > 0.0 {
-            "Infinity"
-        } else {
-            "-Infinity"
-        }
-        .to_owned();
+    if number.is_nan() {
+        return "NaN".to_owned();
     }
+    if number.is_infinite() {
+        let sign = if number < 0.0 { "-" } else { "" };
+        return format!("{sign}Infinity");
+    }
+
     if number == 0.0 || (1e-3..1e7).contains(&number.abs()) {
         return format!("{number:?}");
     }
+
     let text = format!("{number:e}");
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
-    format!(
-        "{mantissa}{}E{exponent}",
-        if mantissa.contains('.') { "" } else { ".0" }
-    )
+    let missing_fraction = if mantissa.contains('.') { "" } else { ".0" };
+    format!("{mantissa}{missing_fraction}E{exponent}")
 }
 
 #[cfg(test)]

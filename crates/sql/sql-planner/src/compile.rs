@@ -4,8 +4,9 @@ use crate::ast::{BinaryOp, Expression, ExpressionKind as Written};
 use crate::cast::{is_castable, is_implicit_cast, parse_value};
 use crate::decimal::{Decimal, MAX_PRECISION};
 use crate::error::{Result, error_at};
+pub(crate) use crate::expr::cast_to;
 use crate::expr::{ArithmeticOp, Clock, ComparisonOp, Expr, ExprKind};
-use crate::functions;
+use crate::functions::{self, Function};
 use crate::limits::{EXPRESSION_SIZE_MAX, check_type};
 use crate::names::{TypeName, stored_name};
 use crate::types::{Type, decimal};
@@ -15,6 +16,9 @@ use std::collections::BTreeMap;
 /// Maximum number of distinct types in an `IN` list. The limit is needed because each type adds a level of nesting to
 /// the compiled expression.
 const MAX_IN_LIST_TYPES: usize = 50;
+
+/// Minimum number of decimal places in the result of a decimal division.
+const MIN_QUOTIENT_SCALE: u32 = 6;
 
 /// The role of a column in its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +54,15 @@ impl Column {
             },
             ..self.clone()
         }
+    }
+
+    /// Returns whether the column belongs to the source `table`. `None` matches every source.
+    fn is_in_source(&self, table: Option<&str>) -> bool {
+        table.is_none_or(|table| self.table == table)
+    }
+
+    fn is_named(&self, table: Option<&str>, name: &str) -> bool {
+        self.name == name && self.is_in_source(table)
     }
 }
 
@@ -99,14 +112,13 @@ impl<'a> Compiler<'a> {
 
     /// Compiles a boolean condition.
     pub(crate) fn compile_condition(&mut self, written: &Expression) -> Result<Expr> {
-        let test = self.compile(written)?;
-        if test.ty != Type::Boolean {
-            return error_at(
-                written.pos,
-                format!("a condition must be BOOLEAN, not {}", test.ty),
-            );
+        let condition = self.compile(written)?;
+        if condition.ty != Type::Boolean {
+            let message = format!("a condition must be BOOLEAN, not {}", condition.ty);
+            return error_at(written.pos, message);
         }
-        Ok(test)
+
+        Ok(condition)
     }
 
     /// Compiles an expression of type `to`. A string literal is parsed as that type.
@@ -116,8 +128,9 @@ impl<'a> Compiler<'a> {
         {
             return self.parse_string_literal(written.pos, text, to);
         }
-        let found = self.compile(written)?;
-        self.widen(written.pos, found, to)
+
+        let value = self.compile(written)?;
+        self.widen(written.pos, value, to)
     }
 
     fn parse_string_literal(&self, at: usize, text: &str, to: &Type) -> Result<Expr> {
@@ -127,38 +140,34 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    fn widen(&self, at: usize, found: Expr, to: &Type) -> Result<Expr> {
-        match () {
-            () if found.ty == *to => Ok(found),
-            () if is_implicit_cast(&found.ty, to) => Ok(Expr {
-                kind: ExprKind::Cast(Box::new(found)),
-                ty: to.clone(),
-            }),
-            () if is_castable(&found.ty, to) => error_at(
-                at,
-                format!(
-                    "type mismatch: found {}, expected {to}; use CAST(.. AS {to})",
-                    found.ty
-                ),
-            ),
-            () => error_at(
-                at,
-                format!("type mismatch: found {}, expected {to}", found.ty),
-            ),
+    /// Converts `value` to the type `to`. Fails unless the cast is implicit.
+    fn widen(&self, at: usize, value: Expr, to: &Type) -> Result<Expr> {
+        let from = &value.ty;
+        if is_implicit_cast(from, to) {
+            return Ok(cast_to(value, to));
         }
+
+        let message = if is_castable(from, to) {
+            format!("type mismatch: found {from}, expected {to}; use CAST(.. AS {to})")
+        } else {
+            format!("type mismatch: found {from}, expected {to}")
+        };
+        error_at(at, message)
     }
 
     pub(crate) fn compile(&mut self, written: &Expression) -> Result<Expr> {
         self.add_to_operator_count(written.pos, 1)?;
+
         // Handle binary operators here instead of in `compile_non_binary_expr`, which has a large stack frame. This
         // saves stack space on long operator chains, which cause the deepest recursion.
-        let compiled = match (self.compile_via_call_resolver(written)?, &written.kind) {
-            (Some(call), _) => Ok(call),
-            (None, Written::Binary(operator, a, b)) => {
-                self.compile_binary(written.pos, *operator, a, b)
-            }
-            (None, _) => self.compile_non_binary_expr(written),
+        let compiled = if let Some(call) = self.compile_via_call_resolver(written)? {
+            Ok(call)
+        } else if let Written::Binary(operator, a, b) = &written.kind {
+            self.compile_binary(written.pos, *operator, a, b)
+        } else {
+            self.compile_non_binary_expr(written)
         }?;
+
         if compiled.as_column().is_none() {
             check_type(written.pos, &compiled.ty)?;
         }
@@ -195,6 +204,7 @@ impl<'a> Compiler<'a> {
         if let Some(literal) = compile_literal(written) {
             return Ok(literal);
         }
+
         let at = written.pos;
         let (kind, ty) = match &written.kind {
             Written::Column {
@@ -220,38 +230,18 @@ impl<'a> Compiler<'a> {
                     "a lambda is allowed only in TRANSFORM, FILTER and REDUCE: TRANSFORM(numbers, x => x + 1)",
                 );
             }
-            Written::Negate(a) => {
-                let a = self.compile(a)?;
-                if !a.ty.is_number() {
-                    return error_at(at, format!("unary minus requires a number, not {}", a.ty));
-                }
-                let ty = a.ty.clone();
-                (ExprKind::Negate(Box::new(a)), ty)
-            }
+            Written::Negate(operand) => self.compile_negation(at, operand)?,
             Written::Not(a) => (
                 ExprKind::Not(Box::new(self.compile_condition(a)?)),
                 Type::Boolean,
             ),
-            Written::Between { value, low, high } => {
-                let low = self.compile_comparison(at, ComparisonOp::GreaterOrEqual, value, low)?;
-                let high = self.compile_comparison(at, ComparisonOp::LessOrEqual, value, high)?;
-                (ExprKind::And(Box::new(low), Box::new(high)), Type::Boolean)
-            }
+            Written::Between { value, low, high } => self.compile_between(at, value, low, high)?,
             Written::In { value, list } => self.compile_in_list(value, list)?,
             Written::Like {
                 value,
                 pattern,
                 escape,
-            } => {
-                let (value, pattern) = (
-                    self.compile_as_type(value, &Type::String)?,
-                    self.compile_as_type(pattern, &Type::String)?,
-                );
-                (
-                    ExprKind::Like(Box::new(value), Box::new(pattern), *escape),
-                    Type::Boolean,
-                )
-            }
+            } => self.compile_like(value, pattern, *escape)?,
             Written::IsNull(a) => (ExprKind::IsNull(Box::new(self.compile(a)?)), Type::Boolean),
             Written::Case {
                 operand,
@@ -274,23 +264,62 @@ impl<'a> Compiler<'a> {
             }
             _ => return self.compile_collection(written),
         };
+
         Ok(Expr { kind, ty })
     }
 
+    fn compile_negation(&mut self, at: usize, operand: &Expression) -> Result<(ExprKind, Type)> {
+        let operand = self.compile(operand)?;
+        let ty = operand.ty.clone();
+        if !ty.is_number() {
+            return error_at(at, format!("unary minus requires a number, not {ty}"));
+        }
+
+        Ok((ExprKind::Negate(Box::new(operand)), ty))
+    }
+
+    fn compile_between(
+        &mut self,
+        at: usize,
+        value: &Expression,
+        low: &Expression,
+        high: &Expression,
+    ) -> Result<(ExprKind, Type)> {
+        let low = self.compile_comparison(at, ComparisonOp::GreaterOrEqual, value, low)?;
+        let high = self.compile_comparison(at, ComparisonOp::LessOrEqual, value, high)?;
+
+        Ok((ExprKind::And(Box::new(low), Box::new(high)), Type::Boolean))
+    }
+
+    fn compile_like(
+        &mut self,
+        value: &Expression,
+        pattern: &Expression,
+        escape: Option<char>,
+    ) -> Result<(ExprKind, Type)> {
+        let value = Box::new(self.compile_as_type(value, &Type::String)?);
+        let pattern = Box::new(self.compile_as_type(pattern, &Type::String)?);
+
+        Ok((ExprKind::Like(value, pattern, escape), Type::Boolean))
+    }
+
+    /// Compiles a name. An unqualified name refers to the innermost lambda parameter that has it, if there is one.
     fn compile_column(&self, at: usize, table: Option<&str>, name: &str) -> Result<Expr> {
+        let parameters = &self.lambda_parameters;
         if table.is_none()
-            && let Some(local) = self
-                .lambda_parameters
+            && let Some(index) = parameters
                 .iter()
-                .rposition(|(known, _)| known == name)
+                .rposition(|(parameter, _)| parameter == name)
         {
+            let (_, ty) = &parameters[index];
             return Ok(Expr {
-                kind: ExprKind::Local(local),
-                ty: self.lambda_parameters[local].1.clone(),
+                kind: ExprKind::Local(index),
+                ty: ty.clone(),
             });
         }
-        let found = self.resolve_column_index(at, table, name)?;
-        Ok(Expr::column(found, self.columns[found].sql_type.clone()))
+
+        let index = self.resolve_column_index(at, table, name)?;
+        Ok(Expr::column(index, self.columns[index].sql_type.clone()))
     }
 
     /// Resolves a column name to its index.
@@ -300,59 +329,63 @@ impl<'a> Compiler<'a> {
         table: Option<&str>,
         name: &str,
     ) -> Result<usize> {
-        let table = table.map(|table| {
-            stored_name(table, |table| {
-                self.columns.iter().any(|one| one.table == table)
-            })
-        });
+        let table = table.map(|table| stored_name(table, |table| self.has_source(table)));
         let table = table.as_deref();
-        let is_in_source = |column: &Column| table.is_none_or(|table| column.table == table);
         let name = stored_name(name, |name| {
             self.columns
                 .iter()
-                .any(|one| one.name == name && is_in_source(one))
+                .any(|column| column.is_named(table, name))
         });
-        let name = &*name;
-        let is_match = |column: &&Column| {
-            column.name == name && table.is_none_or(|table| column.table == table)
-        };
-        let mut found = self
+
+        let mut matches = self
             .columns
             .iter()
             .enumerate()
-            .filter(|(_, column)| is_match(column));
-        match (found.next(), found.next()) {
-            (Some((index, _)), None) => Ok(index),
-            (Some((_, one)), Some((_, other))) => {
-                let (one, other) = (&one.table, &other.table);
-                error_at(
-                    at,
-                    format!(
-                        "column {name} is ambiguous between {one} and {other}; write {one}.{name} or {other}.{name}"
-                    ),
-                )
-            }
-            (None, _) => {
-                if let Some(table) = table
-                    && !self.columns.iter().any(|column| column.table == table)
-                {
-                    return error_at(at, format!("unknown source {table} in this query"));
-                }
-                let visible = self.columns.iter().filter(|column| {
-                    matches!(
-                        column.role,
-                        ColumnRole::Key | ColumnRole::Value | ColumnRole::Header
-                    )
-                });
-                let candidates =
-                    visible.filter(|column| table.is_none_or(|table| column.table == table));
-                let known: Vec<&str> = candidates.map(|column| column.name.as_str()).collect();
-                error_at(
-                    at,
-                    format!("unknown column {name}{}", unknown_name_hint(name, &known)),
-                )
+            .filter(|(_, column)| column.is_named(table, &name));
+        let Some((index, column)) = matches.next() else {
+            return error_at(at, self.unknown_column_message(table, &name));
+        };
+
+        if let Some((_, other_column)) = matches.next() {
+            let first = &column.table;
+            let second = &other_column.table;
+            let fix = format!("write {first}.{name} or {second}.{name}");
+            return error_at(
+                at,
+                format!("column {name} is ambiguous between {first} and {second}; {fix}"),
+            );
+        }
+
+        Ok(index)
+    }
+
+    fn has_source(&self, alias: &str) -> bool {
+        self.columns.iter().any(|column| column.table == alias)
+    }
+
+    /// Explains why no column has the given name.
+    fn unknown_column_message(&self, table: Option<&str>, name: &str) -> String {
+        if let Some(table) = table
+            && !self.has_source(table)
+        {
+            return format!("unknown source {table} in this query");
+        }
+
+        let mut candidates = Vec::new();
+        for column in self.columns {
+            let is_declared = matches!(
+                column.role,
+                ColumnRole::Key | ColumnRole::Value | ColumnRole::Header
+            );
+            if is_declared && column.is_in_source(table) {
+                candidates.push(column.name.as_str());
             }
         }
+
+        format!(
+            "unknown column {name}{}",
+            unknown_name_hint(name, &candidates)
+        )
     }
 
     fn compile_binary(
@@ -369,36 +402,12 @@ impl<'a> Compiler<'a> {
             BinaryOp::LessOrEqual => ComparisonOp::LessOrEqual,
             BinaryOp::Greater => ComparisonOp::Greater,
             BinaryOp::GreaterOrEqual => ComparisonOp::GreaterOrEqual,
-            BinaryOp::And | BinaryOp::Or => {
-                let (a, b) = (
-                    Box::new(self.compile_condition(a)?),
-                    Box::new(self.compile_condition(b)?),
-                );
-                let kind = if operator == BinaryOp::And {
-                    ExprKind::And(a, b)
-                } else {
-                    ExprKind::Or(a, b)
-                };
-                return Ok(Expr {
-                    kind,
-                    ty: Type::Boolean,
-                });
-            }
-            BinaryOp::IsDistinctFrom | BinaryOp::IsNotDistinctFrom => {
-                let (a, b) = self.compile_operands(at, a, b)?;
-                let test = Expr {
-                    kind: ExprKind::IsDistinctFrom(Box::new(a), Box::new(b)),
-                    ty: Type::Boolean,
-                };
-                let is_not = operator == BinaryOp::IsNotDistinctFrom;
-                return Ok(if is_not {
-                    Expr {
-                        kind: ExprKind::Not(Box::new(test)),
-                        ty: Type::Boolean,
-                    }
-                } else {
-                    test
-                });
+            BinaryOp::And => return self.compile_logical(ExprKind::And, a, b),
+            BinaryOp::Or => return self.compile_logical(ExprKind::Or, a, b),
+            BinaryOp::IsDistinctFrom => return self.compile_is_distinct(at, a, b),
+            BinaryOp::IsNotDistinctFrom => {
+                let is_distinct = self.compile_is_distinct(at, a, b)?;
+                return Ok(boolean(ExprKind::Not(Box::new(is_distinct))));
             }
             BinaryOp::Concat
             | BinaryOp::Add
@@ -409,7 +418,26 @@ impl<'a> Compiler<'a> {
                 return self.compile_arithmetic(at, operator, a, b);
             }
         };
+
         self.compile_comparison(at, comparison, a, b)
+    }
+
+    /// Compiles `AND` or `OR`. `combine` builds the operator from its two conditions.
+    fn compile_logical(
+        &mut self,
+        combine: fn(Box<Expr>, Box<Expr>) -> ExprKind,
+        a: &Expression,
+        b: &Expression,
+    ) -> Result<Expr> {
+        let a = Box::new(self.compile_condition(a)?);
+        let b = Box::new(self.compile_condition(b)?);
+
+        Ok(boolean(combine(a, b)))
+    }
+
+    fn compile_is_distinct(&mut self, at: usize, a: &Expression, b: &Expression) -> Result<Expr> {
+        let (a, b) = self.compile_operands(at, a, b)?;
+        Ok(boolean(ExprKind::IsDistinctFrom(Box::new(a), Box::new(b))))
     }
 
     fn compile_comparison(
@@ -422,24 +450,25 @@ impl<'a> Compiler<'a> {
         if matches!(a.kind, Written::Null) || matches!(b.kind, Written::Null) {
             return error_at(at, "cannot compare with NULL; write IS NULL or IS NOT NULL");
         }
+
         let (a, b) = self.compile_operands(at, a, b)?;
+
+        let ty = &a.ty;
         let has_order = !matches!(
-            a.ty,
+            ty,
             Type::Array(_) | Type::Map(..) | Type::Struct(_) | Type::Boolean
         );
-        if !has_order && !matches!(comparison, ComparisonOp::Equal | ComparisonOp::NotEqual) {
-            return error_at(
-                at,
-                format!(
-                    "{} values cannot be ordered; compare them only with = or <>",
-                    a.ty
-                ),
-            );
+        let needs_order = !matches!(comparison, ComparisonOp::Equal | ComparisonOp::NotEqual);
+        if needs_order && !has_order {
+            let message = format!("{ty} values cannot be ordered; compare them only with = or <>");
+            return error_at(at, message);
         }
-        Ok(Expr {
-            kind: ExprKind::Compare(comparison, Box::new(a), Box::new(b)),
-            ty: Type::Boolean,
-        })
+
+        Ok(boolean(ExprKind::Compare(
+            comparison,
+            Box::new(a),
+            Box::new(b),
+        )))
     }
 
     /// Compiles two comparison operands and coerces them to a common type.
@@ -458,31 +487,34 @@ impl<'a> Compiler<'a> {
             }
             (Written::Text(text), _) => {
                 let right = self.compile(b)?;
-                (self.coerce_string_operand(a.pos, &right, text)?, right)
+                let left = self.coerce_string_operand(a.pos, &right, text)?;
+                (left, right)
             }
             _ => (self.compile(a)?, self.compile(b)?),
         };
-        match cast_to_common_type(left, right) {
-            Ok(pair) => Ok(pair),
-            Err((left, right)) => error_at(
+
+        let Some(common_type) = comparison_type(&left.ty, &right.ty) else {
+            return error_at(
                 at,
-                format!("{left} and {right} cannot be compared; CAST one of them"),
-            ),
-        }
+                format!(
+                    "{} and {} cannot be compared; CAST one of them",
+                    left.ty, right.ty
+                ),
+            );
+        };
+
+        Ok((cast_to(left, &common_type), cast_to(right, &common_type)))
     }
 
     /// Compiles the string literal `text` as the other operand of a comparison with `value`, converting it to a type
     /// that can be compared with `value`.
     fn coerce_string_operand(&self, at: usize, value: &Expr, text: &str) -> Result<Expr> {
-        if let ExprKind::Column(column) = value.kind
-            && self
-                .columns
-                .get(column)
-                .is_some_and(|column| column.role == ColumnRole::Time)
+        if self.is_time_pseudocolumn(value)
             && let Some(millis) = crate::time::read_timestamp(text)
         {
             return Ok(Expr::literal(millis.into(), Type::BigInt));
         }
+
         match &value.ty {
             Type::Int | Type::BigInt | Type::Decimal(..) => match parse_number(text) {
                 Some(number) => Ok(number),
@@ -490,6 +522,15 @@ impl<'a> Compiler<'a> {
             },
             ty => self.parse_string_literal(at, text, ty),
         }
+    }
+
+    fn is_time_pseudocolumn(&self, value: &Expr) -> bool {
+        let Some(index) = value.as_column() else {
+            return false;
+        };
+        self.columns
+            .get(index)
+            .is_some_and(|column| column.role == ColumnRole::Time)
     }
 
     fn compile_arithmetic(
@@ -503,30 +544,27 @@ impl<'a> Compiler<'a> {
         {
             return self.compile_interval_arithmetic(at, operator, a, b);
         }
-        let (a, b) = (self.compile(a)?, self.compile(b)?);
-        let is_joined = matches!(operator, BinaryOp::Add | BinaryOp::Concat);
-        if is_joined && a.ty == b.ty && matches!(a.ty, Type::String | Type::Bytes) {
+
+        let a = self.compile(a)?;
+        let b = self.compile(b)?;
+
+        let can_concatenate = a.ty == b.ty && matches!(a.ty, Type::String | Type::Bytes);
+        if can_concatenate && matches!(operator, BinaryOp::Add | BinaryOp::Concat) {
             let ty = a.ty.clone();
             return Ok(Expr {
                 kind: ExprKind::Concat(Box::new(a), Box::new(b)),
                 ty,
             });
         }
-        let operator = match operator {
-            BinaryOp::Add => ArithmeticOp::Add,
-            BinaryOp::Subtract => ArithmeticOp::Subtract,
-            BinaryOp::Multiply => ArithmeticOp::Multiply,
-            BinaryOp::Divide => ArithmeticOp::Divide,
-            BinaryOp::Remainder => ArithmeticOp::Remainder,
-            _ => {
-                return error_at(
-                    at,
-                    format!(
-                        "the || operator requires strings, not {} and {}; use CAST(.. AS STRING)",
-                        a.ty, b.ty
-                    ),
-                );
-            }
+
+        let Some(operator) = arithmetic_operator(operator) else {
+            return error_at(
+                at,
+                format!(
+                    "the || operator requires strings, not {} and {}; use CAST(.. AS STRING)",
+                    a.ty, b.ty
+                ),
+            );
         };
         let Some(ty) = arithmetic_result_type(operator, &a.ty, &b.ty) else {
             return error_at(
@@ -537,76 +575,85 @@ impl<'a> Compiler<'a> {
                 ),
             );
         };
-        let to = |value: Expr| match &ty {
-            ty if value.ty == *ty || matches!(ty, Type::Decimal(..)) => Box::new(value),
-            ty => Box::new(Expr {
-                kind: ExprKind::Cast(Box::new(value)),
-                ty: ty.clone(),
-            }),
-        };
+
+        let a = Box::new(to_arithmetic_operand(a, &ty));
+        let b = Box::new(to_arithmetic_operand(b, &ty));
         Ok(Expr {
-            kind: ExprKind::Arithmetic(operator, to(a), to(b)),
+            kind: ExprKind::Arithmetic(operator, a, b),
             ty,
         })
     }
 
+    /// Compiles `value IN (list)` to one `IN` test per comparison type, joined by `OR`.
     fn compile_in_list(
         &mut self,
         value: &Expression,
         list: &[Expression],
     ) -> Result<(ExprKind, Type)> {
-        let found = self.compile(value)?;
-        // Group the items of the `IN` list by their comparison type, which is the type that both the item and the
-        // tested value are converted to.
-        let mut groups = vec![(found.ty.clone(), Vec::new())];
-        for item in list
-            .iter()
-            .filter(|item| !matches!(item.kind, Written::Null))
-        {
-            let other = match &item.kind {
-                Written::Text(text) => self.coerce_string_operand(item.pos, &found, text)?,
-                _ => self.compile_with_type_hint(item, &found.ty)?,
-            };
-            // If the tested value is a string, cast the non-string items of the `IN` list to strings.
-            let other = match found.ty == Type::String && other.ty != Type::String {
-                true => Expr {
-                    kind: ExprKind::Cast(Box::new(other)),
-                    ty: Type::String,
-                },
-                false => other,
-            };
-            let Some(common) = comparison_type(&found.ty, &other.ty) else {
-                return error_at(
-                    item.pos,
-                    format!("type mismatch: found {}, expected {}", other.ty, found.ty),
-                );
-            };
-            let other = cast_to(other, &common);
-            match groups.iter().position(|(ty, _)| *ty == common) {
-                Some(known) => groups[known].1.push(other),
-                None if groups.len() < MAX_IN_LIST_TYPES => groups.push((common, vec![other])),
-                None => {
-                    return error_at(
-                        item.pos,
-                        format!(
-                            "this list has more than {MAX_IN_LIST_TYPES} types; CAST its items"
-                        ),
-                    );
-                }
-            }
-        }
-        self.add_to_operator_count(value.pos, found.operator_count() * (groups.len() - 1))?;
-        let boolean = |kind| Expr {
-            kind,
-            ty: Type::Boolean,
-        };
-        let tests = groups
-            .into_iter()
-            .map(|(ty, items)| boolean(ExprKind::In(Box::new(cast_to(found.clone(), &ty)), items)));
+        let tested = self.compile(value)?;
+        let groups = self.group_in_list_by_type(&tested, list)?;
+
+        // Each additional group has its own copy of the tested value.
+        self.add_to_operator_count(value.pos, tested.operator_count() * (groups.len() - 1))?;
+
+        let tests = groups.into_iter().map(|(ty, items)| {
+            let operand = Box::new(cast_to(tested.clone(), &ty));
+            boolean(ExprKind::In(operand, items))
+        });
         let test = tests
             .reduce(|a, b| boolean(ExprKind::Or(Box::new(a), Box::new(b))))
             .expect("there should be at least one group");
         Ok((test.kind, Type::Boolean))
+    }
+
+    /// Compiles the items of an `IN` list and groups them by their comparison type, which is the type that both the
+    /// item and the tested value are converted to. There is always a group for the tested value's own type.
+    fn group_in_list_by_type(
+        &mut self,
+        tested: &Expr,
+        list: &[Expression],
+    ) -> Result<Vec<(Type, Vec<Expr>)>> {
+        let mut groups = vec![(tested.ty.clone(), Vec::new())];
+
+        for written in list {
+            if matches!(written.kind, Written::Null) {
+                continue;
+            }
+
+            let item = self.compile_in_list_item(tested, written)?;
+            if let Some((_, items)) = groups.iter_mut().find(|(ty, _)| *ty == item.ty) {
+                items.push(item);
+                continue;
+            }
+
+            if groups.len() >= MAX_IN_LIST_TYPES {
+                let message =
+                    format!("this list has more than {MAX_IN_LIST_TYPES} types; CAST its items");
+                return error_at(written.pos, message);
+            }
+            groups.push((item.ty.clone(), vec![item]));
+        }
+
+        Ok(groups)
+    }
+
+    /// Compiles an item of an `IN` list, and casts it to the type in which it is compared with `tested`.
+    fn compile_in_list_item(&mut self, tested: &Expr, written: &Expression) -> Result<Expr> {
+        let item = match &written.kind {
+            Written::Text(text) => self.coerce_string_operand(written.pos, tested, text)?,
+            _ => self.compile_with_type_hint(written, &tested.ty)?,
+        };
+
+        // Items of any type can be compared with a string.
+        if tested.ty == Type::String {
+            return Ok(cast_to(item, &Type::String));
+        }
+
+        let Some(common_type) = comparison_type(&tested.ty, &item.ty) else {
+            let message = format!("type mismatch: found {}, expected {}", item.ty, tested.ty);
+            return error_at(written.pos, message);
+        };
+        Ok(cast_to(item, &common_type))
     }
 
     fn compile_case(
@@ -618,18 +665,18 @@ impl<'a> Compiler<'a> {
     ) -> Result<(ExprKind, Type)> {
         let mut tests = Vec::new();
         for (when, _) in whens {
-            tests.push(match operand {
+            let test = match operand {
                 Some(operand) => {
                     self.compile_comparison(when.pos, ComparisonOp::Equal, operand, when)?
                 }
                 None => self.compile_condition(when)?,
-            });
+            };
+            tests.push(test);
         }
-        let results: Vec<Expression> = whens
-            .iter()
-            .map(|(_, then)| then.clone())
-            .chain(otherwise.iter().map(|otherwise| (**otherwise).clone()))
-            .collect();
+
+        // The `ELSE` result goes last, so that it gets the same type as the others.
+        let mut results: Vec<Expression> = whens.iter().map(|(_, then)| then.clone()).collect();
+        results.extend(otherwise.as_deref().cloned());
         let (mut results, ty) = self.compile_to_common_type(&results)?;
         if ty == Type::Null {
             return error_at(
@@ -637,22 +684,23 @@ impl<'a> Compiler<'a> {
                 "cannot infer the type because all results are NULL; CAST one of them",
             );
         }
+
         let otherwise = if otherwise.is_some() {
             results.pop().map(Box::new)
         } else {
             None
         };
-        Ok((
-            ExprKind::Case(tests.into_iter().zip(results).collect(), otherwise),
-            ty,
-        ))
+        let branches = tests.into_iter().zip(results).collect();
+        Ok((ExprKind::Case(branches, otherwise), ty))
     }
 
     fn compile_cast(&mut self, at: usize, value: &Expression, to: &TypeName) -> Result<Expr> {
-        let (value, to) = (self.compile(value)?, Type::resolve(to, self.types)?);
+        let value = self.compile(value)?;
+        let to = Type::resolve(to, self.types)?;
         if !is_castable(&value.ty, &to) {
             return error_at(at, format!("{} cannot be cast to {to}", value.ty));
         }
+
         Ok(Expr {
             kind: ExprKind::Cast(Box::new(value)),
             ty: to,
@@ -666,26 +714,23 @@ impl<'a> Compiler<'a> {
         index: &Expression,
     ) -> Result<(ExprKind, Type)> {
         let value = self.compile(value)?;
+
         match value.ty.clone() {
-            Type::Array(ty) => {
-                let found = self.compile(index)?;
-                if !matches!(found.ty, Type::Int | Type::BigInt) {
-                    return error_at(
-                        index.pos,
-                        format!("an array index must be an integer, not {}", found.ty),
-                    );
+            Type::Array(item_type) => {
+                let position = self.compile(index)?;
+                if !matches!(position.ty, Type::Int | Type::BigInt) {
+                    let message = format!("an array index must be an integer, not {}", position.ty);
+                    return error_at(index.pos, message);
                 }
-                Ok((
-                    ExprKind::Item(Box::new(value), Box::new(found)),
-                    (*ty).clone(),
-                ))
+
+                let kind = ExprKind::Item(Box::new(value), Box::new(position));
+                Ok((kind, (*item_type).clone()))
             }
-            Type::Map(key, ty) => {
-                let key = self.compile_as_type(index, &key)?;
-                Ok((
-                    ExprKind::Entry(Box::new(value), Box::new(key)),
-                    (*ty).clone(),
-                ))
+            Type::Map(key_type, value_type) => {
+                let key = self.compile_as_type(index, &key_type)?;
+
+                let kind = ExprKind::Entry(Box::new(value), Box::new(key));
+                Ok((kind, (*value_type).clone()))
             }
             ty => error_at(
                 at,
@@ -699,17 +744,19 @@ impl<'a> Compiler<'a> {
         at: usize,
         name: &str,
         arguments: &[Expression],
-        star: bool,
+        has_star_argument: bool,
     ) -> Result<Expr> {
-        if let Some(walk) = lambdas::find_higher_order_fn(name) {
-            return self.compile_higher_order(at, name, walk, arguments);
+        if let Some(function) = lambdas::find_higher_order_fn(name) {
+            return self.compile_higher_order(at, name, function, arguments);
         }
+
         if crate::aggregates::find_aggregate(name).is_some() {
             return error_at(
                 at,
                 format!("aggregate function {name} is allowed only in SELECT or HAVING"),
             );
         }
+
         match (name, arguments, functions::find(name)) {
             ("MOD", [a, b], _) => self.compile_arithmetic(at, BinaryOp::Remainder, a, b),
             ("MOD", ..) => error_at(at, "MOD requires two numbers, as in MOD(a, 10)"),
@@ -717,16 +764,17 @@ impl<'a> Compiler<'a> {
             ("DATE_TRUNC" | "EXTRACT" | "DATE_PART", _, Some(function)) => {
                 self.compile_calendar_call(at, function, arguments)
             }
-            _ => self.compile_function_call(at, name, arguments, star),
+            _ => self.compile_function_call(at, name, arguments, has_star_argument),
         }
     }
 
+    /// Compiles a call of a scalar function or a table function.
     fn compile_function_call(
         &mut self,
         at: usize,
         name: &str,
         arguments: &[Expression],
-        star: bool,
+        has_star_argument: bool,
     ) -> Result<Expr> {
         if let Some(ty) = functions::current_time_type(name, arguments.len()) {
             return Ok(Expr {
@@ -740,88 +788,130 @@ impl<'a> Compiler<'a> {
                 ty: Type::String,
             });
         }
+
         let Some(function) = functions::find(name) else {
-            let known: Vec<&str> = functions::FUNCTIONS_BY_CATEGORY
-                .iter()
-                .flat_map(|all| all.iter().map(|known| known.name))
-                .collect();
-            return error_at(
-                at,
-                format!("unknown function {name}{}", suggest_name(name, &known)),
-            );
+            return error_at(at, unknown_function_message(name));
         };
-        if star {
+        if has_star_argument {
             return error_at(at, format!("{name} takes values, not *"));
         }
-        if function.is_table_function && !std::mem::take(&mut self.allows_table_functions) {
-            return error_at(
-                at,
-                format!(
-                    "table function {name} is allowed only in SELECT, and not inside another table function"
-                ),
-            );
+
+        if function.is_table_function {
+            if !self.allows_table_functions {
+                return error_at(
+                    at,
+                    format!(
+                        "table function {name} is allowed only in SELECT, and not inside another table function"
+                    ),
+                );
+            }
+            self.allows_table_functions = false;
         }
-        let (written, mut arguments) = (arguments, Vec::new());
+
+        let arguments = self.compile_arguments(function, arguments)?;
+        bind_to_overload(at, name, function, arguments)
+    }
+
+    fn compile_arguments(
+        &mut self,
+        function: &Function,
+        written: &[Expression],
+    ) -> Result<Vec<Expr>> {
         // If the function's arguments must all have the same type, convert string literals to the type of the other
         // arguments.
         if function.overload_signatures.starts_with("T, T") {
-            arguments = self.compile_to_common_type(written)?.0;
+            let (arguments, _) = self.compile_to_common_type(written)?;
+            return Ok(arguments);
         }
-        for (index, argument) in written.iter().enumerate().skip(arguments.len()) {
-            // A time unit argument is written without quotes, so the parser has read it as a column name.
-            arguments.push(match &argument.kind {
-                Written::Column {
-                    table: None,
-                    name: unit,
-                } if index == 0 && function.overload_signatures.starts_with("UNIT") => {
-                    if crate::parser::time_unit_ms(unit).is_none() {
-                        return error_at(
-                            argument.pos,
-                            format!("{unit} is not a time unit; use one such as DAYS or HOURS"),
-                        );
-                    }
-                    Expr::literal(unit.as_str().into(), Type::String)
+
+        let starts_with_time_unit = function.overload_signatures.starts_with("UNIT");
+        let mut arguments = Vec::new();
+        for (index, argument) in written.iter().enumerate() {
+            let is_time_unit = starts_with_time_unit && index == 0;
+            let compiled = match &argument.kind {
+                // A time unit argument is written without quotes, so the parser has read it as a column name.
+                Written::Column { table: None, name } if is_time_unit => {
+                    compile_time_unit(argument.pos, name)?
                 }
                 _ => self.compile(argument)?,
-            });
+            };
+            arguments.push(compiled);
         }
-        let types: Vec<Type> = arguments
-            .iter()
-            .map(|argument| argument.ty.clone())
-            .collect();
-        let Some(signature) = function.signature(&types) else {
-            let types: Vec<String> = types.iter().map(Type::to_string).collect();
-            return error_at(
-                at,
-                format!(
-                    "{name} does not accept ({}); usage: {}",
-                    types.join(", "),
-                    function.usage()
-                ),
-            );
-        };
-        let arguments = arguments
-            .into_iter()
-            .zip(signature.arguments)
-            .map(|(argument, to)| match argument.ty == to {
-                true => argument,
-                false if to == Type::Null => argument,
-                false => Expr {
-                    kind: ExprKind::Cast(Box::new(argument)),
-                    ty: to,
-                },
-            });
-        let ty = functions::result_type(function.name, signature.result, written.len());
-        Ok(Expr {
-            kind: ExprKind::Call(function, arguments.collect()),
-            ty,
-        })
+
+        Ok(arguments)
     }
 }
 
 mod collections;
 mod lambdas;
 mod standard;
+
+fn unknown_function_message(name: &str) -> String {
+    let mut function_names = Vec::new();
+    for category in functions::FUNCTIONS_BY_CATEGORY.iter() {
+        function_names.extend(category.iter().map(|function| function.name));
+    }
+
+    format!(
+        "unknown function {name}{}",
+        suggest_name(name, &function_names)
+    )
+}
+
+fn compile_time_unit(at: usize, unit: &str) -> Result<Expr> {
+    if crate::parser::time_unit_ms(unit).is_none() {
+        let message = format!("{unit} is not a time unit; use one such as DAYS or HOURS");
+        return error_at(at, message);
+    }
+
+    Ok(Expr::literal(unit.into(), Type::String))
+}
+
+/// Builds a call of the overload that accepts `arguments`, casting each argument to its parameter's type.
+fn bind_to_overload(
+    at: usize,
+    name: &str,
+    function: &'static Function,
+    arguments: Vec<Expr>,
+) -> Result<Expr> {
+    let types: Vec<Type> = arguments
+        .iter()
+        .map(|argument| argument.ty.clone())
+        .collect();
+    let Some(signature) = function.signature(&types) else {
+        let types: Vec<String> = types.iter().map(Type::to_string).collect();
+        return error_at(
+            at,
+            format!(
+                "{name} does not accept ({}); usage: {}",
+                types.join(", "),
+                function.usage()
+            ),
+        );
+    };
+    let ty = functions::result_type(function.name, signature.result, arguments.len());
+
+    let mut cast_arguments = Vec::with_capacity(arguments.len());
+    for (argument, parameter_type) in arguments.into_iter().zip(signature.arguments) {
+        if parameter_type == Type::Null {
+            cast_arguments.push(argument);
+        } else {
+            cast_arguments.push(cast_to(argument, &parameter_type));
+        }
+    }
+
+    Ok(Expr {
+        kind: ExprKind::Call(function, cast_arguments),
+        ty,
+    })
+}
+
+fn boolean(kind: ExprKind) -> Expr {
+    Expr {
+        kind,
+        ty: Type::Boolean,
+    }
+}
 
 fn compile_literal(written: &Expression) -> Option<Expr> {
     Some(match &written.kind {
@@ -839,18 +929,6 @@ fn compile_literal(written: &Expression) -> Option<Expr> {
     })
 }
 
-/// Wraps an expression in a cast, unless it already has the type.
-pub(crate) fn cast_to(value: Expr, to: &Type) -> Expr {
-    if value.ty == *to {
-        value
-    } else {
-        Expr {
-            kind: ExprKind::Cast(Box::new(value)),
-            ty: to.clone(),
-        }
-    }
-}
-
 /// Returns the type to which values of types `a` and `b` are converted in order to compare them.
 fn comparison_type(a: &Type, b: &Type) -> Option<Type> {
     match (a, b) {
@@ -859,27 +937,39 @@ fn comparison_type(a: &Type, b: &Type) -> Option<Type> {
     }
 }
 
-/// Casts both expressions to a common type. If there is no common type, returns their two types as the error.
-fn cast_to_common_type(a: Expr, b: Expr) -> std::result::Result<(Expr, Expr), (Type, Type)> {
-    match comparison_type(&a.ty, &b.ty) {
-        Some(common) => Ok((cast_to(a, &common), cast_to(b, &common))),
-        None => Err((a.ty, b.ty)),
-    }
-}
-
 /// Parses text as a number of the smallest type that holds it.
 fn parse_number(text: &str) -> Option<Expr> {
     let number = Decimal::parse(text.trim())?;
-    Some(match text.trim().parse::<i64>() {
-        Ok(integer) => match i32::try_from(integer) {
-            Ok(integer) => Expr::literal(integer.into(), Type::Int),
-            Err(_) => Expr::literal(integer.into(), Type::BigInt),
-        },
-        Err(_) => Expr::literal(
-            Value::decimal(number),
-            Type::Decimal(number.precision(), number.scale),
-        ),
-    })
+    let Ok(integer) = text.trim().parse::<i64>() else {
+        let ty = Type::Decimal(number.precision(), number.scale);
+        return Some(Expr::literal(Value::decimal(number), ty));
+    };
+
+    match i32::try_from(integer) {
+        Ok(integer) => Some(Expr::literal(integer.into(), Type::Int)),
+        Err(_) => Some(Expr::literal(integer.into(), Type::BigInt)),
+    }
+}
+
+fn arithmetic_operator(operator: BinaryOp) -> Option<ArithmeticOp> {
+    match operator {
+        BinaryOp::Add => Some(ArithmeticOp::Add),
+        BinaryOp::Subtract => Some(ArithmeticOp::Subtract),
+        BinaryOp::Multiply => Some(ArithmeticOp::Multiply),
+        BinaryOp::Divide => Some(ArithmeticOp::Divide),
+        BinaryOp::Remainder => Some(ArithmeticOp::Remainder),
+        _ => None,
+    }
+}
+
+/// Casts an operand to the operator's result type, unless that is a decimal: decimal arithmetic converts its operands
+/// itself, and rounds only the result.
+fn to_arithmetic_operand(operand: Expr, result_type: &Type) -> Expr {
+    if matches!(result_type, Type::Decimal(..)) {
+        operand
+    } else {
+        cast_to(operand, result_type)
+    }
 }
 
 /// Returns the result type of an arithmetic operator.
@@ -887,45 +977,59 @@ fn arithmetic_result_type(operator: ArithmeticOp, a: &Type, b: &Type) -> Option<
     if !a.is_number() || !b.is_number() {
         return None;
     }
-    if !matches!((a, b), (Type::Decimal(..), _) | (_, Type::Decimal(..)))
-        || *a == Type::Double
-        || *b == Type::Double
-    {
+
+    let has_decimal = matches!(a, Type::Decimal(..)) || matches!(b, Type::Decimal(..));
+    let has_double = *a == Type::Double || *b == Type::Double;
+    if !has_decimal || has_double {
         return a.common_supertype(b);
     }
-    let ((p1, s1), (p2, s2)) = (a.precision_and_scale()?, b.precision_and_scale()?);
-    let (integer, scale) = ((p1 - s1).max(p2 - s2), s1.max(s2));
-    let (precision, scale) = match operator {
-        ArithmeticOp::Add | ArithmeticOp::Subtract => (integer + scale + 1, scale),
-        ArithmeticOp::Multiply => (p1 + p2 + 1, s1 + s2),
-        ArithmeticOp::Divide => {
-            let scale = 6.max(s1 + p2 + 1);
-            (p1 - s1 + s2 + scale, scale)
+
+    let (a_precision, a_scale) = a.precision_and_scale()?;
+    let (b_precision, b_scale) = b.precision_and_scale()?;
+    let a_integer_digits = a_precision - a_scale;
+    let b_integer_digits = b_precision - b_scale;
+    let max_scale = a_scale.max(b_scale);
+
+    let (integer_digits, scale) = match operator {
+        ArithmeticOp::Add | ArithmeticOp::Subtract => {
+            (a_integer_digits.max(b_integer_digits) + 1, max_scale)
         }
-        ArithmeticOp::Remainder => ((p1 - s1).min(p2 - s2) + scale, scale),
+        ArithmeticOp::Multiply => (a_integer_digits + b_integer_digits + 1, a_scale + b_scale),
+        ArithmeticOp::Divide => {
+            let scale = MIN_QUOTIENT_SCALE.max(a_scale + b_precision + 1);
+            (a_integer_digits + b_scale, scale)
+        }
+        ArithmeticOp::Remainder => (a_integer_digits.min(b_integer_digits), max_scale),
     };
+
+    let precision = integer_digits + scale;
     Some(decimal(precision.min(MAX_PRECISION), scale))
 }
 
 /// Returns a hint to append to the error for an unknown name. The hint suggests the closest known name, or lists all
 /// known names if none is close.
 fn unknown_name_hint(name: &str, known: &[&str]) -> String {
-    match suggest_name(name, known) {
-        near if !near.is_empty() => near,
-        _ if known.is_empty() => String::new(),
-        _ => format!("; available: {}", known.join(", ")),
+    let suggestion = suggest_name(name, known);
+    if !suggestion.is_empty() || known.is_empty() {
+        return suggestion;
     }
+
+    format!("; available: {}", known.join(", "))
 }
 
 /// Suggests the known name that was probably meant.
 pub(crate) fn suggest_name(name: &str, known: &[&str]) -> String {
     let upper = name.to_uppercase();
-    let near = known
+    let closest = known
         .iter()
-        .map(|known| (edit_distance(&upper, &known.to_uppercase()), known))
+        .map(|candidate| (edit_distance(&upper, &candidate.to_uppercase()), candidate))
         .min();
-    match near {
-        Some((steps, known)) if steps <= 1 + name.len() / 4 => format!("; is {known} meant?"),
+
+    let max_distance = 1 + name.len() / 4;
+    match closest {
+        Some((distance, candidate)) if distance <= max_distance => {
+            format!("; is {candidate} meant?")
+        }
         _ => String::new(),
     }
 }
@@ -933,14 +1037,25 @@ pub(crate) fn suggest_name(name: &str, known: &[&str]) -> String {
 /// Returns the edit distance between two strings.
 fn edit_distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
+
+    // `row[n]` is the distance between the part of `a` that has been read and the first `n` characters of `b`.
     let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (at, ch) in a.chars().enumerate() {
-        let mut corner = std::mem::replace(&mut row[0], at + 1);
-        for (column, other) in b.iter().enumerate() {
-            let change = corner + usize::from(ch != *other);
-            corner = std::mem::replace(&mut row[column + 1], 0);
-            row[column + 1] = change.min(corner + 1).min(row[column] + 1);
+    for (a_index, a_char) in a.chars().enumerate() {
+        let mut diagonal = row[0];
+        row[0] = a_index + 1;
+
+        for (b_index, b_char) in b.iter().enumerate() {
+            let above = row[b_index + 1];
+            let left = row[b_index];
+            let substitution = if a_char == *b_char {
+                diagonal
+            } else {
+                diagonal + 1
+            };
+            row[b_index + 1] = substitution.min(above + 1).min(left + 1);
+            diagonal = above;
         }
     }
+
     row[b.len()]
 }

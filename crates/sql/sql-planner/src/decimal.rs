@@ -16,13 +16,15 @@ pub struct Decimal {
 /// Returns ten to the power of `exponent`, or `None` on overflow.
 pub(crate) fn power_of_ten(exponent: u32) -> Option<i128> {
     const POWERS: [i128; MAX_PRECISION as usize + 1] = {
-        let (mut powers, mut at) = ([1; _], 1);
+        let mut powers = [1; _];
+        let mut at = 1;
         while at < powers.len() {
             powers[at] = 10 * powers[at - 1];
             at += 1;
         }
         powers
     };
+
     POWERS.get(exponent as usize).copied()
 }
 
@@ -38,28 +40,45 @@ pub(crate) enum Rounding {
 
 /// Returns `number / by`, rounded.
 fn divide_rounded(number: i128, by: i128, rounding: Rounding) -> i128 {
-    let (quotient, rest) = (number / by, number % by);
-    if rest == 0 {
+    let quotient = number / by;
+    let remainder = (number % by).unsigned_abs();
+    if remainder == 0 {
         return quotient;
     }
+
     let is_negative = (number < 0) != (by < 0);
-    let away_from_zero = if is_negative {
-        quotient - 1
-    } else {
-        quotient + 1
-    };
+    let distance_to_next = by.unsigned_abs() - remainder;
     let rounds_away = match rounding {
         Rounding::Down => false,
         Rounding::Floor => is_negative,
         Rounding::Ceiling => !is_negative,
-        Rounding::HalfUp => rest.unsigned_abs() >= by.unsigned_abs() - rest.unsigned_abs(),
-        Rounding::HalfDown => rest.unsigned_abs() > by.unsigned_abs() - rest.unsigned_abs(),
+        Rounding::HalfUp => remainder >= distance_to_next,
+        Rounding::HalfDown => remainder > distance_to_next,
     };
-    if rounds_away {
-        away_from_zero
-    } else {
+
+    if !rounds_away {
         quotient
+    } else if is_negative {
+        quotient - 1
+    } else {
+        quotient + 1
     }
+}
+
+/// Parses ASCII digits as a number. Returns `None` for any other byte, and on overflow.
+#[inline]
+fn parse_digits(digits: impl Iterator<Item = u8>) -> Option<i128> {
+    let mut number = 0i128;
+    for digit in digits {
+        if !digit.is_ascii_digit() {
+            return None;
+        }
+        number = number
+            .checked_mul(10)?
+            .checked_add(i128::from(digit - b'0'))?;
+    }
+
+    Some(number)
 }
 
 impl Decimal {
@@ -78,11 +97,10 @@ impl Decimal {
         if int_part.is_empty() && fraction.is_empty() {
             return None;
         }
-        let mut unscaled = 0i128;
-        for digit in int_part.bytes().chain(fraction.bytes()) {
-            let digit = digit.is_ascii_digit().then(|| i128::from(digit - b'0'))?;
-            unscaled = unscaled.checked_mul(10)?.checked_add(digit)?;
-        }
+
+        let mut unscaled = parse_digits(int_part.bytes().chain(fraction.bytes()))?;
+
+        // A scale cannot be negative, so an exponent that moves the point past the last digit appends zeros.
         let scale = i32::try_from(fraction.len()).ok()?.checked_sub(exponent)?;
         if scale < 0 {
             unscaled = unscaled.checked_mul(power_of_ten(scale.unsigned_abs())?)?;
@@ -91,7 +109,9 @@ impl Decimal {
             unscaled: if is_negative { -unscaled } else { unscaled },
             scale: u32::try_from(scale).unwrap_or(0),
         };
-        (number.precision() <= MAX_PRECISION && number.scale <= MAX_PRECISION).then_some(number)
+
+        let is_in_range = number.precision() <= MAX_PRECISION && number.scale <= MAX_PRECISION;
+        is_in_range.then_some(number)
     }
 
     /// Returns the number's precision: its number of digits, or its scale if that is larger.
@@ -122,14 +142,16 @@ impl Decimal {
     /// Rounds the number to a decimal type. Returns `None` if it has too many integer digits.
     pub(crate) fn round_to_type(&self, precision: u32, scale: u32) -> Option<Decimal> {
         let number = self.with_scale(scale, Rounding::HalfUp)?;
-        (number.unscaled.unsigned_abs() < power_of_ten(precision)?.unsigned_abs()).then_some(number)
+        let limit = power_of_ten(precision)?.unsigned_abs();
+        (number.unscaled.unsigned_abs() < limit).then_some(number)
     }
 
     /// Rescales both numbers to a common scale.
     fn align_scales(&self, other: &Decimal) -> Option<(i128, i128, u32)> {
         let scale = self.scale.max(other.scale);
-        let at = |number: &Decimal| Some(number.with_scale(scale, Rounding::Down)?.unscaled);
-        Some((at(self)?, at(other)?, scale))
+        let a = self.with_scale(scale, Rounding::Down)?;
+        let b = other.with_scale(scale, Rounding::Down)?;
+        Some((a.unscaled, b.unscaled, scale))
     }
 
     pub(crate) fn add(&self, other: &Decimal) -> Option<Decimal> {
@@ -159,29 +181,33 @@ impl Decimal {
         if by.unscaled == 0 {
             return None;
         }
-        // Use long division, one digit at a time. This keeps intermediate values close to the size of the divisor,
-        // which avoids overflow.
-        let (mut rest, divisor) = (self.unscaled.unsigned_abs(), by.unscaled.unsigned_abs());
-        let mut quotient = i128::try_from(rest / divisor).ok()?;
-        rest %= divisor;
-        let more = i64::from(scale) + i64::from(by.scale) - i64::from(self.scale);
-        for _ in 0..more {
-            rest = rest.checked_mul(10)?;
-            quotient = quotient
-                .checked_mul(10)?
-                .checked_add(i128::try_from(rest / divisor).ok()?)?;
-            rest %= divisor;
+
+        let dividend = self.unscaled.unsigned_abs();
+        let divisor = by.unscaled.unsigned_abs();
+        let mut quotient = i128::try_from(dividend / divisor).ok()?;
+        let mut remainder = dividend % divisor;
+
+        // The quotient now has the scale `self.scale - by.scale`.
+        let missing_digits = i64::from(scale) + i64::from(by.scale) - i64::from(self.scale);
+        if missing_digits < 0 {
+            let excess = power_of_ten(u32::try_from(-missing_digits).ok()?)?;
+            quotient = divide_rounded(quotient, excess, Rounding::HalfUp);
+        } else {
+            // Use long division, one digit at a time. This keeps intermediate values close to the size of the divisor,
+            // which avoids overflow.
+            for _ in 0..missing_digits {
+                remainder = remainder.checked_mul(10)?;
+                let digit = i128::try_from(remainder / divisor).ok()?;
+                quotient = quotient.checked_mul(10)?.checked_add(digit)?;
+                remainder %= divisor;
+            }
+
+            let is_half_or_more = remainder >= divisor - remainder;
+            if is_half_or_more {
+                quotient += 1;
+            }
         }
-        if more >= 0 && rest >= divisor - rest {
-            quotient += 1;
-        }
-        if more < 0 {
-            quotient = divide_rounded(
-                quotient,
-                power_of_ten(u32::try_from(-more).ok()?)?,
-                Rounding::HalfUp,
-            );
-        }
+
         let is_negative = (self.unscaled < 0) != (by.unscaled < 0);
         Some(Decimal {
             unscaled: if is_negative { -quotient } else { quotient },
@@ -211,9 +237,11 @@ impl Decimal {
 
     /// Appends the number in plain notation, with as many decimal places as its scale.
     pub(crate) fn write_to(&self, to: &mut String) {
-        let (scale, mut buffer) = (self.scale as usize, itoa::Buffer::new());
+        let scale = self.scale as usize;
+        let mut buffer = itoa::Buffer::new();
         let digits = buffer.format(self.unscaled.unsigned_abs());
         let (int_part, fraction) = digits.split_at(digits.len().saturating_sub(scale));
+
         if self.unscaled < 0 {
             to.push('-');
         }

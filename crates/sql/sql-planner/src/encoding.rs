@@ -41,6 +41,7 @@ pub(crate) fn decode_hex(text: &str) -> Option<Vec<u8>> {
     if digits.len() % 2 == 1 {
         return None;
     }
+
     let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
     (0..digits.len()).step_by(2).map(byte).collect()
 }

@@ -82,21 +82,23 @@ impl fmt::Display for ErrorWithStatementText<'_> {
         while !self.text.is_char_boundary(at) {
             at -= 1;
         }
-        let start = self.text[..at].rfind('\n').map_or(0, |newline| newline + 1);
-        let end = self.text[at..]
-            .find('\n')
-            .map_or(self.text.len(), |newline| at + newline);
-        let (number, column) = (
-            self.text[..at].matches('\n').count() + 1,
-            self.text[start..at].chars().count(),
-        );
-        let (line, message) = (&self.text[start..end], &self.error.message);
-        write!(
+
+        let (before, after) = self.text.split_at(at);
+        let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
+        let line_end = at + after.find('\n').unwrap_or(after.len());
+        let line = &self.text[line_start..line_end];
+
+        let line_number = before.matches('\n').count() + 1;
+        let indent = before[line_start..].chars().count();
+        let column_number = indent + 1;
+
+        writeln!(
             f,
-            "line {number}:{}: {message}\n  {line}\n  {:column$}^",
-            column + 1,
-            ""
-        )
+            "line {line_number}:{column_number}: {}",
+            self.error.message
+        )?;
+        writeln!(f, "  {line}")?;
+        write!(f, "  {:indent$}^", "")
     }
 }
 

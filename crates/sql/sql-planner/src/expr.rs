@@ -8,6 +8,7 @@ use crate::decimal::Decimal;
 use crate::error::{Result, error_at};
 use crate::functions::Function;
 use crate::limits::{EvalBudget, VALUE_BYTES_MAX, value_size_bytes};
+use crate::time::MS_PER_DAY;
 use crate::types::Type;
 use crate::value::Value;
 use smallvec::SmallVec;
@@ -213,32 +214,35 @@ impl Expr {
     /// Evaluates an expression that does not refer to any column. `at` is the position in the statement to report if
     /// evaluation fails.
     pub(crate) fn eval_constant(&self, at: usize) -> Result<Value> {
-        let too_large = || {
-            error_at(
+        let Some(value) = self.eval_within_budget(&[]) else {
+            let limit_mib = VALUE_BYTES_MAX >> 20;
+            return error_at(
                 at,
-                format!(
-                    "this value is too large; the limit is {} MiB",
-                    VALUE_BYTES_MAX >> 20
-                ),
-            )
+                format!("this value is too large; the limit is {limit_mib} MiB"),
+            );
         };
-        self.eval_within_budget(&[]).map_or_else(too_large, Ok)
+
+        Ok(value)
     }
 
     /// Returns the value for a row, or `None` if it exceeds the [`EvalBudget`].
     pub(crate) fn eval_within_budget(&self, row: &[Value]) -> Option<Value> {
         let budget = EvalBudget::default();
-        let value = self
-            .eval(EvalScope {
-                row,
-                lambda_arguments: &[],
-                budget: &budget,
-            })
-            .into_owned();
+        let scope = EvalScope {
+            row,
+            lambda_arguments: &[],
+            budget: &budget,
+        };
+        let value = self.eval(scope).into_owned();
+
         if budget.has_failed() {
             crate::skipped::report_failed_expression();
         }
-        (!budget.is_exceeded()).then_some(value)
+        if budget.is_exceeded() {
+            None
+        } else {
+            Some(value)
+        }
     }
 
     /// Returns whether the expression is true for a row.
@@ -267,14 +271,15 @@ impl Expr {
 
     /// Returns the expression with its column indexes shifted by `by`.
     pub(crate) fn with_shifted_columns(mut self, by: usize) -> Expr {
-        fn shift_columns(one: &mut Expr, by: usize) {
-            if let ExprKind::Column(at) = &mut one.kind {
-                *at += by;
-            }
-            one.for_each_child_mut(&mut |part| shift_columns(part, by));
-        }
-        shift_columns(&mut self, by);
+        self.shift_columns(by);
         self
+    }
+
+    fn shift_columns(&mut self, by: usize) {
+        if let ExprKind::Column(at) = &mut self.kind {
+            *at += by;
+        }
+        self.for_each_child_mut(&mut |part| part.shift_columns(by));
     }
 
     /// Subtracts `count` from each column index. The expression must not use the first `count` columns.
@@ -289,8 +294,9 @@ impl Expr {
         visit_parts!(&mut self.kind, visit);
     }
 
+    /// Evaluates the expression. The result borrows from the row or the expression where it can.
     pub(crate) fn eval<'a>(&'a self, scope: EvalScope<'a>) -> Cow<'a, Value> {
-        Cow::Owned(match &self.kind {
+        let value = match &self.kind {
             ExprKind::Literal(value) => return Cow::Borrowed(value),
             ExprKind::Column(at) => return Cow::Borrowed(&scope.row[*at]),
             ExprKind::Local(at) => return Cow::Borrowed(&scope.lambda_arguments[*at]),
@@ -309,22 +315,13 @@ impl Expr {
                 eval_arithmetic(*operator, &a.eval(scope), &b.eval(scope), &self.ty)
                     .unwrap_or_else(|| scope.budget.fail())
             }
-            ExprKind::Negate(a) => match &*a.eval(scope) {
-                Value::Int(number) => Value::Int(number.wrapping_neg()),
-                Value::BigInt(number) => Value::BigInt(number.wrapping_neg()),
-                Value::Double(number) => Value::Double(-number),
-                Value::Decimal(number) => Value::decimal(Decimal {
-                    unscaled: -number.unscaled,
-                    scale: number.scale,
-                }),
-                _ => Value::Null,
-            },
+            ExprKind::Negate(a) => negate(&a.eval(scope)),
             ExprKind::In(value, list) => {
                 let value = value.eval(scope);
-                Value::Boolean(
-                    list.iter()
-                        .any(|item| compare(ComparisonOp::Equal, &value, &item.eval(scope))),
-                )
+                let is_listed = list
+                    .iter()
+                    .any(|item| compare(ComparisonOp::Equal, &value, &item.eval(scope)));
+                Value::Boolean(is_listed)
             }
             ExprKind::Like(value, pattern, escape) => {
                 match (&*value.eval(scope), &*pattern.eval(scope)) {
@@ -335,117 +332,54 @@ impl Expr {
                 }
             }
             ExprKind::Case(whens, otherwise) => {
-                let found = whens
-                    .iter()
-                    .find(|(when, _)| when.eval(scope).is_true())
-                    .map(|(_, then)| then);
-                return found
-                    .or(otherwise.as_deref())
-                    .map_or(Cow::Owned(Value::Null), |result| result.eval(scope));
+                return eval_case(whens, otherwise.as_deref(), scope);
             }
-            ExprKind::Field(a, at) => match a.eval(scope) {
-                Cow::Borrowed(Value::Struct(fields)) => {
-                    return fields
-                        .get(*at)
-                        .map_or(Cow::Owned(Value::Null), Cow::Borrowed);
-                }
-                Cow::Owned(Value::Struct(fields)) => fields.get(*at).cloned().unwrap_or_default(),
-                _ => Value::Null,
-            },
+            ExprKind::Field(parent, index) => return struct_field(parent.eval(scope), *index),
             _ => scope
                 .budget
                 .create_value(&self.ty, || self.eval_owned(scope)),
-        })
+        };
+
+        Cow::Owned(value)
     }
 
     /// Evaluates the expression kinds that always create a new value.
     fn eval_owned(&self, scope: EvalScope<'_>) -> Value {
         match &self.kind {
             ExprKind::Concat(a, b) => concat(&a.eval(scope), &b.eval(scope)),
-            ExprKind::Cast(a) => match a.eval(scope) {
-                // Check the result's size against the evaluation budget before casting. The result can be much larger
-                // than the input, because a cast can add fields to every struct in an array.
-                value
-                    if scope.budget.try_allocate(value_size_bytes(
-                        &value,
-                        &self.ty,
-                        VALUE_BYTES_MAX,
-                    )) =>
-                {
-                    cast(&value, &a.ty, &self.ty).unwrap_or_else(|| scope.budget.fail())
-                }
-                _ => Value::Null,
-            },
-            ExprKind::Item(array, index) => match (&*array.eval(scope), index.eval(scope).as_i64())
-            {
-                (Value::Array(items), Some(index)) => {
-                    let at = if index < 0 {
-                        items.len() as i64 + index
-                    } else {
-                        index - 1
-                    };
-                    usize::try_from(at)
-                        .ok()
-                        .and_then(|at| items.get(at))
-                        .cloned()
-                        .unwrap_or_default()
-                }
-                _ => Value::Null,
-            },
-            ExprKind::Entry(map, key) => match (&*map.eval(scope), &*key.eval(scope)) {
-                (Value::Map(pairs), key) => {
-                    let found = pairs.binary_search_by(|(known, _)| known.cmp(key));
-                    found.map_or(Value::Null, |at| pairs[at].1.clone())
-                }
-                _ => Value::Null,
-            },
+            ExprKind::Cast(operand) => eval_cast(operand, &self.ty, scope),
+            ExprKind::Item(array, index) => array_item(&array.eval(scope), &index.eval(scope)),
+            ExprKind::Entry(map, key) => map_value(&map.eval(scope), &key.eval(scope)),
             ExprKind::Array(items) => Value::Array(eval_all(items, scope).into()),
             ExprKind::Struct(items) => Value::Struct(eval_all(items, scope).into()),
             ExprKind::Map(pairs) => Value::map(pairs.iter().map(|(key, value)| {
                 (key.eval(scope).into_owned(), value.eval(scope).into_owned())
             })),
-            ExprKind::Call(function, arguments) => {
-                let arguments: SmallVec<[Value; 4]> = arguments
-                    .iter()
-                    .map(|one| one.eval(scope).into_owned())
-                    .collect();
-                let has_null = !function.accepts_null && arguments.iter().any(Value::is_null);
-                if has_null
-                    || !scope
-                        .budget
-                        .try_allocate((function.result_bytes)(&arguments))
-                {
-                    return Value::Null;
-                }
-                match (function.eval)(&arguments, &self.ty) {
-                    None if function.is_null_a_failure(&arguments) => scope.budget.fail(),
-                    result => result.unwrap_or_default(),
-                }
-            }
+            ExprKind::Call(function, arguments) => eval_call(function, arguments, &self.ty, scope),
             ExprKind::Now(Clock(now)) => match self.ty {
-                Type::Int => Value::Int(now().div_euclid(86_400_000) as i32),
+                Type::Int => Value::Int(now().div_euclid(MS_PER_DAY) as i32),
                 Type::Timestamp => Value::Timestamp(now()),
                 _ => Value::BigInt(now()),
             },
-            ExprKind::Json(a) => {
-                let mut text = String::new();
-                crate::json::write_value(
-                    &a.eval(scope),
-                    &a.ty,
-                    crate::json::TimeFormat::Text,
-                    &mut text,
-                );
-                text.into()
+            ExprKind::Json(operand) => to_json(&operand.eval(scope), &operand.ty),
+            ExprKind::HigherOrder(function, values, lambdas) => {
+                lambda::eval_higher_order(*function, &eval_all(values, scope), lambdas, scope)
             }
-            ExprKind::HigherOrder(walk, values, lambdas) => crate::expr::lambda::eval_higher_order(
-                *walk,
-                &eval_all(values, scope),
-                lambdas,
-                scope,
-            ),
             _ => {
                 unreachable!("all other expression kinds should have been evaluated by the caller")
             }
+        }
+    }
+}
+
+/// Wraps an expression in a cast, unless it already has the type.
+pub(crate) fn cast_to(value: Expr, to: &Type) -> Expr {
+    if value.ty == *to {
+        value
+    } else {
+        Expr {
+            kind: ExprKind::Cast(Box::new(value)),
+            ty: to.clone(),
         }
     }
 }
@@ -456,12 +390,13 @@ pub(crate) fn eval_result_row(
     row: &[Value],
     values: &mut Vec<Value>,
 ) -> std::result::Result<(), streams_dsl::TaskError> {
-    let mut size = 0;
     values.reserve(columns.len());
+
+    let mut row_bytes = 0;
     for column in columns {
         let value = column.eval_or_null(row);
-        size += value_size_bytes(&value, &column.ty, VALUE_BYTES_MAX);
-        if size > VALUE_BYTES_MAX {
+        row_bytes += value_size_bytes(&value, &column.ty, VALUE_BYTES_MAX);
+        if row_bytes > VALUE_BYTES_MAX {
             let limit = VALUE_BYTES_MAX >> 20;
             let reason =
                 format!("a result row is larger than {limit} MiB; select fewer or smaller columns");
@@ -469,6 +404,7 @@ pub(crate) fn eval_result_row(
         }
         values.push(value);
     }
+
     Ok(())
 }
 
@@ -477,6 +413,133 @@ fn eval_all(parts: &[Expr], scope: EvalScope<'_>) -> Vec<Value> {
         .iter()
         .map(|part| part.eval(scope).into_owned())
         .collect()
+}
+
+/// Evaluates the result of the first branch whose condition is true, or else `otherwise`.
+#[inline]
+fn eval_case<'a>(
+    whens: &'a [(Expr, Expr)],
+    otherwise: Option<&'a Expr>,
+    scope: EvalScope<'a>,
+) -> Cow<'a, Value> {
+    for (when, then) in whens {
+        if when.eval(scope).is_true() {
+            return then.eval(scope);
+        }
+    }
+
+    match otherwise {
+        Some(otherwise) => otherwise.eval(scope),
+        None => Cow::Owned(Value::Null),
+    }
+}
+
+#[inline]
+fn eval_cast(operand: &Expr, to: &Type, scope: EvalScope<'_>) -> Value {
+    let value = operand.eval(scope);
+
+    // Check the result's size against the evaluation budget before casting. The result can be much larger
+    // than the input, because a cast can add fields to every struct in an array.
+    let result_bytes = value_size_bytes(&value, to, VALUE_BYTES_MAX);
+    let is_within_budget = scope.budget.try_allocate(result_bytes);
+    if !is_within_budget {
+        return Value::Null;
+    }
+
+    cast(&value, &operand.ty, to).unwrap_or_else(|| scope.budget.fail())
+}
+
+#[inline]
+fn eval_call(
+    function: &Function,
+    arguments: &[Expr],
+    result_type: &Type,
+    scope: EvalScope<'_>,
+) -> Value {
+    let arguments: SmallVec<[Value; 4]> = arguments
+        .iter()
+        .map(|argument| argument.eval(scope).into_owned())
+        .collect();
+    if !function.accepts_null && arguments.iter().any(Value::is_null) {
+        return Value::Null;
+    }
+
+    let result_bytes = (function.result_bytes)(&arguments);
+    let is_within_budget = scope.budget.try_allocate(result_bytes);
+    if !is_within_budget {
+        return Value::Null;
+    }
+
+    match (function.eval)(&arguments, result_type) {
+        Some(result) => result,
+        None if function.is_null_a_failure(&arguments) => scope.budget.fail(),
+        None => Value::Null,
+    }
+}
+
+#[inline]
+fn negate(value: &Value) -> Value {
+    match value {
+        Value::Int(number) => Value::Int(number.wrapping_neg()),
+        Value::BigInt(number) => Value::BigInt(number.wrapping_neg()),
+        Value::Double(number) => Value::Double(-number),
+        Value::Decimal(number) => Value::decimal(Decimal {
+            unscaled: -number.unscaled,
+            scale: number.scale,
+        }),
+        _ => Value::Null,
+    }
+}
+
+#[inline]
+fn struct_field(parent: Cow<'_, Value>, index: usize) -> Cow<'_, Value> {
+    match parent {
+        Cow::Borrowed(Value::Struct(fields)) => match fields.get(index) {
+            Some(field) => Cow::Borrowed(field),
+            None => Cow::Owned(Value::Null),
+        },
+        Cow::Owned(Value::Struct(fields)) => {
+            Cow::Owned(fields.get(index).cloned().unwrap_or_default())
+        }
+        _ => Cow::Owned(Value::Null),
+    }
+}
+
+/// Returns the item at `position`, or `NULL` if there is none. Position 1 is the first item, and -1 is the last.
+#[inline]
+fn array_item(array: &Value, position: &Value) -> Value {
+    let (Value::Array(items), Some(position)) = (array, position.as_i64()) else {
+        return Value::Null;
+    };
+
+    let index = if position < 0 {
+        items.len() as i64 + position
+    } else {
+        position - 1
+    };
+    match usize::try_from(index) {
+        Ok(index) => items.get(index).cloned().unwrap_or_default(),
+        Err(_) => Value::Null,
+    }
+}
+
+#[inline]
+fn map_value(map: &Value, key: &Value) -> Value {
+    let Value::Map(pairs) = map else {
+        return Value::Null;
+    };
+    let Ok(index) = pairs.binary_search_by(|(entry_key, _)| entry_key.cmp(key)) else {
+        return Value::Null;
+    };
+
+    let (_, value) = &pairs[index];
+    value.clone()
+}
+
+fn to_json(value: &Value, ty: &Type) -> Value {
+    let mut text = String::new();
+    crate::json::write_value(value, ty, crate::json::TimeFormat::Text, &mut text);
+    text.into()
 }
 
 /// Evaluates `a AND b` or `a OR b` with short-circuiting. `decisive` is the operand value that determines the result by
@@ -488,10 +551,12 @@ fn eval_and_or<'a>(
     decisive: bool,
 ) -> Cow<'a, Value> {
     let is_decided = |value: &Value| matches!(value, Value::Boolean(value) if *value == decisive);
+
     let first = a.eval(scope);
     if is_decided(&first) {
         return first;
     }
+
     let second = b.eval(scope);
     if is_decided(&second) || !first.is_null() {
         second
@@ -505,11 +570,13 @@ pub(crate) fn compare(comparison: ComparisonOp, a: &Value, b: &Value) -> bool {
     if a.is_null() || b.is_null() {
         return false;
     }
+
     if let (Value::Double(a), Value::Double(b)) = (a, b)
         && (a.is_nan() || b.is_nan())
     {
         return comparison == ComparisonOp::NotEqual;
     }
+
     let order = a.cmp(b);
     match comparison {
         ComparisonOp::Equal => order == Ordering::Equal,
@@ -523,7 +590,7 @@ pub(crate) fn compare(comparison: ComparisonOp, a: &Value, b: &Value) -> bool {
 
 /// Evaluates an arithmetic operator. Returns `None` on division by zero, or if the result does not fit its type.
 fn eval_arithmetic(operator: ArithmeticOp, a: &Value, b: &Value, ty: &Type) -> Option<Value> {
-    Some(match (a, b) {
+    let result = match (a, b) {
         (Value::Int(a), Value::Int(b)) => Value::Int(match operator {
             ArithmeticOp::Add => a.wrapping_add(*b),
             ArithmeticOp::Subtract => a.wrapping_sub(*b),
@@ -548,21 +615,34 @@ fn eval_arithmetic(operator: ArithmeticOp, a: &Value, b: &Value, ty: &Type) -> O
             ArithmeticOp::Remainder => a % b,
         }),
         (Value::Null, _) | (_, Value::Null) => Value::Null,
-        _ => {
-            let Type::Decimal(precision, scale) = *ty else {
-                return None;
-            };
-            let (a, b) = (crate::cast::to_decimal(a)?, crate::cast::to_decimal(b)?);
-            let number = match operator {
-                ArithmeticOp::Add => a.add(&b),
-                ArithmeticOp::Subtract => a.subtract(&b),
-                ArithmeticOp::Multiply => a.multiply(&b),
-                ArithmeticOp::Divide => a.divide(&b, scale),
-                ArithmeticOp::Remainder => a.remainder(&b),
-            };
-            Value::decimal(number?.round_to_type(precision, scale)?)
-        }
-    })
+        _ => return eval_decimal_arithmetic(operator, a, b, ty),
+    };
+
+    Some(result)
+}
+
+#[inline]
+fn eval_decimal_arithmetic(
+    operator: ArithmeticOp,
+    a: &Value,
+    b: &Value,
+    ty: &Type,
+) -> Option<Value> {
+    let Type::Decimal(precision, scale) = *ty else {
+        return None;
+    };
+    let a = crate::cast::to_decimal(a)?;
+    let b = crate::cast::to_decimal(b)?;
+
+    let number = match operator {
+        ArithmeticOp::Add => a.add(&b),
+        ArithmeticOp::Subtract => a.subtract(&b),
+        ArithmeticOp::Multiply => a.multiply(&b),
+        ArithmeticOp::Divide => a.divide(&b, scale),
+        ArithmeticOp::Remainder => a.remainder(&b),
+    }?;
+
+    number.round_to_type(precision, scale).map(Value::decimal)
 }
 
 fn concat(a: &Value, b: &Value) -> Value {
@@ -579,44 +659,45 @@ const MIN_INTERRUPTIBLE_LIKE_BYTES: usize = 1024;
 /// Evaluates `LIKE`, where `%` matches any string and `_` any character.
 pub(crate) fn matches_like(text: &str, pattern: &str, escape: Option<char>) -> bool {
     let mut pattern = pattern.chars();
-    let (mut text, mut retry) = (text.chars(), None);
+    let mut text = text.chars();
+    // The pattern after the last `%`, and the text that this `%` has not consumed.
+    let mut last_wildcard = None;
+
     loop {
-        let before = pattern.clone();
-        let matches = match pattern.next() {
-            Some('%') if escape != Some('%') => {
-                retry = Some((pattern.clone(), text.clone()));
+        let is_match = match pattern.next() {
+            None if text.as_str().is_empty() => return true,
+            None => false,
+            Some(ch) if escape == Some(ch) => {
+                let escaped = pattern.next().unwrap_or(ch);
+                text.next() == Some(escaped)
+            }
+            Some('%') => {
+                last_wildcard = Some((pattern.clone(), text.clone()));
                 continue;
             }
-            Some('_') if escape != Some('_') => text.next().is_some(),
-            Some(ch) => {
-                let expected = if escape == Some(ch) {
-                    pattern.next().unwrap_or(ch)
-                } else {
-                    ch
-                };
-                text.next() == Some(expected)
-            }
-            None => text.as_str().is_empty(),
+            Some('_') => text.next().is_some(),
+            Some(ch) => text.next() == Some(ch),
         };
-        if matches && before.as_str().is_empty() {
-            return true;
+        if is_match {
+            continue;
         }
-        if !matches {
-            // Backtrack: the last `%` consumes one more character.
-            let Some((after, from)) = &mut retry else {
-                return false;
-            };
-            if from.next().is_none() {
-                return false;
-            }
-            // The time is the product of the two lengths, so a long match must be interruptible.
-            if from.as_str().len() >= MIN_INTERRUPTIBLE_LIKE_BYTES
-                && crate::interrupt::is_interrupted()
-            {
-                return false;
-            }
-            (pattern, text) = (after.clone(), from.clone());
+
+        // Backtrack: the last `%` consumes one more character.
+        let Some((pattern_after, text_after)) = &mut last_wildcard else {
+            return false;
+        };
+        let Some(_consumed) = text_after.next() else {
+            return false;
+        };
+
+        // The time is the product of the two lengths, so a long match must be interruptible.
+        let is_long = text_after.as_str().len() >= MIN_INTERRUPTIBLE_LIKE_BYTES;
+        if is_long && crate::interrupt::is_interrupted() {
+            return false;
         }
+
+        pattern = pattern_after.clone();
+        text = text_after.clone();
     }
 }
 

@@ -56,7 +56,8 @@ impl Parser {
     /// Parses an expression whose operators have a higher precedence than `min_precedence`.
     fn parse_with_precedence(&mut self, min_precedence: u8) -> Result<Expression> {
         self.enter_nested()?;
-        let outer = std::mem::take(&mut self.expr_tree_height);
+        let outer_height = std::mem::take(&mut self.expr_tree_height);
+
         let mut left = self.parse_prefix()?;
         loop {
             self.increment_height()?;
@@ -66,17 +67,20 @@ impl Parser {
                 left = test;
                 continue;
             }
-            let Some((operator, strength)) =
-                binary_operator(self.peek()).filter(|(_, strength)| *strength > min_precedence)
-            else {
+
+            let Some((operator, precedence)) = binary_operator(self.peek()) else {
                 break;
             };
+            if precedence <= min_precedence {
+                break;
+            }
+
             let pos = self.token_pos();
             self.advance();
-            let right = self.parse_with_precedence(strength)?;
+            let right = self.parse_with_precedence(precedence)?;
             left = match operator {
                 BinaryOp::And | BinaryOp::Or => {
-                    self.parse_logical_chain(operator, strength, vec![(pos, left), (pos, right)])?
+                    self.parse_logical_chain(operator, precedence, vec![(pos, left), (pos, right)])?
                 }
                 _ => Expression {
                     pos,
@@ -84,7 +88,8 @@ impl Parser {
                 },
             };
         }
-        self.expr_tree_height = self.expr_tree_height.max(outer);
+
+        self.expr_tree_height = self.expr_tree_height.max(outer_height);
         self.depth -= 1;
         Ok(left)
     }
@@ -92,13 +97,14 @@ impl Parser {
     /// Adds one level to the height of the expression tree being parsed, and fails if the height limit is exceeded.
     fn increment_height(&mut self) -> Result<()> {
         self.expr_tree_height += 1;
-        match self.expr_tree_height > MAX_EXPR_TREE_HEIGHT {
-            true => error_at(
+        if self.expr_tree_height > MAX_EXPR_TREE_HEIGHT {
+            return error_at(
                 self.token_pos(),
                 "this expression is too long; split it into several columns or queries",
-            ),
-            false => Ok(()),
+            );
         }
+
+        Ok(())
     }
 
     /// Parses the rest of an `AND` or `OR` chain into a balanced tree, because generated SQL can contain thousands of
@@ -106,91 +112,80 @@ impl Parser {
     fn parse_logical_chain(
         &mut self,
         operator: BinaryOp,
-        strength: u8,
-        mut all: Vec<(usize, Expression)>,
+        precedence: u8,
+        mut operands: Vec<(usize, Expression)>,
     ) -> Result<Expression> {
-        while binary_operator(self.peek()).is_some_and(|(next, _)| next == operator) {
+        while binary_operator(self.peek()) == Some((operator, precedence)) {
             let pos = self.token_pos();
             self.advance();
-            all.push((pos, self.parse_with_precedence(strength)?));
+            let operand = self.parse_with_precedence(precedence)?;
+            operands.push((pos, operand));
         }
-        fn build_balanced_tree(
-            operator: BinaryOp,
-            mut all: Vec<(usize, Expression)>,
-        ) -> Expression {
-            let right = all.split_off(all.len().div_ceil(2));
-            match right.first() {
-                Some(&(pos, _)) => {
-                    let [left, right] =
-                        [all, right].map(|side| Box::new(build_balanced_tree(operator, side)));
-                    Expression {
-                        pos,
-                        kind: ExpressionKind::Binary(operator, left, right),
-                    }
-                }
-                None => {
-                    all.pop()
-                        .expect("an operator chain has at least one operand")
-                        .1
-                }
-            }
-        }
-        self.expr_tree_height += all.len().ilog2();
-        Ok(build_balanced_tree(operator, all))
+
+        self.expr_tree_height += operands.len().ilog2();
+        Ok(build_balanced_tree(operator, operands))
     }
 
     fn parse_prefix(&mut self) -> Result<Expression> {
         let pos = self.token_pos();
+
         if self.eat_word("NOT") {
-            return Ok(Expression {
-                pos,
-                kind: ExpressionKind::Not(Box::new(self.parse_with_precedence(PREC_NOT)?)),
-            });
+            let operand = self.parse_with_precedence(PREC_NOT)?;
+            let kind = ExpressionKind::Not(Box::new(operand));
+            return Ok(Expression { pos, kind });
         }
+
         if self.eat_symbol("-") {
-            if let lexer::TokenType::Integer(_)
-            | lexer::TokenType::Decimal(_)
-            | lexer::TokenType::Float(_) = self.peek()
-            {
+            if self.next_is_number() {
                 let kind = self.parse_number("-")?;
                 return self.parse_postfix(Expression { pos, kind });
             }
-            return Ok(Expression {
-                pos,
-                kind: ExpressionKind::Negate(Box::new(self.parse_with_precedence(PREC_SIGN)?)),
-            });
+
+            let operand = self.parse_with_precedence(PREC_SIGN)?;
+            let kind = ExpressionKind::Negate(Box::new(operand));
+            return Ok(Expression { pos, kind });
         }
+
         if self.eat_symbol("+") {
             return self.parse_with_precedence(PREC_SIGN);
         }
+
         let value = self.parse_primary()?;
         self.parse_postfix(value)
+    }
+
+    fn next_is_number(&self) -> bool {
+        matches!(
+            self.peek(),
+            lexer::TokenType::Integer(_)
+                | lexer::TokenType::Decimal(_)
+                | lexer::TokenType::Float(_)
+        )
     }
 
     /// Parses a `BETWEEN`, `IN`, `LIKE` or `IS` predicate, if one follows.
     fn parse_predicate(&mut self, left: &Expression) -> Result<Option<Expression>> {
         let pos = self.token_pos();
-        let value = || Box::new(left.clone());
         if self.eat_word("IS") {
-            let is_not = self.eat_word("NOT");
-            let kind = if self.eat_word("NULL") {
-                ExpressionKind::IsNull(value())
-            } else if self.eat_words(&["DISTINCT", "FROM"]) {
-                let other = Box::new(self.parse_with_precedence(PREC_COMPARE)?);
-                let operator = if is_not {
-                    BinaryOp::IsNotDistinctFrom
-                } else {
-                    BinaryOp::IsDistinctFrom
-                };
-                return Ok(Some(Expression {
-                    pos,
-                    kind: ExpressionKind::Binary(operator, value(), other),
-                }));
-            } else {
-                return self.expected_token_error("NULL or DISTINCT FROM");
-            };
-            return Ok(Some(negate_if(Expression { pos, kind }, is_not)));
+            return self.parse_is_predicate(pos, left).map(Some);
         }
+
+        let is_not = self.eat_predicate_negation();
+        let kind = if self.eat_word("BETWEEN") {
+            self.parse_between(left)?
+        } else if self.eat_word("IN") {
+            self.parse_in(pos, left)?
+        } else if self.eat_word("LIKE") {
+            self.parse_like(left)?
+        } else {
+            return Ok(None);
+        };
+
+        Ok(Some(negate_if(Expression { pos, kind }, is_not)))
+    }
+
+    /// Consumes the `NOT` of `NOT BETWEEN`, `NOT IN` or `NOT LIKE`, if one of them comes next.
+    fn eat_predicate_negation(&mut self) -> bool {
         let is_not = self.next_is_word("NOT")
             && ["BETWEEN", "IN", "LIKE"]
                 .iter()
@@ -198,41 +193,71 @@ impl Parser {
         if is_not {
             self.advance();
         }
-        let kind = if self.eat_word("BETWEEN") {
-            let low = Box::new(self.parse_with_precedence(PREC_COMPARE)?);
-            self.expect_word("AND")?;
-            ExpressionKind::Between {
-                value: value(),
-                low,
-                high: Box::new(self.parse_with_precedence(PREC_COMPARE)?),
-            }
-        } else if self.eat_word("IN") {
-            let list = match self.parse_subquery()? {
-                Some(query) => vec![query],
-                None => self.parse_parenthesized_list(Parser::parse_expression)?,
-            };
-            if list.is_empty() {
-                return error_at(pos, "IN requires at least one value, as in IN (1, 2)");
-            }
-            ExpressionKind::In {
-                value: value(),
-                list,
-            }
-        } else if self.eat_word("LIKE") {
-            let pattern = Box::new(self.parse_with_precedence(PREC_COMPARE)?);
-            let escape = match self.eat_word("ESCAPE") {
-                true => Some(self.parse_escape()?),
-                false => None,
-            };
-            ExpressionKind::Like {
-                value: value(),
-                pattern,
-                escape,
-            }
+        is_not
+    }
+
+    /// Parses `[NOT] NULL` or `[NOT] DISTINCT FROM other`, after the `IS` at `pos`.
+    fn parse_is_predicate(&mut self, pos: usize, value: &Expression) -> Result<Expression> {
+        let is_not = self.eat_word("NOT");
+        if self.eat_word("NULL") {
+            let kind = ExpressionKind::IsNull(Box::new(value.clone()));
+            return Ok(negate_if(Expression { pos, kind }, is_not));
+        }
+
+        if !self.eat_words(&["DISTINCT", "FROM"]) {
+            return self.expected_token_error("NULL or DISTINCT FROM");
+        }
+        let other = Box::new(self.parse_with_precedence(PREC_COMPARE)?);
+
+        let operator = if is_not {
+            BinaryOp::IsNotDistinctFrom
         } else {
-            return Ok(None);
+            BinaryOp::IsDistinctFrom
         };
-        Ok(Some(negate_if(Expression { pos, kind }, is_not)))
+        let kind = ExpressionKind::Binary(operator, Box::new(value.clone()), other);
+        Ok(Expression { pos, kind })
+    }
+
+    fn parse_between(&mut self, value: &Expression) -> Result<ExpressionKind> {
+        let low = Box::new(self.parse_with_precedence(PREC_COMPARE)?);
+        self.expect_word("AND")?;
+        let high = Box::new(self.parse_with_precedence(PREC_COMPARE)?);
+
+        Ok(ExpressionKind::Between {
+            value: Box::new(value.clone()),
+            low,
+            high,
+        })
+    }
+
+    fn parse_in(&mut self, pos: usize, value: &Expression) -> Result<ExpressionKind> {
+        let list = match self.parse_subquery()? {
+            Some(query) => vec![query],
+            None => self.parse_parenthesized_list(Parser::parse_expression)?,
+        };
+        if list.is_empty() {
+            return error_at(pos, "IN requires at least one value, as in IN (1, 2)");
+        }
+
+        Ok(ExpressionKind::In {
+            value: Box::new(value.clone()),
+            list,
+        })
+    }
+
+    fn parse_like(&mut self, value: &Expression) -> Result<ExpressionKind> {
+        let pattern = Box::new(self.parse_with_precedence(PREC_COMPARE)?);
+        let escape = if self.eat_word("ESCAPE") {
+            Some(self.parse_escape()?)
+        } else {
+            None
+        };
+
+        Ok(ExpressionKind::Like {
+            value: Box::new(value.clone()),
+            pattern,
+            escape,
+        })
     }
 
     fn parse_escape(&mut self) -> Result<char> {
@@ -250,13 +275,15 @@ impl Parser {
         loop {
             let pos = self.token_pos();
             self.increment_height()?;
+
+            // `->*` selects all fields of a struct, and is not part of the expression.
+            let is_arrow_to_field =
+                self.next_is_symbol("->") && *self.peek_nth(1) != lexer::TokenType::Symbol("*");
             let kind = if self.eat_symbol("[") {
                 let index = self.parse_expression()?;
                 self.expect_symbol("]")?;
                 ExpressionKind::Index(Box::new(value), Box::new(index))
-            } else if self.next_is_symbol("->")
-                && *self.peek_nth(1) != lexer::TokenType::Symbol("*")
-            {
+            } else if is_arrow_to_field {
                 self.advance();
                 ExpressionKind::Field(Box::new(value), self.parse_field_name()?)
             } else if self.eat_symbol(".") {
@@ -268,25 +295,27 @@ impl Parser {
             };
             value = Expression { pos, kind };
         }
+
         Ok(value)
+    }
+
+    fn next_is_subquery(&self) -> bool {
+        self.next_is_symbol("(") && (self.nth_is_word(1, "SELECT") || self.nth_is_word(1, "WITH"))
     }
 
     /// Parses `(SELECT ..)`, if it comes next.
     fn parse_subquery(&mut self) -> Result<Option<Expression>> {
-        let pos = self.token_pos();
-        let is_query = ["SELECT", "WITH"]
-            .iter()
-            .any(|word| self.nth_is_word(1, word));
-        if !self.next_is_symbol("(") || !is_query {
+        if !self.next_is_subquery() {
             return Ok(None);
         }
+
+        let pos = self.token_pos();
         self.advance();
         let query = self.parse_query()?;
         self.expect_symbol(")")?;
-        Ok(Some(Expression {
-            pos,
-            kind: ExpressionKind::Query(Box::new(query)),
-        }))
+
+        let kind = ExpressionKind::Query(Box::new(query));
+        Ok(Some(Expression { pos, kind }))
     }
 
     /// Parses a field name, which may be a keyword.
@@ -310,26 +339,7 @@ impl Parser {
                 self.advance();
                 ExpressionKind::Text(text)
             }
-            lexer::TokenType::Symbol("(") => match self.parse_lambda_params() {
-                None if ["SELECT", "WITH"]
-                    .iter()
-                    .any(|word| self.nth_is_word(1, word)) =>
-                {
-                    return self
-                        .parse_subquery()?
-                        .map_or_else(|| self.expected_token_error("a value"), Ok);
-                }
-                Some(names) => ExpressionKind::Lambda {
-                    names,
-                    body: Box::new(self.parse_expression()?),
-                },
-                None => {
-                    self.advance();
-                    let inner = self.parse_expression()?;
-                    self.expect_symbol(")")?;
-                    return Ok(inner);
-                }
-            },
+            lexer::TokenType::Symbol("(") => return self.parse_parenthesized(),
             lexer::TokenType::Word(word) => match self.parse_keyword_expr(&word)? {
                 Some(kind) => kind,
                 None => self.parse_identifier_expr()?,
@@ -337,104 +347,152 @@ impl Parser {
             lexer::TokenType::QuotedIdentifier(_) => self.parse_identifier_expr()?,
             _ => return self.expected_token_error("a value"),
         };
+
         Ok(Expression { pos, kind })
+    }
+
+    /// Parses a lambda with parameters in parentheses, a subquery, or an expression in parentheses.
+    fn parse_parenthesized(&mut self) -> Result<Expression> {
+        let pos = self.token_pos();
+        if let Some(names) = self.parse_lambda_params() {
+            let body = Box::new(self.parse_expression()?);
+            let kind = ExpressionKind::Lambda { names, body };
+            return Ok(Expression { pos, kind });
+        }
+
+        if let Some(subquery) = self.parse_subquery()? {
+            return Ok(subquery);
+        }
+
+        self.advance();
+        let inner = self.parse_expression()?;
+        self.expect_symbol(")")?;
+        Ok(inner)
     }
 
     /// Parses the lambda parameters `(x, y) =>`. Consumes nothing if something else comes next.
     fn parse_lambda_params(&mut self) -> Option<Vec<String>> {
-        let (mut names, mut at) = (Vec::new(), 1);
+        let mut names = Vec::new();
+        // The opening parenthesis is the first token.
+        let mut token_count = 1;
+
         loop {
             let (lexer::TokenType::Word(name) | lexer::TokenType::QuotedIdentifier(name)) =
-                self.peek_nth(at)
+                self.peek_nth(token_count)
             else {
                 return None;
             };
             names.push(name.clone());
-            at += 2;
-            match self.peek_nth(at - 1) {
+
+            let separator = self.peek_nth(token_count + 1);
+            token_count += 2;
+            match separator {
                 lexer::TokenType::Symbol(",") => {}
-                lexer::TokenType::Symbol(")")
-                    if *self.peek_nth(at) == lexer::TokenType::Symbol("=>") =>
-                {
-                    break;
-                }
+                lexer::TokenType::Symbol(")") => break,
                 _ => return None,
             }
         }
-        (0..=at).for_each(|_| drop(self.advance()));
+
+        if *self.peek_nth(token_count) != lexer::TokenType::Symbol("=>") {
+            return None;
+        }
+
+        self.skip_tokens(token_count + 1);
         Some(names)
     }
 
     /// Parses an expression that starts with a keyword.
     fn parse_keyword_expr(&mut self, word: &str) -> Result<Option<ExpressionKind>> {
-        let next = self.peek_nth(1).clone();
-        let opens = |symbol| next == lexer::TokenType::Symbol(symbol);
+        let next = self.peek_nth(1);
+        let is_before_parenthesis = *next == lexer::TokenType::Symbol("(");
+        let is_before_bracket = *next == lexer::TokenType::Symbol("[");
         let is_before_text = matches!(next, lexer::TokenType::Text(_));
-        Ok(Some(match word {
-            "NULL" | "TRUE" | "FALSE" => {
+
+        let kind = match word {
+            "NULL" => {
                 self.advance();
-                if word == "NULL" {
-                    ExpressionKind::Null
-                } else {
-                    ExpressionKind::Boolean(word == "TRUE")
-                }
+                ExpressionKind::Null
+            }
+            "TRUE" | "FALSE" => {
+                self.advance();
+                ExpressionKind::Boolean(word == "TRUE")
             }
             "DATE" | "TIME" | "TIMESTAMP" | "TIMESTAMPTZ" if is_before_text => {
                 self.parse_typed_literal(word)?
             }
             "INTERVAL" if is_before_text => self.parse_interval()?,
-            "EXTRACT" if opens("(") => self.parse_extract()?,
-            "CASE" => {
-                self.advance();
-                self.parse_case()?
-            }
-            "CAST" => {
-                self.advance();
-                self.expect_symbol("(")?;
-                let value = Box::new(self.parse_expression()?);
-                self.expect_word("AS")?;
-                let to = self.type_name()?;
-                self.expect_symbol(")")?;
-                ExpressionKind::Cast(value, to)
-            }
-            "ARRAY" if opens("[") => {
-                self.advance();
-                self.advance();
-                let mut items = Vec::new();
-                while !self.eat_symbol("]") {
-                    if !items.is_empty() {
-                        self.expect_symbol(",")?;
-                    }
-                    items.push(self.parse_expression()?);
-                }
-                ExpressionKind::Array(items)
-            }
-            "MAP" if opens("(") => {
-                self.advance();
-                ExpressionKind::Map(self.parse_parenthesized_list(|parser| {
-                    let key = parser.parse_expression()?;
-                    parser.expect_symbol(":=")?;
-                    Ok((key, parser.parse_expression()?))
-                })?)
-            }
-            "STRUCT" if opens("(") => {
-                self.advance();
-                ExpressionKind::Struct(self.parse_parenthesized_list(|parser| {
-                    let name = parser.parse_field_name()?;
-                    parser.expect_symbol(":=")?;
-                    Ok((name, parser.parse_expression()?))
-                })?)
-            }
+            "EXTRACT" if is_before_parenthesis => self.parse_extract()?,
+            "CASE" => self.parse_case()?,
+            "CAST" => self.parse_cast()?,
+            "ARRAY" if is_before_bracket => self.parse_array()?,
+            "MAP" if is_before_parenthesis => self.parse_map()?,
+            "STRUCT" if is_before_parenthesis => self.parse_struct()?,
             _ => return Ok(None),
-        }))
+        };
+
+        Ok(Some(kind))
     }
 
+    /// Parses `CAST(value AS type)`.
+    fn parse_cast(&mut self) -> Result<ExpressionKind> {
+        self.advance();
+        self.expect_symbol("(")?;
+        let value = Box::new(self.parse_expression()?);
+        self.expect_word("AS")?;
+        let to = self.type_name()?;
+        self.expect_symbol(")")?;
+
+        Ok(ExpressionKind::Cast(value, to))
+    }
+
+    /// Parses `ARRAY[item, ..]`.
+    fn parse_array(&mut self) -> Result<ExpressionKind> {
+        self.skip_tokens(2);
+
+        let mut items = Vec::new();
+        while !self.eat_symbol("]") {
+            if !items.is_empty() {
+                self.expect_symbol(",")?;
+            }
+            items.push(self.parse_expression()?);
+        }
+
+        Ok(ExpressionKind::Array(items))
+    }
+
+    /// Parses `MAP(key := value, ..)`.
+    fn parse_map(&mut self) -> Result<ExpressionKind> {
+        self.advance();
+        let pairs = self.parse_parenthesized_list(|parser| {
+            let key = parser.parse_expression()?;
+            parser.expect_symbol(":=")?;
+            Ok((key, parser.parse_expression()?))
+        })?;
+
+        Ok(ExpressionKind::Map(pairs))
+    }
+
+    /// Parses `STRUCT(name := value, ..)`.
+    fn parse_struct(&mut self) -> Result<ExpressionKind> {
+        self.advance();
+        let fields = self.parse_parenthesized_list(|parser| {
+            let name = parser.parse_field_name()?;
+            parser.expect_symbol(":=")?;
+            Ok((name, parser.parse_expression()?))
+        })?;
+
+        Ok(ExpressionKind::Struct(fields))
+    }
+
+    /// Parses `CASE [operand] WHEN .. THEN .. [ELSE ..] END`.
     fn parse_case(&mut self) -> Result<ExpressionKind> {
+        self.advance();
         let operand = if self.next_is_word("WHEN") {
             None
         } else {
             Some(Box::new(self.parse_expression()?))
         };
+
         let mut when_clauses = Vec::new();
         while self.eat_word("WHEN") {
             let when = self.parse_expression()?;
@@ -444,12 +502,14 @@ impl Parser {
         if when_clauses.is_empty() {
             return self.expected_token_error("WHEN");
         }
+
         let else_result = if self.eat_word("ELSE") {
             Some(Box::new(self.parse_expression()?))
         } else {
             None
         };
         self.expect_word("END")?;
+
         Ok(ExpressionKind::Case {
             operand,
             when_clauses,
@@ -464,6 +524,7 @@ impl Parser {
             let call = self.parse_call(name)?;
             return self.parse_call_suffix(call);
         }
+
         let name = self.parse_name("a value")?.text;
         if self.eat_symbol("=>") {
             return Ok(ExpressionKind::Lambda {
@@ -471,32 +532,37 @@ impl Parser {
                 body: Box::new(self.parse_expression()?),
             });
         }
-        if self.next_is_symbol(".") {
-            self.advance();
+
+        if self.eat_symbol(".") {
             return Ok(ExpressionKind::Column {
                 table: Some(name),
                 name: self.parse_field_name()?,
             });
         }
+
         Ok(ExpressionKind::Column { table: None, name })
     }
 
     fn parse_call(&mut self, name: String) -> Result<ExpressionKind> {
-        if *self.peek_nth(1) == lexer::TokenType::Symbol("*")
-            && *self.peek_nth(2) == lexer::TokenType::Symbol(")")
-        {
-            (0..3).for_each(|_| drop(self.advance()));
+        let has_star_argument = *self.peek_nth(1) == lexer::TokenType::Symbol("*")
+            && *self.peek_nth(2) == lexer::TokenType::Symbol(")");
+        if has_star_argument {
+            self.skip_tokens(3);
             return Ok(ExpressionKind::Call {
                 name,
                 arguments: Vec::new(),
                 has_star_argument: true,
             });
         }
+
         let mut is_distinct = false;
         let arguments = self.parse_parenthesized_list(|parser| {
-            is_distinct |= parser.eat_word("DISTINCT");
+            if parser.eat_word("DISTINCT") {
+                is_distinct = true;
+            }
             parser.parse_expression()
         })?;
+
         let name = if is_distinct {
             format!("{name}_DISTINCT")
         } else {
@@ -511,54 +577,85 @@ impl Parser {
 
     fn parse_number(&mut self, sign: &str) -> Result<ExpressionKind> {
         let at = self.token_pos();
-        Ok(match self.advance() {
-            lexer::TokenType::Integer(digits) => match format!("{sign}{digits}").parse::<i64>() {
-                Ok(number) => i32::try_from(number)
-                    .map_or(ExpressionKind::BigInt(number), ExpressionKind::Int),
-                Err(_) => {
-                    return error_at(
-                        at,
-                        "this number is too large for a BIGINT; add a decimal point to make it a DECIMAL, or quote it as a string",
-                    );
-                }
-            },
+
+        match self.advance() {
+            lexer::TokenType::Integer(digits) => parse_integer(at, &format!("{sign}{digits}")),
             lexer::TokenType::Decimal(digits) => match Decimal::parse(&format!("{sign}{digits}")) {
-                Some(number) => ExpressionKind::Decimal(number),
-                None => return error_at(at, "a DECIMAL has at most 38 digits"),
+                Some(number) => Ok(ExpressionKind::Decimal(number)),
+                None => error_at(at, "a DECIMAL has at most 38 digits"),
             },
             lexer::TokenType::Float(digits) => match format!("{sign}{digits}").parse::<f64>() {
-                Ok(number) if number.is_finite() => ExpressionKind::Double(number),
-                _ => return error_at(at, "this number is too large for a DOUBLE"),
+                Ok(number) if number.is_finite() => Ok(ExpressionKind::Double(number)),
+                _ => error_at(at, "this number is too large for a DOUBLE"),
             },
-            _ => return self.expected_token_error("a number"),
-        })
+            _ => self.expected_token_error("a number"),
+        }
     }
 
     /// Parses a parenthesized list with at least one comma, such as `(a, b)` after `GROUP BY`.
     pub(crate) fn parse_tuple(&mut self) -> Result<Option<Vec<Expression>>> {
-        if !self.next_is_symbol("(") {
+        if !self.next_is_tuple() {
             return Ok(None);
         }
-        let (mut depth, mut at, mut has_comma) = (0, 0, false);
-        loop {
-            match self.peek_nth(at) {
+
+        self.parse_parenthesized_list(Parser::parse_expression)
+            .map(Some)
+    }
+
+    /// Returns whether a closed pair of parentheses comes next and has a comma at its top level.
+    fn next_is_tuple(&self) -> bool {
+        if !self.next_is_symbol("(") {
+            return false;
+        }
+
+        let mut depth = 1;
+        let mut lookahead = 1;
+        let mut has_comma = false;
+        while depth > 0 {
+            match self.peek_nth(lookahead) {
                 lexer::TokenType::Symbol("(" | "[") => depth += 1,
                 lexer::TokenType::Symbol(")" | "]") => depth -= 1,
                 lexer::TokenType::Symbol(",") if depth == 1 => has_comma = true,
-                lexer::TokenType::End => return Ok(None),
+                lexer::TokenType::End => return false,
                 _ => {}
             }
-            at += 1;
-            if depth == 0 {
-                break;
-            }
+            lookahead += 1;
         }
-        if has_comma {
-            self.parse_parenthesized_list(Parser::parse_expression)
-                .map(Some)
-        } else {
-            Ok(None)
-        }
+
+        has_comma
+    }
+}
+
+/// Joins `operands`, each of which comes with the position of its operator, into a tree of minimal height.
+fn build_balanced_tree(operator: BinaryOp, mut operands: Vec<(usize, Expression)>) -> Expression {
+    let right_half = operands.split_off(operands.len().div_ceil(2));
+    let Some(&(pos, _)) = right_half.first() else {
+        let (_, only_operand) = operands
+            .pop()
+            .expect("an operator chain has at least one operand");
+        return only_operand;
+    };
+
+    let left = Box::new(build_balanced_tree(operator, operands));
+    let right = Box::new(build_balanced_tree(operator, right_half));
+    Expression {
+        pos,
+        kind: ExpressionKind::Binary(operator, left, right),
+    }
+}
+
+/// Parses an integer literal as an `INT` if it fits, and otherwise as a `BIGINT`.
+fn parse_integer(at: usize, text: &str) -> Result<ExpressionKind> {
+    let Ok(number) = text.parse::<i64>() else {
+        return error_at(
+            at,
+            "this number is too large for a BIGINT; add a decimal point to make it a DECIMAL, or quote it as a string",
+        );
+    };
+
+    match i32::try_from(number) {
+        Ok(number) => Ok(ExpressionKind::Int(number)),
+        Err(_) => Ok(ExpressionKind::BigInt(number)),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::ast::DeclaredColumnRole;
 use crate::formats::{Format, KeyOrValue, NameCase, Registry, SchemaOptions, SerdeLayout};
-use crate::json::Reader;
+use crate::json::{InvalidJson, Reader};
 use crate::source::{DeclaredColumn, PSEUDO_COLUMNS, Source};
 use crate::types::Type;
 
@@ -19,12 +19,15 @@ pub(crate) fn infer_source(
 ) -> Source {
     let values: Vec<&[u8]> = samples.iter().filter_map(|(_, value)| *value).collect();
     let keys: Vec<&[u8]> = samples.iter().filter_map(|(key, _)| *key).collect();
+
     let registered = registry.and_then(|registry| infer_from_schemas(registry, &values));
     // Look up key schemas only if the values have registered schemas. A plain numeric key often starts with a zero byte
     // and could be mistaken for a schema ID prefix.
-    let registered_key = registry
-        .filter(|_| registered.is_some())
-        .and_then(|registry| infer_from_schemas(registry, &keys));
+    let registered_key = match registry {
+        Some(registry) if registered.is_some() => infer_from_schemas(registry, &keys),
+        _ => None,
+    };
+
     let mut value = infer_value_layout(registered, &values);
     value
         .columns
@@ -33,21 +36,16 @@ pub(crate) fn infer_source(
     value.rejects_fractions = value.format != Format::Kafka;
     // The types are only a guess, so a record that has others is not at fault.
     value.fails_on_type_mismatch = true;
+
     let key = infer_key_layout(registered_key, &keys, &value);
-    value
-        .columns
-        .retain(|(name, _)| key.columns.iter().all(|(of_key, _)| of_key != name));
+    value.columns.retain(|(name, _)| !has_column(&key, name));
+
+    let mut columns = declare_columns(&key, &DeclaredColumnRole::Key);
+    columns.extend(declare_columns(&value, &DeclaredColumnRole::Value));
+
     let with_schemas = |layout: SerdeLayout, side: KeyOrValue| {
         layout.with_schemas(registry, side.subject(topic), SchemaOptions::default())
     };
-    let declared = |role: DeclaredColumnRole| {
-        move |(name, ty): &(String, Type)| DeclaredColumn {
-            name: name.clone(),
-            data_type: ty.clone(),
-            role: role.clone(),
-        }
-    };
-    let of_key = key.columns.iter().map(declared(DeclaredColumnRole::Key));
     Source {
         name: name.to_owned(),
         is_table: false,
@@ -57,19 +55,28 @@ pub(crate) fn infer_source(
         is_view: false,
         view_columns: None,
         owns_topic: false,
-        columns: of_key
-            .chain(
-                value
-                    .columns
-                    .iter()
-                    .map(declared(DeclaredColumnRole::Value)),
-            )
-            .collect(),
+        columns,
         key: with_schemas(key, KeyOrValue::Key),
         value: with_schemas(value, KeyOrValue::Value),
         window: None,
         time: None,
     }
+}
+
+fn has_column(layout: &SerdeLayout, name: &str) -> bool {
+    layout.columns.iter().any(|(column, _)| column == name)
+}
+
+fn declare_columns(layout: &SerdeLayout, role: &DeclaredColumnRole) -> Vec<DeclaredColumn> {
+    layout
+        .columns
+        .iter()
+        .map(|(name, ty)| DeclaredColumn {
+            name: name.clone(),
+            data_type: ty.clone(),
+            role: role.clone(),
+        })
+        .collect()
 }
 
 /// Infers the format and columns of a topic's keys. A Protobuf key gets one column per field, as it would in
@@ -79,51 +86,64 @@ fn infer_key_layout(
     keys: &[&[u8]],
     value: &SerdeLayout,
 ) -> SerdeLayout {
-    let name = if value.columns.iter().any(|(name, _)| name == "KEY") {
+    let (format, ty) = registered.unwrap_or_else(|| (Format::Kafka, key_type(keys)));
+    let name = if has_column(value, "KEY") {
         "ROWKEY"
     } else {
         "KEY"
     };
-    match registered.unwrap_or_else(|| (Format::Kafka, key_type(keys))) {
-        (format, _) if keys.is_empty() => SerdeLayout::for_keys(format, Vec::new()),
-        (format, Type::Struct(fields)) if format.always_wraps_single_value() => {
-            SerdeLayout::for_keys(format, fields.to_vec())
-        }
-        (format, ty) => SerdeLayout::for_keys(format, vec![(name.to_owned(), ty)]),
-    }
+
+    let columns = match ty {
+        _ if keys.is_empty() => Vec::new(),
+        Type::Struct(fields) if format.always_wraps_single_value() => fields.to_vec(),
+        ty => vec![(name.to_owned(), ty)],
+    };
+    SerdeLayout::for_keys(format, columns)
 }
 
 fn infer_value_layout(registered: Option<(Format, Type)>, values: &[&[u8]]) -> SerdeLayout {
     let single = |ty: Type| vec![("VALUE".to_owned(), ty)];
-    match registered.or_else(|| Some((Format::Json, Type::Struct(infer_fields(values)?.into())))) {
+
+    match registered {
         Some((format, Type::Struct(fields))) => SerdeLayout::new(format, fields.to_vec(), true),
         Some((format, ty)) => SerdeLayout::new(format, single(ty), false),
-        None => SerdeLayout::new(Format::Kafka, single(infer_string_or_bytes(values)), true),
+        None => match infer_fields(values) {
+            Some(fields) => SerdeLayout::new(Format::Json, fields, true),
+            None => SerdeLayout::new(Format::Kafka, single(infer_string_or_bytes(values)), true),
+        },
     }
 }
 
 /// Infers the format and SQL type of sample keys or values from their registered schemas. Returns `None` if any sample
 /// does not refer to a registered schema.
 fn infer_from_schemas(registry: &Registry, samples: &[&[u8]]) -> Option<(Format, Type)> {
-    let read: Vec<_> = samples
-        .iter()
-        .map(|sample| registry.decode_to_json(sample, None))
-        .collect::<Option<_>>()?;
-    let format = read.first()?.0.format_name();
-    let types = read
-        .iter()
-        .map(|(codec, _)| codec.shape.to_type(NameCase::Upper));
-    let ty = types.reduce(|all, ty| merge_types(&ty, &all))?;
+    let mut format = None;
+    let mut merged_type = None;
+    let mut texts = Vec::new();
+    for sample in samples {
+        let (codec, text) = registry.decode_to_json(sample, None)?;
+        format.get_or_insert(codec.format_name());
+        texts.push(text);
+
+        let sample_type = codec.shape.to_type(NameCase::Upper);
+        merged_type = match merged_type {
+            Some(earlier) => Some(merge_types(&sample_type, &earlier)),
+            None => Some(sample_type),
+        };
+    }
+    let format = format?;
+    let mut ty = merged_type?;
+
     // A JSON Schema does not have to list an object's properties. If it lists none, infer the fields from the sample
     // data.
-    let texts: Vec<&[u8]> = read.iter().map(|(_, text)| text.as_bytes()).collect();
-    let unlisted = (format == "JSON_SR" && !matches!(ty, Type::Struct(_)))
-        .then(|| infer_fields(&texts))
-        .flatten();
-    Some((
-        Format::SchemaBased(format),
-        unlisted.map_or(ty, |fields| Type::Struct(fields.into())),
-    ))
+    if format == "JSON_SR" && !matches!(ty, Type::Struct(_)) {
+        let documents: Vec<&[u8]> = texts.iter().map(String::as_bytes).collect();
+        if let Some(fields) = infer_fields(&documents) {
+            ty = Type::Struct(fields.into());
+        }
+    }
+
+    Some((Format::SchemaBased(format), ty))
 }
 
 fn infer_string_or_bytes(samples: &[&[u8]]) -> Type {
@@ -140,15 +160,19 @@ fn infer_string_or_bytes(samples: &[&[u8]]) -> Type {
 /// Infers the key type from sample keys. The type is a string if the keys are printable, a number if they look like the
 /// output of Kafka's numeric serializers, and bytes otherwise.
 fn key_type(keys: &[&[u8]]) -> Type {
-    let is_text = |key: &&[u8]| {
-        std::str::from_utf8(key).is_ok_and(|key| !key.contains(|ch: char| ch.is_control()))
-    };
-    match () {
-        () if keys.iter().all(is_text) => Type::String,
-        () if keys.iter().all(|key| key.len() == 4) => Type::Int,
-        () if keys.iter().all(|key| key.len() == 8) => Type::BigInt,
-        () => Type::Bytes,
+    if keys.iter().all(|key| is_printable(key)) {
+        Type::String
+    } else if keys.iter().all(|key| key.len() == size_of::<i32>()) {
+        Type::Int
+    } else if keys.iter().all(|key| key.len() == size_of::<i64>()) {
+        Type::BigInt
+    } else {
+        Type::Bytes
     }
+}
+
+fn is_printable(bytes: &[u8]) -> bool {
+    std::str::from_utf8(bytes).is_ok_and(|text| !text.contains(char::is_control))
 }
 
 /// Infers columns by merging the fields of all sample JSON objects. Returns `None` if the samples are not JSON objects
@@ -162,6 +186,7 @@ fn infer_fields(samples: &[&[u8]]) -> Option<Vec<(String, Type)>> {
         }
         ty = merge_types(&ty, &infer_type(&mut reader, 0)?);
     }
+
     match null_to_string(&ty) {
         Type::Struct(fields) if !fields.is_empty() => Some(fields.to_vec()),
         _ => None,
@@ -206,37 +231,51 @@ fn null_to_string(ty: &Type) -> Type {
 /// Maximum nesting depth. Deeper values are inferred as strings.
 const MAX_DEPTH: u32 = 8;
 
+/// Consumes a JSON value and returns its type, or `None` if it is invalid.
 fn infer_type(reader: &mut Reader<'_>, depth: u32) -> Option<Type> {
     let first = reader.peek();
-    if !matches!(first, b'{' | b'[') || depth == MAX_DEPTH {
-        let raw = reader.skip().ok()?;
-        return Some(match first {
-            b'n' => Type::Null,
-            b't' | b'f' => Type::Boolean,
-            b'-' | b'0'..=b'9' if raw.parse::<i64>().is_ok() => Type::BigInt,
-            b'-' | b'0'..=b'9' => Type::Double,
-            _ => Type::String,
-        });
+    if depth < MAX_DEPTH {
+        match first {
+            b'[' => return infer_array_type(reader, depth).ok(),
+            b'{' => return infer_struct_type(reader, depth).ok(),
+            _ => {}
+        }
     }
-    if first == b'[' {
-        let mut ty = Type::Null;
-        let read = reader.for_each_element(|reader| {
-            let item = infer_type(reader, depth + 1).ok_or(crate::json::InvalidJson)?;
-            ty = merge_types(&ty, &item);
-            Ok(())
-        });
-        return read.ok().map(|()| Type::array(ty));
-    }
+
+    let raw = reader.skip().ok()?;
+    Some(match first {
+        b'n' => Type::Null,
+        b't' | b'f' => Type::Boolean,
+        b'-' | b'0'..=b'9' if raw.parse::<i64>().is_ok() => Type::BigInt,
+        b'-' | b'0'..=b'9' => Type::Double,
+        _ => Type::String,
+    })
+}
+
+fn infer_array_type(reader: &mut Reader<'_>, depth: u32) -> Result<Type, InvalidJson> {
+    let mut item_type = Type::Null;
+    reader.for_each_element(|reader| {
+        let element = infer_type(reader, depth + 1).ok_or(InvalidJson)?;
+        item_type = merge_types(&item_type, &element);
+        Ok(())
+    })?;
+
+    Ok(Type::array(item_type))
+}
+
+/// Infers a struct from an object. Of several fields whose names differ only in case, the first one counts.
+fn infer_struct_type(reader: &mut Reader<'_>, depth: u32) -> Result<Type, InvalidJson> {
     let mut fields: Vec<(String, Type)> = Vec::new();
-    let read = reader.for_each_field(|name, reader| {
-        let ty = infer_type(reader, depth + 1).ok_or(crate::json::InvalidJson)?;
+    reader.for_each_field(|name, reader| {
+        let ty = infer_type(reader, depth + 1).ok_or(InvalidJson)?;
         let name = name.to_uppercase();
         if !fields.iter().any(|(known, _)| *known == name) {
             fields.push((name, ty));
         }
         Ok(())
-    });
-    read.ok().map(|()| Type::Struct(fields.into()))
+    })?;
+
+    Ok(Type::Struct(fields.into()))
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use crate::encoding::{encode_base64, read_base64};
 use crate::types::Type;
 use crate::value::Value;
 use std::borrow::Cow;
+use std::str::Chars;
 pub(crate) use words::FieldPrefix;
 use words::{find_quote_or_backslash, read_digits};
 
@@ -78,9 +79,9 @@ impl<'a> Reader<'a> {
 
     #[inline]
     fn eat(&mut self, byte: u8) -> bool {
-        let is = self.peek() == byte;
-        self.pos += usize::from(is);
-        is
+        let is_next = self.peek() == byte;
+        self.pos += usize::from(is_next);
+        is_next
     }
 
     pub(crate) fn is_at_end(&mut self) -> bool {
@@ -91,7 +92,7 @@ impl<'a> Reader<'a> {
     pub(crate) fn skip(&mut self) -> Result<&'a str> {
         self.peek();
         let start = self.pos;
-        let bytes = self.text.as_bytes();
+
         let mut depth = 0;
         loop {
             match self.peek() {
@@ -111,38 +112,44 @@ impl<'a> Reader<'a> {
                     self.pos += 1;
                     continue;
                 }
-                _ => {
-                    let length = bytes[self.pos..]
-                        .iter()
-                        .take_while(|byte| is_token_byte(**byte))
-                        .count();
-                    if length == 0 {
-                        return Err(InvalidJson);
-                    }
-                    self.pos += length;
-                }
+                _ => self.skip_token()?,
             }
+
             if depth == 0 {
                 return Ok(&self.text[start..self.pos]);
             }
         }
     }
 
+    /// Skips a number or a literal such as `true`.
+    #[inline(always)]
+    fn skip_token(&mut self) -> Result<()> {
+        let rest = &self.text.as_bytes()[self.pos..];
+        let length = rest.iter().take_while(|byte| is_token_byte(**byte)).count();
+        if length == 0 {
+            return Err(InvalidJson);
+        }
+
+        self.pos += length;
+        Ok(())
+    }
+
     /// Skips a quoted string and returns its raw contents and whether they contain escapes.
     #[inline(always)]
     fn skip_string(&mut self) -> Result<(&'a str, bool)> {
         let start = self.pos + 1;
-        let (bytes, mut has_escapes) = (self.text.as_bytes(), false);
+        let bytes = self.text.as_bytes();
+
+        let mut has_escapes = false;
         let mut at = find_quote_or_backslash(bytes, start).ok_or(InvalidJson)?;
         while bytes[at] == b'\\' {
             has_escapes = true;
             at = find_quote_or_backslash(bytes, at + 2).ok_or(InvalidJson)?;
         }
+
         self.pos = at + 1;
-        self.text
-            .get(start..at)
-            .map(|inner| (inner, has_escapes))
-            .ok_or(InvalidJson)
+        let contents = self.text.get(start..at).ok_or(InvalidJson)?;
+        Ok((contents, has_escapes))
     }
 
     /// Reads and unescapes a quoted string.
@@ -151,9 +158,12 @@ impl<'a> Reader<'a> {
         if self.peek() != b'"' {
             return Err(InvalidJson);
         }
-        match self.skip_string()? {
-            (inner, false) => Ok(Cow::Borrowed(inner)),
-            (inner, true) => unescape(inner).map(Cow::Owned),
+
+        let (contents, has_escapes) = self.skip_string()?;
+        if has_escapes {
+            unescape(contents).map(Cow::Owned)
+        } else {
+            Ok(Cow::Borrowed(contents))
         }
     }
 
@@ -187,13 +197,17 @@ impl<'a> Reader<'a> {
         if self.eat(b'}') {
             return Ok(());
         }
+
         loop {
             each(self)?;
-            match () {
-                () if self.eat(b',') => {}
-                () if self.eat(b'}') => return Ok(()),
-                () => return Err(InvalidJson),
+            if self.eat(b',') {
+                continue;
             }
+            return if self.eat(b'}') {
+                Ok(())
+            } else {
+                Err(InvalidJson)
+            };
         }
     }
 
@@ -208,13 +222,17 @@ impl<'a> Reader<'a> {
         if self.eat(b']') {
             return Ok(());
         }
+
         loop {
             each(self)?;
-            match () {
-                () if self.eat(b',') => {}
-                () if self.eat(b']') => return Ok(()),
-                () => return Err(InvalidJson),
+            if self.eat(b',') {
+                continue;
             }
+            return if self.eat(b']') {
+                Ok(())
+            } else {
+                Err(InvalidJson)
+            };
         }
     }
 
@@ -235,32 +253,46 @@ impl<'a> Reader<'a> {
         targets: &[Option<usize>],
         sink: &mut impl ColumnSink,
     ) -> Result<()> {
-        let mut next = 0;
+        let mut expected_index = 0;
         self.for_each_member(|reader| {
-            reader.peek();
-            let expected = prefixes.get(next);
-            let at = match expected.and_then(|prefix| {
-                prefix
-                    .as_ref()?
-                    .end_if_at(reader.text.as_bytes(), reader.pos)
-            }) {
-                Some(end) => {
-                    reader.pos = end;
-                    next
-                }
-                None => match reader.read_field_name()? {
-                    name if expected.is_some() && columns[next].0.eq_ignore_ascii_case(&name) => {
-                        next
-                    }
-                    name => match find_field(columns, &name) {
-                        Some(at) => at,
-                        None => return reader.skip().map(drop),
-                    },
-                },
+            let Some(index) = reader.read_column_name(columns, prefixes, expected_index)? else {
+                return reader.skip().map(drop);
             };
-            next = at + 1;
-            reader.read_column(&columns[at].1, targets[at], sink)
+            expected_index = index + 1;
+
+            let (_, ty) = &columns[index];
+            reader.read_column(ty, targets[index], sink)
         })
+    }
+
+    /// Reads a field's name and its colon, and returns the index of the column with that name. Tries the column
+    /// `expected_index` first, if `prefixes` has an entry for it.
+    #[inline(always)]
+    fn read_column_name(
+        &mut self,
+        columns: &[(String, Type)],
+        prefixes: &[Option<FieldPrefix>],
+        expected_index: usize,
+    ) -> Result<Option<usize>> {
+        // Skips whitespace, so that the prefix can match.
+        self.peek();
+        let expected_prefix = prefixes.get(expected_index);
+        if let Some(Some(prefix)) = expected_prefix
+            && let Some(end) = prefix.end_if_at(self.text.as_bytes(), self.pos)
+        {
+            self.pos = end;
+            return Ok(Some(expected_index));
+        }
+
+        let name = self.read_field_name()?;
+        if expected_prefix.is_some() {
+            let (expected_name, _) = &columns[expected_index];
+            if expected_name.eq_ignore_ascii_case(&name) {
+                return Ok(Some(expected_index));
+            }
+        }
+
+        Ok(find_field(columns, &name))
     }
 
     /// Reads the next value as type `ty` and passes it to `sink` as column `target`. Without a target, only validates
@@ -273,6 +305,8 @@ impl<'a> Reader<'a> {
         sink: &mut impl ColumnSink,
     ) -> Result<()> {
         let first = self.peek();
+
+        // Fast path for the most common numbers.
         if matches!(ty, Type::Int | Type::BigInt | Type::Timestamp)
             && let Some(number) = self.read_short_integer()
         {
@@ -282,6 +316,8 @@ impl<'a> Reader<'a> {
             }
             return Ok(());
         }
+
+        // `first` tells a string from `null` and other values. A number that can be skipped is a valid `DOUBLE`.
         match (ty, target) {
             (Type::String, Some(at)) if first == b'"' => sink.put_text(at, &self.read_string()?),
             (Type::String, None) if first == b'"' => drop(self.read_string()?),
@@ -303,13 +339,13 @@ impl<'a> Reader<'a> {
         mut found: impl FnMut(usize, Value),
     ) -> Result<()> {
         self.for_each_field(|name, reader| {
-            let at = find_name(fields.clone().map(|(known, _)| known), name);
-            let field = at
-                .filter(|at| is_needed(*at))
-                .and_then(|at| fields.clone().nth(at).map(|(_, ty)| (at, ty)));
-            match field {
-                Some((at, ty)) => found(at, reader.read_value(ty)?),
-                None => drop(reader.skip()?),
+            if let Some(index) = find_name(fields.clone().map(|(field, _)| field), name)
+                && is_needed(index)
+                && let Some((_, ty)) = fields.clone().nth(index)
+            {
+                found(index, reader.read_value(ty)?);
+            } else {
+                reader.skip()?;
             }
             Ok(())
         })
@@ -326,17 +362,10 @@ impl<'a> Reader<'a> {
                 Err(InvalidJson)
             };
         }
-        Ok(match ty {
+
+        let value = match ty {
             Type::Int | Type::BigInt | Type::Date | Type::Time | Type::Timestamp => {
-                match self.read_short_integer() {
-                    Some(number) => scalar::from_integer(number, ty).ok_or(InvalidJson)?,
-                    None => match self.read_scalar_text()? {
-                        text if self.rejects_fractions && has_fraction(&text) => {
-                            return Err(InvalidJson);
-                        }
-                        text => scalar::from_text(&text, ty).ok_or(InvalidJson)?,
-                    },
-                }
+                self.read_integer_or_time(ty)?
             }
             Type::Double => {
                 Value::Double(self.read_scalar_text()?.parse().map_err(|_| InvalidJson)?)
@@ -349,20 +378,11 @@ impl<'a> Reader<'a> {
                     Value::Null
                 }
             }
-            Type::String => match self.read_scalar_text()? {
-                _ if !KEEP => Value::Null,
-                raw if first == b'{' || first == b'[' => Value::text(strip_whitespace(&raw)),
-                text => Value::Text(text.into()),
-            },
-            Type::Boolean => match self.skip()? {
-                "true" => Value::Boolean(true),
-                "false" => Value::Boolean(false),
-                raw => Value::Boolean(
-                    crate::cast::parse_boolean(raw.trim_matches('"')).ok_or(InvalidJson)?,
-                ),
-            },
+            Type::String => self.read_text::<KEEP>(first)?,
+            Type::Boolean => Value::Boolean(self.read_boolean()?),
             Type::Bytes => {
-                Value::Bytes(read_base64(&self.read_string()?).ok_or(InvalidJson)?.into())
+                let bytes = read_base64(&self.read_string()?).ok_or(InvalidJson)?;
+                Value::Bytes(bytes.into())
             }
             Type::Array(item) => self.read_array::<KEEP>(item)?,
             Type::Map(key, value) if first == b'[' => {
@@ -374,7 +394,45 @@ impl<'a> Reader<'a> {
                 self.skip()?;
                 Value::Null
             }
-        })
+        };
+
+        Ok(value)
+    }
+
+    #[inline(always)]
+    fn read_integer_or_time(&mut self, ty: &Type) -> Result<Value> {
+        if let Some(number) = self.read_short_integer() {
+            return scalar::from_integer(number, ty).ok_or(InvalidJson);
+        }
+
+        let text = self.read_scalar_text()?;
+        if self.rejects_fractions && has_fraction(&text) {
+            return Err(InvalidJson);
+        }
+        scalar::from_text(&text, ty).ok_or(InvalidJson)
+    }
+
+    /// Reads any value, whose first byte is `first`, as a string. An object or array becomes compact JSON text.
+    #[inline(always)]
+    fn read_text<const KEEP: bool>(&mut self, first: u8) -> Result<Value> {
+        let text = self.read_scalar_text()?;
+
+        if !KEEP {
+            Ok(Value::Null)
+        } else if matches!(first, b'{' | b'[') {
+            Ok(Value::text(strip_whitespace(&text)))
+        } else {
+            Ok(Value::Text(text.into()))
+        }
+    }
+
+    #[inline(always)]
+    fn read_boolean(&mut self) -> Result<bool> {
+        match self.skip()? {
+            "true" => Ok(true),
+            "false" => Ok(false),
+            raw => crate::cast::parse_boolean(raw.trim_matches('"')).ok_or(InvalidJson),
+        }
     }
 
     /// Reads an unquoted integer of at most 16 digits, which cannot overflow. Consumes nothing if the next value is
@@ -384,13 +442,14 @@ impl<'a> Reader<'a> {
         let bytes = self.text.as_bytes();
         let is_negative = bytes.get(self.pos) == Some(&b'-');
         let start = self.pos + usize::from(is_negative);
-        let (count, number) = read_digits(bytes, start);
-        let number = number.cast_signed();
-        (count > 0 && self.end_token_at(start + count)).then_some(if is_negative {
-            -number
-        } else {
-            number
-        })
+
+        let (digit_count, magnitude) = read_digits(bytes, start);
+        if digit_count == 0 || !self.end_token_at(start + digit_count) {
+            return None;
+        }
+
+        let magnitude = magnitude.cast_signed();
+        Some(if is_negative { -magnitude } else { magnitude })
     }
 
     /// Skips a number without an exponent that has at most 16 digits on each side of the point. Returns false, and
@@ -398,14 +457,17 @@ impl<'a> Reader<'a> {
     #[inline]
     fn skip_short_number(&mut self) -> bool {
         let bytes = self.text.as_bytes();
-        let start = self.pos + usize::from(bytes.get(self.pos) == Some(&b'-'));
-        let point = start + read_digits(bytes, start).0;
-        let end = if bytes.get(point) == Some(&b'.') {
-            point + 1 + read_digits(bytes, point + 1).0
-        } else {
-            point
-        };
-        point > start && self.end_token_at(end)
+        let is_negative = bytes.get(self.pos) == Some(&b'-');
+        let start = self.pos + usize::from(is_negative);
+
+        let (integer_digits, _) = read_digits(bytes, start);
+        let mut end = start + integer_digits;
+        if bytes.get(end) == Some(&b'.') {
+            let (fraction_digits, _) = read_digits(bytes, end + 1);
+            end += 1 + fraction_digits;
+        }
+
+        integer_digits > 0 && self.end_token_at(end)
     }
 
     /// Moves to `end` if the current number or literal does not continue there. Returns whether it moved.
@@ -457,6 +519,7 @@ impl<'a> Reader<'a> {
             }
             Ok(())
         })?;
+
         Ok(if KEEP {
             Value::Array(items.into())
         } else {
@@ -480,6 +543,7 @@ impl<'a> Reader<'a> {
             }
             Ok(())
         })?;
+
         Ok(if KEEP { Value::map(pairs) } else { Value::Null })
     }
 
@@ -496,6 +560,7 @@ impl<'a> Reader<'a> {
             }
             _ => Err(InvalidJson),
         })?;
+
         Ok(Value::map(pairs))
     }
 
@@ -503,16 +568,19 @@ impl<'a> Reader<'a> {
         let width = if KEEP { fields.len() } else { 0 };
         self.count_nested_values(width)?;
         let mut values = vec![Value::Null; width];
+
         self.for_each_field(|name, reader| {
             let Some(at) = find_field(fields, name) else {
                 return reader.skip().map(drop);
             };
-            let value = reader.read_typed::<KEEP>(&fields[at].1)?;
+            let (_, ty) = &fields[at];
+            let value = reader.read_typed::<KEEP>(ty)?;
             if KEEP {
                 values[at] = value;
             }
             Ok(())
         })?;
+
         Ok(if KEEP {
             Value::Struct(values.into())
         } else {
@@ -539,72 +607,87 @@ fn find_name<'n>(mut names: impl Iterator<Item = &'n str> + Clone, name: &str) -
 
 /// Returns whether `text` is a number that is not an integer.
 fn has_fraction(text: &str) -> bool {
-    let has_remainder = |number: Decimal| {
-        number
-            .unscaled
-            .checked_rem(10_i128.saturating_pow(number.scale))
-            != Some(0)
+    let Some(number) = Decimal::parse(text.trim()) else {
+        return false;
     };
-    Decimal::parse(text.trim()).is_some_and(has_remainder)
+
+    let one = 10_i128.saturating_pow(number.scale);
+    number.unscaled.checked_rem(one) != Some(0)
 }
 
 fn unescape(inner: &str) -> Result<String> {
-    let (mut text, mut chars) = (String::with_capacity(inner.len()), inner.chars());
+    let mut text = String::with_capacity(inner.len());
+    let mut chars = inner.chars();
+
     while let Some(ch) = chars.next() {
         if ch != '\\' {
             text.push(ch);
             continue;
         }
-        let unit = |chars: &mut std::str::Chars<'_>| {
-            let digits = chars
-                .as_str()
-                .get(..4)
-                .and_then(|digits| u16::from_str_radix(digits, 16).ok());
-            let digits = digits.ok_or(InvalidJson);
-            chars.nth(3);
-            digits
-        };
-        text.push(match chars.next() {
+
+        let unescaped = match chars.next() {
             Some('n') => '\n',
             Some('t') => '\t',
             Some('r') => '\r',
             Some('b') => '\u{8}',
             Some('f') => '\u{c}',
-            Some('u') => {
-                let first = unit(&mut chars)?;
-                let has_second =
-                    (0xd800..0xdc00).contains(&first) && chars.as_str().starts_with("\\u");
-                let second = if has_second {
-                    chars.nth(1);
-                    Some(unit(&mut chars)?)
-                } else {
-                    None
-                };
-                let units = std::iter::once(first).chain(second);
-                char::decode_utf16(units)
-                    .next()
-                    .and_then(|ch| ch.ok())
-                    .unwrap_or('\u{fffd}')
-            }
+            Some('u') => read_unicode_escape(&mut chars)?,
             Some(other) => other,
             None => return Err(InvalidJson),
-        });
+        };
+        text.push(unescaped);
     }
+
     Ok(text)
+}
+
+/// Reads the digits after `\u`, and a second escape if the first is a high surrogate. An unpaired surrogate becomes the
+/// replacement character.
+fn read_unicode_escape(chars: &mut Chars<'_>) -> Result<char> {
+    let first = read_code_unit(chars)?;
+
+    let mut second = None;
+    let is_high_surrogate = (0xd800..0xdc00).contains(&first);
+    if is_high_surrogate && let Some(rest) = chars.as_str().strip_prefix("\\u") {
+        *chars = rest.chars();
+        second = Some(read_code_unit(chars)?);
+    }
+
+    let units = std::iter::once(first).chain(second);
+    match char::decode_utf16(units).next() {
+        Some(Ok(ch)) => Ok(ch),
+        _ => Ok(char::REPLACEMENT_CHARACTER),
+    }
+}
+
+/// Reads four hexadecimal digits as a UTF-16 code unit.
+fn read_code_unit(chars: &mut Chars<'_>) -> Result<u16> {
+    let (digits, rest) = chars.as_str().split_at_checked(4).ok_or(InvalidJson)?;
+    *chars = rest.chars();
+    u16::from_str_radix(digits, 16).map_err(|_| InvalidJson)
 }
 
 /// Removes insignificant whitespace from JSON.
 pub(crate) fn strip_whitespace(raw: &str) -> String {
-    let (mut text, mut is_quoted, mut is_escaped) =
-        (String::with_capacity(raw.len()), false, false);
+    let mut text = String::with_capacity(raw.len());
+    let mut is_quoted = false;
+    let mut is_escaped = false;
+
     for ch in raw.chars() {
         if !is_quoted && ch.is_ascii_whitespace() {
             continue;
         }
-        is_quoted ^= ch == '"' && !is_escaped;
-        is_escaped = is_quoted && ch == '\\' && !is_escaped;
         text.push(ch);
+
+        if is_escaped {
+            is_escaped = false;
+        } else if ch == '"' {
+            is_quoted = !is_quoted;
+        } else if ch == '\\' && is_quoted {
+            is_escaped = true;
+        }
     }
+
     text
 }
 
@@ -615,6 +698,7 @@ pub(crate) fn write_string(text: &str, to: &mut String) {
     let has_escapes = text
         .bytes()
         .fold(false, |found, byte| found | needs_escape(byte));
+
     to.push('"');
     let mut rest = text;
     while has_escapes && let Some(at) = rest.bytes().position(needs_escape) {
@@ -629,6 +713,7 @@ pub(crate) fn write_string(text: &str, to: &mut String) {
         }
         rest = &rest[at + 1..];
     }
+
     to.push_str(rest);
     to.push('"');
 }
@@ -661,36 +746,46 @@ pub(crate) fn write_value(value: &Value, ty: &Type, times: TimeFormat, to: &mut 
         (Value::Decimal(number), _) => number.write_to(to),
         (Value::Text(text), _) => write_string(text, to),
         (Value::Bytes(bytes), _) => write_string(&encode_base64(bytes), to),
-        (Value::Array(items), Type::Array(ty)) => {
-            to.push('[');
-            for (at, item) in items.iter().enumerate() {
-                to.push_str(if at > 0 { "," } else { "" });
-                write_value(item, ty, times, to);
-            }
-            to.push(']');
-        }
-        (Value::Map(pairs), Type::Map(key_of, ty)) => {
-            to.push('{');
-            for (at, (key, value)) in pairs.iter().enumerate() {
-                to.push_str(if at > 0 { "," } else { "" });
-                write_string(&format_value(key, key_of), to);
-                to.push(':');
-                write_value(value, ty, times, to);
-            }
-            to.push('}');
+        (Value::Array(items), Type::Array(item_type)) => write_array(items, item_type, times, to),
+        (Value::Map(pairs), Type::Map(key_type, value_type)) => {
+            write_map(pairs, key_type, value_type, times, to)
         }
         (Value::Struct(values), Type::Struct(fields)) => {
-            write_object(
-                fields
-                    .iter()
-                    .map(|(name, ty)| (name.as_str(), ty))
-                    .zip(values.iter()),
-                times,
-                to,
-            );
+            let fields = fields.iter().map(|(name, ty)| (name.as_str(), ty));
+            write_object(fields.zip(values.iter()), times, to);
         }
         _ => to.push_str("null"),
     }
+}
+
+fn write_array(items: &[Value], item_type: &Type, times: TimeFormat, to: &mut String) {
+    to.push('[');
+    for (index, item) in items.iter().enumerate() {
+        if index > 0 {
+            to.push(',');
+        }
+        write_value(item, item_type, times, to);
+    }
+    to.push(']');
+}
+
+fn write_map(
+    pairs: &[(Value, Value)],
+    key_type: &Type,
+    value_type: &Type,
+    times: TimeFormat,
+    to: &mut String,
+) {
+    to.push('{');
+    for (index, (key, value)) in pairs.iter().enumerate() {
+        if index > 0 {
+            to.push(',');
+        }
+        write_string(&format_value(key, key_type), to);
+        to.push(':');
+        write_value(value, value_type, times, to);
+    }
+    to.push('}');
 }
 
 /// Writes an object of named values.

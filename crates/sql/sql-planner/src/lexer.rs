@@ -59,25 +59,33 @@ pub(crate) fn tokenize(text: &str) -> Result<Vec<Token>> {
 
 fn read_token(text: &str, at: usize, first: char) -> Result<(TokenType, usize)> {
     match first {
-        '\'' => read_quoted(text, at, '\'', "string literal")
-            .map(|(text, end)| (TokenType::Text(text), end)),
-        '`' | '"' => read_quoted(text, at, first, "quoted identifier")
-            .map(|(name, end)| (TokenType::QuotedIdentifier(name), end)),
+        '\'' => {
+            let (literal, end) = read_quoted(text, at, '\'', "string literal")?;
+            Ok((TokenType::Text(literal), end))
+        }
+        '`' | '"' => {
+            let (name, end) = read_quoted(text, at, first, "quoted identifier")?;
+            Ok((TokenType::QuotedIdentifier(name), end))
+        }
         '0'..='9' => Ok(read_number(text, at)),
         '.' if text[at + 1..].starts_with(|next: char| next.is_ascii_digit()) => {
             Ok(read_number(text, at))
         }
-        _ if is_word_start(first) => {
-            let end = scan_while(text, at, is_word_char);
-            Ok((TokenType::Word(text[at..end].to_uppercase()), end))
-        }
-        _ => match SYMBOLS
-            .iter()
-            .find(|symbol| text[at..].starts_with(**symbol))
-        {
-            Some(symbol) => Ok((TokenType::Symbol(symbol), at + symbol.len())),
-            None => error_at(at, format!("unexpected character {first:?}")),
-        },
+        _ if is_word_start(first) => Ok(read_word(text, at)),
+        _ => read_symbol(text, at, first),
+    }
+}
+
+fn read_word(text: &str, at: usize) -> (TokenType, usize) {
+    let end = scan_while(text, at, is_word_char);
+    (TokenType::Word(text[at..end].to_uppercase()), end)
+}
+
+fn read_symbol(text: &str, at: usize, first: char) -> Result<(TokenType, usize)> {
+    let rest = &text[at..];
+    match SYMBOLS.iter().find(|symbol| rest.starts_with(**symbol)) {
+        Some(symbol) => Ok((TokenType::Symbol(symbol), at + symbol.len())),
+        None => error_at(at, format!("unexpected character {first:?}")),
     }
 }
 
@@ -97,10 +105,9 @@ fn scan_while(text: &str, at: usize, is_in: impl Fn(char) -> bool) -> usize {
 
 fn skip_whitespace(text: &str, mut at: usize) -> Result<usize> {
     loop {
+        at = scan_while(text, at, char::is_whitespace);
+
         let rest = &text[at..];
-        let blanks = rest.len() - rest.trim_start().len();
-        let rest = &rest[blanks..];
-        at += blanks;
         if rest.starts_with("--") {
             at += rest.find('\n').unwrap_or(rest.len());
         } else if rest.starts_with("/*") {
@@ -116,7 +123,9 @@ fn skip_whitespace(text: &str, mut at: usize) -> Result<usize> {
 
 /// Reads a quoted string, in which a quote is escaped by doubling it.
 fn read_quoted(text: &str, start: usize, quote: char, token_name: &str) -> Result<(String, usize)> {
-    let (mut found, mut at) = (String::new(), start + 1);
+    let mut contents = String::new();
+    let mut at = start + 1;
+
     loop {
         let Some(length) = text[at..].find(quote) else {
             return error_at(
@@ -124,45 +133,60 @@ fn read_quoted(text: &str, start: usize, quote: char, token_name: &str) -> Resul
                 format!("unterminated {token_name}; close it with {quote}"),
             );
         };
-        found.push_str(&text[at..at + length]);
+        contents.push_str(&text[at..at + length]);
         at += length + 1;
-        if !text[at..].starts_with(quote) {
-            return Ok((found, at));
+
+        let is_doubled = text[at..].starts_with(quote);
+        if !is_doubled {
+            return Ok((contents, at));
         }
-        found.push(quote);
+        contents.push(quote);
         at += 1;
     }
 }
 
 /// Reads a number, or an identifier that starts with digits.
 fn read_number(text: &str, at: usize) -> (TokenType, usize) {
-    let digits = |at: usize| scan_while(text, at, |ch| ch.is_ascii_digit());
-    let int_end = digits(at);
-    let mut end = int_end;
-    if text[int_end..].starts_with('.') {
-        end = digits(int_end + 1);
+    let integer_end = scan_digits(text, at);
+    let has_point = text[integer_end..].starts_with('.');
+    let mantissa_end = if has_point {
+        scan_digits(text, integer_end + 1)
+    } else {
+        integer_end
+    };
+
+    if let Some(end) = scan_exponent(text, mantissa_end) {
+        return (TokenType::Float(text[at..end].to_owned()), end);
     }
-    let mut rest = text[end..].chars();
-    if matches!(rest.next(), Some('e' | 'E')) {
-        let sign = usize::from(matches!(rest.next(), Some('+' | '-')));
-        let after = digits(end + 1 + sign);
-        if after > end + 1 + sign && !text[after..].starts_with(is_word_char) {
-            return (TokenType::Float(text[at..after].to_owned()), after);
-        }
+
+    let mantissa = &text[at..mantissa_end];
+    if has_point {
+        (TokenType::Decimal(mantissa.to_owned()), mantissa_end)
+    } else if text[mantissa_end..].starts_with(is_word_char) {
+        read_word(text, at)
+    } else {
+        (TokenType::Integer(mantissa.to_owned()), mantissa_end)
     }
-    if end == int_end && text[int_end..].starts_with(is_word_char) {
-        let end = scan_while(text, at, is_word_char);
-        return (TokenType::Word(text[at..end].to_uppercase()), end);
+}
+
+/// Returns the end of the exponent at `at`, such as `E-3`. Returns `None` if there is none, or if it is part of a word.
+fn scan_exponent(text: &str, at: usize) -> Option<usize> {
+    if !text[at..].starts_with(['e', 'E']) {
+        return None;
     }
-    let found = text[at..end].to_owned();
-    (
-        if end == int_end {
-            TokenType::Integer(found)
-        } else {
-            TokenType::Decimal(found)
-        },
-        end,
-    )
+
+    let has_sign = text[at + 1..].starts_with(['+', '-']);
+    let digits_start = if has_sign { at + 2 } else { at + 1 };
+    let end = scan_digits(text, digits_start);
+    if end == digits_start || text[end..].starts_with(is_word_char) {
+        return None;
+    }
+
+    Some(end)
+}
+
+fn scan_digits(text: &str, at: usize) -> usize {
+    scan_while(text, at, |ch| ch.is_ascii_digit())
 }
 
 /// Replaces each `${name}` with the variable's value.
@@ -170,33 +194,38 @@ pub(crate) fn substitute_variables(
     text: &str,
     variables: &BTreeMap<String, String>,
 ) -> Result<String> {
-    let (mut done, mut at) = (String::new(), 0);
+    let mut substituted = String::new();
+    let mut at = 0;
+
     while let Some(start) = text[at..].find("${").map(|length| at + length) {
         let Some(end) = text[start..].find('}').map(|length| start + length) else {
             break;
         };
+
         let name = &text[start + 2..end];
-        let found = variables
+        let variable = variables
             .iter()
-            .find(|(known, _)| known.eq_ignore_ascii_case(name));
-        let Some((_, value)) = found else {
+            .find(|(defined, _)| defined.eq_ignore_ascii_case(name));
+        let Some((_, value)) = variable else {
             return error_at(
                 start,
                 format!("undefined variable {name}; define it first with DEFINE {name} = '..';"),
             );
         };
-        done.push_str(&text[at..start]);
-        done.push_str(value);
+
+        substituted.push_str(&text[at..start]);
+        substituted.push_str(value);
         at = end + 1;
-        if done.len() > at + MAX_SUBSTITUTED_BYTES {
+        if substituted.len() > at + MAX_SUBSTITUTED_BYTES {
             return error_at(
                 start,
                 format!("variables can add at most {MAX_SUBSTITUTED_BYTES} bytes to a statement"),
             );
         }
     }
-    done.push_str(&text[at..]);
-    Ok(done)
+
+    substituted.push_str(&text[at..]);
+    Ok(substituted)
 }
 
 #[cfg(test)]

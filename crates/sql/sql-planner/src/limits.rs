@@ -31,25 +31,11 @@ const VALUE_OVERHEAD_BYTES: u64 = 256;
 
 /// Checks the depth and size of a type. `at` is the position for the error.
 pub(crate) fn check_type(at: usize, ty: &Type) -> Result<()> {
-    fn check_nodes(ty: &Type, depth: usize, left: &mut usize) -> Option<()> {
-        *left = left.checked_sub(1)?;
-        let depth = depth.checked_sub(1)?;
-        match ty {
-            Type::Array(item) => check_nodes(item, depth, left),
-            Type::Map(key, value) => {
-                check_nodes(key, depth, left).and_then(|()| check_nodes(value, depth, left))
-            }
-            Type::Struct(fields) => fields.iter().try_for_each(|(name, field)| {
-                *left = left.checked_sub(name.len())?;
-                check_nodes(field, depth, left)
-            }),
-            _ => Some(()),
-        }
-    }
-    let mut left = TYPE_SIZE_MAX;
-    if check_nodes(ty, MAX_TYPE_DEPTH, &mut left).is_some() {
+    let mut size_left = TYPE_SIZE_MAX;
+    if check_nodes(ty, MAX_TYPE_DEPTH, &mut size_left).is_some() {
         return Ok(());
     }
+
     let limits = format!(
         "{MAX_TYPE_DEPTH} levels of nesting and {} KiB",
         TYPE_SIZE_MAX >> 10
@@ -58,6 +44,29 @@ pub(crate) fn check_type(at: usize, ty: &Type) -> Result<()> {
         at,
         format!("this type is too large; the limits are {limits}"),
     )
+}
+
+/// Subtracts the size of `ty` from `size_left`. Returns `None` if that is not enough, or if `ty` is too deep.
+fn check_nodes(ty: &Type, depth_left: usize, size_left: &mut usize) -> Option<()> {
+    *size_left = size_left.checked_sub(1)?;
+    let depth_left = depth_left.checked_sub(1)?;
+
+    match ty {
+        Type::Array(item) => check_nodes(item, depth_left, size_left)?,
+        Type::Map(key, value) => {
+            check_nodes(key, depth_left, size_left)?;
+            check_nodes(value, depth_left, size_left)?;
+        }
+        Type::Struct(fields) => {
+            for (name, field) in fields.iter() {
+                *size_left = size_left.checked_sub(name.len())?;
+                check_nodes(field, depth_left, size_left)?;
+            }
+        }
+        _ => {}
+    }
+
+    Some(())
 }
 
 /// The memory and work that one evaluation of an expression has used.
@@ -102,16 +111,20 @@ impl EvalBudget {
         if self.is_exceeded() {
             return Value::Null;
         }
+
         let value = self.with_scoped_memory(create);
         let size = value_size_bytes(&value, ty, VALUE_BYTES_MAX);
-        self.total_allocated_bytes.set(
-            self.total_allocated_bytes
-                .get()
-                .saturating_add(size as u64 + VALUE_OVERHEAD_BYTES),
-        );
+
+        let charged_bytes = size as u64 + VALUE_OVERHEAD_BYTES;
+        let total_bytes = self
+            .total_allocated_bytes
+            .get()
+            .saturating_add(charged_bytes);
+        self.total_allocated_bytes.set(total_bytes);
         if !self.try_allocate(size) {
             return Value::Null;
         }
+
         self.memory.set(self.memory.get() + size);
         value
     }
@@ -128,27 +141,67 @@ impl EvalBudget {
 /// Returns the size in bytes of `value`, which has type `ty`. A shared element is counted every time it appears, and
 /// field names are counted once per struct value. Counting stops as soon as the total exceeds `limit`.
 pub(crate) fn value_size_bytes(value: &Value, ty: &Type, limit: usize) -> usize {
-    let mut total = 0;
-    let mut add = |bytes: usize, part: &Value, ty: &Type| {
-        total +=
-            size_of::<Value>() + bytes + value_size_bytes(part, ty, limit.saturating_sub(total));
-        total <= limit
-    };
-    let _is_complete = match (value, ty) {
+    let mut counter = SizeCounter { total: 0, limit };
+
+    match (value, ty) {
         (Value::Text(text), _) => return text.len(),
         (Value::Bytes(bytes), _) => return bytes.len(),
-        (Value::Array(items), Type::Array(ty)) => items.iter().all(|item| add(0, item, ty)),
-        (Value::Map(pairs), Type::Map(keys, values)) => pairs
-            .iter()
-            .all(|(key, value)| add(0, key, keys) && add(0, value, values)),
-        (Value::Struct(values), Type::Struct(fields)) => {
-            let mut fields = fields.iter().enumerate();
-            fields
-                .all(|(at, (name, ty))| add(name.len(), values.get(at).unwrap_or(&Value::Null), ty))
+        (Value::Array(items), Type::Array(item_type)) => {
+            for item in items.iter() {
+                counter.add_element(0, item, item_type);
+                if counter.is_over_limit() {
+                    break;
+                }
+            }
         }
-        _ => true,
-    };
-    total
+        (Value::Map(pairs), Type::Map(key_type, value_type)) => {
+            counter.add_map(pairs, key_type, value_type)
+        }
+        (Value::Struct(values), Type::Struct(fields)) => counter.add_struct(values, fields),
+        _ => {}
+    }
+
+    counter.total
+}
+
+/// Adds up the sizes of the elements of one array, map or struct.
+struct SizeCounter {
+    total: usize,
+    limit: usize,
+}
+
+impl SizeCounter {
+    fn is_over_limit(&self) -> bool {
+        self.total > self.limit
+    }
+
+    fn add_element(&mut self, name_bytes: usize, element: &Value, ty: &Type) {
+        let bytes_left = self.limit.saturating_sub(self.total);
+        self.total += size_of::<Value>() + name_bytes + value_size_bytes(element, ty, bytes_left);
+    }
+
+    fn add_map(&mut self, pairs: &[(Value, Value)], key_type: &Type, value_type: &Type) {
+        for (key, value) in pairs {
+            self.add_element(0, key, key_type);
+            if self.is_over_limit() {
+                return;
+            }
+
+            self.add_element(0, value, value_type);
+            if self.is_over_limit() {
+                return;
+            }
+        }
+    }
+
+    fn add_struct(&mut self, values: &[Value], fields: &[(String, Type)]) {
+        for (index, (name, ty)) in fields.iter().enumerate() {
+            self.add_element(name.len(), values.get(index).unwrap_or(&Value::Null), ty);
+            if self.is_over_limit() {
+                return;
+            }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -99,13 +99,14 @@ impl Parser {
     /// Enters a recursive construct and checks the depth limit. The caller decrements `depth` on leaving it.
     pub(crate) fn enter_nested(&mut self) -> Result<()> {
         self.depth += 1;
-        match self.depth > MAX_DEPTH {
-            true => error_at(
+        if self.depth > MAX_DEPTH {
+            return error_at(
                 self.token_pos(),
                 "the statement is nested too deeply; split it into several columns or queries",
-            ),
-            false => Ok(()),
+            );
         }
+
+        Ok(())
     }
 
     /// Returns a canonical form of the input: its tokens without whitespace, comments or semicolons.
@@ -135,6 +136,10 @@ impl Parser {
         kind
     }
 
+    pub(crate) fn skip_tokens(&mut self, count: usize) {
+        self.next = (self.next + count).min(self.tokens.len() - 1);
+    }
+
     pub(crate) fn next_is_word(&self, word: &str) -> bool {
         matches!(self.peek(), TokenType::Word(found) if found == word)
     }
@@ -148,31 +153,31 @@ impl Parser {
     }
 
     pub(crate) fn eat_word(&mut self, word: &str) -> bool {
-        let is = self.next_is_word(word);
-        if is {
+        let is_next = self.next_is_word(word);
+        if is_next {
             self.advance();
         }
-        is
+        is_next
     }
 
     /// Consumes `words` if all of them come next, and otherwise nothing.
     pub(crate) fn eat_words(&mut self, words: &[&str]) -> bool {
-        let are = words
+        let are_next = words
             .iter()
             .enumerate()
-            .all(|(at, word)| self.nth_is_word(at, word));
-        if are {
-            words.iter().for_each(|_| drop(self.advance()));
+            .all(|(index, word)| self.nth_is_word(index, word));
+        if are_next {
+            self.skip_tokens(words.len());
         }
-        are
+        are_next
     }
 
     pub(crate) fn eat_symbol(&mut self, symbol: &str) -> bool {
-        let is = self.next_is_symbol(symbol);
-        if is {
+        let is_next = self.next_is_symbol(symbol);
+        if is_next {
             self.advance();
         }
-        is
+        is_next
     }
 
     /// Returns a syntax error for the current token. `expected` describes what the parser expected to find instead.
@@ -187,6 +192,7 @@ impl Parser {
             TokenType::Symbol(symbol) => (*symbol).to_owned(),
             TokenType::End => "the end of the input".to_owned(),
         };
+
         error_at(
             self.token_pos(),
             format!("syntax error: expected {expected}, found {found}"),
@@ -228,6 +234,7 @@ impl Parser {
                 _ => self.expected_token_error(expected),
             };
         }
+
         match self.advance() {
             TokenType::Word(text) | TokenType::QuotedIdentifier(text) => {
                 Ok(Identifier { text, position })
@@ -262,17 +269,20 @@ impl Parser {
 
     /// Parses a duration such as `10 SECONDS`.
     pub(crate) fn parse_duration(&mut self) -> Result<Duration> {
-        let (at, count) = (self.token_pos(), self.expect_integer()?);
-        let unit = match self.peek() {
+        let at = self.token_pos();
+        let count = self.expect_integer()?;
+
+        let unit_ms = match self.peek() {
             TokenType::Word(unit) => time_unit_ms(unit),
             _ => None,
         };
-        let Some(unit) = unit else {
+        let Some(unit_ms) = unit_ms else {
             return self
                 .expected_token_error("a time unit such as SECONDS, MINUTES, HOURS or DAYS");
         };
         self.advance();
-        match count.checked_mul(unit) {
+
+        match count.checked_mul(unit_ms) {
             Some(millis) if millis < i64::MAX as u64 => Ok(Duration::from_millis(millis)),
             _ => error_at(at, "this duration is too long"),
         }
@@ -281,20 +291,20 @@ impl Parser {
     /// Parses a comma-separated list in parentheses.
     pub(crate) fn parse_parenthesized_list<T>(
         &mut self,
-        mut each: impl FnMut(&mut Parser) -> Result<T>,
+        mut parse_item: impl FnMut(&mut Parser) -> Result<T>,
     ) -> Result<Vec<T>> {
         self.expect_symbol("(")?;
-        let mut found = Vec::new();
         if self.eat_symbol(")") {
-            return Ok(found);
+            return Ok(Vec::new());
         }
-        loop {
-            found.push(each(self)?);
-            if !self.eat_symbol(",") {
-                self.expect_symbol(")")?;
-                return Ok(found);
-            }
+
+        let mut items = vec![parse_item(self)?];
+        while self.eat_symbol(",") {
+            items.push(parse_item(self)?);
         }
+        self.expect_symbol(")")?;
+
+        Ok(items)
     }
 
     /// Parses the next statement. Returns `None` at the end of the input.
@@ -302,38 +312,46 @@ impl Parser {
         if self.is_at_end() {
             return Ok(None);
         }
+
         let start = self.next;
-        let parsed = match self.parse_statement() {
-            Ok(_) if !self.eat_symbol(";") && *self.peek() != TokenType::End => {
-                self.expected_token_error("`;` or the end of the statement")
-            }
-            parsed => parsed,
-        };
-        parsed
-            .map(Some)
-            .map_err(|error| self.with_supported_form(error, start))
+        match self.parse_terminated_statement() {
+            Ok(statement) => Ok(Some(statement)),
+            Err(error) => Err(self.with_supported_form(error, start)),
+        }
+    }
+
+    /// Parses a statement and its semicolon, which is optional at the end of the input.
+    fn parse_terminated_statement(&mut self) -> Result<Statement> {
+        let statement = self.parse_statement()?;
+        if self.eat_symbol(";") || *self.peek() == TokenType::End {
+            return Ok(statement);
+        }
+
+        self.expected_token_error("`;` or the end of the statement")
     }
 
     /// Appends the form of the statement whose first token has the index `start` to a syntax error.
     fn with_supported_form(&self, mut error: SqlError, start: usize) -> SqlError {
-        let is_word = |at: usize, word: &str| {
-            self.tokens
-                .get(at)
-                .is_some_and(|token| matches!(&token.kind, TokenType::Word(found) if found == word))
-        };
-        let starts_with = |words: &[&str]| {
-            words
-                .iter()
-                .enumerate()
-                .all(|(at, word)| is_word(start + at, word))
-        };
-        let has_reached_query = (start..self.next).any(|at| is_word(at, "SELECT"));
-        if error.message.starts_with("syntax error")
-            && let Some(form) = forms::supported_form(starts_with, has_reached_query)
-        {
+        if !error.message.starts_with("syntax error") {
+            return error;
+        }
+
+        let starts_with = |words: &[&str]| self.has_words_at(start, words);
+        let has_reached_query =
+            (start..self.next).any(|index| self.has_words_at(index, &["SELECT"]));
+        if let Some(form) = forms::supported_form(starts_with, has_reached_query) {
             error.message = format!("{}. Supported form: {form}", error.message);
         }
+
         error
+    }
+
+    /// Returns whether the tokens from the index `start` on begin with `words`.
+    fn has_words_at(&self, start: usize, words: &[&str]) -> bool {
+        words.iter().enumerate().all(|(offset, word)| {
+            let kind = self.tokens.get(start + offset).map(|token| &token.kind);
+            matches!(kind, Some(TokenType::Word(found)) if found == word)
+        })
     }
 
     /// Skips semicolons and returns whether the input is exhausted.
@@ -347,70 +365,86 @@ impl Parser {
         let TokenType::Word(first) = self.peek().clone() else {
             return self.expected_token_error("a statement");
         };
-        match first.as_str() {
+
+        let parse_rest: fn(&mut Parser) -> Result<Statement> = match first.as_str() {
             "SELECT" | "WITH" => return Ok(Statement::Select(Box::new(self.parse_query()?))),
-            "CREATE" | "INSERT" | "DROP" | "ALTER" | "SET" | "UNSET" | "DEFINE" | "UNDEFINE"
-            | "SHOW" | "LIST" | "DESCRIBE" | "EXPLAIN" | "PRINT" | "ASSERT" | "TERMINATE"
-            | "PAUSE" | "RESUME" => {}
+            "CREATE" => Parser::parse_create,
+            "INSERT" => Parser::parse_insert,
+            "DROP" => Parser::parse_drop,
+            "ALTER" => Parser::parse_alter,
+            "SET" => Parser::parse_set,
+            "UNSET" => Parser::parse_unset,
+            "DEFINE" => Parser::parse_define,
+            "UNDEFINE" => Parser::parse_undefine,
+            "SHOW" | "LIST" => Parser::parse_show,
+            "DESCRIBE" => Parser::parse_describe,
+            "EXPLAIN" => Parser::parse_explain,
+            "TERMINATE" => |parser| parser.parse_query_control(QueryControl::Terminate),
+            "PAUSE" => |parser| parser.parse_query_control(QueryControl::Pause),
+            "RESUME" => |parser| parser.parse_query_control(QueryControl::Resume),
+            "PRINT" => Parser::parse_print,
+            "ASSERT" => Parser::parse_assert,
             _ => {
                 return error_at(
                     position,
                     format!("unknown statement {first}; expected SELECT, CREATE, INSERT, SHOW .."),
                 );
             }
-        }
+        };
+
         self.advance();
-        match first.as_str() {
-            "CREATE" => self.parse_create(),
-            "INSERT" => self.parse_insert(),
-            "DROP" => self.parse_drop(),
-            "ALTER" => self.parse_alter(),
-            "SET" => {
-                let name = self.expect_string("a setting name")?;
-                self.expect_symbol("=")?;
-                Ok(Statement::Set(name, self.expect_string("a setting value")?))
-            }
-            "UNSET" => Ok(Statement::Unset(self.expect_string("a setting name")?)),
-            "DEFINE" => {
-                let name = self.parse_name("a variable name")?.text;
-                self.expect_symbol("=")?;
-                Ok(Statement::Define(
-                    name,
-                    self.expect_string("a setting value")?,
-                ))
-            }
-            "UNDEFINE" => Ok(Statement::Undefine(
-                self.parse_name("a variable name")?.text,
-            )),
-            "SHOW" | "LIST" => {
-                let position = self.token_pos();
-                let TokenType::Word(text) = self.advance() else {
-                    return error_at(position, "expected SHOW STREAMS or SHOW TABLES");
-                };
-                self.eat_word("EXTENDED");
-                Ok(Statement::Show {
-                    object_type: Identifier { text, position },
-                })
-            }
-            "DESCRIBE" => {
-                let is_function = self.eat_word("FUNCTION");
-                let name = self.parse_relation_name("a stream or table name")?;
-                self.eat_word("EXTENDED");
-                Ok(Statement::Describe { name, is_function })
-            }
-            "EXPLAIN" if self.is_name() => {
-                Ok(Statement::ExplainQuery(self.parse_name("a query ID")?))
-            }
-            "EXPLAIN" => {
-                self.enter_nested()?;
-                Ok(Statement::Explain(Box::new(self.parse_statement()?)))
-            }
-            "TERMINATE" => self.parse_query_control(QueryControl::Terminate),
-            "PAUSE" => self.parse_query_control(QueryControl::Pause),
-            "RESUME" => self.parse_query_control(QueryControl::Resume),
-            "PRINT" => self.parse_print(),
-            _ => self.parse_assert(),
+        parse_rest(self)
+    }
+
+    fn parse_set(&mut self) -> Result<Statement> {
+        let name = self.expect_string("a setting name")?;
+        self.expect_symbol("=")?;
+        Ok(Statement::Set(name, self.expect_string("a setting value")?))
+    }
+
+    fn parse_unset(&mut self) -> Result<Statement> {
+        Ok(Statement::Unset(self.expect_string("a setting name")?))
+    }
+
+    fn parse_define(&mut self) -> Result<Statement> {
+        let name = self.parse_name("a variable name")?.text;
+        self.expect_symbol("=")?;
+        let value = self.expect_string("a setting value")?;
+        Ok(Statement::Define(name, value))
+    }
+
+    fn parse_undefine(&mut self) -> Result<Statement> {
+        let name = self.parse_name("a variable name")?.text;
+        Ok(Statement::Undefine(name))
+    }
+
+    fn parse_show(&mut self) -> Result<Statement> {
+        let position = self.token_pos();
+        let TokenType::Word(text) = self.advance() else {
+            return error_at(position, "expected SHOW STREAMS or SHOW TABLES");
+        };
+        self.eat_word("EXTENDED");
+
+        Ok(Statement::Show {
+            object_type: Identifier { text, position },
+        })
+    }
+
+    fn parse_describe(&mut self) -> Result<Statement> {
+        let is_function = self.eat_word("FUNCTION");
+        let name = self.parse_relation_name("a stream or table name")?;
+        self.eat_word("EXTENDED");
+
+        Ok(Statement::Describe { name, is_function })
+    }
+
+    fn parse_explain(&mut self) -> Result<Statement> {
+        if self.is_name() {
+            return Ok(Statement::ExplainQuery(self.parse_name("a query ID")?));
         }
+
+        self.enter_nested()?;
+        Ok(Statement::Explain(Box::new(self.parse_statement()?)))
     }
 
     fn parse_query_control(&mut self, action: QueryControl) -> Result<Statement> {
@@ -431,12 +465,14 @@ impl Parser {
             }
             _ => self.parse_name("a topic name")?,
         };
+
         let from_beginning = self.eat_words(&["FROM", "BEGINNING"]);
         let limit = if self.eat_word("LIMIT") {
             Some(self.expect_integer()? as usize)
         } else {
             None
         };
+
         Ok(Statement::Print {
             topic,
             from_beginning,
@@ -451,21 +487,16 @@ impl Parser {
 
         let or_replace = self.eat_words(&["OR", "REPLACE"]);
         if self.eat_word("TYPE") {
-            let if_not_exists = self.eat_words(&["IF", "NOT", "EXISTS"]);
-            let name = self.parse_name("a type name")?;
-            self.expect_word("AS")?;
-            return Ok(Statement::CreateType {
-                name,
-                if_not_exists,
-                ty: self.type_name()?,
-            });
+            return self.parse_create_type();
         }
+
         let read_only = self.eat_word("SOURCE");
         // The catalog stores a view as a declaration: `CREATE MATERIALIZED {STREAM | TABLE} name (columns) WITH (..)`.
         let is_view = self.eat_word("MATERIALIZED");
         let is_table = self.parse_is_table()?;
         let if_not_exists = self.eat_words(&["IF", "NOT", "EXISTS"]);
         let name = self.parse_relation_name("a name")?;
+
         let has_columns = self.next_is_symbol("(");
         let columns = if has_columns {
             self.parse_parenthesized_list(Parser::parse_column_definition)?
@@ -482,6 +513,7 @@ impl Parser {
             is_view,
             settings,
         };
+
         if !is_view && self.eat_word("AS") {
             if has_columns {
                 return error_at(
@@ -495,17 +527,33 @@ impl Parser {
                     "a SOURCE stream or table is read-only, so it cannot be created with AS SELECT; remove the SOURCE keyword",
                 );
             }
+
             return Ok(Statement::CreateAs(create, Box::new(self.parse_query()?)));
         }
         Ok(Statement::CreateSource(create, columns))
     }
 
+    fn parse_create_type(&mut self) -> Result<Statement> {
+        let if_not_exists = self.eat_words(&["IF", "NOT", "EXISTS"]);
+        let name = self.parse_name("a type name")?;
+        self.expect_word("AS")?;
+        let ty = self.type_name()?;
+
+        Ok(Statement::CreateType {
+            name,
+            if_not_exists,
+            ty,
+        })
+    }
+
     /// Parses `STREAM` or `TABLE`, and returns true for `TABLE`.
     fn parse_is_table(&mut self) -> Result<bool> {
-        match () {
-            () if self.eat_word("TABLE") => Ok(true),
-            () if self.eat_word("STREAM") => Ok(false),
-            () => self.expected_token_error("STREAM or TABLE"),
+        if self.eat_word("TABLE") {
+            Ok(true)
+        } else if self.eat_word("STREAM") {
+            Ok(false)
+        } else {
+            self.expected_token_error("STREAM or TABLE")
         }
     }
 
@@ -514,38 +562,48 @@ impl Parser {
         if !self.eat_word("WITH") {
             return Ok(Vec::new());
         }
-        self.parse_parenthesized_list(|parser| {
-            let name = parser.parse_name("an option name")?;
-            parser.expect_symbol("=")?;
-            let sign = if parser.eat_symbol("-") { "-" } else { "" };
-            let value = match parser.peek().clone() {
-                TokenType::Word(text)
-                | TokenType::QuotedIdentifier(text)
-                | TokenType::Text(text) => text,
-                TokenType::Integer(text) | TokenType::Decimal(text) | TokenType::Float(text) => {
-                    format!("{sign}{text}")
-                }
-                _ => return parser.expected_token_error("an option value"),
-            };
-            parser.advance();
-            Ok(WithOption { name, value })
-        })
+
+        self.parse_parenthesized_list(Parser::parse_with_option)
+    }
+
+    fn parse_with_option(&mut self) -> Result<WithOption> {
+        let name = self.parse_name("an option name")?;
+        self.expect_symbol("=")?;
+
+        let sign = if self.eat_symbol("-") { "-" } else { "" };
+        let value = match self.peek().clone() {
+            TokenType::Word(text) | TokenType::QuotedIdentifier(text) | TokenType::Text(text) => {
+                text
+            }
+            TokenType::Integer(text) | TokenType::Decimal(text) | TokenType::Float(text) => {
+                format!("{sign}{text}")
+            }
+            _ => return self.expected_token_error("an option value"),
+        };
+        self.advance();
+
+        Ok(WithOption { name, value })
     }
 
     fn parse_column_definition(&mut self) -> Result<ColumnDefinition> {
-        let (name, ty) = (self.parse_name("a column name")?, self.type_name()?);
-        let role = match () {
-            () if self.eat_words(&["PRIMARY", "KEY"]) => DeclaredColumnRole::PrimaryKey,
-            () if self.eat_word("KEY") => DeclaredColumnRole::Key,
-            () if self.eat_word("HEADERS") => DeclaredColumnRole::Headers,
-            () if self.eat_word("HEADER") => {
-                self.expect_symbol("(")?;
-                let header = self.expect_string("a header name")?;
-                self.expect_symbol(")")?;
-                DeclaredColumnRole::Header(header)
-            }
-            () => DeclaredColumnRole::Value,
+        let name = self.parse_name("a column name")?;
+        let ty = self.type_name()?;
+
+        let role = if self.eat_words(&["PRIMARY", "KEY"]) {
+            DeclaredColumnRole::PrimaryKey
+        } else if self.eat_word("KEY") {
+            DeclaredColumnRole::Key
+        } else if self.eat_word("HEADERS") {
+            DeclaredColumnRole::Headers
+        } else if self.eat_word("HEADER") {
+            self.expect_symbol("(")?;
+            let header = self.expect_string("a header name")?;
+            self.expect_symbol(")")?;
+            DeclaredColumnRole::Header(header)
+        } else {
+            DeclaredColumnRole::Value
         };
+
         Ok(ColumnDefinition { name, ty, role })
     }
 
@@ -558,19 +616,9 @@ impl Parser {
 
     fn parse_named_type(&mut self) -> Result<TypeName> {
         let name = self.parse_name("a type")?;
+
         match name.text.as_str() {
-            "DECIMAL" | "NUMERIC" if self.next_is_symbol("(") => {
-                let digits = self.parse_parenthesized_list(Parser::expect_integer)?;
-                let digits: Vec<u32> = digits
-                    .iter()
-                    .map(|digits| u32::try_from(*digits).unwrap_or(u32::MAX))
-                    .collect();
-                match digits[..] {
-                    [precision] => Ok(TypeName::Decimal(name, precision, 0)),
-                    [precision, scale] => Ok(TypeName::Decimal(name, precision, scale)),
-                    _ => error_at(name.position, "expected DECIMAL(precision, scale)"),
-                }
-            }
+            "DECIMAL" | "NUMERIC" if self.next_is_symbol("(") => self.parse_decimal_type(name),
             "DOUBLE" => {
                 self.eat_word("PRECISION");
                 Ok(TypeName::Named(name))
@@ -589,33 +637,58 @@ impl Parser {
                 self.expect_symbol(">")?;
                 Ok(TypeName::Map(Box::new(key), Box::new(value)))
             }
-            "STRUCT" => {
-                let mut fields = Vec::new();
-                if self.eat_symbol("<>") {
-                    return Ok(TypeName::Struct(fields));
-                }
-                self.expect_symbol("<")?;
-                while !self.eat_symbol(">") {
-                    if !fields.is_empty() {
-                        self.expect_symbol(",")?;
-                    }
-                    fields.push((self.parse_name("a field name")?.text, self.type_name()?));
-                }
-                Ok(TypeName::Struct(fields))
-            }
+            "STRUCT" => self.parse_struct_type(),
             // Accept and ignore a length, as in `VARCHAR(20)`, for compatibility with other databases.
-            "VARCHAR" | "STRING"
-                if self.next_is_symbol("(")
-                    && (self.nth_is_word(1, "STRING")
-                        || matches!(self.peek_nth(1), TokenType::Integer(_))) =>
-            {
-                self.advance();
-                self.advance();
+            "VARCHAR" | "STRING" if self.next_is_string_length() => {
+                self.skip_tokens(2);
                 self.expect_symbol(")")?;
                 Ok(TypeName::Named(name))
             }
             _ => Ok(TypeName::Named(name)),
         }
+    }
+
+    /// Parses the `(precision)` or `(precision, scale)` after the type name `name`.
+    fn parse_decimal_type(&mut self, name: Identifier) -> Result<TypeName> {
+        let digits = self.parse_parenthesized_list(Parser::expect_integer)?;
+        let digits: Vec<u32> = digits
+            .iter()
+            .map(|digits| u32::try_from(*digits).unwrap_or(u32::MAX))
+            .collect();
+
+        match digits[..] {
+            [precision] => Ok(TypeName::Decimal(name, precision, 0)),
+            [precision, scale] => Ok(TypeName::Decimal(name, precision, scale)),
+            _ => error_at(name.position, "expected DECIMAL(precision, scale)"),
+        }
+    }
+
+    /// Parses the `<name type, ..>` after `STRUCT`.
+    fn parse_struct_type(&mut self) -> Result<TypeName> {
+        // The lexer reads the brackets of an empty struct as one symbol.
+        if self.eat_symbol("<>") {
+            return Ok(TypeName::Struct(Vec::new()));
+        }
+        self.expect_symbol("<")?;
+
+        let mut fields = Vec::new();
+        while !self.eat_symbol(">") {
+            if !fields.is_empty() {
+                self.expect_symbol(",")?;
+            }
+            let name = self.parse_name("a field name")?.text;
+            let ty = self.type_name()?;
+            fields.push((name, ty));
+        }
+
+        Ok(TypeName::Struct(fields))
+    }
+
+    /// Returns whether the start of `(20)` or `(STRING)` comes next.
+    fn next_is_string_length(&self) -> bool {
+        let is_length =
+            self.nth_is_word(1, "STRING") || matches!(self.peek_nth(1), TokenType::Integer(_));
+        self.next_is_symbol("(") && is_length
     }
 
     fn parse_insert(&mut self) -> Result<Statement> {
@@ -624,9 +697,11 @@ impl Parser {
         if self.next_is_word("WITH") {
             self.parse_with_clause()?;
         }
+
         if self.next_is_word("SELECT") {
             return Ok(Statement::InsertSelect(name, Box::new(self.parse_query()?)));
         }
+
         let columns = if self.next_is_symbol("(") {
             self.parse_parenthesized_list(|parser| parser.parse_name("a column name"))?
         } else {
@@ -654,41 +729,47 @@ impl Parser {
                 if_exists,
             });
         }
+
         self.parse_drop_relation()
     }
 
     fn parse_assert(&mut self) -> Result<Statement> {
-        let names = |parser: &mut Parser| {
-            parser.parse_parenthesized_list(|parser| parser.parse_name("a column name"))
-        };
         if self.eat_words(&["NULL", "VALUES"]) {
-            let (name, columns) = (self.parse_name("a name")?, names(self)?);
-            self.expect_word("KEY")?;
-            let values = self.parse_parenthesized_list(Parser::parse_expression)?;
-            return Ok(Statement::Assert(AssertStatement::Values {
-                name,
-                columns,
-                values,
-            }));
+            self.parse_assert_values("KEY")
+        } else if self.eat_word("VALUES") {
+            self.parse_assert_values("VALUES")
+        } else if self.eat_words(&["NOT", "EXISTS", "TOPIC"]) || self.eat_word("TOPIC") {
+            self.parse_assert_topic()
+        } else {
+            self.parse_assert_source()
         }
-        if self.eat_word("VALUES") {
-            let (name, columns) = (self.parse_name("a name")?, names(self)?);
-            self.expect_word("VALUES")?;
-            let values = self.parse_parenthesized_list(Parser::parse_expression)?;
-            return Ok(Statement::Assert(AssertStatement::Values {
-                name,
-                columns,
-                values,
-            }));
+    }
+
+    /// Parses `name (columns) <keyword> (values)`.
+    fn parse_assert_values(&mut self, keyword: &str) -> Result<Statement> {
+        let name = self.parse_name("a name")?;
+        let columns = self.parse_parenthesized_list(|parser| parser.parse_name("a column name"))?;
+        self.expect_word(keyword)?;
+        let values = self.parse_parenthesized_list(Parser::parse_expression)?;
+
+        Ok(Statement::Assert(AssertStatement::Values {
+            name,
+            columns,
+            values,
+        }))
+    }
+
+    fn parse_assert_topic(&mut self) -> Result<Statement> {
+        let name = self.parse_name("a topic name")?;
+        self.parse_with_clause()?;
+        if self.eat_word("TIMEOUT") {
+            self.parse_duration()?;
         }
-        if self.eat_words(&["NOT", "EXISTS", "TOPIC"]) || self.eat_word("TOPIC") {
-            let name = self.parse_name("a topic name")?;
-            self.parse_with_clause()?;
-            if self.eat_word("TIMEOUT") {
-                self.parse_duration()?;
-            }
-            return Ok(Statement::Assert(AssertStatement::Topic { name }));
-        }
+
+        Ok(Statement::Assert(AssertStatement::Topic { name }))
+    }
+
+    fn parse_assert_source(&mut self) -> Result<Statement> {
         let is_table = self.parse_is_table()?;
         let name = self.parse_name("a name")?;
         let columns = if self.next_is_symbol("(") {
@@ -696,6 +777,7 @@ impl Parser {
         } else {
             Vec::new()
         };
+
         Ok(Statement::Assert(AssertStatement::Source {
             name,
             is_table,

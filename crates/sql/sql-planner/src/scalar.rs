@@ -75,6 +75,7 @@ impl ScalarFunction {
                 function: None,
             });
         }
+
         let function = functions::find(self.name)
             .ok_or_else(|| format!("{} takes one argument", self.name))?;
         let Some(signature) = function.signature(arguments) else {
@@ -86,6 +87,7 @@ impl ScalarFunction {
                 function.usage()
             ));
         };
+
         let result = functions::result_type(self.name, signature.result, arguments.len());
         Ok(ScalarCall {
             arguments: signature.arguments,
@@ -108,15 +110,12 @@ impl ScalarCall {
             Some(function) => (function.eval)(arguments, &self.result).unwrap_or_default(),
             None => {
                 let mut text = String::new();
-                write_value(
-                    &arguments[0],
-                    &self.arguments[0],
-                    TimeFormat::Text,
-                    &mut text,
-                );
+                let ty = &self.arguments[0];
+                write_value(&arguments[0], ty, TimeFormat::Text, &mut text);
                 Value::text(text)
             }
         };
+
         let bytes = value_size_bytes(&value, &self.result, max_bytes);
         (bytes <= max_bytes).then_some((value, bytes))
     }
@@ -132,5 +131,6 @@ pub fn parse_timestamp_ms(text: &str) -> Option<i64> {
 #[must_use]
 pub fn duration_ms(count: &str, unit: &str) -> Option<i64> {
     let unit_ms = crate::parser::time_unit_ms(&unit.to_uppercase())?;
-    i64::try_from(count.parse::<u64>().ok()?.checked_mul(unit_ms)?).ok()
+    let count: u64 = count.parse().ok()?;
+    i64::try_from(count.checked_mul(unit_ms)?).ok()
 }

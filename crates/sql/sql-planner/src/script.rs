@@ -78,84 +78,108 @@ pub fn scan_tokens(text: &str) -> impl Iterator<Item = ScriptToken<'_>> {
 /// Splits text into statements, each with its byte offset. Empty statements are omitted.
 #[must_use]
 pub fn split_statements(text: &str) -> Vec<(usize, &str)> {
-    let (mut found, mut start, mut has_tokens) = (Vec::new(), 0, false);
+    let mut statements = Vec::new();
+    let mut start = 0;
+    let mut has_tokens = false;
+
     for token in scan_tokens(text) {
         if !token.is(";") {
             has_tokens = true;
             continue;
         }
-        if std::mem::take(&mut has_tokens) {
-            found.push((start, &text[start..=token.pos]));
+
+        if has_tokens {
+            statements.push((start, &text[start..=token.pos]));
         }
         start = token.pos + 1;
+        has_tokens = false;
     }
+
     if has_tokens {
-        found.push((start, &text[start..]));
+        statements.push((start, &text[start..]));
     }
-    found
+    statements
 }
 
 /// Returns the kind and the length in bytes of the token at the start of `rest`. A comment has no kind.
 fn read_token(rest: &str, first: char) -> (Option<ScriptTokenKind>, usize) {
-    let run = |from: usize, is_in: fn(char) -> bool| {
-        rest[from..]
-            .find(|ch| !is_in(ch))
-            .map_or(rest.len(), |n| from + n)
-    };
-    let closed = |kind, end: Option<usize>| {
-        end.map_or((Some(ScriptTokenKind::Other), rest.len()), |end| {
-            (kind, end)
-        })
-    };
-    let second = rest.as_bytes().get(1).copied().unwrap_or(0);
-    match (first, second) {
-        ('-', b'-') => (None, rest.find(['\n', '\r']).unwrap_or(rest.len())),
-        ('/', b'*') => closed(None, comment_end(rest.as_bytes())),
-        ('\'', _) => closed(
-            Some(ScriptTokenKind::Text),
-            quote_end(rest.as_bytes(), 0, false),
-        ),
-        ('"' | '`', _) => closed(
-            Some(ScriptTokenKind::QuotedName),
-            quote_end(rest.as_bytes(), 0, false),
-        ),
-        ('e' | 'E', b'\'') => closed(
-            Some(ScriptTokenKind::Other),
-            quote_end(rest.as_bytes(), 1, true),
-        ),
+    use ScriptTokenKind::{Number, Other, Parameter, QuotedName, Symbol, Text, Word};
+
+    let bytes = rest.as_bytes();
+    let second = bytes.get(1).copied().unwrap_or(0);
+
+    // `end` is `None` if a quote or comment is not closed.
+    let (kind, end) = match (first, second) {
+        ('-', b'-') => (None, Some(rest.find(['\n', '\r']).unwrap_or(rest.len()))),
+        ('/', b'*') => (None, comment_end(bytes)),
+        ('\'', _) => (Some(Text), quote_end(bytes, 0, Escapes::None)),
+        ('"' | '`', _) => (Some(QuotedName), quote_end(bytes, 0, Escapes::None)),
+        ('e' | 'E', b'\'') => (Some(Other), quote_end(bytes, 1, Escapes::Backslash)),
         ('$', b'0'..=b'9') => (
-            Some(ScriptTokenKind::Parameter),
-            run(1, |ch| ch.is_ascii_digit()),
+            Some(Parameter),
+            Some(run_end(rest, 1, |ch| ch.is_ascii_digit())),
         ),
-        ('$', _) => {
-            let tag_end = run(1, |ch| ch.is_alphanumeric() || ch == '_');
-            if !rest[tag_end..].starts_with('$') {
-                return (Some(ScriptTokenKind::Symbol), 1);
-            }
-            let (tag, body) = rest.split_at(tag_end + 1);
-            closed(
-                Some(ScriptTokenKind::Other),
-                body.find(tag).map(|length| length + 2 * tag.len()),
-            )
+        ('$', _) => match dollar_tag(rest) {
+            Some(tag) => (Some(Other), dollar_quote_end(rest, tag)),
+            None => (Some(Symbol), Some(1)),
+        },
+        ('0'..='9', _) => (Some(Number), Some(run_end(rest, 0, is_number_char))),
+        _ if first.is_alphabetic() || first == '_' => {
+            (Some(Word), Some(run_end(rest, 0, is_word_char)))
         }
-        ('0'..='9', _) => (
-            Some(ScriptTokenKind::Number),
-            run(0, |ch| ch.is_alphanumeric() || "._".contains(ch)),
-        ),
-        _ if first.is_alphabetic() || first == '_' => (
-            Some(ScriptTokenKind::Word),
-            run(0, |ch| ch.is_alphanumeric() || "_$".contains(ch)),
-        ),
-        _ => (Some(ScriptTokenKind::Symbol), first.len_utf8()),
+        _ => (Some(Symbol), Some(first.len_utf8())),
+    };
+
+    match end {
+        Some(end) => (kind, end),
+        None => (Some(Other), rest.len()),
     }
 }
 
+fn is_number_char(ch: char) -> bool {
+    ch.is_alphanumeric() || ch == '.' || ch == '_'
+}
+
+fn is_word_char(ch: char) -> bool {
+    ch.is_alphanumeric() || ch == '_' || ch == '$'
+}
+
+/// Returns the offset of the first character at or after `from` that does not satisfy `is_part`.
+fn run_end(text: &str, from: usize, is_part: fn(char) -> bool) -> usize {
+    text[from..]
+        .find(|ch| !is_part(ch))
+        .map_or(text.len(), |length| from + length)
+}
+
+/// Returns the `$tag$` at the start of `rest`, whose first character is `$`.
+fn dollar_tag(rest: &str) -> Option<&str> {
+    let name_end = run_end(rest, 1, |ch| ch.is_alphanumeric() || ch == '_');
+    rest[name_end..]
+        .starts_with('$')
+        .then(|| &rest[..=name_end])
+}
+
+/// Returns the offset after the tag that closes the string that `rest` opens with `tag`.
+fn dollar_quote_end(rest: &str, tag: &str) -> Option<usize> {
+    let body_length = rest[tag.len()..].find(tag)?;
+    Some(body_length + 2 * tag.len())
+}
+
+/// The escapes that a quoted token has besides doubled quotes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Escapes {
+    None,
+    Backslash,
+}
+
 /// Returns the offset after the quote that closes the one at `start`. A doubled quote does not close it.
-fn quote_end(bytes: &[u8], start: usize, has_escapes: bool) -> Option<usize> {
-    let (quote, mut at) = (bytes[start], start + 1);
+fn quote_end(bytes: &[u8], start: usize, escapes: Escapes) -> Option<usize> {
+    let quote = bytes[start];
+    let mut at = start + 1;
+
     loop {
         match *bytes.get(at)? {
-            b'\\' if has_escapes => at += 2,
+            b'\\' if escapes == Escapes::Backslash => at += 2,
             byte if byte != quote => at += 1,
             _ if bytes.get(at + 1) == Some(&quote) => at += 2,
             _ => return Some(at + 1),
@@ -165,14 +189,23 @@ fn quote_end(bytes: &[u8], start: usize, has_escapes: bool) -> Option<usize> {
 
 /// Returns the offset after the block comment at the start of `bytes`. Block comments nest.
 fn comment_end(bytes: &[u8]) -> Option<usize> {
-    let (mut depth, mut at) = (1_usize, 2);
+    let mut depth = 1_usize;
+    let mut at = 2;
+
     while depth > 0 {
-        (depth, at) = match bytes.get(at..at + 2)? {
-            b"/*" => (depth + 1, at + 2),
-            b"*/" => (depth - 1, at + 2),
-            _ => (depth, at + 1),
-        };
+        match bytes.get(at..at + 2)? {
+            b"/*" => {
+                depth += 1;
+                at += 2;
+            }
+            b"*/" => {
+                depth -= 1;
+                at += 2;
+            }
+            _ => at += 1,
+        }
     }
+
     Some(at)
 }
 

@@ -8,7 +8,6 @@ use crate::time::DateTimePattern;
 use crate::types::{Type, quote_identifier};
 use crate::view_column::ViewColumn;
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::time::Duration;
 
 mod assertion;
@@ -44,6 +43,15 @@ pub(crate) struct DeclaredColumn {
     pub(crate) name: String,
     pub(crate) data_type: Type,
     pub(crate) role: DeclaredColumnRole,
+}
+
+impl DeclaredColumn {
+    fn is_key(&self) -> bool {
+        matches!(
+            self.role,
+            DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey
+        )
+    }
 }
 
 /// The column that supplies the record timestamp.
@@ -95,41 +103,25 @@ impl Source {
     /// Formats the columns as a comma-separated list of definitions, such as `` `NAME` TYPE KEY ``.
     #[must_use]
     pub fn format_columns(&self) -> String {
-        let mut text = String::new();
-        for DeclaredColumn {
-            name,
-            data_type,
-            role,
-        } in &self.columns
-        {
-            let role = match role {
+        let mut definitions = Vec::new();
+        for column in &self.columns {
+            let role = match &column.role {
                 DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey => " KEY".to_owned(),
                 DeclaredColumnRole::Headers => " HEADERS".to_owned(),
                 DeclaredColumnRole::Header(header) => format!(" HEADER('{header}')"),
                 DeclaredColumnRole::Value => String::new(),
             };
-            let comma = if text.is_empty() { "" } else { ", " };
-            write!(text, "{comma}`{name}` {data_type}{role}")
-                .expect("writing to a String should not fail");
+            definitions.push(format!("`{}` {}{role}", column.name, column.data_type));
         }
-        text
+
+        definitions.join(", ")
     }
 
     /// Returns the name and type of each column, and whether it is part of the key.
     pub fn fields(&self) -> impl Iterator<Item = (&str, &Type, bool)> {
-        let is_key = |role: &DeclaredColumnRole| {
-            matches!(
-                role,
-                DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey
-            )
-        };
-        self.columns.iter().map(move |column| {
-            (
-                column.name.as_str(),
-                &column.data_type,
-                is_key(&column.role),
-            )
-        })
+        self.columns
+            .iter()
+            .map(|column| (column.name.as_str(), &column.data_type, column.is_key()))
     }
 
     /// Returns whether any column is read from record headers.
@@ -153,34 +145,19 @@ impl Source {
     /// of the session's settings.
     #[must_use]
     pub fn to_create_statement(&self) -> String {
-        let column = |DeclaredColumn {
-                          name,
-                          data_type,
-                          role,
-                      }: &DeclaredColumn| {
-            let role = match role {
-                DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey if self.is_table => {
-                    " PRIMARY KEY".to_owned()
-                }
-                DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey => " KEY".to_owned(),
-                DeclaredColumnRole::Headers => " HEADERS".to_owned(),
-                DeclaredColumnRole::Header(header) => {
-                    format!(" HEADER('{}')", header.replace('\'', "''"))
-                }
-                DeclaredColumnRole::Value => String::new(),
-            };
-            format!("{} {data_type}{role}", quote_identifier(name))
-        };
-        let columns: Vec<String> = self.columns.iter().map(column).collect();
+        let columns: Vec<String> = self
+            .columns
+            .iter()
+            .map(|column| self.column_definition(column))
+            .collect();
         let options: Vec<String> = self
             .options()
             .map(|(name, value)| format!("{name} = '{}'", value.replace('\'', "''")))
             .collect();
-        let (source, kind) = (
-            if self.is_read_only { "SOURCE " } else { "" },
-            if self.is_table { "TABLE" } else { "STREAM" },
-        );
+
+        let source = if self.is_read_only { "SOURCE " } else { "" };
         let view = if self.is_view { "MATERIALIZED " } else { "" };
+        let kind = if self.is_table { "TABLE" } else { "STREAM" };
         format!(
             "CREATE {source}{view}{kind} {} ({}) WITH ({})",
             quote_identifier(&self.name),
@@ -189,86 +166,112 @@ impl Source {
         )
     }
 
+    /// Formats a column as it is written in a `CREATE` statement.
+    fn column_definition(&self, column: &DeclaredColumn) -> String {
+        let role = match &column.role {
+            DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey if self.is_table => {
+                " PRIMARY KEY".to_owned()
+            }
+            DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey => " KEY".to_owned(),
+            DeclaredColumnRole::Headers => " HEADERS".to_owned(),
+            DeclaredColumnRole::Header(header) => {
+                format!(" HEADER('{}')", header.replace('\'', "''"))
+            }
+            DeclaredColumnRole::Value => String::new(),
+        };
+
+        format!(
+            "{} {}{role}",
+            quote_identifier(&column.name),
+            column.data_type
+        )
+    }
+
     /// Returns the options for the `WITH (..)` clause.
     fn options(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let delimiter = |format: Format| match format {
-            Format::Delimited(',') => None,
-            Format::Delimited('\t') => Some("TAB".to_owned()),
-            Format::Delimited(' ') => Some("SPACE".to_owned()),
-            Format::Delimited(ch) => Some(ch.to_string()),
-            _ => None,
-        };
-        let emits_wrap_option = self.value.columns.len() == 1
-            && (self.value.format == Format::Json || !self.value.wraps_single_value);
-        let window = self.window.map(|window| match window {
-            KeyWindowType::Session => ("SESSION", None),
-            KeyWindowType::Time(size) => (
-                "TUMBLING",
-                Some(format!("{} MILLISECONDS", size.as_millis())),
-            ),
-        });
-        [
-            ("KAFKA_TOPIC", Some(self.topic.clone())),
-            ("KEY_FORMAT", Some(self.key.format.name().to_owned())),
-            ("KEY_DELIMITER", delimiter(self.key.format)),
-            ("VALUE_FORMAT", Some(self.value.format.name().to_owned())),
-            ("VALUE_DELIMITER", delimiter(self.value.format)),
-            (
-                "WRAP_SINGLE_VALUE",
-                emits_wrap_option.then(|| self.value.wraps_single_value.to_string()),
-            ),
-            (
-                "TRUNCATE_FRACTIONS",
-                self.value.rejects_fractions.then(|| "false".to_owned()),
-            ),
-            (
-                "ON_TYPE_MISMATCH",
-                self.value.fails_on_type_mismatch.then(|| "FAIL".to_owned()),
-            ),
-            (
-                "PARTITIONS",
-                self.topic_settings
-                    .partitions
-                    .map(|partitions| partitions.to_string()),
-            ),
-            (
-                "REPLICAS",
-                self.topic_settings
-                    .replicas
-                    .map(|replicas| replicas.to_string()),
-            ),
-            (
-                "RETENTION_MS",
-                self.topic_settings
-                    .retention_ms
-                    .map(|millis| millis.to_string()),
-            ),
-            (
-                "TIMESTAMP",
-                self.time.as_ref().map(|time| time.name.clone()),
-            ),
-            (
-                "TIMESTAMP_FORMAT",
-                self.time.as_ref().and_then(|time| time.format.clone()),
-            ),
-            (
-                "WINDOW_TYPE",
-                window.as_ref().map(|(kind, _)| (*kind).to_owned()),
-            ),
-            ("WINDOW_SIZE", window.and_then(|(_, size)| size)),
-            (
-                VIEW_COLUMNS_OPTION,
-                self.view_columns().map(ViewColumn::format_all),
-            ),
-            (
-                OWNS_TOPIC,
-                self.is_view.then(|| self.owns_topic.to_string()),
-            ),
-        ]
-        .into_iter()
-        .chain(schema_options(KeyOrValue::Key, &self.key))
-        .chain(schema_options(KeyOrValue::Value, &self.value))
-        .filter_map(|(name, value)| Some((name, value?)))
+        let mut options = vec![("KAFKA_TOPIC", self.topic.clone())];
+        options.extend(self.format_options());
+        options.extend(self.topic_options());
+        options.extend(self.time_options());
+
+        if let Some(columns) = self.view_columns() {
+            options.push((VIEW_COLUMNS_OPTION, ViewColumn::format_all(columns)));
+        }
+        if self.is_view {
+            options.push((OWNS_TOPIC, self.owns_topic.to_string()));
+        }
+
+        options.extend(schema_options(KeyOrValue::Key, &self.key));
+        options.extend(schema_options(KeyOrValue::Value, &self.value));
+        options.into_iter()
+    }
+
+    /// Returns the options that say how keys and values are serialized.
+    fn format_options(&self) -> OptionList {
+        let value = &self.value;
+        let mut options = Vec::new();
+
+        options.push(("KEY_FORMAT", self.key.format.name().to_owned()));
+        if let Some(delimiter) = custom_delimiter(self.key.format) {
+            options.push(("KEY_DELIMITER", delimiter));
+        }
+
+        options.push(("VALUE_FORMAT", value.format.name().to_owned()));
+        if let Some(delimiter) = custom_delimiter(value.format) {
+            options.push(("VALUE_DELIMITER", delimiter));
+        }
+
+        let needs_wrap_option = value.format == Format::Json || !value.wraps_single_value;
+        if value.columns.len() == 1 && needs_wrap_option {
+            options.push(("WRAP_SINGLE_VALUE", value.wraps_single_value.to_string()));
+        }
+        if value.rejects_fractions {
+            options.push(("TRUNCATE_FRACTIONS", "false".to_owned()));
+        }
+        if value.fails_on_type_mismatch {
+            options.push(("ON_TYPE_MISMATCH", "FAIL".to_owned()));
+        }
+
+        options
+    }
+
+    fn topic_options(&self) -> OptionList {
+        let mut options = Vec::new();
+
+        if let Some(partitions) = self.topic_settings.partitions {
+            options.push(("PARTITIONS", partitions.to_string()));
+        }
+        if let Some(replicas) = self.topic_settings.replicas {
+            options.push(("REPLICAS", replicas.to_string()));
+        }
+        if let Some(retention_ms) = self.topic_settings.retention_ms {
+            options.push(("RETENTION_MS", retention_ms.to_string()));
+        }
+
+        options
+    }
+
+    /// Returns the options that describe the timestamp column and the windows.
+    fn time_options(&self) -> OptionList {
+        let mut options = Vec::new();
+
+        if let Some(time) = &self.time {
+            options.push(("TIMESTAMP", time.name.clone()));
+            if let Some(format) = &time.format {
+                options.push(("TIMESTAMP_FORMAT", format.clone()));
+            }
+        }
+
+        match self.window {
+            None => {}
+            Some(KeyWindowType::Session) => options.push(("WINDOW_TYPE", "SESSION".to_owned())),
+            Some(KeyWindowType::Time(size)) => {
+                options.push(("WINDOW_TYPE", "TUMBLING".to_owned()));
+                options.push(("WINDOW_SIZE", format!("{} MILLISECONDS", size.as_millis())));
+            }
+        }
+
+        options
     }
 
     /// Returns the writer schemas for keys and values, where the format needs one.
@@ -316,30 +319,32 @@ impl Source {
             sql_type,
             role,
         };
-        let mut columns: Vec<Column> = self
-            .columns
-            .iter()
-            .map(|declared| {
-                let role = match declared.role {
-                    DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey => ColumnRole::Key,
-                    DeclaredColumnRole::Value => ColumnRole::Value,
-                    DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_) => {
-                        ColumnRole::Header
-                    }
-                };
-                column(&declared.name, declared.data_type.clone(), role)
-            })
-            .collect();
-        columns.push(column(PSEUDO_COLUMNS[0], Type::BigInt, ColumnRole::Time));
-        columns.push(column(PSEUDO_COLUMNS[1], Type::Int, ColumnRole::Pseudo));
-        columns.push(column(PSEUDO_COLUMNS[2], Type::BigInt, ColumnRole::Pseudo));
-        if self.window.is_some() {
-            columns.extend(
-                PSEUDO_COLUMNS[3..]
-                    .iter()
-                    .map(|name| column(name, Type::BigInt, ColumnRole::Time)),
-            );
+
+        let mut columns = Vec::new();
+        for declared in &self.columns {
+            let role = match declared.role {
+                DeclaredColumnRole::Key | DeclaredColumnRole::PrimaryKey => ColumnRole::Key,
+                DeclaredColumnRole::Value => ColumnRole::Value,
+                DeclaredColumnRole::Headers | DeclaredColumnRole::Header(_) => ColumnRole::Header,
+            };
+            columns.push(column(&declared.name, declared.data_type.clone(), role));
         }
+
+        let [
+            row_time,
+            row_partition,
+            row_offset,
+            window_start,
+            window_end,
+        ] = PSEUDO_COLUMNS;
+        columns.push(column(row_time, Type::BigInt, ColumnRole::Time));
+        columns.push(column(row_partition, Type::Int, ColumnRole::Pseudo));
+        columns.push(column(row_offset, Type::BigInt, ColumnRole::Pseudo));
+        if self.window.is_some() {
+            columns.push(column(window_start, Type::BigInt, ColumnRole::Time));
+            columns.push(column(window_end, Type::BigInt, ColumnRole::Time));
+        }
+
         columns
     }
 
@@ -350,23 +355,39 @@ impl Source {
     }
 }
 
-/// Returns the `WITH` options that configure the key or value schema, with `None` as the value of each option that is
-/// not set.
-fn schema_options(
-    side: KeyOrValue,
-    layout: &SerdeLayout,
-) -> impl Iterator<Item = (&'static str, Option<String>)> {
-    let options = layout
-        .schemas
-        .as_ref()
-        .map(|schemas| schemas.options.clone())
-        .unwrap_or_default();
-    let nulls = options.uses_wrapper_types.then(|| "WRAPPER".to_owned());
-    side.schema_option_names().into_iter().zip([
-        options.id.map(|id| id.to_string()),
-        options.full_name,
-        nulls,
-    ])
+/// The names and values of `WITH` options, in the order in which they are written.
+type OptionList = Vec<(&'static str, String)>;
+
+/// Returns the value of a delimiter option, or `None` if the format has no delimiter or uses the default comma.
+fn custom_delimiter(format: Format) -> Option<String> {
+    match format {
+        Format::Delimited(',') => None,
+        Format::Delimited('\t') => Some("TAB".to_owned()),
+        Format::Delimited(' ') => Some("SPACE".to_owned()),
+        Format::Delimited(ch) => Some(ch.to_string()),
+        _ => None,
+    }
+}
+
+/// Returns the `WITH` options that configure the key or value schema.
+fn schema_options(side: KeyOrValue, layout: &SerdeLayout) -> OptionList {
+    let Some(schemas) = &layout.schemas else {
+        return Vec::new();
+    };
+    let [id_option, full_name_option, nulls_option] = side.schema_option_names();
+
+    let mut options = Vec::new();
+    if let Some(id) = schemas.options.id {
+        options.push((id_option, id.to_string()));
+    }
+    if let Some(full_name) = &schemas.options.full_name {
+        options.push((full_name_option, full_name.clone()));
+    }
+    if schemas.options.uses_wrapper_types {
+        options.push((nulls_option, "WRAPPER".to_owned()));
+    }
+
+    options
 }
 
 /// The options of `WITH (..)`.
@@ -412,23 +433,24 @@ impl WithClauseOptions {
                 let near = crate::compile::suggest_name(&name.text, &KNOWN_OPTIONS);
                 return error_at(name.position, format!("unknown option {}{near}", name.text));
             }
-            if entries
-                .insert(name.text.clone(), (name.position, value.clone()))
-                .is_some()
-            {
+            if entries.contains_key(&name.text) {
                 return error_at(name.position, format!("duplicate option {}", name.text));
             }
+
+            entries.insert(name.text.clone(), (name.position, value.clone()));
         }
-        for one in ["KEY_FORMAT", "VALUE_FORMAT"] {
+
+        for option in ["KEY_FORMAT", "VALUE_FORMAT"] {
             if entries.contains_key("FORMAT")
-                && let Some((pos, _)) = entries.get(one)
+                && let Some((pos, _)) = entries.get(option)
             {
-                return error_at(
-                    *pos,
-                    format!("FORMAT sets both the key and value formats; remove FORMAT or {one}"),
+                let message = format!(
+                    "FORMAT sets both the key and value formats; remove FORMAT or {option}"
                 );
+                return error_at(*pos, message);
             }
         }
+
         Ok(WithClauseOptions { entries, pos })
     }
 
@@ -455,37 +477,49 @@ impl WithClauseOptions {
 
     /// Parses the options that describe the topic. `RETENTION_MS` is rejected if `is_compacted` is true.
     pub(crate) fn topic_settings(&self, is_compacted: bool) -> Result<TopicSettings> {
-        let Ok(replicas) = self.int_option("REPLICAS")?.map(i16::try_from).transpose() else {
+        let replicas = self.parse_replicas()?;
+        let retention_ms = self.parse_retention_ms(is_compacted)?;
+        let partitions = self.int_option("PARTITIONS")?;
+
+        Ok(TopicSettings {
+            partitions,
+            replicas,
+            retention_ms,
+        })
+    }
+
+    fn parse_replicas(&self) -> Result<Option<i16>> {
+        let Some(replicas) = self.int_option("REPLICAS")? else {
+            return Ok(None);
+        };
+
+        let Ok(replicas) = i16::try_from(replicas) else {
             return error_at(
                 self.position_of("REPLICAS"),
                 format!("REPLICAS must be at most {}", i16::MAX),
             );
         };
-        let retention_ms = match self
-            .entries
-            .get("RETENTION_MS")
-            .map(|(at, value)| (*at, value, value.parse()))
-        {
-            None => None,
-            Some((at, ..)) if is_compacted => {
-                return error_at(
-                    at,
-                    "RETENTION_MS does not apply to a table without windows: its topic is compacted",
-                );
-            }
-            Some((_, _, Ok(millis @ (-1 | 1..)))) => Some(millis),
-            Some((at, value, _)) => {
-                return error_at(
-                    at,
-                    format!("RETENTION_MS must be a positive number or -1, not {value}"),
-                );
-            }
+        Ok(Some(replicas))
+    }
+
+    fn parse_retention_ms(&self, is_compacted: bool) -> Result<Option<i64>> {
+        let Some((at, value)) = self.entries.get("RETENTION_MS") else {
+            return Ok(None);
         };
-        Ok(TopicSettings {
-            partitions: self.int_option("PARTITIONS")?,
-            replicas,
-            retention_ms,
-        })
+        if is_compacted {
+            return error_at(
+                *at,
+                "RETENTION_MS does not apply to a table without windows: its topic is compacted",
+            );
+        }
+
+        match value.parse::<i64>() {
+            Ok(millis) if millis > 0 || millis == -1 => Ok(Some(millis)),
+            _ => error_at(
+                *at,
+                format!("RETENTION_MS must be a positive number or -1, not {value}"),
+            ),
+        }
     }
 
     /// Returns the key or value format, or `None` if the statement specifies none.
@@ -502,10 +536,9 @@ impl WithClauseOptions {
         else {
             return Ok(None);
         };
-        Ok(Some(self.apply_delimiter(
-            Format::from_name(*at, name)?,
-            delimiter,
-        )?))
+
+        let format = Format::from_name(*at, name)?;
+        self.apply_delimiter(format, delimiter).map(Some)
     }
 
     /// Applies the delimiter from the `WITH` clause to `format`.
@@ -519,11 +552,17 @@ impl WithClauseOptions {
                 format!("format {} has no delimiter; remove {option}", format.name()),
             );
         }
+
         let mut chars = value.chars();
-        match (value.to_uppercase().as_str(), chars.next(), chars.next()) {
-            ("TAB", ..) => Ok(Format::Delimited('\t')),
-            ("SPACE", ..) => Ok(Format::Delimited(' ')),
-            (_, Some(ch), None) if !ch.is_whitespace() => Ok(Format::Delimited(ch)),
+        let only_char = match (chars.next(), chars.next()) {
+            (Some(ch), None) => Some(ch),
+            _ => None,
+        };
+
+        match (value.to_uppercase().as_str(), only_char) {
+            ("TAB", _) => Ok(Format::Delimited('\t')),
+            ("SPACE", _) => Ok(Format::Delimited(' ')),
+            (_, Some(ch)) if !ch.is_whitespace() => Ok(Format::Delimited(ch)),
             _ => error_at(
                 *at,
                 format!("{option} must be a single character, 'TAB' or 'SPACE'"),
@@ -547,27 +586,23 @@ impl WithClauseOptions {
                 "WRAP_SINGLE_VALUE requires exactly one value column; remove it",
             );
         }
+
         let Ok(is_wrapped) = value.to_lowercase().parse::<bool>() else {
             return error_at(*at, "WRAP_SINGLE_VALUE must be true or false");
         };
+
+        let name = format.name();
         if !is_wrapped && format.always_wraps_single_value() {
-            return error_at(
-                *at,
-                format!(
-                    "{} always wraps values in a message; remove WRAP_SINGLE_VALUE",
-                    format.name()
-                ),
-            );
+            let message =
+                format!("{name} always wraps values in a message; remove WRAP_SINGLE_VALUE");
+            return error_at(*at, message);
         }
         if is_wrapped && !matches!(format, Format::Json | Format::SchemaBased(_)) {
-            return error_at(
-                *at,
-                format!(
-                    "{} does not support wrapped values; remove WRAP_SINGLE_VALUE",
-                    format.name()
-                ),
-            );
+            let message =
+                format!("{name} does not support wrapped values; remove WRAP_SINGLE_VALUE");
+            return error_at(*at, message);
         }
+
         Ok(Some(is_wrapped))
     }
 
@@ -582,22 +617,15 @@ impl WithClauseOptions {
                 None => Ok(None),
             };
         };
+
         match (kind.to_uppercase().as_str(), size) {
             ("SESSION", None) => Ok(Some(KeyWindowType::Session)),
             ("SESSION", Some((at, _))) => {
                 error_at(*at, "session windows have no size; remove WINDOW_SIZE")
             }
             ("TUMBLING" | "HOPPING", Some((at, size))) => {
-                let mut parser = crate::parser::Parser::new(size)?;
-                match parser.parse_duration() {
-                    Ok(size) => Ok(Some(KeyWindowType::Time(size))),
-                    Err(_) => error_at(
-                        *at,
-                        format!(
-                            "WINDOW_SIZE must be a duration such as '30 SECONDS', not '{size}'"
-                        ),
-                    ),
-                }
+                let size = parse_window_size(*at, size)?;
+                Ok(Some(KeyWindowType::Time(size)))
             }
             ("TUMBLING" | "HOPPING", None) => error_at(
                 *at,
@@ -624,19 +652,18 @@ impl WithClauseOptions {
                 None => Ok(None),
             };
         };
+
         let name = name.trim_matches('`');
-        let found = columns
+        let Some(column) = columns
             .iter()
-            .find(|column| column.name.eq_ignore_ascii_case(name));
-        let Some(DeclaredColumn {
-            name, data_type, ..
-        }) = found
+            .find(|column| column.name.eq_ignore_ascii_case(name))
         else {
             return error_at(
                 *at,
                 format!("invalid TIMESTAMP option: there is no column {name}"),
             );
         };
+
         let pattern = match self.entries.get("TIMESTAMP_FORMAT") {
             Some((at, pattern)) => match DateTimePattern::new(pattern) {
                 Ok(pattern) => Some(pattern),
@@ -644,21 +671,37 @@ impl WithClauseOptions {
             },
             None => None,
         };
-        let fits = matches!(
-            (data_type, &pattern),
-            (Type::BigInt | Type::Timestamp, None) | (Type::String, Some(_))
-        );
-        if !fits {
+
+        let has_valid_type = match column.data_type {
+            Type::BigInt | Type::Timestamp => pattern.is_none(),
+            Type::String => pattern.is_some(),
+            _ => false,
+        };
+        if !has_valid_type {
             let requirement =
                 "the timestamp column must be BIGINT, TIMESTAMP, or STRING with a TIMESTAMP_FORMAT";
-            return error_at(*at, format!("{requirement}; {name} is {data_type}"));
+            return error_at(
+                *at,
+                format!("{requirement}; {} is {}", column.name, column.data_type),
+            );
         }
+
         Ok(Some(TimeColumn {
-            name: name.clone(),
+            name: column.name.clone(),
             pattern,
             format: self.string_option("TIMESTAMP_FORMAT").map(str::to_owned),
         }))
     }
+}
+
+fn parse_window_size(at: usize, text: &str) -> Result<Duration> {
+    let mut parser = crate::parser::Parser::new(text)?;
+    let Ok(size) = parser.parse_duration() else {
+        let message = format!("WINDOW_SIZE must be a duration such as '30 SECONDS', not '{text}'");
+        return error_at(at, message);
+    };
+
+    Ok(size)
 }
 
 /// Default formats, used where the `WITH` clause specifies none.
@@ -684,28 +727,59 @@ impl FormatDefaults {
         value_format: Format,
         columns: &[DeclaredColumn],
     ) -> Result<(SerdeLayout, SerdeLayout)> {
-        let with_schemas = |layout: SerdeLayout, side: KeyOrValue| {
-            let schema = options.parse_schema_options(side, layout.format)?;
-            let layout = layout.with_schemas(self.registry.as_ref(), side.subject(topic), schema);
-            layout
-                .check_columns_supported(options.pos, side == KeyOrValue::Key)
-                .map(|()| layout)
-        };
-        let values = columns_with_role(columns, &DeclaredColumnRole::Value);
-        let wraps_one = options
-            .parse_wrap_single_value(value_format, values.len())?
+        let key_columns = columns_with_role(columns, &DeclaredColumnRole::Key);
+        let value_columns = columns_with_role(columns, &DeclaredColumnRole::Value);
+        let wraps_single_value = options
+            .parse_wrap_single_value(value_format, value_columns.len())?
             .unwrap_or(self.wraps_single_value);
-        let key = with_schemas(
-            SerdeLayout::for_keys(
-                key_format,
-                columns_with_role(columns, &DeclaredColumnRole::Key),
-            ),
-            KeyOrValue::Key,
-        )?;
-        let mut value = SerdeLayout::new(value_format, values, wraps_one);
+
+        let key = SerdeLayout::for_keys(key_format, key_columns);
+        let key = self.attach_schemas(key, KeyOrValue::Key, options, topic)?;
+
+        let mut value = SerdeLayout::new(value_format, value_columns, wraps_single_value);
         value.rejects_fractions = !options.truncates_fractions(value_format)?;
         value.fails_on_type_mismatch = options.fails_on_type_mismatch()?;
-        Ok((key, with_schemas(value, KeyOrValue::Value)?))
+        let value = self.attach_schemas(value, KeyOrValue::Value, options, topic)?;
+
+        Ok((key, value))
+    }
+
+    /// Configures the schemas of `layout`, and checks that its format can represent its columns.
+    fn attach_schemas(
+        &self,
+        layout: SerdeLayout,
+        side: KeyOrValue,
+        options: &WithClauseOptions,
+        topic: &str,
+    ) -> Result<SerdeLayout> {
+        let schema = options.parse_schema_options(side, layout.format)?;
+        let layout = layout.with_schemas(self.registry.as_ref(), side.subject(topic), schema);
+        layout.check_columns_supported(options.pos, side == KeyOrValue::Key)?;
+
+        Ok(layout)
+    }
+
+    /// Returns the key format and the value format: those in `options`, or else the defaults.
+    fn resolve_formats(&self, options: &WithClauseOptions) -> Result<(Format, Format)> {
+        let has_registry = self.registry.is_some();
+
+        let key_format = match options.parse_format(true)? {
+            Some(format) => format.check_registry(options.pos, has_registry)?,
+            None => options.apply_delimiter(self.key, "KEY_DELIMITER")?,
+        };
+
+        let value_format = match (options.parse_format(false)?, self.value) {
+            (Some(format), _) => format.check_registry(options.pos, has_registry)?,
+            (None, Some(format)) => options.apply_delimiter(format, "VALUE_DELIMITER")?,
+            (None, None) => {
+                return error_at(
+                    options.pos,
+                    "specify the value format: WITH (VALUE_FORMAT = 'JSON', ..)",
+                );
+            }
+        };
+
+        Ok((key_format, value_format))
     }
 
     /// Returns the schema registry to use for inferring and validating columns, or `None` if the registry should not be
@@ -721,65 +795,70 @@ pub(crate) fn resolve_columns(
     is_table: bool,
     types: &UserDefinedTypes,
 ) -> Result<Vec<DeclaredColumn>> {
-    let mut found: Vec<DeclaredColumn> = Vec::new();
-    for ColumnDefinition {
-        name,
-        ty: data_type,
-        role,
-    } in columns
-    {
-        let data_type = Type::resolve(data_type, types)?;
+    let mut resolved: Vec<DeclaredColumn> = Vec::new();
+    for ColumnDefinition { name, ty, role } in columns {
+        let data_type = Type::resolve(ty, types)?;
         crate::limits::check_type(name.position, &data_type)?;
-        if found.iter().any(|known| known.name == name.text) {
+
+        if resolved.iter().any(|column| column.name == name.text) {
             return error_at(name.position, format!("duplicate column {}", name.text));
         }
         if PSEUDO_COLUMNS.contains(&name.text.as_str()) {
-            return error_at(
-                name.position,
-                format!(
-                    "{} is a reserved pseudocolumn name; use another name",
-                    name.text
-                ),
+            let message = format!(
+                "{} is a reserved pseudocolumn name; use another name",
+                name.text
             );
+            return error_at(name.position, message);
         }
-        let role = match (role, is_table) {
-            (DeclaredColumnRole::Key, true) => {
-                return error_at(name.position, "a table uses PRIMARY KEY, not KEY");
-            }
-            (DeclaredColumnRole::PrimaryKey, false) => {
-                return error_at(
-                    name.position,
-                    "a stream's key is not unique; use KEY, not PRIMARY KEY",
-                );
-            }
-            (DeclaredColumnRole::PrimaryKey, true) => DeclaredColumnRole::Key,
-            (other, _) => other.clone(),
-        };
-        let expected = match role {
-            DeclaredColumnRole::Headers => {
-                let fields = vec![
-                    ("KEY".to_owned(), Type::String),
-                    ("VALUE".to_owned(), Type::Bytes),
-                ];
-                Some(Type::array(Type::Struct(fields.into())))
-            }
-            DeclaredColumnRole::Header(_) => Some(Type::Bytes),
-            _ => None,
-        };
-        if let Some(expected) = expected.filter(|expected| *expected != data_type) {
-            return error_at(
-                name.position,
-                format!("this column must be {expected}, not {data_type}"),
-            );
+
+        let role = resolve_role(name.position, role, is_table)?;
+        if let Some(expected) = required_type(&role)
+            && expected != data_type
+        {
+            let message = format!("this column must be {expected}, not {data_type}");
+            return error_at(name.position, message);
         }
-        found.push(DeclaredColumn {
+
+        resolved.push(DeclaredColumn {
             name: name.text.clone(),
             data_type,
             role,
         });
     }
-    found.sort_by_key(|column| column.role != DeclaredColumnRole::Key);
-    Ok(found)
+
+    resolved.sort_by_key(|column| column.role != DeclaredColumnRole::Key);
+    Ok(resolved)
+}
+
+/// Checks that a key is declared with the keyword for a table or a stream, and maps both keywords to the role `Key`.
+fn resolve_role(
+    at: usize,
+    role: &DeclaredColumnRole,
+    is_table: bool,
+) -> Result<DeclaredColumnRole> {
+    match role {
+        DeclaredColumnRole::Key if is_table => error_at(at, "a table uses PRIMARY KEY, not KEY"),
+        DeclaredColumnRole::PrimaryKey if is_table => Ok(DeclaredColumnRole::Key),
+        DeclaredColumnRole::PrimaryKey => {
+            error_at(at, "a stream's key is not unique; use KEY, not PRIMARY KEY")
+        }
+        other => Ok(other.clone()),
+    }
+}
+
+/// Returns the type that a column with this role must have, or `None` if it can have any type.
+fn required_type(role: &DeclaredColumnRole) -> Option<Type> {
+    match role {
+        DeclaredColumnRole::Headers => {
+            let fields = vec![
+                ("KEY".to_owned(), Type::String),
+                ("VALUE".to_owned(), Type::Bytes),
+            ];
+            Some(Type::array(Type::Struct(fields.into())))
+        }
+        DeclaredColumnRole::Header(_) => Some(Type::Bytes),
+        _ => None,
+    }
 }
 
 /// Returns the names and types of the columns with the given role.
@@ -803,11 +882,7 @@ pub(crate) fn build_declared_source(
     defaults: FormatDefaults,
 ) -> Result<Source> {
     let name = &create.name;
-    let (view_settings, settings): (Vec<WithOption>, Vec<WithOption>) =
-        create.settings.iter().cloned().partition(|option| {
-            create.is_view && [VIEW_COLUMNS_OPTION, OWNS_TOPIC].contains(&&*option.name.text)
-        });
-    let view_option = |name| view_settings.iter().find(|option| option.name.text == name);
+    let (view_settings, settings) = split_view_settings(create);
     let options = WithClauseOptions::new(name.position, &settings)?;
     let Some(topic) = options.string_option("KAFKA_TOPIC") else {
         return error_at(
@@ -818,55 +893,26 @@ pub(crate) fn build_declared_source(
             ),
         );
     };
+
     let mut columns = resolve_columns(columns, create.is_table, types)?;
-    let key_format = match options.parse_format(true)? {
-        Some(format) => format.check_registry(options.pos, defaults.registry.is_some())?,
-        None => options.apply_delimiter(defaults.key, "KEY_DELIMITER")?,
-    };
-    let value_format = match (options.parse_format(false)?, defaults.value) {
-        (Some(format), _) => format.check_registry(options.pos, defaults.registry.is_some())?,
-        (None, Some(format)) => options.apply_delimiter(format, "VALUE_DELIMITER")?,
-        (None, None) => {
-            return error_at(
-                name.position,
-                "specify the value format: WITH (VALUE_FORMAT = 'JSON', ..)",
-            );
-        }
-    };
+    let (key_format, value_format) = defaults.resolve_formats(&options)?;
     if let Some(registry) = defaults.registry_for_inference() {
         for (side, format) in [
             (KeyOrValue::Key, key_format),
             (KeyOrValue::Value, value_format),
         ] {
-            SchemaSubject {
+            let subject = SchemaSubject {
                 registry,
                 options: &options,
                 topic,
                 side,
                 format,
-            }
-            .infer_columns(&mut columns)?;
+            };
+            subject.infer_columns(&mut columns)?;
         }
     }
-    let (keys, values) = (
-        columns_with_role(&columns, &DeclaredColumnRole::Key),
-        columns_with_role(&columns, &DeclaredColumnRole::Value),
-    );
-    if values.is_empty() && value_format != Format::None && keys.is_empty() {
-        return error_at(
-            name.position,
-            format!(
-                "declare the columns, for example {} (id INT KEY, name STRING)",
-                name.text
-            ),
-        );
-    }
-    if create.is_table && keys.is_empty() {
-        return error_at(
-            name.position,
-            "a table requires a PRIMARY KEY, for example (id INT PRIMARY KEY, ..)",
-        );
-    }
+    check_required_columns(create, &columns, value_format)?;
+
     let (key, value) =
         defaults.key_and_value_layouts(&options, topic, key_format, value_format, &columns)?;
     let window = options.parse_windowing()?;
@@ -877,26 +923,15 @@ pub(crate) fn build_declared_source(
         );
     }
 
-    let mut view_columns = None;
-    if let Some(option) = view_option(VIEW_COLUMNS_OPTION) {
-        view_columns = ViewColumn::parse_all(&option.value, columns.len());
-        if view_columns.is_none() {
-            return error_at(
-                option.name.position,
-                format!("{VIEW_COLUMNS_OPTION} is damaged"),
-            );
-        }
-    }
-
     Ok(Source {
         name: name.text.clone(),
         is_table: create.is_table,
         topic: topic.to_owned(),
+        view_columns: parse_view_columns(&view_settings, columns.len())?,
         topic_settings: options.topic_settings(create.is_table && window.is_none())?,
         is_read_only: create.read_only,
         is_view: create.is_view,
-        view_columns,
-        owns_topic: match view_option(OWNS_TOPIC) {
+        owns_topic: match find_option(&view_settings, OWNS_TOPIC) {
             Some(option) => option.value == "true",
             None => create.is_view && topic == name.text,
         },
@@ -906,4 +941,65 @@ pub(crate) fn build_declared_source(
         value,
         window,
     })
+}
+
+/// Splits the `WITH` clause into the options that only the stored declaration of a view has, and all others.
+fn split_view_settings(create: &CreateHeader) -> (Vec<WithOption>, Vec<WithOption>) {
+    create.settings.iter().cloned().partition(|option| {
+        create.is_view && matches!(option.name.text.as_str(), VIEW_COLUMNS_OPTION | OWNS_TOPIC)
+    })
+}
+
+fn find_option<'a>(settings: &'a [WithOption], name: &str) -> Option<&'a WithOption> {
+    settings.iter().find(|option| option.name.text == name)
+}
+
+/// Checks that the source has columns, unless its value format is `NONE`, and that a table has a key.
+fn check_required_columns(
+    create: &CreateHeader,
+    columns: &[DeclaredColumn],
+    value_format: Format,
+) -> Result<()> {
+    let name = &create.name;
+    let has_key = columns
+        .iter()
+        .any(|column| column.role == DeclaredColumnRole::Key);
+    let has_value = columns
+        .iter()
+        .any(|column| column.role == DeclaredColumnRole::Value);
+
+    if !has_key && !has_value && value_format != Format::None {
+        return error_at(
+            name.position,
+            format!(
+                "declare the columns, for example {} (id INT KEY, name STRING)",
+                name.text
+            ),
+        );
+    }
+    if create.is_table && !has_key {
+        return error_at(
+            name.position,
+            "a table requires a PRIMARY KEY, for example (id INT PRIMARY KEY, ..)",
+        );
+    }
+
+    Ok(())
+}
+
+fn parse_view_columns(
+    view_settings: &[WithOption],
+    column_count: usize,
+) -> Result<Option<Vec<ViewColumn>>> {
+    let Some(option) = find_option(view_settings, VIEW_COLUMNS_OPTION) else {
+        return Ok(None);
+    };
+
+    let Some(view_columns) = ViewColumn::parse_all(&option.value, column_count) else {
+        return error_at(
+            option.name.position,
+            format!("{VIEW_COLUMNS_OPTION} is damaged"),
+        );
+    };
+    Ok(Some(view_columns))
 }

@@ -3,8 +3,12 @@
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
+use std::iter::Peekable;
+use std::str::{Chars, FromStr};
 
-const MS_PER_DAY: i64 = 86_400_000;
+pub(crate) const MS_PER_DAY: i64 = 86_400_000;
+/// The number of digits in the largest `i64`.
+const MAX_FIELD_DIGITS: usize = 19;
 /// The English names of the months, starting with January.
 pub const MONTH_NAMES: [&str; 12] = [
     "January",
@@ -60,7 +64,8 @@ pub(crate) fn date_from_epoch_days(days: i32) -> Option<Date> {
 
 /// Converts a date to days since the Unix epoch.
 pub(crate) fn to_epoch_days(date: Date) -> Option<i32> {
-    i32::try_from(to_epoch_ms(date.to_datetime(Time::midnight()), 0)?.div_euclid(MS_PER_DAY)).ok()
+    let midnight_ms = to_epoch_ms(date.to_datetime(Time::midnight()), 0)?;
+    i32::try_from(midnight_ms.div_euclid(MS_PER_DAY)).ok()
 }
 
 pub(crate) fn format_timestamp(millis: i64) -> Option<String> {
@@ -78,12 +83,18 @@ pub(crate) fn format_date(days: i32) -> Option<String> {
 }
 
 pub(crate) fn format_time(millis: i32) -> String {
-    let (seconds, rest) = (millis / 1000, millis % 1000);
-    let (hours, minutes, seconds) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    match (seconds, rest) {
-        (0, 0) => format!("{hours:02}:{minutes:02}"),
-        (_, 0) => format!("{hours:02}:{minutes:02}:{seconds:02}"),
-        _ => format!("{hours:02}:{minutes:02}:{seconds:02}.{rest:03}"),
+    let total_seconds = millis / 1000;
+    let hours = total_seconds / 3600;
+    let minutes = total_seconds / 60 % 60;
+    let seconds = total_seconds % 60;
+    let fraction_ms = millis % 1000;
+
+    if fraction_ms != 0 {
+        format!("{hours:02}:{minutes:02}:{seconds:02}.{fraction_ms:03}")
+    } else if seconds != 0 {
+        format!("{hours:02}:{minutes:02}:{seconds:02}")
+    } else {
+        format!("{hours:02}:{minutes:02}")
     }
 }
 
@@ -91,34 +102,40 @@ pub(crate) fn format_time(millis: i32) -> String {
 pub(crate) fn read_timestamp(text: &str) -> Option<i64> {
     let text = text.trim();
     let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, ""));
-    let mut parts = date.split('-');
-    let number = |part: Option<&str>| part.map_or(Some(1), |part| part.parse::<i8>().ok());
-    let (year, month, day) = (
-        parts.next()?.parse().ok()?,
-        number(parts.next())?,
-        number(parts.next())?,
-    );
+    let date = read_calendar_date(date)?;
+
+    let (clock, offset_s) = match time.find(['Z', '+', '-']) {
+        Some(zone_start) => (&time[..zone_start], read_offset(&time[zone_start..])?),
+        None => (time, 0),
+    };
+    let clock = if clock.is_empty() {
+        Time::midnight()
+    } else {
+        read_clock(clock)?
+    };
+
+    to_epoch_ms(date.to_datetime(clock), offset_s)
+}
+
+/// Parses `year[-month[-day]]`. An omitted part is 1.
+fn read_calendar_date(text: &str) -> Option<Date> {
+    let mut parts = text.split('-');
+    let year = parts.next()?.parse().ok()?;
+    let month = parse_or(parts.next(), 1)?;
+    let day = parse_or(parts.next(), 1)?;
     if parts.next().is_some() {
         return None;
     }
-    let (time, zone) = match time.find(['Z', '+', '-']) {
-        Some(at) => time.split_at(at),
-        None => (time, ""),
-    };
-    let offset = if zone.is_empty() {
-        0
-    } else {
-        read_offset(zone)?
-    };
-    let date = Date::new(year, month, day).ok()?;
-    to_epoch_ms(
-        date.to_datetime(if time.is_empty() {
-            Time::midnight()
-        } else {
-            read_clock(time)?
-        }),
-        offset,
-    )
+
+    Date::new(year, month, day).ok()
+}
+
+/// Parses a number, or returns `default` if it is omitted. Returns `None` if it is invalid.
+fn parse_or<T: FromStr>(text: Option<&str>, default: T) -> Option<T> {
+    match text {
+        Some(text) => text.parse().ok(),
+        None => Some(default),
+    }
 }
 
 pub(crate) fn read_date(text: &str) -> Option<i32> {
@@ -127,28 +144,26 @@ pub(crate) fn read_date(text: &str) -> Option<i32> {
 
 pub(crate) fn read_time(text: &str) -> Option<i32> {
     let time = read_clock(text.trim())?;
-    Some(
-        (i32::from(time.hour()) * 3600 + i32::from(time.minute()) * 60 + i32::from(time.second()))
-            * 1000
-            + i32::from(time.millisecond()),
-    )
+    let seconds =
+        i32::from(time.hour()) * 3600 + i32::from(time.minute()) * 60 + i32::from(time.second());
+    Some(seconds * 1000 + i32::from(time.millisecond()))
 }
 
+/// Parses `hour[:minute[:second]][.fraction]`, with a fraction of up to nine digits.
 fn read_clock(text: &str) -> Option<Time> {
     let (clock, fraction) = text.split_once(['.', ',']).unwrap_or((text, ""));
-    let mut parts = clock.split(':').map(|part| part.parse::<i8>().ok());
-    let mut next = || parts.next().unwrap_or(Some(0));
-    let (hour, minute, second) = (next()?, next()?, next()?);
+
+    let mut parts = clock.split(':');
+    let hour = parse_or(parts.next(), 0)?;
+    let minute = parse_or(parts.next(), 0)?;
+    let second = parse_or(parts.next(), 0)?;
+
     if fraction.len() > 9 || !fraction.bytes().all(|digit| digit.is_ascii_digit()) {
         return None;
     }
-    Time::new(
-        hour,
-        minute,
-        second,
-        format!("{fraction:0<9}").parse().ok()?,
-    )
-    .ok()
+    let nanos = format!("{fraction:0<9}").parse().ok()?;
+
+    Time::new(hour, minute, second, nanos).ok()
 }
 
 /// Parses a UTC offset (`Z`, `+05`, `+0530` or `+05:30`) into seconds.
@@ -156,40 +171,46 @@ fn read_offset(text: &str) -> Option<i64> {
     if text.eq_ignore_ascii_case("Z") {
         return Some(0);
     }
+
     let sign = match text.as_bytes().first()? {
         b'+' => 1,
         b'-' => -1,
         _ => return None,
     };
     let digits = text[1..].replace(':', "");
-    let number = |from: usize| {
-        digits
-            .get(from..from + 2)
-            .map_or(Some(0), |digits| digits.parse::<i64>().ok())
-    };
-    (digits.len() >= 2).then_some(())?;
-    Some(sign * (number(0)? * 3600 + number(2)? * 60 + number(4)?))
+    if digits.len() < 2 {
+        return None;
+    }
+
+    let hours: i64 = parse_or(digits.get(0..2), 0)?;
+    let minutes: i64 = parse_or(digits.get(2..4), 0)?;
+    let seconds: i64 = parse_or(digits.get(4..6), 0)?;
+    Some(sign * (hours * 3600 + minutes * 60 + seconds))
 }
 
 /// Looks up a time zone by name, abbreviation or offset.
 pub(crate) fn lookup_zone(name: &str) -> Option<TimeZone> {
-    let short = ZONE_ABBREVIATIONS
+    let name = match ZONE_ABBREVIATIONS
         .iter()
-        .find(|(short, _)| *short == name)
-        .map_or(name, |(_, zone)| *zone);
-    let bare = short
+        .find(|(abbreviation, _)| *abbreviation == name)
+    {
+        Some((_, full_name)) => *full_name,
+        None => name,
+    };
+
+    let offset = name
         .strip_prefix("UTC")
-        .or_else(|| short.strip_prefix("GMT"))
-        .unwrap_or(short);
-    if bare.is_empty() {
+        .or_else(|| name.strip_prefix("GMT"))
+        .unwrap_or(name);
+    if offset.is_empty() {
         return Some(TimeZone::UTC);
     }
-    match read_offset(bare) {
-        Some(seconds) => Some(TimeZone::fixed(
-            Offset::from_seconds(i32::try_from(seconds).ok()?).ok()?,
-        )),
-        None => TimeZone::get(short).ok(),
-    }
+    let Some(offset_s) = read_offset(offset) else {
+        return TimeZone::get(name).ok();
+    };
+
+    let offset = Offset::from_seconds(i32::try_from(offset_s).ok()?).ok()?;
+    Some(TimeZone::fixed(offset))
 }
 
 /// Converts a local time in zone `from` to the local time of the same instant in zone `to`.
@@ -197,6 +218,11 @@ pub(crate) fn convert_zone(millis: i64, from: &TimeZone, to: &TimeZone) -> Optio
     let moment = from.to_timestamp(to_utc_datetime(millis)?).ok()?;
     to_epoch_ms(to.to_datetime(moment), 0)
 }
+
+/// The letters that stand for a field in a [`DateTimePattern`].
+const PATTERN_LETTERS: &str = "yuMLdDEeaHhKkmsSnzZXxVOG";
+/// The letters that make a directly preceding field fixed-width, as in `yyyyMMdd`.
+const ADJACENT_NUMBER_LETTERS: &str = "yuMdDHhKkmsSn";
 
 /// A date and time pattern in the syntax of Java's `DateTimeFormatter`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -225,58 +251,75 @@ struct DateTimeFields {
     zone: Option<TimeZone>,
 }
 
+impl DateTimeFields {
+    /// Returns the date. Omitted fields are those of 1970-01-01, and a day of the year overrides the month and day.
+    fn date(&self) -> Option<Date> {
+        let year = i16::try_from(self.year.unwrap_or(1970)).ok()?;
+
+        if let Some(day_of_year) = self.day_of_year {
+            let new_year = Date::new(year, 1, 1).ok()?;
+            let elapsed = SignedDuration::from_hours(24 * (day_of_year - 1));
+            return new_year.checked_add(elapsed).ok();
+        }
+
+        let month = i8::try_from(self.month.unwrap_or(1)).ok()?;
+        let day = i8::try_from(self.day.unwrap_or(1)).ok()?;
+        Date::new(year, month, day).ok()
+    }
+
+    fn time(&self) -> Option<Time> {
+        let written_hour = self.hour.unwrap_or(0);
+        let hour = match self.is_pm {
+            None => written_hour % 24,
+            Some(false) => written_hour % 12,
+            Some(true) => written_hour % 12 + 12,
+        };
+
+        let hour = i8::try_from(hour).ok()?;
+        let minute = i8::try_from(self.minute).ok()?;
+        let second = i8::try_from(self.second).ok()?;
+        let nanos = i32::try_from(self.nanos).ok()?;
+        Time::new(hour, minute, second, nanos).ok()
+    }
+}
+
 impl DateTimePattern {
+    /// Parses a pattern. An optional section (`[..]`) that is not closed ends with the pattern.
     pub(crate) fn new(text: &str) -> Result<DateTimePattern, String> {
+        let mut parts = Vec::new();
+        // The optional sections that are open, from the outermost to the innermost.
+        let mut open_sections: Vec<Vec<PatternPart>> = Vec::new();
+
         let mut chars = text.chars().peekable();
-        let mut open = vec![Vec::new()];
         while let Some(ch) = chars.next() {
             let part = match ch {
-                '\'' => {
-                    let mut quoted = String::new();
-                    loop {
-                        match chars.next() {
-                            Some('\'') if chars.peek() == Some(&'\'') => {
-                                quoted.extend(chars.next())
-                            }
-                            Some('\'') => break,
-                            Some(other) => quoted.push(other),
-                            None => return Err(format!("unterminated quote in pattern {text:?}")),
-                        }
-                    }
-                    PatternPart::Text(if quoted.is_empty() {
-                        "'".to_owned()
-                    } else {
-                        quoted
-                    })
-                }
+                '\'' => match read_quoted_text(&mut chars) {
+                    Some(quoted) => PatternPart::Text(quoted),
+                    None => return Err(format!("unterminated quote in pattern {text:?}")),
+                },
                 '[' => {
-                    open.push(Vec::new());
+                    open_sections.push(Vec::new());
                     continue;
                 }
-                ']' if open.len() > 1 => PatternPart::Optional(open.pop().unwrap_or_default()),
+                ']' => match open_sections.pop() {
+                    Some(section) => PatternPart::Optional(section),
+                    None => PatternPart::Text("]".to_owned()),
+                },
+                'a'..='z' | 'A'..='Z' if PATTERN_LETTERS.contains(ch) => {
+                    PatternPart::Field(ch, read_letter_count(ch, &mut chars))
+                }
                 'a'..='z' | 'A'..='Z' => {
-                    if !"yuMLdDEeaHhKkmsSnzZXxVOG".contains(ch) {
-                        return Err(format!(
-                            "{ch} is not valid in a date pattern; put literal text in 'quotes'"
-                        ));
-                    }
-                    let mut count = 1;
-                    while chars.next_if_eq(&ch).is_some() {
-                        count += 1;
-                    }
-                    PatternPart::Field(ch, count)
+                    return Err(format!(
+                        "{ch} is not valid in a date pattern; put literal text in 'quotes'"
+                    ));
                 }
                 other => PatternPart::Text(other.to_string()),
             };
-            if let Some(parts) = open.last_mut() {
-                parts.push(part);
-            }
+            open_sections.last_mut().unwrap_or(&mut parts).push(part);
         }
-        let parts = open.into_iter().reduce(|mut all, rest| {
-            all.push(PatternPart::Optional(rest));
-            all
-        });
-        Ok(DateTimePattern(parts.unwrap_or_default()))
+
+        parts.extend(open_sections.into_iter().map(PatternPart::Optional));
+        Ok(DateTimePattern(parts))
     }
 
     /// Formats a timestamp in the given time zone.
@@ -284,6 +327,7 @@ impl DateTimePattern {
         let moment = Timestamp::from_millisecond(millis).ok()?;
         let at = zone.to_datetime(moment);
         let info = zone.to_offset_info(moment);
+
         let mut text = String::with_capacity(32);
         format_pattern_parts(
             &self.0,
@@ -297,9 +341,8 @@ impl DateTimePattern {
 
     /// Parses a timestamp. Uses `zone` unless the text specifies its own.
     pub(crate) fn parse_timestamp(&self, text: &str, zone: &TimeZone) -> Option<i64> {
-        self.read_start(text, zone)
-            .filter(|(_, rest)| rest.is_empty())
-            .map(|(millis, _)| millis)
+        let (millis, rest) = self.read_start(text, zone)?;
+        if rest.is_empty() { Some(millis) } else { None }
     }
 
     /// Parses a timestamp from the start of `text` and also returns the remainder.
@@ -307,40 +350,49 @@ impl DateTimePattern {
         let mut fields = DateTimeFields::default();
         let mut rest = text;
         parse_pattern_parts(&self.0, &mut rest, &mut fields)?;
-        let year = i16::try_from(fields.year.unwrap_or(1970)).ok()?;
-        let date = match fields.day_of_year {
-            Some(day) => Date::new(year, 1, 1)
-                .ok()?
-                .checked_add(SignedDuration::from_hours(24 * (day - 1)))
-                .ok()?,
+        let local = fields.date()?.to_datetime(fields.time()?);
+
+        let millis = match fields.offset_s {
+            Some(offset_s) => to_epoch_ms(local, offset_s)?,
             None => {
-                let part = |part: Option<i64>| i8::try_from(part.unwrap_or(1)).ok();
-                Date::new(year, part(fields.month)?, part(fields.day)?).ok()?
+                let zone = fields.zone.as_ref().unwrap_or(zone);
+                zone.to_timestamp(local).ok()?.as_millisecond()
             }
         };
-        let hour = match (fields.hour.unwrap_or(0), fields.is_pm) {
-            (hour, None) => hour % 24,
-            (hour, Some(is_afternoon)) => hour % 12 + if is_afternoon { 12 } else { 0 },
-        };
-        let time = Time::new(
-            i8::try_from(hour).ok()?,
-            i8::try_from(fields.minute).ok()?,
-            i8::try_from(fields.second).ok()?,
-            i32::try_from(fields.nanos).ok()?,
-        );
-        let at = date.to_datetime(time.ok()?);
-        let millis = match fields.offset_s {
-            Some(offset) => to_epoch_ms(at, offset)?,
-            None => fields
-                .zone
-                .as_ref()
-                .unwrap_or(zone)
-                .to_timestamp(at)
-                .ok()?
-                .as_millisecond(),
-        };
+
         Some((millis, rest))
     }
+}
+
+/// Reads a pattern's literal text, after its opening quote. Two quotes stand for one, inside or outside of a literal.
+/// Returns `None` if the closing quote is missing.
+fn read_quoted_text(chars: &mut Peekable<Chars<'_>>) -> Option<String> {
+    let mut quoted = String::new();
+    loop {
+        let ch = chars.next()?;
+        if ch == '\'' {
+            if chars.peek() != Some(&'\'') {
+                break;
+            }
+            chars.next();
+        }
+        quoted.push(ch);
+    }
+
+    if quoted.is_empty() {
+        quoted.push('\'');
+    }
+    Some(quoted)
+}
+
+/// Consumes the repetitions of `letter`, which has just been read, and returns how many there are in total.
+fn read_letter_count(letter: char, chars: &mut Peekable<Chars<'_>>) -> usize {
+    let mut count = 1;
+    while chars.peek() == Some(&letter) {
+        chars.next();
+        count += 1;
+    }
+    count
 }
 
 fn format_pattern_parts(
@@ -387,7 +439,9 @@ fn numeric_field(ch: char, count: usize, at: DateTime) -> Option<i64> {
 fn write_padded(number: i64, width: usize, text: &mut String) {
     let mut buffer = itoa::Buffer::new();
     let written = buffer.format(number);
-    let (sign, digits) = written.split_at(usize::from(number < 0));
+    let sign_length = if number < 0 { 1 } else { 0 };
+    let (sign, digits) = written.split_at(sign_length);
+
     text.push_str(sign);
     text.extend(std::iter::repeat_n(
         '0',
@@ -396,114 +450,182 @@ fn write_padded(number: i64, width: usize, text: &mut String) {
     text.push_str(digits);
 }
 
+/// Formats a pattern letter that is repeated `count` times and is not written as a plain number.
 fn format_text_field(ch: char, count: usize, at: DateTime, offset_s: i64, zone: &str) -> String {
-    let name = |name: &str| {
-        if count > 3 {
-            name.to_owned()
-        } else {
-            name[..3].to_owned()
-        }
-    };
     match ch {
-        'M' | 'L' => name(MONTH_NAMES[usize::from(at.month().unsigned_abs()) - 1]),
-        'E' => name(WEEKDAYS[usize::from(at.weekday().to_monday_zero_offset().unsigned_abs())]),
-        'a' => if at.hour() < 12 { "AM" } else { "PM" }.to_owned(),
-        'S' => format!("{:09}", at.subsec_nanosecond())
-            .chars()
-            .chain("0".repeat(count).chars())
-            .take(count)
-            .collect(),
-        'G' => if at.year() > 0 { "AD" } else { "BC" }.to_owned(),
-        'z' | 'V' => zone.to_owned(),
-        _ if ch == 'X' && offset_s == 0 => "Z".to_owned(),
-        _ => {
-            let (sign, minutes) = (if offset_s < 0 { '-' } else { '+' }, offset_s.abs() / 60);
-            let colon = if count == 3 && ch != 'Z' || count == 5 {
-                ":"
-            } else {
-                ""
-            };
-            match (ch, count) {
-                ('X' | 'x', 1) if minutes % 60 == 0 => format!("{sign}{:02}", minutes / 60),
-                _ => format!("{sign}{:02}{colon}{:02}", minutes / 60, minutes % 60),
-            }
+        'M' | 'L' => {
+            let month_index = usize::from(at.month().unsigned_abs()) - 1;
+            written_name(MONTH_NAMES[month_index], count).to_owned()
         }
+        'E' => {
+            let weekday_index = usize::from(at.weekday().to_monday_zero_offset().unsigned_abs());
+            written_name(WEEKDAYS[weekday_index], count).to_owned()
+        }
+        'a' if at.hour() < 12 => "AM".to_owned(),
+        'a' => "PM".to_owned(),
+        'S' => format_fraction(at.subsec_nanosecond(), count),
+        'G' if at.year() > 0 => "AD".to_owned(),
+        'G' => "BC".to_owned(),
+        'z' | 'V' => zone.to_owned(),
+        _ => format_offset(ch, count, offset_s),
     }
 }
 
+/// Returns a name as a field of `count` letters writes it: abbreviated for up to three letters, and otherwise in full.
+fn written_name(name: &str, count: usize) -> &str {
+    if count > 3 { name } else { &name[..3] }
+}
+
+/// Formats a fraction of a second with exactly `digits` digits.
+fn format_fraction(nanos: i32, digits: usize) -> String {
+    let nine_digits = format!("{nanos:09}");
+    let padded = nine_digits.chars().chain(std::iter::repeat('0'));
+    padded.take(digits).collect()
+}
+
+/// Formats a UTC offset for the pattern letter `Z`, `X`, `x` or `O`, repeated `count` times.
+fn format_offset(ch: char, count: usize, offset_s: i64) -> String {
+    if ch == 'X' && offset_s == 0 {
+        return "Z".to_owned();
+    }
+
+    let sign = if offset_s < 0 { '-' } else { '+' };
+    let hours = offset_s.abs() / 3600;
+    let minutes = offset_s.abs() / 60 % 60;
+
+    let may_omit_minutes = matches!(ch, 'X' | 'x') && count == 1;
+    let has_colon = (count == 3 && ch != 'Z') || count == 5;
+    if may_omit_minutes && minutes == 0 {
+        format!("{sign}{hours:02}")
+    } else if has_colon {
+        format!("{sign}{hours:02}:{minutes:02}")
+    } else {
+        format!("{sign}{hours:02}{minutes:02}")
+    }
+}
+
+/// Consumes the text that `parts` describe from the start of `rest`, and stores its values in `fields`.
 fn parse_pattern_parts(
     parts: &[PatternPart],
     rest: &mut &str,
     fields: &mut DateTimeFields,
 ) -> Option<()> {
-    for (at, part) in parts.iter().enumerate() {
+    for (index, part) in parts.iter().enumerate() {
         match part {
             PatternPart::Text(literal) => *rest = rest.strip_prefix(literal.as_str())?,
-            PatternPart::Optional(parts) => {
-                let (mut tried, mut found) = (*rest, fields.clone());
-                if parse_pattern_parts(parts, &mut tried, &mut found).is_some() {
-                    (*rest, *fields) = (tried, found);
+            PatternPart::Optional(section) => {
+                // Work on copies, so that a section that does not match has no effect.
+                let mut section_rest = *rest;
+                let mut section_fields = fields.clone();
+                if parse_pattern_parts(section, &mut section_rest, &mut section_fields).is_some() {
+                    *rest = section_rest;
+                    *fields = section_fields;
                 }
             }
             PatternPart::Field(ch, count) => {
-                let is_fixed = matches!(parts.get(at + 1), Some(PatternPart::Field(next, _)) if "yuMdDHhKkmsSn".contains(*next));
-                read_field(*ch, *count, is_fixed, rest, fields)?;
+                let is_fixed_width = match parts.get(index + 1) {
+                    Some(PatternPart::Field(next, _)) => ADJACENT_NUMBER_LETTERS.contains(*next),
+                    _ => false,
+                };
+                read_field(*ch, *count, is_fixed_width, rest, fields)?;
             }
         }
     }
+
     Some(())
 }
 
+/// Consumes the field for the pattern letter `ch`, repeated `count` times, and stores it in `fields`.
 fn read_field(
     ch: char,
     count: usize,
-    is_fixed: bool,
+    is_fixed_width: bool,
     rest: &mut &str,
     fields: &mut DateTimeFields,
 ) -> Option<()> {
+    // The letter count that selects names without abbreviation.
+    const FULL_NAME: usize = 4;
+
     match ch {
         'M' | 'L' if count > 2 => {
-            fields.month = Some(read_name(&MONTH_NAMES, count, rest)? as i64 + 1);
-            return Some(());
+            let month_index = read_name(&MONTH_NAMES, count, rest)?;
+            fields.month = Some(month_index as i64 + 1);
         }
-        'E' => return read_name(&WEEKDAYS, count, rest).map(|_| ()),
         'a' => {
-            fields.is_pm = Some(read_name(&["AM", "PM"], 4, rest)? == 1);
-            return Some(());
+            let half_of_day = read_name(&["AM", "PM"], FULL_NAME, rest)?;
+            fields.is_pm = Some(half_of_day == 1);
         }
-        'G' => return read_name(&["BC", "AD"], 4, rest).map(|_| ()),
+        // The weekday and the era must be present, but do not affect the result.
+        'E' => {
+            read_name(&WEEKDAYS, count, rest)?;
+        }
+        'G' => {
+            read_name(&["BC", "AD"], FULL_NAME, rest)?;
+        }
         'z' | 'V' => {
-            let end = rest.find([' ', ']', ')']).unwrap_or(rest.len());
-            fields.zone = Some(lookup_zone(&rest[..end])?);
-            *rest = &rest[end..];
-            return Some(());
+            let name = take_while(rest, |ch| !matches!(ch, ' ' | ']' | ')'));
+            fields.zone = Some(lookup_zone(name)?);
         }
         'Z' | 'X' | 'x' | 'O' => {
-            let is_part = |ch: char| ch.is_ascii_digit() || ":+-Zz".contains(ch);
-            let end = rest.find(|ch| !is_part(ch)).unwrap_or(rest.len());
-            fields.offset_s = Some(read_offset(&rest[..end])?);
-            *rest = &rest[end..];
-            return Some(());
+            let offset = take_while(rest, |ch| ch.is_ascii_digit() || ":+-Zz".contains(ch));
+            fields.offset_s = Some(read_offset(offset)?);
         }
-        _ => {}
+        _ => {
+            let digits = take_field_digits(ch, count, is_fixed_width, rest)?;
+            set_numeric_field(ch, count, digits, fields)?;
+        }
     }
-    let digits = rest.len()
-        - rest
-            .trim_start_matches(|digit: char| digit.is_ascii_digit())
-            .len();
-    let most = if is_fixed || ch == 'S' || count == 2 {
+
+    Some(())
+}
+
+/// Consumes and returns the longest prefix of `rest` whose characters all satisfy `is_part`.
+fn take_while<'t>(rest: &mut &'t str, is_part: impl Fn(char) -> bool) -> &'t str {
+    let end = rest.find(|ch| !is_part(ch)).unwrap_or(rest.len());
+    let (prefix, remainder) = rest.split_at(end);
+    *rest = remainder;
+    prefix
+}
+
+/// Consumes the digits of a numeric field. Returns `None` if there are fewer than the field has letters (`count`).
+fn take_field_digits<'t>(
+    ch: char,
+    count: usize,
+    is_fixed_width: bool,
+    rest: &mut &'t str,
+) -> Option<&'t str> {
+    let has_exact_width = is_fixed_width || ch == 'S' || count == 2;
+    let max_digits = if has_exact_width {
         count
     } else {
-        19
+        MAX_FIELD_DIGITS
     };
-    let end = digits.min(most);
-    if end == 0 || end < count && (is_fixed || count > 1) {
+
+    let digit_count = rest
+        .bytes()
+        .take(max_digits)
+        .take_while(u8::is_ascii_digit)
+        .count();
+    if digit_count < count {
         return None;
     }
-    let number: i64 = rest[..end].parse().ok()?;
-    *rest = &rest[end..];
+
+    let (digits, remainder) = rest.split_at(digit_count);
+    *rest = remainder;
+    Some(digits)
+}
+
+fn set_numeric_field(
+    ch: char,
+    count: usize,
+    digits: &str,
+    fields: &mut DateTimeFields,
+) -> Option<()> {
+    let number: i64 = digits.parse().ok()?;
+
     match ch {
-        'y' | 'u' => fields.year = Some(if count == 2 { 2000 + number } else { number }),
+        'y' | 'u' if count == 2 => fields.year = Some(2000 + number),
+        'y' | 'u' => fields.year = Some(number),
         'M' | 'L' => fields.month = Some(number),
         'd' => fields.day = Some(number),
         'D' => fields.day_of_year = Some(number),
@@ -511,12 +633,14 @@ fn read_field(
         'm' => fields.minute = number,
         's' => fields.second = number,
         'S' => {
-            fields.nanos =
-                number * 10i64.checked_pow(9u32.checked_sub(u32::try_from(end).ok()?)?)?
+            // A fraction of a second has nine digits as nanoseconds.
+            let missing_digits = 9u32.checked_sub(u32::try_from(digits.len()).ok()?)?;
+            fields.nanos = number * 10i64.pow(missing_digits);
         }
         'n' => fields.nanos = number,
         _ => {}
     }
+
     Some(())
 }
 
@@ -524,16 +648,17 @@ fn read_field(
 /// pattern field. If it is at most three, as in `MMM`, the three-letter abbreviation of the name is expected.
 /// Otherwise, the full name is expected.
 fn read_name(names: &[&str], count: usize, rest: &mut &str) -> Option<usize> {
-    names.iter().position(|name| {
-        let length = if count > 3 { name.len() } else { 3 };
-        let is_match = rest
-            .get(..length)
-            .is_some_and(|text| text.eq_ignore_ascii_case(&name[..length]));
-        if is_match {
-            *rest = &rest[length..];
+    for (index, name) in names.iter().enumerate() {
+        let expected = written_name(name, count);
+        if let Some((start, remainder)) = rest.split_at_checked(expected.len())
+            && start.eq_ignore_ascii_case(expected)
+        {
+            *rest = remainder;
+            return Some(index);
         }
-        is_match
-    })
+    }
+
+    None
 }
 
 #[cfg(test)]

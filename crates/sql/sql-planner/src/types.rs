@@ -83,56 +83,50 @@ impl Type {
 
     /// Returns the common supertype of both types, if there is one.
     pub(crate) fn common_supertype(&self, other: &Type) -> Option<Type> {
-        Some(match (self, other) {
+        let supertype = match (self, other) {
             (a, b) if a == b => a.clone(),
             (Type::Null, ty) | (ty, Type::Null) => ty.clone(),
             (Type::Double, ty) | (ty, Type::Double) if ty.is_number() => Type::Double,
             (Type::Int, Type::BigInt) | (Type::BigInt, Type::Int) => Type::BigInt,
-            (a, b) if a.is_number() && b.is_number() => {
-                let ((p1, s1), (p2, s2)) = (a.precision_and_scale()?, b.precision_and_scale()?);
-                decimal((p1 - s1).max(p2 - s2) + s1.max(s2), s1.max(s2))
-            }
+            (a, b) if a.is_number() && b.is_number() => common_decimal(a, b)?,
             (Type::Array(a), Type::Array(b)) => Type::array(a.common_supertype(b)?),
-            (Type::Map(k1, v1), Type::Map(k2, v2)) => {
-                Type::map(k1.common_supertype(k2)?, v1.common_supertype(v2)?)
-            }
-            (Type::Struct(a), Type::Struct(b)) => {
-                let mut fields = b.to_vec();
-                for (name, ty) in a.iter() {
-                    match fields.iter_mut().find(|(known, _)| known == name) {
-                        Some((_, known)) => *known = ty.common_supertype(known)?,
-                        None => fields.push((name.clone(), ty.clone())),
-                    }
-                }
-                Type::Struct(fields.into())
-            }
+            (Type::Map(a_key, a_value), Type::Map(b_key, b_value)) => Type::map(
+                a_key.common_supertype(b_key)?,
+                a_value.common_supertype(b_value)?,
+            ),
+            (Type::Struct(a), Type::Struct(b)) => common_struct(a, b)?,
             _ => return None,
-        })
+        };
+
+        Some(supertype)
     }
 
     /// Resolves a type name. `user_types` contains the user-defined types.
     pub(crate) fn resolve(name: &TypeName, user_types: &BTreeMap<String, Type>) -> Result<Type> {
-        Ok(match name {
-            TypeName::Named(name) => return Type::resolve_named(name, user_types),
+        match name {
+            TypeName::Named(name) => Type::resolve_named(name, user_types),
             TypeName::Decimal(name, precision, scale) => {
                 if *precision == 0 || *precision > MAX_PRECISION || scale > precision {
                     let rule = "DECIMAL precision must be 1 to 38, and scale must not exceed it: DECIMAL(10, 2)";
                     return error_at(name.position, rule);
                 }
-                Type::Decimal(*precision, *scale)
+                Ok(Type::Decimal(*precision, *scale))
             }
-            TypeName::Array(ty) => Type::array(Type::resolve(ty, user_types)?),
-            TypeName::Map(key, value) => Type::map(
-                Type::resolve(key, user_types)?,
-                Type::resolve(value, user_types)?,
-            ),
+            TypeName::Array(item) => Type::resolve(item, user_types).map(Type::array),
+            TypeName::Map(key, value) => {
+                let key = Type::resolve(key, user_types)?;
+                let value = Type::resolve(value, user_types)?;
+                Ok(Type::map(key, value))
+            }
             TypeName::Struct(fields) => {
-                let fields = fields
-                    .iter()
-                    .map(|(name, ty)| Ok((name.clone(), Type::resolve(ty, user_types)?)));
-                Type::Struct(fields.collect::<Result<Vec<_>>>()?.into())
+                let mut resolved = Vec::new();
+                for (name, ty) in fields {
+                    resolved.push((name.clone(), Type::resolve(ty, user_types)?));
+                }
+
+                Ok(Type::Struct(resolved.into()))
             }
-        })
+        }
     }
 
     /// Returns whether `name` refers to a type without any `CREATE TYPE`.
@@ -158,7 +152,7 @@ impl Type {
     }
 
     fn resolve_named(name: &Identifier, user_types: &BTreeMap<String, Type>) -> Result<Type> {
-        Ok(match name.text.as_str() {
+        let ty = match name.text.as_str() {
             "BOOLEAN" => Type::Boolean,
             "INT" | "INTEGER" => Type::Int,
             "BIGINT" => Type::BigInt,
@@ -174,27 +168,52 @@ impl Type {
                     "DECIMAL requires a precision, for example DECIMAL(10, 2)",
                 );
             }
-            text => match user_types
-                .get(text)
-                .cloned()
-                .or_else(|| Type::from_postgres_name(text))
-            {
-                Some(ty) => ty,
-                None if text == "NUMERIC" => {
-                    return error_at(
-                        name.position,
-                        "NUMERIC requires a precision, for example NUMERIC(10, 2)",
-                    );
-                }
-                None => {
-                    return error_at(
-                        name.position,
-                        format!("unknown type {text}; create it with CREATE TYPE {text} AS .."),
-                    );
-                }
-            },
-        })
+            _ => return Type::resolve_alias(name, user_types),
+        };
+
+        Ok(ty)
     }
+
+    /// Resolves the name of a user-defined type, or else PostgreSQL's name for a built-in type.
+    fn resolve_alias(name: &Identifier, user_types: &BTreeMap<String, Type>) -> Result<Type> {
+        let text = name.text.as_str();
+        if let Some(ty) = user_types.get(text) {
+            return Ok(ty.clone());
+        }
+        if let Some(ty) = Type::from_postgres_name(text) {
+            return Ok(ty);
+        }
+
+        let message = if text == "NUMERIC" {
+            "NUMERIC requires a precision, for example NUMERIC(10, 2)".to_owned()
+        } else {
+            format!("unknown type {text}; create it with CREATE TYPE {text} AS ..")
+        };
+        error_at(name.position, message)
+    }
+}
+
+/// Returns a decimal type with the integer digits and the decimal places of both exact numeric types.
+fn common_decimal(a: &Type, b: &Type) -> Option<Type> {
+    let (a_precision, a_scale) = a.precision_and_scale()?;
+    let (b_precision, b_scale) = b.precision_and_scale()?;
+
+    let integer_digits = (a_precision - a_scale).max(b_precision - b_scale);
+    let scale = a_scale.max(b_scale);
+    Some(decimal(integer_digits + scale, scale))
+}
+
+/// Returns a struct with the fields of `b`, followed by those that only `a` has.
+fn common_struct(a: &[(String, Type)], b: &[(String, Type)]) -> Option<Type> {
+    let mut fields = b.to_vec();
+    for (name, a_type) in a {
+        match fields.iter_mut().find(|(field, _)| field == name) {
+            Some((_, field_type)) => *field_type = a_type.common_supertype(field_type)?,
+            None => fields.push((name.clone(), a_type.clone())),
+        }
+    }
+
+    Some(Type::Struct(fields.into()))
 }
 
 /// Returns a decimal type with the given precision and scale. A precision above the maximum is reduced to the maximum
@@ -219,21 +238,21 @@ impl fmt::Display for Type {
             Type::Timestamp => write!(f, "TIMESTAMP"),
             Type::Array(ty) => write!(f, "ARRAY<{ty}>"),
             Type::Map(key, value) => write!(f, "MAP<{key}, {value}>"),
-            Type::Struct(fields) => {
-                write!(f, "STRUCT<")?;
-                for (at, (name, ty)) in fields.iter().enumerate() {
-                    write!(
-                        f,
-                        "{}{} {ty}",
-                        if at > 0 { ", " } else { "" },
-                        crate::types::quote_identifier(name)
-                    )?;
-                }
-                write!(f, ">")
-            }
+            Type::Struct(fields) => write_struct_type(fields, f),
             Type::Null => write!(f, "NULL"),
         }
     }
+}
+
+fn write_struct_type(fields: &[(String, Type)], f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    write!(f, "STRUCT<")?;
+    for (index, (name, ty)) in fields.iter().enumerate() {
+        if index > 0 {
+            write!(f, ", ")?;
+        }
+        write!(f, "{} {ty}", quote_identifier(name))?;
+    }
+    write!(f, ">")
 }
 
 /// Quotes an identifier, so that its case is preserved.

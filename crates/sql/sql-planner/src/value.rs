@@ -67,9 +67,12 @@ impl Value {
     #[must_use]
     pub fn map(pairs: impl IntoIterator<Item = (Value, Value)>) -> Value {
         let mut pairs: Vec<(Value, Value)> = pairs.into_iter().collect();
+
+        // The sort is stable and deduplication keeps the first of equal keys, so the last pair must come first.
         pairs.reverse();
-        pairs.sort_by(|a, b| a.0.cmp(&b.0));
-        pairs.dedup_by(|a, b| a.0 == b.0);
+        pairs.sort_by(|(a, _), (b, _)| a.cmp(b));
+        pairs.dedup_by(|(a, _), (b, _)| a == b);
+
         Value::Map(pairs.into())
     }
 
@@ -241,9 +244,12 @@ impl Datum for Row {
     }
 
     fn decode(mut bytes: &[u8]) -> Result<Row, DeserializationError> {
-        let row = read_list(&mut bytes, decode_value).filter(|_| bytes.is_empty());
-        row.map(Row)
-            .ok_or_else(|| DeserializationError("the bytes are not a valid encoded row".to_owned()))
+        match read_list(&mut bytes, decode_value) {
+            Some(values) if bytes.is_empty() => Ok(Row(values)),
+            _ => Err(DeserializationError(
+                "the bytes are not a valid encoded row".to_owned(),
+            )),
+        }
     }
 }
 
@@ -256,12 +262,15 @@ fn write_length(mut length: usize, bytes: &mut Vec<u8>) {
     bytes.push(length as u8);
 }
 
+fn write_block(block: &[u8], bytes: &mut Vec<u8>) {
+    write_length(block.len(), bytes);
+    bytes.extend_from_slice(block);
+}
+
+/// Appends the value's variant rank, followed by its contents.
 fn encode_value(value: &Value, bytes: &mut Vec<u8>) {
     bytes.push(value.variant_rank());
-    let mut block = |block: &[u8]| {
-        write_length(block.len(), bytes);
-        bytes.extend_from_slice(block);
-    };
+
     match value {
         Value::Null => {}
         Value::Boolean(value) => bytes.push(u8::from(*value)),
@@ -276,11 +285,13 @@ fn encode_value(value: &Value, bytes: &mut Vec<u8>) {
             bytes.push(number.scale as u8);
             bytes.extend_from_slice(&number.unscaled.to_be_bytes());
         }
-        Value::Text(text) => block(text.as_bytes()),
-        Value::Bytes(found) => block(found),
+        Value::Text(text) => write_block(text.as_bytes(), bytes),
+        Value::Bytes(block) => write_block(block, bytes),
         Value::Array(items) | Value::Struct(items) => {
             write_length(items.len(), bytes);
-            items.iter().for_each(|item| encode_value(item, bytes));
+            for item in items.iter() {
+                encode_value(item, bytes);
+            }
         }
         Value::Map(pairs) => {
             write_length(pairs.len(), bytes);
@@ -299,7 +310,9 @@ fn take_array<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 }
 
 fn read_length(bytes: &mut &[u8]) -> Option<usize> {
-    let (mut length, mut shift) = (0usize, 0);
+    let mut length = 0usize;
+    let mut shift = 0;
+
     loop {
         let [byte] = take_array(bytes)?;
         length |= usize::from(byte & 0x7f).checked_shl(shift)?;
@@ -317,20 +330,27 @@ fn read_block<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(block)
 }
 
-fn read_list<T>(bytes: &mut &[u8], mut one: impl FnMut(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
+fn read_list<T>(
+    bytes: &mut &[u8],
+    mut read_item: impl FnMut(&mut &[u8]) -> Option<T>,
+) -> Option<Vec<T>> {
     let count = read_length(bytes)?;
+
     // Cap the capacity at the remaining input length, so that a corrupt count cannot cause a large allocation. Every
     // item takes at least one byte.
-    let mut all = Vec::with_capacity(count.min(bytes.len()));
+    let mut items = Vec::with_capacity(count.min(bytes.len()));
     for _ in 0..count {
-        all.push(one(bytes)?);
+        items.push(read_item(bytes)?);
     }
-    Some(all)
+
+    Some(items)
 }
 
+/// Consumes a value that [`encode_value`] wrote. The first byte is its [`Value::variant_rank`].
 fn decode_value(bytes: &mut &[u8]) -> Option<Value> {
     let [rank] = take_array(bytes)?;
-    Some(match rank {
+
+    let value = match rank {
         0 => Value::Null,
         1 => Value::Boolean(take_array::<1>(bytes)? != [0]),
         2 => Value::Int(i32::from_be_bytes(take_array(bytes)?)),
@@ -349,15 +369,18 @@ fn decode_value(bytes: &mut &[u8]) -> Option<Value> {
         9 => Value::Time(i32::from_be_bytes(take_array(bytes)?)),
         10 => Value::Timestamp(i64::from_be_bytes(take_array(bytes)?)),
         11 => Value::Array(read_list(bytes, decode_value)?.into()),
-        12 => Value::Map(
-            read_list(bytes, |bytes| {
-                Some((decode_value(bytes)?, decode_value(bytes)?))
-            })?
-            .into(),
-        ),
+        12 => Value::Map(read_list(bytes, decode_map_entry)?.into()),
         13 => Value::Struct(read_list(bytes, decode_value)?.into()),
         _ => return None,
-    })
+    };
+
+    Some(value)
+}
+
+fn decode_map_entry(bytes: &mut &[u8]) -> Option<(Value, Value)> {
+    let key = decode_value(bytes)?;
+    let value = decode_value(bytes)?;
+    Some((key, value))
 }
 
 #[cfg(test)]

@@ -114,24 +114,24 @@ impl Expression {
     /// Returns the first subquery expression within this expression. For `x IN (SELECT ..)`, a subquery inside `x`
     /// comes before the `IN` expression itself.
     pub(crate) fn first_subquery(&mut self) -> Option<&mut Expression> {
-        let is_first = self
-            .as_subquery()
-            .is_some_and(|(value, _)| !value.is_some_and(Expression::has_subquery));
-        if is_first {
+        if let Some((value, _)) = self.as_subquery()
+            && !value.is_some_and(Expression::has_subquery)
+        {
             return Some(self);
         }
-        let mut found = None;
-        self.for_each_child_mut(&mut |part| {
-            if found.is_none() {
-                found = part.first_subquery();
+
+        let mut first = None;
+        self.for_each_child_mut(&mut |child| {
+            if first.is_none() {
+                first = child.first_subquery();
             }
         });
-        found
+        first
     }
 
     fn has_subquery(&self) -> bool {
-        let mut has = matches!(self.kind, ExpressionKind::Query(_));
-        self.for_each_child(&mut |part| has |= part.has_subquery());
-        has
+        let mut has_subquery = matches!(self.kind, ExpressionKind::Query(_));
+        self.for_each_child(&mut |child| has_subquery |= child.has_subquery());
+        has_subquery
     }
 }

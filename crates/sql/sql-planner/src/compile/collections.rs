@@ -10,71 +10,84 @@ impl Compiler<'_> {
     pub(super) fn compile_field_access(
         &mut self,
         at: usize,
-        a: &Expression,
+        parent: &Expression,
         name: &str,
     ) -> Result<(ExprKind, Type)> {
-        let a = self.compile(a)?;
-        let Type::Struct(fields) = &a.ty else {
-            return error_at(at, format!("-> requires a STRUCT, not {}", a.ty));
+        let parent = self.compile(parent)?;
+        let Type::Struct(fields) = &parent.ty else {
+            return error_at(at, format!("-> requires a STRUCT, not {}", parent.ty));
         };
-        let name =
-            crate::names::stored_name(name, |name| fields.iter().any(|(known, _)| known == name));
-        let Some(found) = fields.iter().position(|(known, _)| *known == *name) else {
-            let known: Vec<&str> = fields.iter().map(|(name, _)| name.as_str()).collect();
-            return error_at(
-                at,
-                format!("unknown field {name}; available: {}", known.join(", ")),
-            );
+
+        let field_names: Vec<&str> = fields.iter().map(|(name, _)| name.as_str()).collect();
+        let name = crate::names::stored_name(name, |name| field_names.contains(&name));
+        let Some(index) = field_names.iter().position(|field| **field == *name) else {
+            let available = field_names.join(", ");
+            return error_at(at, format!("unknown field {name}; available: {available}"));
         };
-        let ty = fields[found].1.clone();
-        Ok((ExprKind::Field(Box::new(a), found), ty))
+
+        let (_, field_type) = fields[index].clone();
+        Ok((ExprKind::Field(Box::new(parent), index), field_type))
     }
 
     pub(super) fn compile_collection(&mut self, written: &Expression) -> Result<Expr> {
         let at = written.pos;
-        let (kind, ty) = match &written.kind {
-            Written::Array(items) => {
-                let (items, ty) = self.compile_to_common_type(items)?;
-                if ty == Type::Null {
-                    return error_at(
-                        at,
-                        "cannot infer the array's type; add a typed element such as CAST(NULL AS INT)",
-                    );
-                }
-                (ExprKind::Array(items), Type::array(ty))
+        match &written.kind {
+            Written::Array(items) => self.compile_array(at, items),
+            Written::Map(pairs) => self.compile_map(at, pairs),
+            Written::Struct(fields) => self.compile_struct(at, fields),
+            _ => error_at(at, "this expression is not allowed here"),
+        }
+    }
+
+    fn compile_array(&mut self, at: usize, items: &[Expression]) -> Result<Expr> {
+        let (items, item_type) = self.compile_to_common_type(items)?;
+        if item_type == Type::Null {
+            return error_at(
+                at,
+                "cannot infer the array's type; add a typed element such as CAST(NULL AS INT)",
+            );
+        }
+
+        Ok(Expr {
+            kind: ExprKind::Array(items),
+            ty: Type::array(item_type),
+        })
+    }
+
+    fn compile_map(&mut self, at: usize, pairs: &[(Expression, Expression)]) -> Result<Expr> {
+        let (keys, values): (Vec<_>, Vec<_>) = pairs.iter().cloned().unzip();
+        let (keys, key_type) = self.compile_to_common_type(&keys)?;
+        let (values, value_type) = self.compile_to_common_type(&values)?;
+        if key_type == Type::Null || value_type == Type::Null {
+            return error_at(
+                at,
+                "cannot infer the map's type; add a typed entry such as MAP('a' := 1)",
+            );
+        }
+
+        Ok(Expr {
+            kind: ExprKind::Map(keys.into_iter().zip(values).collect()),
+            ty: Type::map(key_type, value_type),
+        })
+    }
+
+    fn compile_struct(&mut self, at: usize, fields: &[(String, Expression)]) -> Result<Expr> {
+        let mut field_types = Vec::new();
+        let mut values = Vec::new();
+        for (name, value) in fields {
+            let value = self.compile(value)?;
+            if field_types.iter().any(|(earlier, _)| earlier == name) {
+                return error_at(at, format!("duplicate field {name}"));
             }
-            Written::Map(pairs) => {
-                let (keys, values): (Vec<_>, Vec<_>) = pairs.iter().cloned().unzip();
-                let ((keys, key), (values, value)) = (
-                    self.compile_to_common_type(&keys)?,
-                    self.compile_to_common_type(&values)?,
-                );
-                if key == Type::Null || value == Type::Null {
-                    return error_at(
-                        at,
-                        "cannot infer the map's type; add a typed entry such as MAP('a' := 1)",
-                    );
-                }
-                (
-                    ExprKind::Map(keys.into_iter().zip(values).collect()),
-                    Type::map(key, value),
-                )
-            }
-            Written::Struct(fields) => {
-                let (mut names, mut values) = (Vec::new(), Vec::new());
-                for (name, value) in fields {
-                    let value = self.compile(value)?;
-                    if names.iter().any(|(known, _)| known == name) {
-                        return error_at(at, format!("duplicate field {name}"));
-                    }
-                    names.push((name.clone(), value.ty.clone()));
-                    values.push(value);
-                }
-                (ExprKind::Struct(values), Type::Struct(names.into()))
-            }
-            _ => return error_at(at, "this expression is not allowed here"),
-        };
-        Ok(Expr { kind, ty })
+
+            field_types.push((name.clone(), value.ty.clone()));
+            values.push(value);
+        }
+
+        Ok(Expr {
+            kind: ExprKind::Struct(values),
+            ty: Type::Struct(field_types.into()),
+        })
     }
 
     /// Compiles an expression that is expected to have type `ty`. A string literal inside an array, map or struct is
@@ -84,73 +97,100 @@ impl Compiler<'_> {
         written: &Expression,
         ty: &Type,
     ) -> Result<Expr> {
-        let part = |parser: &mut Self, written: &Expression, ty: &Type| match &written.kind {
-            Written::Text(text) if ty.is_number() || *ty == Type::Boolean => {
-                parser.parse_string_literal(written.pos, text, ty)
+        let hinted = match (&written.kind, ty) {
+            (Written::Array(items), Type::Array(item_type)) if !items.is_empty() => {
+                self.compile_hinted_array(items, item_type)?
             }
-            _ => parser.compile_with_type_hint(written, ty),
+            (Written::Map(pairs), Type::Map(_, value_type)) if !pairs.is_empty() => {
+                self.compile_hinted_map(pairs, value_type)?
+            }
+            (Written::Struct(fields), Type::Struct(field_types)) => {
+                Some(self.compile_hinted_struct(fields, field_types)?)
+            }
+            _ => None,
         };
-        match (&written.kind, ty) {
-            (Written::Array(items), Type::Array(ty)) if !items.is_empty() => {
-                let items = items
-                    .iter()
-                    .map(|item| part(self, item, ty))
-                    .collect::<Result<Vec<_>>>()?;
-                let common = items
-                    .iter()
-                    .try_fold(Type::Null, |common, item| common.common_supertype(&item.ty));
-                match common.filter(|common| *common != Type::Null) {
-                    Some(common) => {
-                        let items = items
-                            .into_iter()
-                            .map(|item| cast_to(item, &common))
-                            .collect();
-                        Ok(Expr {
-                            kind: ExprKind::Array(items),
-                            ty: Type::array(common),
-                        })
-                    }
-                    None => self.compile(written),
-                }
+
+        match hinted {
+            Some(compiled) => Ok(compiled),
+            None => self.compile(written),
+        }
+    }
+
+    /// Compiles an array with a hint for its items. Returns `None` if they have no common type or are all `NULL`.
+    fn compile_hinted_array(
+        &mut self,
+        written: &[Expression],
+        hint: &Type,
+    ) -> Result<Option<Expr>> {
+        let mut items = Vec::new();
+        for item in written {
+            items.push(self.compile_hinted_element(item, hint)?);
+        }
+
+        let item_type = match common_type(&items) {
+            None | Some(Type::Null) => return Ok(None),
+            Some(item_type) => item_type,
+        };
+
+        Ok(Some(Expr {
+            kind: ExprKind::Array(cast_all(items, &item_type)),
+            ty: Type::array(item_type),
+        }))
+    }
+
+    /// Compiles a map with a hint for its values. Returns `None` if its keys or its values have no common type.
+    fn compile_hinted_map(
+        &mut self,
+        pairs: &[(Expression, Expression)],
+        hint: &Type,
+    ) -> Result<Option<Expr>> {
+        let mut keys = Vec::new();
+        let mut values = Vec::new();
+        for (key, value) in pairs {
+            keys.push(self.compile(key)?);
+            values.push(self.compile_hinted_element(value, hint)?);
+        }
+
+        let (Some(key_type), Some(value_type)) = (common_type(&keys), common_type(&values)) else {
+            return Ok(None);
+        };
+
+        let keys = cast_all(keys, &key_type);
+        let values = cast_all(values, &value_type);
+        Ok(Some(Expr {
+            kind: ExprKind::Map(keys.into_iter().zip(values).collect()),
+            ty: Type::map(key_type, value_type),
+        }))
+    }
+
+    fn compile_hinted_struct(
+        &mut self,
+        fields: &[(String, Expression)],
+        hints: &[(String, Type)],
+    ) -> Result<Expr> {
+        let mut field_types = Vec::new();
+        let mut values = Vec::new();
+        for (name, value) in fields {
+            let value = match hints.iter().find(|(hint_name, _)| hint_name == name) {
+                Some((_, hint)) => self.compile_hinted_element(value, hint)?,
+                None => self.compile(value)?,
+            };
+            field_types.push((name.clone(), value.ty.clone()));
+            values.push(value);
+        }
+
+        Ok(Expr {
+            kind: ExprKind::Struct(values),
+            ty: Type::Struct(field_types.into()),
+        })
+    }
+
+    fn compile_hinted_element(&mut self, written: &Expression, hint: &Type) -> Result<Expr> {
+        match &written.kind {
+            Written::Text(text) if hint.is_number() || *hint == Type::Boolean => {
+                self.parse_string_literal(written.pos, text, hint)
             }
-            (Written::Map(pairs), Type::Map(_, ty)) if !pairs.is_empty() => {
-                let mut compiled = Vec::new();
-                for (key, value) in pairs {
-                    compiled.push((self.compile(key)?, part(self, value, ty)?));
-                }
-                let common =
-                    compiled
-                        .iter()
-                        .try_fold((Type::Null, Type::Null), |(a, b), (key, value)| {
-                            Some((a.common_supertype(&key.ty)?, b.common_supertype(&value.ty)?))
-                        });
-                let Some((key_of, value_of)) = common else {
-                    return self.compile(written);
-                };
-                let compiled = compiled
-                    .into_iter()
-                    .map(|(key, value)| (cast_to(key, &key_of), cast_to(value, &value_of)));
-                Ok(Expr {
-                    kind: ExprKind::Map(compiled.collect()),
-                    ty: Type::map(key_of, value_of),
-                })
-            }
-            (Written::Struct(fields), Type::Struct(known)) => {
-                let (mut names, mut values) = (Vec::new(), Vec::new());
-                for (name, value) in fields {
-                    let value = match known.iter().find(|(known, _)| known == name) {
-                        Some((_, ty)) => part(self, value, ty)?,
-                        None => self.compile(value)?,
-                    };
-                    names.push((name.clone(), value.ty.clone()));
-                    values.push(value);
-                }
-                Ok(Expr {
-                    kind: ExprKind::Struct(values),
-                    ty: Type::Struct(names.into()),
-                })
-            }
-            _ => self.compile(written),
+            _ => self.compile_with_type_hint(written, hint),
         }
     }
 
@@ -159,56 +199,81 @@ impl Compiler<'_> {
         &mut self,
         written: &[Expression],
     ) -> Result<(Vec<Expr>, Type)> {
-        let mut found = written
-            .iter()
-            .map(|item| self.compile(item))
-            .collect::<Result<Vec<_>>>()?;
-        let is_text = |written: &Expression| matches!(written.kind, Written::Text(_));
-        let has_string = found
-            .iter()
-            .zip(written)
-            .any(|(item, written)| item.ty == Type::String && !is_text(written));
-        let mut ty = if has_string { Type::String } else { Type::Null };
-        for (item, written) in found
-            .iter_mut()
-            .zip(written)
-            .filter(|(_, written)| !is_text(written))
-        {
-            // If the list contains string expressions, cast its non-string literals to strings.
-            if has_string && matches!(item.kind, ExprKind::Literal(_)) && item.ty != Type::Null {
-                *item = cast_to(item.clone(), &Type::String);
-            }
-            let Some(common) = ty.common_supertype(&item.ty) else {
-                return error_at(
-                    written.pos,
-                    format!(
-                        "type mismatch: this value is {}, but the other values are {ty}; CAST them to the same type",
-                        item.ty
-                    ),
-                );
-            };
-            ty = common;
+        let mut items = Vec::new();
+        for item in written {
+            items.push(self.compile(item)?);
         }
-        for (item, written) in found.iter_mut().zip(written) {
+
+        let mut ty = unify_typed_items(&mut items, written)?;
+
+        for (item, written) in items.iter_mut().zip(written) {
             let Written::Text(text) = &written.kind else {
                 continue;
             };
+
             match ty {
                 Type::Null => ty = Type::String,
-                Type::Int | Type::BigInt | Type::Decimal(..) => match parse_number(text) {
-                    Some(number) => {
-                        ty = ty.common_supertype(&number.ty).unwrap_or(ty);
-                        *item = number;
-                    }
-                    None => return error_at(written.pos, format!("'{text}' is not a valid {ty}")),
-                },
+                Type::Int | Type::BigInt | Type::Decimal(..) => {
+                    let Some(number) = parse_number(text) else {
+                        return error_at(written.pos, format!("'{text}' is not a valid {ty}"));
+                    };
+                    ty = ty.common_supertype(&number.ty).unwrap_or(ty);
+                    *item = number;
+                }
                 Type::String => {}
                 _ => *item = self.parse_string_literal(written.pos, text, &ty)?,
             }
         }
-        Ok((
-            found.into_iter().map(|item| cast_to(item, &ty)).collect(),
-            ty,
-        ))
+
+        Ok((cast_all(items, &ty), ty))
     }
+}
+
+/// Returns the common type of the items that are not string literals. `written` is the source of each item. If one of
+/// these items is a string, the literals among them are cast to strings.
+fn unify_typed_items(items: &mut [Expr], written: &[Expression]) -> Result<Type> {
+    let has_string = items
+        .iter()
+        .zip(written)
+        .any(|(item, written)| item.ty == Type::String && !is_string_literal(written));
+
+    let mut ty = if has_string { Type::String } else { Type::Null };
+    for (item, written) in items.iter_mut().zip(written) {
+        if is_string_literal(written) {
+            continue;
+        }
+
+        let is_non_null_literal =
+            matches!(item.kind, ExprKind::Literal(_)) && item.ty != Type::Null;
+        if has_string && is_non_null_literal {
+            *item = cast_to(item.clone(), &Type::String);
+        }
+
+        let Some(common) = ty.common_supertype(&item.ty) else {
+            return error_at(
+                written.pos,
+                format!(
+                    "type mismatch: this value is {}, but the other values are {ty}; CAST them to the same type",
+                    item.ty
+                ),
+            );
+        };
+        ty = common;
+    }
+
+    Ok(ty)
+}
+
+fn is_string_literal(written: &Expression) -> bool {
+    matches!(written.kind, Written::Text(_))
+}
+
+fn common_type(items: &[Expr]) -> Option<Type> {
+    items
+        .iter()
+        .try_fold(Type::Null, |common, item| common.common_supertype(&item.ty))
+}
+
+fn cast_all(items: Vec<Expr>, to: &Type) -> Vec<Expr> {
+    items.into_iter().map(|item| cast_to(item, to)).collect()
 }

@@ -36,15 +36,18 @@ impl Compiler<'_> {
             }
             _ => return error_at(at, MISPLACED_INTERVAL),
         };
+
         let value = self.compile_date_or_time(value)?;
         let ty = if value.ty == Type::Time {
             Type::Time
         } else {
             Type::Timestamp
         };
-        let number = |number: i64| Expr::literal(Value::BigInt(number), Type::BigInt);
+
+        let months = Expr::literal(Value::BigInt(months), Type::BigInt);
+        let millis = Expr::literal(Value::BigInt(millis), Type::BigInt);
         Ok(Expr {
-            kind: ExprKind::Call(&ADD_INTERVAL, vec![value, number(months), number(millis)]),
+            kind: ExprKind::Call(&ADD_INTERVAL, vec![value, months, millis]),
             ty,
         })
     }
@@ -70,9 +73,11 @@ impl Compiler<'_> {
                 format!("{name} requires a quoted unit and a value, as in {name}('hour', ts)"),
             );
         };
+
         let unit = written.to_uppercase();
         let unit = unit.strip_suffix('S').unwrap_or(&unit);
         let value = self.compile_date_or_time(value)?;
+
         let supported = match (name, &value.ty) {
             ("DATE_TRUNC", Type::Time) => {
                 return error_at(at, "DATE_TRUNC requires a TIMESTAMP or DATE, not TIME");
@@ -83,23 +88,23 @@ impl Compiler<'_> {
             _ => [TIME_FIELDS, &DATE_FIELDS[1..]].concat(),
         };
         if !supported.contains(&unit) {
-            let (ty, supported) = (&value.ty, supported.join(", "));
+            let ty = &value.ty;
+            let supported = supported.join(", ");
             return error_at(
                 *pos,
                 format!("{name} does not support {written} for a {ty}; use one of {supported}"),
             );
         }
+
         let (value, ty) = match (name, unit) {
             ("DATE_TRUNC", _) => (cast_to(value, &Type::Timestamp), Type::Timestamp),
             ("DATE_PART", _) => (value, Type::Double),
             (_, "EPOCH" | "SECOND") => (value, Type::Decimal(19, 3)),
             _ => (value, Type::Decimal(10, 0)),
         };
+        let unit = Expr::literal(unit.into(), Type::String);
         Ok(Expr {
-            kind: ExprKind::Call(
-                function,
-                vec![Expr::literal(unit.into(), Type::String), value],
-            ),
+            kind: ExprKind::Call(function, vec![unit, value]),
             ty,
         })
     }
@@ -109,6 +114,7 @@ impl Compiler<'_> {
         if value.ty.is_time() {
             return Ok(value);
         }
+
         let fix = if value.ty == Type::BigInt {
             "convert milliseconds with FROM_UNIXTIME(..)"
         } else {
@@ -125,17 +131,27 @@ impl Compiler<'_> {
 
     /// Returns whether the `qualifier` in `qualifier.name` is a struct. A source with the same name takes precedence.
     pub(super) fn names_struct(&self, qualifier: &str) -> bool {
-        let is_source = |name: &str| self.columns.iter().any(|column| column.table == name);
-        let is_struct = |name: &str| {
-            let columns = self
-                .columns
-                .iter()
-                .map(|column| (&column.name, &column.sql_type));
-            let mut all = columns.chain(self.lambda_parameters.iter().map(|(name, ty)| (name, ty)));
-            all.any(|(known, ty)| known == name && matches!(ty, Type::Struct(_)))
-        };
-        !is_source(&stored_name(qualifier, is_source))
-            && is_struct(&stored_name(qualifier, is_struct))
+        let source_name = stored_name(qualifier, |name| self.has_source(name));
+        if self.has_source(&source_name) {
+            return false;
+        }
+
+        let struct_name = stored_name(qualifier, |name| self.has_struct(name));
+        self.has_struct(&struct_name)
+    }
+
+    /// Returns whether a column or a lambda parameter with this name is a struct.
+    fn has_struct(&self, name: &str) -> bool {
+        let is_column = self
+            .columns
+            .iter()
+            .any(|column| column.name == name && matches!(column.sql_type, Type::Struct(_)));
+        let is_parameter = self
+            .lambda_parameters
+            .iter()
+            .any(|(parameter, ty)| parameter == name && matches!(ty, Type::Struct(_)));
+
+        is_column || is_parameter
     }
 
     /// Compiles `parent.field`, where `parent` is a struct.

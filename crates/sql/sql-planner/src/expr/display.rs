@@ -11,19 +11,10 @@ impl Expr {
         let sql = |part: &Expr| part.to_sql(columns);
         let infix =
             |a: &Expr, operator: &str, b: &Expr| format!("({} {operator} {})", sql(a), sql(b));
-        let call = |name: &str| {
-            let mut arguments = Vec::new();
-            self.for_each_child(&mut |part| arguments.push(sql(part)));
-            format!("{name}({})", arguments.join(", "))
-        };
+        let call = |name: &str| self.call_to_sql(name, columns);
+
         match &self.kind {
-            ExprKind::Literal(Value::Null) => "NULL".to_owned(),
-            ExprKind::Literal(value) if self.ty.is_number() || self.ty == Type::Boolean => {
-                format_value(value, &self.ty)
-            }
-            ExprKind::Literal(value) => {
-                format!("'{}'", format_value(value, &self.ty).replace('\'', "''"))
-            }
+            ExprKind::Literal(value) => literal_to_sql(value, &self.ty),
             ExprKind::Column(at) => columns[*at].clone(),
             ExprKind::Local(at) => format!("x{at}"),
             ExprKind::Compare(comparison, a, b) => infix(a, comparison.symbol(), b),
@@ -42,23 +33,14 @@ impl Expr {
             ExprKind::In(a, list) => {
                 format!("({} IN ({}))", sql(a), Expr::list_to_sql(list, columns))
             }
-            ExprKind::Case(whens, otherwise) => {
-                let whens = whens
-                    .iter()
-                    .map(|(when, then)| format!("WHEN {} THEN {}", sql(when), sql(then)));
-                let parts: Vec<String> = whens
-                    .chain(otherwise.iter().map(|a| format!("ELSE {}", sql(a))))
-                    .collect();
-                format!("CASE {} END", parts.join(" "))
-            }
+            ExprKind::Case(whens, otherwise) => case_to_sql(whens, otherwise.as_deref(), columns),
             ExprKind::Cast(a) => format!("CAST({} AS {})", sql(a), self.ty),
             ExprKind::Item(a, index) | ExprKind::Entry(a, index) => {
                 format!("{}[{}]", sql(a), sql(index))
             }
-            ExprKind::Field(a, at) => match &a.ty {
-                Type::Struct(fields) => format!("{}->{}", sql(a), fields[*at].0),
-                _ => unreachable!("only a struct should have fields"),
-            },
+            ExprKind::Field(parent, index) => {
+                format!("{}->{}", sql(parent), field_name(&parent.ty, *index))
+            }
             ExprKind::Array(items) => format!("ARRAY[{}]", Expr::list_to_sql(items, columns)),
             ExprKind::Map(_) => call("MAP"),
             ExprKind::Struct(_) => call("STRUCT"),
@@ -71,11 +53,53 @@ impl Expr {
 
     /// Formats expressions as a comma-separated list.
     pub(crate) fn list_to_sql(list: &[Expr], columns: &[String]) -> String {
-        list.iter()
-            .map(|one| one.to_sql(columns))
-            .collect::<Vec<_>>()
-            .join(", ")
+        let items: Vec<String> = list.iter().map(|item| item.to_sql(columns)).collect();
+        items.join(", ")
     }
+
+    /// Formats the expression as a call of `name`, with its children as the arguments.
+    fn call_to_sql(&self, name: &str, columns: &[String]) -> String {
+        let mut arguments = Vec::new();
+        self.for_each_child(&mut |child| arguments.push(child.to_sql(columns)));
+        format!("{name}({})", arguments.join(", "))
+    }
+}
+
+fn literal_to_sql(value: &Value, ty: &Type) -> String {
+    if value.is_null() {
+        return "NULL".to_owned();
+    }
+
+    let text = format_value(value, ty);
+    if ty.is_number() || *ty == Type::Boolean {
+        text
+    } else {
+        format!("'{}'", text.replace('\'', "''"))
+    }
+}
+
+fn case_to_sql(whens: &[(Expr, Expr)], otherwise: Option<&Expr>, columns: &[String]) -> String {
+    let mut clauses = Vec::new();
+    for (when, then) in whens {
+        clauses.push(format!(
+            "WHEN {} THEN {}",
+            when.to_sql(columns),
+            then.to_sql(columns)
+        ));
+    }
+    if let Some(otherwise) = otherwise {
+        clauses.push(format!("ELSE {}", otherwise.to_sql(columns)));
+    }
+
+    format!("CASE {} END", clauses.join(" "))
+}
+
+fn field_name(struct_type: &Type, index: usize) -> &str {
+    let Type::Struct(fields) = struct_type else {
+        unreachable!("only a struct should have fields");
+    };
+    let (name, _) = &fields[index];
+    name
 }
 
 impl ComparisonOp {

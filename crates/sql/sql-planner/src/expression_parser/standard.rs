@@ -55,6 +55,7 @@ impl Parser {
             text = format!("{text} {unit}");
             self.advance();
         }
+
         match read_interval(&text) {
             Some((months, millis)) => Ok(ExpressionKind::Interval { months, millis }),
             None => error_at(
@@ -69,20 +70,22 @@ impl Parser {
     pub(super) fn parse_extract(&mut self) -> Result<ExpressionKind> {
         self.advance();
         self.expect_symbol("(")?;
+
         let pos = self.token_pos();
         let (TokenType::Word(field) | TokenType::Text(field)) = self.peek().clone() else {
             return self.expected_token_error("a field, as in EXTRACT(HOUR FROM ts)");
         };
         self.advance();
+
         self.expect_word("FROM")?;
-        let arguments = vec![
-            Expression {
-                pos,
-                kind: ExpressionKind::Text(field),
-            },
-            self.parse_expression()?,
-        ];
+        let value = self.parse_expression()?;
         self.expect_symbol(")")?;
+
+        let field = Expression {
+            pos,
+            kind: ExpressionKind::Text(field),
+        };
+        let arguments = vec![field, value];
         Ok(ExpressionKind::Call {
             name: "EXTRACT".to_owned(),
             arguments,
@@ -95,6 +98,7 @@ impl Parser {
         if *self.peek_nth(1) != TokenType::Symbol("(") {
             return Ok(call);
         }
+
         let pos = self.token_pos();
         match call {
             ExpressionKind::Call {
@@ -127,11 +131,14 @@ impl Parser {
                 format!("{name} does not support FILTER; these aggregates do: {supported}"),
             );
         }
+
         self.advance();
         self.expect_symbol("(")?;
         self.expect_word("WHERE")?;
         let test = self.parse_expression()?;
         self.expect_symbol(")")?;
+
+        // `COUNT(*)` has no argument to replace, so it counts a constant.
         if arguments.is_empty() && name == "COUNT" {
             arguments.push(Expression {
                 pos,
@@ -149,6 +156,7 @@ impl Parser {
                 else_result: None,
             };
         }
+
         Ok(ExpressionKind::Call {
             name,
             arguments,
@@ -171,29 +179,12 @@ impl Parser {
             ExpressionKind::Call { name, .. } if find_aggregate(name).is_some() => true,
             _ => return error_at(call.pos, UNSUPPORTED_WINDOW_FUNCTION),
         };
+
         self.advance();
         self.expect_symbol("(")?;
-        let (mut partition_by, mut order_by) = (Vec::new(), Vec::new());
-        if self.eat_words(&["PARTITION", "BY"]) {
-            while partition_by.is_empty() || self.eat_symbol(",") {
-                partition_by.push(self.parse_expression()?);
-            }
-        }
-        self.expect_in_over(&["ORDER", "BY"])?;
-        while order_by.is_empty() || self.eat_symbol(",") {
-            let value = self.parse_expression()?;
-            let is_descending = !self.eat_word("ASC") && self.eat_word("DESC");
-            // As in PostgreSQL, `NULL` sorts as the largest value by default.
-            let nulls_first = self.eat_words(&["NULLS", "FIRST"])
-                || (!self.eat_words(&["NULLS", "LAST"]) && is_descending);
-            order_by.push((
-                value,
-                SortKey {
-                    is_descending,
-                    nulls_first,
-                },
-            ));
-        }
+        let partition_by = self.parse_over_partition_by()?;
+        let order_by = self.parse_over_order_by()?;
+
         let kind = if is_aggregate {
             let preceding = self.parse_frame()?;
             ExpressionKind::OverAggregate(Box::new(OverAggregate {
@@ -209,11 +200,60 @@ impl Parser {
                 max_rank: None,
             }))
         };
-        if self.eat_symbol(")") {
-            Ok(kind)
-        } else {
-            error_at(self.token_pos(), UNSUPPORTED_WINDOW_FUNCTION)
+
+        if !self.eat_symbol(")") {
+            return error_at(self.token_pos(), UNSUPPORTED_WINDOW_FUNCTION);
         }
+        Ok(kind)
+    }
+
+    /// Parses the optional `PARTITION BY` of an `OVER` clause.
+    fn parse_over_partition_by(&mut self) -> Result<Vec<Expression>> {
+        if !self.eat_words(&["PARTITION", "BY"]) {
+            return Ok(Vec::new());
+        }
+
+        let mut keys = vec![self.parse_expression()?];
+        while self.eat_symbol(",") {
+            keys.push(self.parse_expression()?);
+        }
+        Ok(keys)
+    }
+
+    /// Parses the required `ORDER BY` of an `OVER` clause.
+    fn parse_over_order_by(&mut self) -> Result<Vec<(Expression, SortKey)>> {
+        self.expect_in_over(&["ORDER", "BY"])?;
+
+        let mut keys = vec![self.parse_over_sort_key()?];
+        while self.eat_symbol(",") {
+            keys.push(self.parse_over_sort_key()?);
+        }
+        Ok(keys)
+    }
+
+    /// Parses `value [ASC | DESC] [NULLS FIRST | NULLS LAST]`.
+    fn parse_over_sort_key(&mut self) -> Result<(Expression, SortKey)> {
+        let value = self.parse_expression()?;
+        let is_descending = if self.eat_word("ASC") {
+            false
+        } else {
+            self.eat_word("DESC")
+        };
+
+        let nulls_first = if self.eat_words(&["NULLS", "FIRST"]) {
+            true
+        } else if self.eat_words(&["NULLS", "LAST"]) {
+            false
+        } else {
+            // As in PostgreSQL, `NULL` sorts as the largest value by default.
+            is_descending
+        };
+
+        let sort_key = SortKey {
+            is_descending,
+            nulls_first,
+        };
+        Ok((value, sort_key))
     }
 
     /// Parses `ROWS n PRECEDING` or `ROWS BETWEEN n PRECEDING AND CURRENT ROW`, and returns `n`.
@@ -224,6 +264,7 @@ impl Parser {
         } else {
             &["PRECEDING"]
         };
+
         if !matches!(self.peek(), TokenType::Integer(_)) {
             return error_at(self.token_pos(), UNSUPPORTED_WINDOW_FUNCTION);
         }
@@ -244,18 +285,26 @@ impl Parser {
 
 /// Converts uppercase text such as `1 DAY 2 HOURS` to months and milliseconds.
 fn read_interval(text: &str) -> Option<(i64, i64)> {
-    let (mut words, mut months, mut millis) = (text.split_whitespace().peekable(), 0_i64, 0_i64);
-    words.peek()?;
+    if text.trim().is_empty() {
+        return None;
+    }
+
+    let mut months = 0_i64;
+    let mut millis = 0_i64;
+    let mut words = text.split_whitespace();
     while let Some(count) = words.next() {
-        let (count, unit) = (count.parse::<i64>().ok()?, words.next()?);
+        let count: i64 = count.parse().ok()?;
+        let unit = words.next()?;
+
         match unit.strip_suffix('S').unwrap_or(unit) {
             "YEAR" => months = months.checked_add(count.checked_mul(12)?)?,
             "MONTH" => months = months.checked_add(count)?,
             _ => {
-                millis = millis
-                    .checked_add(count.checked_mul(i64::try_from(time_unit_ms(unit)?).ok()?)?)?
+                let unit_ms = i64::try_from(time_unit_ms(unit)?).ok()?;
+                millis = millis.checked_add(count.checked_mul(unit_ms)?)?;
             }
         }
     }
+
     Some((months, millis))
 }

@@ -69,6 +69,7 @@ impl SchemaCodec {
             Schema::Avro(_) => self.schema.decode(data, JsonForm::Plain),
             Schema::Protobuf(schema) => schema.decode(&self.message, data),
         };
+
         let mut text = String::with_capacity(2 * data.len());
         // Only Avro's promotions depend on the target type.
         let target = target.filter(|_| self.schema.kind() == SchemaType::Avro);
@@ -76,6 +77,8 @@ impl SchemaCodec {
         Some(text)
     }
 
+    /// Appends a decoded node to `to` in the representation of SQL's `JSON` format. `target` is the SQL type that it
+    /// will be read as, if that is known and matters.
     fn read_node(
         &self,
         json: &Json,
@@ -101,14 +104,7 @@ impl SchemaCodec {
                 to.push('}');
             }
             (SchemaShape::Record(fields), _) if !json.is_null() => {
-                to.push('{');
-                for (at, field) in fields.iter().enumerate() {
-                    start_entry(&field.name, to);
-                    let target = target.filter(|_| field.shape.may_contain_text_or_bytes());
-                    let target = target.and_then(|target| field_type(target, at, &field.name));
-                    self.read_node(&json[&field.name], &field.shape, target, to)?;
-                }
-                to.push('}');
+                self.read_record(json, fields, target, to)?
             }
             (SchemaShape::Scalar(ty), _) if !json.is_null() => {
                 match scalar::promote_avro(json, ty, target) {
@@ -118,6 +114,32 @@ impl SchemaCodec {
             }
             _ => to.push_str(&json.to_string()),
         }
+
+        Some(())
+    }
+
+    fn read_record(
+        &self,
+        json: &Json,
+        fields: &[Field],
+        target: Option<&Type>,
+        to: &mut String,
+    ) -> Option<()> {
+        to.push('{');
+        for (index, field) in fields.iter().enumerate() {
+            // Only strings and bytes are promoted, so other fields need no target type.
+            let field_target = match target {
+                Some(record) if field.shape.may_contain_text_or_bytes() => {
+                    field_type(record, index, &field.name)
+                }
+                _ => None,
+            };
+
+            start_entry(&field.name, to);
+            self.read_node(&json[&field.name], &field.shape, field_target, to)?;
+        }
+        to.push('}');
+
         Some(())
     }
 
@@ -151,6 +173,7 @@ impl SchemaCodec {
         Ok(data.map_err(|invalid| invalid.to_string())?)
     }
 
+    /// Appends a SQL value to `to` as the JSON that the schema's encoder expects for `shape`.
     fn write_node(
         &self,
         value: &Value,
@@ -167,33 +190,22 @@ impl SchemaCodec {
                 }
                 to.push(']');
             }
-            (Value::Map(pairs), Type::Map(key_of, ty), SchemaShape::Map(_, shape)) => {
+            (Value::Map(pairs), Type::Map(key_type, ty), SchemaShape::Map(_, shape)) => {
                 to.push('{');
                 for (key, value) in pairs.iter() {
-                    start_entry(&format_value(key, key_of), to);
+                    start_entry(&format_value(key, key_type), to);
                     self.write_node(value, ty, shape, to)?;
                 }
                 to.push('}');
             }
             // Kafka Connect and ksqlDB write a map in Avro as an array of its entries.
-            (Value::Map(pairs), Type::Map(key_of, ty), SchemaShape::Array(_)) => {
-                let entries = pairs
-                    .iter()
-                    .map(|(key, value)| Value::Struct([key.clone(), value.clone()].into()));
-                let entries = Value::Array(entries.collect());
-                self.write_node(
-                    &entries,
-                    &Type::array(Type::map_entry(key_of, ty)),
-                    shape,
-                    to,
-                )?;
+            (Value::Map(pairs), Type::Map(key_type, ty), SchemaShape::Array(_)) => {
+                let entries_type = Type::array(Type::map_entry(key_type, ty));
+                self.write_node(&to_entry_array(pairs), &entries_type, shape, to)?;
             }
             (Value::Struct(values), Type::Struct(fields), _) => {
-                self.write_struct(
-                    &fields.iter().zip(values.iter()).collect::<Vec<_>>(),
-                    shape,
-                    to,
-                )?;
+                let cells: Vec<NamedValue<'_>> = fields.iter().zip(values.iter()).collect();
+                self.write_struct(&cells, shape, to)?;
             }
             // Protobuf does not allow null list items or map values, so write the type's default value instead.
             (Value::Null, ..) if self.schema.kind() == SchemaType::Protobuf => {
@@ -204,9 +216,11 @@ impl SchemaCodec {
             }
             _ => json::write_value(value, ty, TimeFormat::Numeric, to),
         }
+
         Ok(())
     }
 
+    /// Appends named values as an object. A field without a non-null value is written as null, or omitted.
     fn write_struct(
         &self,
         cells: &[NamedValue<'_>],
@@ -220,24 +234,37 @@ impl SchemaCodec {
             json::write_object(cells, TimeFormat::Numeric, to);
             return Ok(());
         };
+
+        let cells_by_field = match_values_to_fields(cells, fields)?;
+
         to.push('{');
-        for (field, cell) in fields.iter().zip(match_values_to_fields(cells, fields)?) {
-            match cell {
-                Some(((_, ty), value)) if !value.is_null() => {
-                    start_entry(&field.name, to);
-                    self.write_node(value, ty, &field.shape, to)
-                        .map_err(|reason| format!("{}: {reason}", field.name))?;
-                }
-                _ if field.is_nullable && (cell.is_some() || !field.has_default) => {
-                    start_entry(&field.name, to);
-                    to.push_str("null");
-                }
-                _ => {}
+        for (field, cell) in fields.iter().zip(cells_by_field) {
+            if let Some(((_, ty), value)) = cell
+                && !value.is_null()
+            {
+                start_entry(&field.name, to);
+                self.write_node(value, ty, &field.shape, to)
+                    .map_err(|reason| format!("{}: {reason}", field.name))?;
+                continue;
+            }
+
+            let takes_default = cell.is_none() && field.has_default;
+            if field.is_nullable && !takes_default {
+                start_entry(&field.name, to);
+                to.push_str("null");
             }
         }
         to.push('}');
+
         Ok(())
     }
+}
+
+fn to_entry_array(pairs: &[(Value, Value)]) -> Value {
+    let entries = pairs
+        .iter()
+        .map(|(key, value)| Value::Struct([key.clone(), value.clone()].into()));
+    Value::Array(entries.collect())
 }
 
 fn element_type(collection: &Type) -> Option<&Type> {
@@ -253,12 +280,17 @@ fn field_type<'a>(record: &'a Type, at: usize, name: &str) -> Option<&'a Type> {
     let Type::Struct(fields) = record else {
         return None;
     };
-    let is_match = |field: &&(String, Type)| field.0.eq_ignore_ascii_case(name);
-    fields
-        .get(at)
-        .filter(is_match)
-        .or_else(|| fields.iter().find(is_match))
-        .map(|(_, ty)| ty)
+
+    if let Some((field, ty)) = fields.get(at)
+        && field.eq_ignore_ascii_case(name)
+    {
+        return Some(ty);
+    }
+
+    let (_, ty) = fields
+        .iter()
+        .find(|(field, _)| field.eq_ignore_ascii_case(name))?;
+    Some(ty)
 }
 
 /// Returns the index of the field that a column is written to. Prefers an exact name match, then a case-insensitive
@@ -278,10 +310,10 @@ fn match_values_to_fields<'a>(
     cells: &[NamedValue<'a>],
     fields: &[Field],
 ) -> Result<Vec<Option<NamedValue<'a>>>, FormatError> {
-    let mut found = vec![None; fields.len()];
+    let mut cells_by_field = vec![None; fields.len()];
     for cell @ ((name, _), value) in cells {
         match field_index(fields, name) {
-            Some(at) => found[at] = Some(*cell),
+            Some(index) => cells_by_field[index] = Some(*cell),
             None if value.is_null() => {}
             None => {
                 return Err(format!(
@@ -291,7 +323,8 @@ fn match_values_to_fields<'a>(
             }
         }
     }
-    Ok(found)
+
+    Ok(cells_by_field)
 }
 
 /// Writes the comma before an item, unless it is the first of its array or object.

@@ -24,38 +24,32 @@ pub(super) fn decode_line(
     mut found: impl FnMut(usize, Value),
 ) -> Option<()> {
     let mut rest = std::str::from_utf8(bytes).ok()?;
-    for (at, (_, ty)) in columns.iter().enumerate() {
-        let (text, is_last) = take_field(&mut rest, delimiter)?;
-        if is_last != (at + 1 == columns.len()) {
+
+    for (index, (_, ty)) in columns.iter().enumerate() {
+        let (text, is_last_field) = take_field(&mut rest, delimiter)?;
+        let is_last_column = index + 1 == columns.len();
+        if is_last_field != is_last_column {
             return None;
         }
-        if is_needed(at) && !text.is_empty() {
-            found(at, parse_field(&text, ty)?);
+
+        if is_needed(index) && !text.is_empty() {
+            found(index, parse_field(&text, ty)?);
         }
     }
+
     Some(())
 }
 
 /// Consumes the next field and returns its text and whether it was the last in the line.
 fn take_field(rest: &mut &str, delimiter: char) -> Option<(String, bool)> {
     let mut text = String::new();
-    if let Some(mut inner) = rest.strip_prefix('"') {
-        loop {
-            let end = inner.find('"')?;
-            text.push_str(&inner[..end]);
-            inner = &inner[end + 1..];
-            match inner.strip_prefix('"') {
-                Some(after) => {
-                    text.push('"');
-                    inner = after;
-                }
-                None => break,
-            }
-        }
-        *rest = inner;
+    if let Some(quoted) = rest.strip_prefix('"') {
+        *rest = read_quoted(quoted, &mut text)?;
     }
+
     let end = rest.find(delimiter).unwrap_or(rest.len());
     text.push_str(rest[..end].trim_end_matches(['\r', '\n']));
+
     let is_last = end == rest.len();
     *rest = if is_last {
         ""
@@ -63,6 +57,20 @@ fn take_field(rest: &mut &str, delimiter: char) -> Option<(String, bool)> {
         &rest[end + delimiter.len_utf8()..]
     };
     Some((text, is_last))
+}
+
+/// Appends the text before the closing quote to `text`, and returns what follows that quote. Two quotes stand for one.
+fn read_quoted<'a>(mut rest: &'a str, text: &mut String) -> Option<&'a str> {
+    loop {
+        let (before, after) = rest.split_once('"')?;
+        text.push_str(before);
+
+        let Some(after_pair) = after.strip_prefix('"') else {
+            return Some(after);
+        };
+        text.push('"');
+        rest = after_pair;
+    }
 }
 
 fn parse_field(text: &str, ty: &Type) -> Option<Value> {
@@ -85,6 +93,7 @@ pub(super) fn encode_line(
         if at > 0 {
             line.push(delimiter);
         }
+
         let text = match value {
             Value::Null => continue,
             Value::Boolean(value) => value.to_string(),
@@ -96,6 +105,7 @@ pub(super) fn encode_line(
             Value::Bytes(bytes) => encode_base64(bytes),
             Value::Array(_) | Value::Map(_) | Value::Struct(_) => continue,
         };
+
         if needs_quotes(&text, delimiter, at == 0) {
             line.push('"');
             line.push_str(&text.replace('"', "\"\""));
@@ -104,6 +114,7 @@ pub(super) fn encode_line(
             line.push_str(&text);
         }
     }
+
     line.into_bytes()
 }
 
@@ -111,7 +122,8 @@ fn needs_quotes(text: &str, delimiter: char, is_first: bool) -> bool {
     let Some(first) = text.chars().next() else {
         return is_first;
     };
-    is_first && !first.is_ascii_alphanumeric()
+
+    (is_first && !first.is_ascii_alphanumeric())
         || first <= '#'
         || text.contains([delimiter, '"', '\n', '\r'])
         || text.ends_with(|last| last <= ' ')

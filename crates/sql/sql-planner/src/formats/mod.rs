@@ -185,9 +185,10 @@ impl SerdeLayout {
     /// Returns whether both layouts serialize equal values to equal bytes.
     pub(crate) fn has_same_encoding(&self, other: &SerdeLayout) -> bool {
         let writes_names = self.format == Format::Json && self.columns.len() > 1;
-        let is_same_column = |(own, other): (&(String, Type), &(String, Type))| {
-            own.1 == other.1 && (own.0 == other.0 || !writes_names)
-        };
+        let is_same_column =
+            |((name, ty), (other_name, other_type)): (&(String, Type), &(String, Type))| {
+                ty == other_type && (name == other_name || !writes_names)
+            };
 
         self.format == other.format
             && self.columns.len() == other.columns.len()
@@ -204,12 +205,14 @@ impl SerdeLayout {
         let Format::SchemaBased(format) = self.format else {
             return self;
         };
+
         let derived_schema = schema::derive_from_layout(format, &self, &subject, &options);
         let registry = registry.filter(|_| self.format.needs_registry()).cloned();
         let sql_type = match &self.columns[..] {
             [(_, ty)] if !self.wraps_single_value => ty.clone(),
             columns => Type::Struct(columns.to_vec().into()),
         };
+
         let schemas = TopicSchemas {
             registry,
             subject,
@@ -270,31 +273,32 @@ impl SerdeLayout {
 
     /// Returns the schema that must be registered before records are written.
     pub(crate) fn schema(&self) -> Option<&SchemaToRegister> {
-        let schemas = self
-            .schemas
-            .as_ref()
-            .filter(|schemas| schemas.registry.is_some())?;
-        schemas
-            .derived_schema
-            .as_ref()
-            .filter(|_| schemas.options.id.is_none())
+        let schemas = self.schemas.as_ref()?;
+        if schemas.registry.is_none() || schemas.options.id.is_some() {
+            return None;
+        }
+
+        schemas.derived_schema.as_ref()
     }
 
     /// Checks that a schema is available for writing these columns. Fails if no schema can be derived from the columns
     /// and the statement does not specify a schema ID.
     pub(crate) fn check_writable(&self, at: usize) -> Result<()> {
-        let lacks_schema = |schemas: &TopicSchemas| {
-            schemas.derived_schema.is_none() && schemas.options.id.is_none()
+        let Some(schemas) = &self.schemas else {
+            return Ok(());
         };
-        if self.columns.is_empty() || !self.schemas.as_deref().is_some_and(lacks_schema) {
+        let has_schema = schemas.derived_schema.is_some() || schemas.options.id.is_some();
+        if has_schema || self.columns.is_empty() {
             return Ok(());
         }
+
         let columns: Vec<String> = self
             .columns
             .iter()
             .map(|(name, ty)| format!("{name} {ty}"))
             .collect();
-        let (name, columns) = (self.format.name(), columns.join(", "));
+        let columns = columns.join(", ");
+        let name = self.format.name();
         error_at(
             at,
             format!(
@@ -306,9 +310,8 @@ impl SerdeLayout {
     /// Checks that the format can represent the columns.
     pub(crate) fn check_columns_supported(&self, at: usize, is_key: bool) -> Result<()> {
         let side = if is_key { "key" } else { "value" };
-        let SerdeLayout {
-            format, columns, ..
-        } = self;
+        let columns = &self.columns;
+
         if is_key && let Some((name, ty)) = columns.iter().find(|(_, ty)| has_map(ty)) {
             return error_at(
                 at,
@@ -317,7 +320,8 @@ impl SerdeLayout {
                 ),
             );
         }
-        match format {
+
+        match self.format {
             Format::None if !columns.is_empty() => error_at(
                 at,
                 format!(
@@ -325,27 +329,7 @@ impl SerdeLayout {
                     side.to_uppercase()
                 ),
             ),
-            Format::Kafka => match &columns[..] {
-                [] => Ok(()),
-                [(name, ty)] => match kafka::supports_type(ty) {
-                    true => Ok(()),
-                    false => error_at(
-                        at,
-                        format!(
-                            "{name} is {ty}, which the KAFKA format does not support; use FORMAT = 'JSON'"
-                        ),
-                    ),
-                },
-                _ => {
-                    let count = columns.len();
-                    error_at(
-                        at,
-                        format!(
-                            "the KAFKA format supports one {side} column, not {count}; use FORMAT = 'JSON'"
-                        ),
-                    )
-                }
-            },
+            Format::Kafka => check_kafka_columns(at, side, columns),
             Format::Delimited(_) => {
                 match columns.iter().find(|(_, ty)| !delimited::supports_type(ty)) {
                     Some((name, ty)) => error_at(
@@ -374,13 +358,14 @@ impl SerdeLayout {
         &self,
         bytes: Option<&[u8]>,
     ) -> std::result::Result<(), FormatError> {
-        let registry = self
-            .schemas
-            .as_ref()
-            .and_then(|schemas| schemas.registry.as_ref());
-        registry
-            .zip(bytes)
-            .map_or(Ok(()), |(registry, bytes)| registry.fetch_schema_for(bytes))
+        if let Some(schemas) = &self.schemas
+            && let Some(registry) = &schemas.registry
+            && let Some(bytes) = bytes
+        {
+            registry.fetch_schema_for(bytes)?;
+        }
+
+        Ok(())
     }
 
     /// Decodes the columns selected by `is_needed` from a key or value. Returns `None` if the bytes do not match the
@@ -393,26 +378,25 @@ impl SerdeLayout {
     ) -> Option<()> {
         match self.format {
             Format::None => Some(()),
-            Format::Kafka => match &self.columns[..] {
-                [(_, ty)] if is_needed(0) => {
+            Format::Kafka => {
+                if let [(_, ty)] = &self.columns[..]
+                    && is_needed(0)
+                {
                     found(0, kafka::decode_value(bytes, ty)?);
-                    Some(())
                 }
-                _ => Some(()),
-            },
+                Some(())
+            }
             Format::Delimited(delimiter) => {
                 delimited::decode_line(bytes, delimiter, &self.columns, is_needed, found)
             }
-            Format::Json => self.decode_json(
-                Reader::new(std::str::from_utf8(bytes).ok()?),
-                is_needed,
-                found,
-            ),
-            Format::SchemaBased(_) => self.decode_json(
-                Reader::new(&self.schemas.as_ref()?.decode_to_json(bytes)?),
-                is_needed,
-                found,
-            ),
+            Format::Json => {
+                let json = std::str::from_utf8(bytes).ok()?;
+                self.decode_json(Reader::new(json), is_needed, found)
+            }
+            Format::SchemaBased(_) => {
+                let json = self.schemas.as_ref()?.decode_to_json(bytes)?;
+                self.decode_json(Reader::new(&json), is_needed, found)
+            }
         }
     }
 
@@ -424,6 +408,7 @@ impl SerdeLayout {
     ) -> Option<()> {
         reader.rejects_fractions = self.rejects_fractions;
         reader.nested_values_left = crate::limits::NESTED_VALUES_MAX;
+
         match &self.columns[..] {
             [(_, ty)] if !self.wraps_single_value => found(0, reader.read_value(ty).ok()?),
             columns if reader.peek() == b'{' => {
@@ -453,8 +438,9 @@ impl SerdeLayout {
             }
         }
 
-        let Some(schemas) = self.schemas.as_ref().filter(|_| !self.columns.is_empty()) else {
-            return Ok(self.encode_without_schema(values));
+        let schemas = match &self.schemas {
+            Some(schemas) if !self.columns.is_empty() => schemas,
+            _ => return Ok(self.encode_without_schema(values)),
         };
         let in_subject = |reason: String| {
             format!(
@@ -462,6 +448,7 @@ impl SerdeLayout {
                 schemas.subject
             )
         };
+
         let target = schemas
             .resolve_write_codec()
             .map_err(|error| in_subject(error.into()))?;
@@ -472,13 +459,9 @@ impl SerdeLayout {
             [(_, ty)] if !self.wraps_single_value => target.codec.write_value(&values[0], ty),
             columns => target.codec.write_columns(columns, values),
         };
-        Ok(Some(
-            [
-                &target.prefix[..],
-                &data.map_err(|error| in_subject(error.into()))?,
-            ]
-            .concat(),
-        ))
+        let data = data.map_err(|error| in_subject(error.into()))?;
+
+        Ok(Some([target.prefix.as_slice(), &data].concat()))
     }
 
     /// Serializes column values in a format that needs no schema. Returns `None` for a null key.
@@ -494,24 +477,25 @@ impl SerdeLayout {
             Format::SchemaBased(name) => {
                 unreachable!("format {name} cannot be encoded without a schema")
             }
-            Format::Json => {
-                let length = |value: &Value| value.as_str().map_or(0, str::len) + JSON_FIELD_BYTES;
-                let mut text = String::with_capacity(values.iter().map(length).sum());
-                match &self.columns[..] {
-                    [(_, ty)] if !self.wraps_single_value => {
-                        json::write_value(&values[0], ty, TimeFormat::Numeric, &mut text)
-                    }
-                    columns => {
-                        let fields = columns
-                            .iter()
-                            .map(|(name, ty)| (name.as_str(), ty))
-                            .zip(values);
-                        json::write_object(fields, TimeFormat::Numeric, &mut text);
-                    }
-                }
-                Some(text.into_bytes())
+            Format::Json => Some(self.encode_json(values)),
+        }
+    }
+
+    fn encode_json(&self, values: &[Value]) -> Vec<u8> {
+        let length = |value: &Value| value.as_str().map_or(0, str::len) + JSON_FIELD_BYTES;
+        let mut text = String::with_capacity(values.iter().map(length).sum());
+
+        match &self.columns[..] {
+            [(_, ty)] if !self.wraps_single_value => {
+                json::write_value(&values[0], ty, TimeFormat::Numeric, &mut text)
+            }
+            columns => {
+                let fields = columns.iter().map(|(name, ty)| (name.as_str(), ty));
+                json::write_object(fields.zip(values), TimeFormat::Numeric, &mut text);
             }
         }
+
+        text.into_bytes()
     }
 
     /// Serializes a key or value that is given as JSON text. For the `DELIMITED` format, the contents of a JSON string
@@ -531,7 +515,8 @@ impl SerdeLayout {
             }
             Format::Delimited(_) => Some(text.as_bytes().to_vec()),
             Format::Kafka => {
-                kafka::encode_value(&reader.read_value(&self.columns.first()?.1).ok()?)
+                let (_, ty) = self.columns.first()?;
+                kafka::encode_value(&reader.read_value(ty).ok()?)
             }
         }
     }
@@ -545,17 +530,28 @@ impl SerdeLayout {
             Format::Json => text.push_str(std::str::from_utf8(bytes).ok()?),
             Format::Delimited(_) => json::write_string(std::str::from_utf8(bytes).ok()?, &mut text),
             Format::Kafka => {
-                let ty = &self.columns.first()?.1;
-                json::write_value(
-                    &kafka::decode_value(bytes, ty)?,
-                    ty,
-                    TimeFormat::Numeric,
-                    &mut text,
-                );
+                let (_, ty) = self.columns.first()?;
+                let value = kafka::decode_value(bytes, ty)?;
+                json::write_value(&value, ty, TimeFormat::Numeric, &mut text);
             }
         }
         Some(text)
     }
+}
+
+/// Checks that there is at most one column, of a type that the `KAFKA` format supports. `side` is `key` or `value`.
+fn check_kafka_columns(at: usize, side: &str, columns: &[(String, Type)]) -> Result<()> {
+    let problem = match columns {
+        [] => return Ok(()),
+        [(_, ty)] if kafka::supports_type(ty) => return Ok(()),
+        [(name, ty)] => format!("{name} is {ty}, which the KAFKA format does not support"),
+        _ => format!(
+            "the KAFKA format supports one {side} column, not {}",
+            columns.len()
+        ),
+    };
+
+    error_at(at, format!("{problem}; use FORMAT = 'JSON'"))
 }
 
 fn has_map(ty: &Type) -> bool {

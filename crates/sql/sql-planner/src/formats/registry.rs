@@ -60,8 +60,10 @@ impl Registry {
     /// Fetches the schema whose ID a key or value carries, so that the schema is cached. Fails if the registry cannot
     /// be queried.
     pub(crate) fn fetch_schema_for(&self, bytes: &[u8]) -> Result<(), FormatError> {
-        wire_format::split_schema_id(bytes)
-            .map_or(Ok(()), |(id, _)| self.schemas.schema_by_id(id).map(drop))
+        if let Some((id, _)) = wire_format::split_schema_id(bytes) {
+            self.schemas.schema_by_id(id)?;
+        }
+        Ok(())
     }
 
     /// Decodes a key or value and returns its codec and JSON text. Returns `None` if the bytes are not valid data for a
@@ -73,12 +75,14 @@ impl Registry {
     ) -> Option<(Arc<SchemaCodec>, String)> {
         let (id, data) = wire_format::split_schema_id(bytes)?;
         let schema = self.schemas.schema_by_id(id).ok()??;
+
         let is_protobuf = schema.kind() == SchemaType::Protobuf;
         let (message, data) = if is_protobuf {
             wire_format::read_message_indexes(data)?
         } else {
             (Vec::new(), data)
         };
+
         let codec = self.get_or_create_codec((id, message), schema).ok()?;
         let json = codec.decode_to_json(data, target)?;
         Some((codec, json))
@@ -91,9 +95,10 @@ impl Registry {
         subject: &str,
         options: &SchemaOptions,
     ) -> Result<Option<Arc<SchemaCodec>>, FormatError> {
-        let id = options
-            .id
-            .map_or_else(|| self.schemas.latest_id(subject), |id| Ok(Some(id)))?;
+        let id = match options.id {
+            Some(id) => Some(id),
+            None => self.schemas.latest_id(subject)?,
+        };
         id.map(|id| self.codec_for_id(id, options)).transpose()
     }
 
@@ -103,12 +108,11 @@ impl Registry {
         id: i32,
         options: &SchemaOptions,
     ) -> Result<Arc<SchemaCodec>, FormatError> {
-        let unknown = || {
-            format!(
-                "schema ID {id} is not in the registry; run `thalweg schema list` to see the IDs"
-            )
+        let Some(schema) = self.schemas.schema_by_id(id)? else {
+            let fix = "run `thalweg schema list` to see the IDs";
+            return Err(format!("schema ID {id} is not in the registry; {fix}").into());
         };
-        let schema = self.schemas.schema_by_id(id)?.ok_or_else(unknown)?;
+
         let message = match (&*schema, &options.full_name) {
             (Schema::Protobuf(schema), Some(name)) => {
                 let unknown = || {
@@ -119,6 +123,7 @@ impl Registry {
             (Schema::Protobuf(_), None) => vec![0],
             (Schema::Avro(_) | Schema::Json(_), _) => Vec::new(),
         };
+
         self.get_or_create_codec((id, message), schema)
     }
 
@@ -131,10 +136,12 @@ impl Registry {
         if let Some(known) = codecs.get(&key) {
             return Ok(Arc::clone(known));
         }
+
         if codecs.len() == CODECS_MAX {
             codecs.clear();
         }
-        let codec = Arc::new(SchemaCodec::new(schema, key.1.clone())?);
+        let (_, message) = &key;
+        let codec = Arc::new(SchemaCodec::new(schema, message.clone())?);
         codecs.insert(key, Arc::clone(&codec));
         Ok(codec)
     }
@@ -204,38 +211,60 @@ impl TopicSchemas {
     /// Returns the writer schema, resolving it on first use.
     pub(super) fn resolve_write_codec(&self) -> Result<Arc<WriteCodec>, FormatError> {
         let mut target = self.target.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = &*target {
-            return Ok(Arc::clone(known));
+        if let Some(codec) = &*target {
+            return Ok(Arc::clone(codec));
         }
-        Ok(Arc::clone(target.insert(Arc::new(self.find_target()?))))
+
+        let codec = Arc::new(self.find_target()?);
+        *target = Some(Arc::clone(&codec));
+        Ok(codec)
     }
 
     fn find_target(&self) -> Result<WriteCodec, FormatError> {
         let Some(registry) = &self.registry else {
-            let derived = self
-                .derived_schema
-                .as_ref()
-                .ok_or("Protobuf cannot represent these columns")?;
-            let schema = Schema::parse(derived.kind, &derived.text, &[])
-                .map_err(|invalid| invalid.to_string())?;
-            return Ok(WriteCodec {
-                codec: Arc::new(SchemaCodec::new(Arc::new(schema), vec![0])?),
-                prefix: Vec::new(),
-            });
+            return self.codec_without_registry();
         };
-        let mut id = self.options.id;
-        if let (None, Some(derived)) = (id, &self.derived_schema) {
-            id = registry.schemas.lookup_id(derived)?;
-        }
-        if id.is_none() {
-            id = registry.schemas.latest_id(&self.subject)?;
-        }
-        let fix = "register a schema, or set PARTITIONS in the WITH clause so that a schema is generated from the columns";
-        let id = id.ok_or_else(|| format!("the subject has no schema; {fix}"))?;
+
+        let Some(id) = self.find_writer_schema_id(registry)? else {
+            let fix = "register a schema, or set PARTITIONS in the WITH clause so that a schema is generated from \
+                the columns";
+            return Err(format!("the subject has no schema; {fix}").into());
+        };
+
         let codec = registry.codec_for_id(id, &self.options)?;
         Ok(WriteCodec {
             prefix: codec.wire_format_prefix(id),
             codec,
         })
+    }
+
+    /// Returns the codec for `PROTOBUF_NOSR`: the first message of the derived schema, without a prefix.
+    fn codec_without_registry(&self) -> Result<WriteCodec, FormatError> {
+        let derived = self
+            .derived_schema
+            .as_ref()
+            .ok_or("Protobuf cannot represent these columns")?;
+        let schema = Schema::parse(derived.kind, &derived.text, &[])
+            .map_err(|invalid| invalid.to_string())?;
+
+        Ok(WriteCodec {
+            codec: Arc::new(SchemaCodec::new(Arc::new(schema), vec![0])?),
+            prefix: Vec::new(),
+        })
+    }
+
+    /// Returns the ID that the statement specifies, or else that of the derived schema, or else the subject's latest.
+    fn find_writer_schema_id(&self, registry: &Registry) -> Result<Option<i32>, FormatError> {
+        if let Some(id) = self.options.id {
+            return Ok(Some(id));
+        }
+
+        if let Some(derived) = &self.derived_schema
+            && let Some(id) = registry.schemas.lookup_id(derived)?
+        {
+            return Ok(Some(id));
+        }
+
+        registry.schemas.latest_id(&self.subject)
     }
 }

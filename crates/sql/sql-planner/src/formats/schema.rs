@@ -32,27 +32,20 @@ pub(super) fn derive_from_layout(
         [(_, ty)] if !layout.wraps_single_value => ty.clone(),
         columns => Type::Struct(columns.into()),
     };
+
     let full_name = options.full_name.as_deref();
-    let (kind, text) = match (format, &ty) {
-        ("JSON_SR", _) => (SchemaType::Json, derive_json_schema(&ty)?),
-        _ if !has_names(&ty) => return None,
-        ("AVRO", Type::Struct(fields)) => (
-            SchemaType::Avro,
-            avro_record(full_name.unwrap_or(DEFAULT_AVRO_RECORD_NAME), fields)?,
-        ),
-        ("AVRO", _) => (
-            SchemaType::Avro,
-            derive_avro_schema(&ty, split_full_name(DEFAULT_AVRO_RECORD_NAME).1)?,
-        ),
-        _ => (
-            SchemaType::Protobuf,
-            derive_protobuf_schema(
-                full_name.unwrap_or(DEFAULT_PROTOBUF_MESSAGE_NAME),
-                &layout.columns,
-                options.uses_wrapper_types,
-            )?,
-        ),
+    let (kind, text) = match format {
+        "JSON_SR" => (SchemaType::Json, derive_json_schema(&ty)?),
+        _ if !has_valid_names(&ty) => return None,
+        "AVRO" => (SchemaType::Avro, avro_root_schema(&ty, full_name)?),
+        _ => {
+            let full_name = full_name.unwrap_or(DEFAULT_PROTOBUF_MESSAGE_NAME);
+            let text =
+                derive_protobuf_schema(full_name, &layout.columns, options.uses_wrapper_types)?;
+            (SchemaType::Protobuf, text)
+        }
     };
+
     Some(SchemaToRegister {
         subject: subject.to_owned(),
         kind,
@@ -62,11 +55,10 @@ pub(super) fn derive_from_layout(
 
 /// Splits a fully qualified name into its namespace or package and its simple name.
 fn split_full_name(full_name: &str) -> (Option<&str>, &str) {
-    full_name
-        .rsplit_once('.')
-        .map_or((None, full_name), |(namespace, name)| {
-            (Some(namespace), name)
-        })
+    match full_name.rsplit_once('.') {
+        Some((namespace, name)) => (Some(namespace), name),
+        None => (None, full_name),
+    }
 }
 
 /// Returns whether `name` is a valid identifier in Avro and Protobuf.
@@ -75,12 +67,12 @@ pub(crate) fn is_name(name: &str) -> bool {
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
-fn has_names(ty: &Type) -> bool {
+fn has_valid_names(ty: &Type) -> bool {
     match ty {
-        Type::Array(ty) | Type::Map(_, ty) => has_names(ty),
+        Type::Array(ty) | Type::Map(_, ty) => has_valid_names(ty),
         Type::Struct(fields) => fields
             .iter()
-            .all(|(name, ty)| is_name(name) && has_names(ty)),
+            .all(|(name, ty)| is_name(name) && has_valid_names(ty)),
         _ => true,
     }
 }
@@ -91,22 +83,32 @@ fn quote_json(text: &str) -> String {
     quoted
 }
 
+/// Returns the Avro schema of a whole key or value. `full_name` applies only if that is a record.
+fn avro_root_schema(ty: &Type, full_name: Option<&str>) -> Option<String> {
+    if let Type::Struct(fields) = ty {
+        return avro_record(full_name.unwrap_or(DEFAULT_AVRO_RECORD_NAME), fields);
+    }
+
+    let (_, default_name) = split_full_name(DEFAULT_AVRO_RECORD_NAME);
+    derive_avro_schema(ty, default_name)
+}
+
 fn avro_record(full_name: &str, fields: &[(String, Type)]) -> Option<String> {
     let (namespace, name) = split_full_name(full_name);
-    let field = |(field, ty): &(String, Type)| {
+
+    let mut definitions = Vec::new();
+    for (field, ty) in fields {
         let ty = derive_avro_schema(ty, &format!("{name}_{field}"))?;
-        Some(format!(
+        definitions.push(format!(
             "{{\"name\":\"{field}\",\"type\":[\"null\",{ty}],\"default\":null}}"
-        ))
+        ));
+    }
+    let fields = definitions.join(",");
+
+    let namespace = match namespace {
+        Some(namespace) => format!("\"namespace\":\"{namespace}\","),
+        None => String::new(),
     };
-    let fields = fields
-        .iter()
-        .map(field)
-        .collect::<Option<Vec<String>>>()?
-        .join(",");
-    let namespace = namespace
-        .map(|namespace| format!("\"namespace\":\"{namespace}\","))
-        .unwrap_or_default();
     Some(format!(
         "{{\"type\":\"record\",\"name\":\"{name}\",{namespace}\"fields\":[{fields}]}}"
     ))
@@ -116,6 +118,7 @@ fn avro_record(full_name: &str, fields: &[(String, Type)]) -> Option<String> {
 fn derive_avro_schema(ty: &Type, name: &str) -> Option<String> {
     let logical =
         |ty: &str, logical: &str| format!("{{\"type\":\"{ty}\",\"logicalType\":\"{logical}\"}}");
+
     Some(match ty {
         Type::Boolean => "\"boolean\"".to_owned(),
         Type::Int => "\"int\"".to_owned(),
@@ -157,17 +160,18 @@ fn derive_protobuf_schema(
         uses_wrapper_types,
     };
     let message = file.message_definition(name, fields)?;
-    let package = package
-        .map(|package| format!("package {package};\n"))
-        .unwrap_or_default();
-    let imports: String = file
-        .imports
-        .iter()
-        .map(|path| format!("import \"{path}.proto\";\n"))
-        .collect();
-    Some(format!(
-        "syntax = \"proto3\";\n{package}{imports}\n{message}"
-    ))
+
+    let mut text = String::from("syntax = \"proto3\";\n");
+    if let Some(package) = package {
+        text.push_str(&format!("package {package};\n"));
+    }
+    for path in &file.imports {
+        text.push_str(&format!("import \"{path}.proto\";\n"));
+    }
+    text.push('\n');
+    text.push_str(&message);
+
+    Some(text)
 }
 
 /// Builder for a `.proto` file.
@@ -190,24 +194,32 @@ impl ProtoFile {
             if let Type::Struct(fields) = item {
                 body.push_str(&self.message_definition(&item_name, fields)?);
             }
-            let declared = match (ty, scalar_type_names(ty)) {
-                (Type::Array(_), _) => format!("repeated {item_name}"),
-                (Type::Map(key, _), _) if !matches!(**key, Type::Double | Type::Bytes) => {
-                    format!("map<{}, {item_name}>", scalar_type_names(key)?.0)
-                }
-                (Type::Map(..), _) => return None,
-                (_, Some((_, wrapper))) if self.uses_wrapper_types => self.import_type(
-                    "google/protobuf/wrappers",
-                    &format!("google.protobuf.{wrapper}"),
-                ),
-                _ => format!("optional {item_name}"),
-            };
-            body.push_str(&format!(
-                "{declared} {field} = {number}{};\n",
-                self.field_options(item)
-            ));
+
+            let declared_type = self.declared_type(ty, &item_name)?;
+            let options = self.field_options(item);
+            body.push_str(&format!("{declared_type} {field} = {number}{options};\n"));
         }
+
         Some(format!("message {name} {{\n{body}}}\n"))
+    }
+
+    /// Returns what precedes a field's name. `item_name` is the type of the field, or of its elements or map values.
+    fn declared_type(&mut self, ty: &Type, item_name: &str) -> Option<String> {
+        match ty {
+            Type::Array(_) => Some(format!("repeated {item_name}")),
+            Type::Map(key, _) if matches!(**key, Type::Double | Type::Bytes) => None,
+            Type::Map(key, _) => {
+                let (key_name, _) = scalar_type_names(key)?;
+                Some(format!("map<{key_name}, {item_name}>"))
+            }
+            _ => match scalar_type_names(ty) {
+                Some((_, wrapper)) if self.uses_wrapper_types => {
+                    let name = format!("google.protobuf.{wrapper}");
+                    Some(self.import_type("google/protobuf/wrappers", &name))
+                }
+                _ => Some(format!("optional {item_name}")),
+            },
+        }
     }
 
     /// Returns the Protobuf type name for a SQL type. Returns `None` for arrays and maps, because Protobuf does not
@@ -223,7 +235,10 @@ impl ProtoFile {
                 self.import_type("google/protobuf/timestamp", "google.protobuf.Timestamp")
             }
             Type::Struct(_) => format!("ConnectDefault_{field}"),
-            ty => scalar_type_names(ty)?.0.to_owned(),
+            ty => {
+                let (name, _) = scalar_type_names(ty)?;
+                name.to_owned()
+            }
         })
     }
 
@@ -238,9 +253,9 @@ impl ProtoFile {
             return String::new();
         };
         self.imports.insert("confluent/meta");
-        let parameter =
-            |key: &str, value: &u32| format!("{{ key: \"{key}\", value: \"{value}\" }}");
-        let (precision, scale) = (parameter("precision", precision), parameter("scale", scale));
+
+        let precision = format!("{{ key: \"precision\", value: \"{precision}\" }}");
+        let scale = format!("{{ key: \"scale\", value: \"{scale}\" }}");
         format!(" [(confluent.field_meta) = {{ params: [{precision}, {scale}] }}]")
     }
 }
@@ -259,24 +274,26 @@ fn scalar_type_names(ty: &Type) -> Option<(&'static str, &'static str)> {
 }
 
 fn json_object(fields: &[(String, Type)]) -> Option<String> {
-    let field = |(at, (name, ty)): (usize, &(String, Type))| {
-        let ty = derive_json_schema(ty)?;
-        Some(format!(
-            "{}:{{\"connect.index\":{at},\"oneOf\":[{{\"type\":\"null\"}},{ty}]}}",
-            quote_json(name)
-        ))
-    };
-    let fields = fields
-        .iter()
-        .enumerate()
-        .map(field)
-        .collect::<Option<Vec<String>>>()?
-        .join(",");
+    let mut properties = Vec::new();
+    for (index, (name, ty)) in fields.iter().enumerate() {
+        let name = quote_json(name);
+        let ty = nullable_json_schema(ty)?;
+        properties.push(format!("{name}:{{\"connect.index\":{index},{ty}}}"));
+    }
+
+    let fields = properties.join(",");
     Some(format!(
         "{{\"type\":\"object\",\"properties\":{{{fields}}}}}"
     ))
 }
 
+/// Returns the `oneOf` keyword that allows null or a value of type `ty`.
+fn nullable_json_schema(ty: &Type) -> Option<String> {
+    let schema = derive_json_schema(ty)?;
+    Some(format!("\"oneOf\":[{{\"type\":\"null\"}},{schema}]"))
+}
+
+/// Returns the JSON Schema for a SQL type, with Kafka Connect's type hints, or `None` if there is none.
 fn derive_json_schema(ty: &Type) -> Option<String> {
     let plain =
         |ty: &str, connect: &str| format!("{{\"type\":\"{ty}\",\"connect.type\":\"{connect}\"}}");
@@ -286,6 +303,7 @@ fn derive_json_schema(ty: &Type) -> Option<String> {
             "{{\"type\":\"{ty}\",{title},\"connect.version\":1,\"connect.type\":\"{connect}\"}}"
         )
     };
+
     Some(match ty {
         Type::Boolean => "{\"type\":\"boolean\"}".to_owned(),
         Type::Int => plain("integer", "int32"),
@@ -302,16 +320,15 @@ fn derive_json_schema(ty: &Type) -> Option<String> {
         Type::Time => logical("integer", "int32", "Time"),
         Type::Timestamp => logical("integer", "int64", "Timestamp"),
         Type::Array(ty) => {
+            let items = nullable_json_schema(ty)?;
+            format!("{{\"type\":\"array\",\"items\":{{{items}}}}}")
+        }
+        Type::Map(key, ty) if **key == Type::String => {
+            let values = nullable_json_schema(ty)?;
             format!(
-                "{{\"type\":\"array\",\"items\":{{\"oneOf\":[{{\"type\":\"null\"}},{}]}}}}",
-                derive_json_schema(ty)?
+                "{{\"type\":\"object\",\"connect.type\":\"map\",\"additionalProperties\":{{{values}}}}}"
             )
         }
-        Type::Map(key, ty) if **key == Type::String => format!(
-            "{{\"type\":\"object\",\"connect.type\":\"map\",\"additionalProperties\":\
-             {{\"oneOf\":[{{\"type\":\"null\"}},{}]}}}}",
-            derive_json_schema(ty)?
-        ),
         Type::Struct(fields) => json_object(fields)?,
         _ => return None,
     })

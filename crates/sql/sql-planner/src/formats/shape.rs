@@ -58,16 +58,18 @@ impl SchemaShape {
     ) -> Result<SchemaShape, FormatError> {
         let parsed = |text: String| serde_json::from_str(&text).map_err(|error| error.to_string());
         let mut walk = SchemaTraversal::default();
+
         let shape = match schema {
             Schema::Avro(schema) => avro::from_avro(&parsed(schema.to_resolved_text())?, &mut walk),
             Schema::Json(schema) => json::from_json_schema(schema, &mut walk),
             Schema::Protobuf(schema) => {
-                let found = schema
+                let descriptor = schema
                     .find_message(message)
                     .ok_or("the schema does not define the requested message")?;
-                protobuf::message_shape(&found, &mut walk)
+                protobuf::message_shape(&descriptor, &mut walk)
             }
         };
+
         if walk.node_count > MAX_NODES {
             Err(format!("the schema expands to more than {MAX_NODES} nodes").into())
         } else {
@@ -77,7 +79,10 @@ impl SchemaShape {
 
     /// Returns whether this is a string, bytes, or a nested shape.
     pub(super) fn may_contain_text_or_bytes(&self) -> bool {
-        !matches!(self, SchemaShape::Scalar(ty) if !matches!(ty, Type::String | Type::Bytes))
+        match self {
+            SchemaShape::Scalar(ty) => matches!(ty, Type::String | Type::Bytes),
+            _ => true,
+        }
     }
 
     /// Returns the SQL column type for this shape.
@@ -95,20 +100,21 @@ impl SchemaShape {
 /// Converts fields to columns. If two field names differ only in case, they are not converted to uppercase, so that the
 /// column names stay unique.
 fn fields_to_columns(fields: &[Field], case: NameCase) -> Vec<(String, Type)> {
-    let column = |field: &Field| {
-        let is_unique = fields
+    let mut columns = Vec::with_capacity(fields.len());
+    for field in fields {
+        let same_name_count = fields
             .iter()
             .filter(|other| other.name.eq_ignore_ascii_case(&field.name))
-            .count()
-            == 1;
-        let name = if case == NameCase::Upper && is_unique {
+            .count();
+        let name = if case == NameCase::Upper && same_name_count == 1 {
             field.name.to_ascii_uppercase()
         } else {
             field.name.clone()
         };
-        (name, field.shape.to_type(case))
-    };
-    fields.iter().map(column).collect()
+        columns.push((name, field.shape.to_type(case)));
+    }
+
+    columns
 }
 
 /// Returns the `SchemaShape` for a decimal field. The schema may declare a higher precision than SQL supports, but a
@@ -125,11 +131,10 @@ fn decimal_shape(precision: Option<u32>, scale: u32) -> SchemaShape {
 
 /// Reads a numeric attribute, which may be quoted.
 fn numeric_attribute(attribute: &serde_json::Value, name: &str) -> Option<u32> {
-    let number = attribute.get(name)?;
-    number
-        .as_u64()
-        .and_then(|number| u32::try_from(number).ok())
-        .or_else(|| number.as_str()?.parse().ok())
+    match attribute.get(name)? {
+        serde_json::Value::String(text) => text.parse().ok(),
+        number => u32::try_from(number.as_u64()?).ok(),
+    }
 }
 
 /// Traversal state that limits the depth and size of a schema.
@@ -154,6 +159,7 @@ impl SchemaTraversal {
         if is_recursive || self.ancestors.len() == MAX_DEPTH || self.node_count > MAX_NODES {
             return SchemaShape::Json;
         }
+
         self.ancestors.push(name.map(str::to_owned));
         let shape = visit(self);
         self.ancestors.pop();

@@ -32,19 +32,19 @@ impl TestRegistry {
         // the submitted text, so tests must work with the canonical text too.
         let canonical = Schema::parse(schema.kind, &schema.text, &[])?.text();
         let parsed = Schema::parse(schema.kind, &canonical, &[])?;
-        let mut known = self.lock_state();
-        let id = id.unwrap_or_else(|| {
-            known
-                .schemas
-                .last_key_value()
-                .map_or(1, |(last, _)| last + 1)
+
+        let mut state = self.lock_state();
+        let id = id.unwrap_or_else(|| match state.schemas.last_key_value() {
+            Some((last_id, _)) => last_id + 1,
+            None => 1,
         });
-        known.schemas.insert(id, Arc::new(parsed));
-        known
+        state.schemas.insert(id, Arc::new(parsed));
+        state
             .subjects
             .entry(schema.subject.clone())
             .or_default()
             .push(id);
+
         Ok(id)
     }
 
@@ -55,10 +55,14 @@ impl TestRegistry {
     ///
     /// Fails if a schema cannot be parsed.
     pub fn register_if_absent(&self, source: &crate::Source) -> Result<(), ValidationError> {
-        let mut absent = source
-            .writer_schemas()
-            .filter(|schema| !self.lock_state().subjects.contains_key(&schema.subject));
-        absent.try_for_each(|schema| self.register(schema, None).map(drop))
+        for schema in source.writer_schemas() {
+            let has_schema = self.lock_state().subjects.contains_key(&schema.subject);
+            if !has_schema {
+                self.register(schema, None)?;
+            }
+        }
+
+        Ok(())
     }
 
     fn lock_state(&self) -> MutexGuard<'_, RegistryState> {

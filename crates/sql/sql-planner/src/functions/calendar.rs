@@ -2,13 +2,11 @@
 
 use super::{Function, i64_arg, str_arg};
 use crate::decimal::Decimal;
-use crate::time::{date_from_epoch_days, to_epoch_days};
+use crate::time::{MS_PER_DAY, date_from_epoch_days, to_epoch_days};
 use crate::types::Type;
 use crate::value::Value;
 use jiff::Span;
 use jiff::civil::Date;
-
-const MS_PER_DAY: i64 = 86_400_000;
 
 /// The units of `DATE_TRUNC`.
 pub(crate) const TRUNCATION_UNITS: &[&str] = &[
@@ -83,32 +81,33 @@ fn days_since_monday(millis: i64) -> i64 {
 }
 
 fn add_interval(arguments: &[Value], _: &Type) -> Option<Value> {
-    let (mut at, months, millis) = (
-        to_millis(&arguments[0])?,
-        i64_arg(arguments, 1)?,
-        i64_arg(arguments, 2)?,
-    );
+    let mut start_ms = to_millis(&arguments[0])?;
+    let months = i64_arg(arguments, 1)?;
+    let millis = i64_arg(arguments, 2)?;
+
     if let Value::Time(_) = arguments[0] {
-        return i32::try_from(at.checked_add(millis)?.rem_euclid(MS_PER_DAY))
-            .ok()
-            .map(Value::Time);
+        let time_of_day = start_ms.checked_add(millis)?.rem_euclid(MS_PER_DAY);
+        return i32::try_from(time_of_day).ok().map(Value::Time);
     }
+
     if months != 0 {
         // If the resulting month is shorter, this yields its last day.
-        let date = date_of(at)?
-            .checked_add(Span::new().try_months(months).ok()?)
-            .ok()?;
-        at = midnight_of(date)? + at.rem_euclid(MS_PER_DAY);
+        let span = Span::new().try_months(months).ok()?;
+        let date = date_of(start_ms)?.checked_add(span).ok()?;
+        start_ms = midnight_of(date)? + start_ms.rem_euclid(MS_PER_DAY);
     }
-    at.checked_add(millis).map(Value::Timestamp)
+
+    start_ms.checked_add(millis).map(Value::Timestamp)
 }
 
 fn truncate(unit: &str, millis: i64) -> Option<i64> {
     let floor = |step: i64| millis.checked_sub(millis.rem_euclid(step));
     let floor_months = |step: i8| {
         let date = date_of(millis)?;
-        midnight_of(Date::new(date.year(), (date.month() - 1) / step * step + 1, 1).ok()?)
+        let first_month = (date.month() - 1) / step * step + 1;
+        midnight_of(Date::new(date.year(), first_month, 1).ok()?)
     };
+
     match unit {
         "MILLISECOND" => Some(millis),
         "SECOND" => floor(1000),
@@ -123,10 +122,13 @@ fn truncate(unit: &str, millis: i64) -> Option<i64> {
     }
 }
 
+/// Returns the field that the first argument names, of the date or time in the second argument.
 fn extract(arguments: &[Value], result: &Type) -> Option<Value> {
     let millis = to_millis(&arguments[1])?;
     // PostgreSQL has no year 0: the year before 1 is -1.
     let year = |year: i16| i64::from(if year > 0 { year } else { year - 1 });
+
+    // A scale of 3 turns milliseconds into seconds.
     let (number, scale) = match str_arg(arguments, 0) {
         "EPOCH" => (millis, 3),
         "MILLISECOND" => (millis.rem_euclid(60_000), 0),
@@ -144,6 +146,7 @@ fn extract(arguments: &[Value], result: &Type) -> Option<Value> {
         "ISOYEAR" => (year(date_of(millis)?.iso_week_date().year()), 0),
         _ => return None,
     };
+
     let number = Decimal {
         unscaled: i128::from(number),
         scale,

@@ -5,6 +5,11 @@ use crate::types::Type;
 use crate::value::Value;
 use std::collections::BTreeSet;
 
+/// Maximum number of steps from the first to the last number of `GENERATE_SERIES`.
+const MAX_SERIES_STEPS: i64 = 1_000_000;
+/// Maximum number of rows that `CUBE_EXPLODE` produces from one array.
+const MAX_CUBE_ROWS: usize = 4096;
+
 pub(super) const COLLECTION_FUNCTIONS: &[Function] = &[
     Function::new("AS_VALUE", "T -> T", "copies a key column into the record value", |a, _| a.first().cloned())
         .accepting_null(),
@@ -94,7 +99,8 @@ pub(super) const COLLECTION_FUNCTIONS: &[Function] = &[
         |a, _| {
             let items = as_array_items(&a[0])?;
             let place = |at: usize| Some(usize::try_from(i64_arg(a, at)?).unwrap_or(0).min(items.len()));
-            let (from, to) = (place(1)?.saturating_sub(1), place(2)?);
+                let from = place(1)?.saturating_sub(1);
+                let to = place(2)?;
             Some(items.get(from..to).unwrap_or_default().to_vec().into())
         },
     ),
@@ -161,15 +167,20 @@ fn map_entries(value: &Value) -> Option<&[(Value, Value)]> {
 
 fn to_distinct_array<'a>(items: impl Iterator<Item = &'a Value>) -> Value {
     let mut seen = BTreeSet::new();
-    items
-        .filter(|item| seen.insert(*item))
-        .cloned()
-        .collect::<Vec<_>>()
-        .into()
+    let mut distinct = Vec::new();
+    for item in items {
+        let is_new = seen.insert(item);
+        if is_new {
+            distinct.push(item.clone());
+        }
+    }
+
+    distinct.into()
 }
 
 fn generate_series(arguments: &[Value], ty: &Type) -> Option<Value> {
-    let (from, to) = (i64_arg(arguments, 0)?, i64_arg(arguments, 1)?);
+    let from = i64_arg(arguments, 0)?;
+    let to = i64_arg(arguments, 1)?;
     let step = if arguments.len() > 2 {
         i64_arg(arguments, 2)?
     } else if from <= to {
@@ -177,24 +188,24 @@ fn generate_series(arguments: &[Value], ty: &Type) -> Option<Value> {
     } else {
         -1
     };
+
     let distance = to.checked_sub(from)?;
-    if distance.signum() == -step.signum() || distance.checked_div(step)? > 1_000_000 {
+    let steps_away_from_end = distance.signum() == -step.signum();
+    if steps_away_from_end {
         return None;
     }
-    let is_int = *ty == Type::array(Type::Int);
-    let numbers = (0..=distance / step).map(|at| from + at * step);
-    Some(
-        numbers
-            .map(|number| {
-                if is_int {
-                    Value::Int(number as i32)
-                } else {
-                    Value::BigInt(number)
-                }
-            })
-            .collect::<Vec<_>>()
-            .into(),
-    )
+    let step_count = distance.checked_div(step)?;
+    if step_count > MAX_SERIES_STEPS {
+        return None;
+    }
+
+    let numbers = (0..=step_count).map(|index| from + index * step);
+    let series: Vec<Value> = if *ty == Type::array(Type::Int) {
+        numbers.map(|number| Value::Int(number as i32)).collect()
+    } else {
+        numbers.map(Value::BigInt).collect()
+    };
+    Some(series.into())
 }
 
 fn estimate_cube_bytes(arguments: &[Value]) -> usize {
@@ -207,23 +218,22 @@ fn estimate_cube_bytes(arguments: &[Value]) -> usize {
 /// is already `NULL` does not cause duplicate combinations.
 fn cube_combinations(arguments: &[Value], _: &Type) -> Option<Value> {
     let items = as_array_items(&arguments[0])?;
-    let mut rows = vec![Vec::new()];
+
+    let mut rows: Vec<Vec<Value>> = vec![Vec::new()];
     for item in items {
-        let choices = if item.is_null() {
-            vec![Value::Null]
-        } else {
-            vec![Value::Null, item.clone()]
-        };
-        let more = |row: Vec<Value>| {
-            choices
-                .iter()
-                .map(move |choice| [row.as_slice(), std::slice::from_ref(choice)].concat())
-                .collect::<Vec<_>>()
-        };
-        rows = rows.into_iter().flat_map(more).collect();
-        if rows.len() > 4096 {
+        let mut longer_rows = Vec::new();
+        for row in &rows {
+            longer_rows.push([row.as_slice(), &[Value::Null]].concat());
+            if !item.is_null() {
+                longer_rows.push([row.as_slice(), std::slice::from_ref(item)].concat());
+            }
+        }
+
+        if longer_rows.len() > MAX_CUBE_ROWS {
             return None;
         }
+        rows = longer_rows;
     }
+
     Some(rows.into_iter().map(Value::from).collect::<Vec<_>>().into())
 }

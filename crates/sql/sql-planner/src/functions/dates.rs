@@ -4,14 +4,12 @@ use super::pattern_cache::PatternCache;
 use super::{Function, i64_arg, str_arg};
 use crate::parser::time_unit_ms;
 use crate::time::{
-    DateTimePattern, convert_zone, date_from_epoch_days, lookup_zone, to_epoch_days,
+    DateTimePattern, MS_PER_DAY, convert_zone, date_from_epoch_days, lookup_zone, to_epoch_days,
 };
 use crate::value::Value;
 use jiff::ToSpan;
 use jiff::tz::TimeZone;
 use std::cell::RefCell;
-
-const MS_PER_DAY: i64 = 86_400_000;
 
 pub(super) const DATE_FUNCTIONS: &[Function] = &[
     Function::new(
@@ -195,32 +193,45 @@ fn parse_with_pattern(arguments: &[Value]) -> Option<i64> {
 
 /// Adds a number of units to a date or time, or subtracts it if `sign` is negative.
 fn add_time_units(arguments: &[Value], sign: i64) -> Option<Value> {
-    let (unit, count) = (
-        str_arg(arguments, 0),
-        i64_arg(arguments, 1)?.checked_mul(sign)?,
-    );
-    let months = match unit.trim_end_matches('S') {
-        "MONTH" => Some(count),
-        "YEAR" => count.checked_mul(12),
-        _ => None,
-    };
-    let later = |millis: i64| match months {
-        Some(months) => {
-            let day = date_from_epoch_days(i32::try_from(millis.div_euclid(MS_PER_DAY)).ok()?)?
-                .checked_add(months.months())
-                .ok()?;
-            Some(i64::from(to_epoch_days(day)?) * MS_PER_DAY + millis.rem_euclid(MS_PER_DAY))
+    let unit = str_arg(arguments, 0);
+    let count = i64_arg(arguments, 1)?.checked_mul(sign)?;
+
+    match &arguments[2] {
+        Value::Date(days) => {
+            let millis = add_to_millis(i64::from(*days) * MS_PER_DAY, count, unit)?;
+            i32::try_from(millis.div_euclid(MS_PER_DAY))
+                .ok()
+                .map(Value::Date)
         }
-        None => millis.checked_add(count.checked_mul(i64::try_from(time_unit_ms(unit)?).ok()?)?),
-    };
-    Some(match &arguments[2] {
-        Value::Date(days) => Value::Date(
-            i32::try_from(later(i64::from(*days) * MS_PER_DAY)?.div_euclid(MS_PER_DAY)).ok()?,
-        ),
         Value::Time(millis) => {
-            Value::Time(i32::try_from(later(i64::from(*millis))?.rem_euclid(MS_PER_DAY)).ok()?)
+            let millis = add_to_millis(i64::from(*millis), count, unit)?;
+            i32::try_from(millis.rem_euclid(MS_PER_DAY))
+                .ok()
+                .map(Value::Time)
         }
-        Value::Timestamp(millis) => Value::Timestamp(later(*millis)?),
-        _ => return None,
-    })
+        Value::Timestamp(millis) => add_to_millis(*millis, count, unit).map(Value::Timestamp),
+        _ => None,
+    }
+}
+
+/// Adds `count` units to a timestamp. Months and years follow the calendar; the other units have a fixed length.
+fn add_to_millis(millis: i64, count: i64, unit: &str) -> Option<i64> {
+    match unit.trim_end_matches('S') {
+        "MONTH" => add_months(millis, count),
+        "YEAR" => add_months(millis, count.checked_mul(12)?),
+        _ => {
+            let unit_ms = i64::try_from(time_unit_ms(unit)?).ok()?;
+            millis.checked_add(count.checked_mul(unit_ms)?)
+        }
+    }
+}
+
+fn add_months(millis: i64, months: i64) -> Option<i64> {
+    let days = i32::try_from(millis.div_euclid(MS_PER_DAY)).ok()?;
+    let time_of_day = millis.rem_euclid(MS_PER_DAY);
+
+    let date = date_from_epoch_days(days)?
+        .checked_add(months.months())
+        .ok()?;
+    Some(i64::from(to_epoch_days(date)?) * MS_PER_DAY + time_of_day)
 }

@@ -129,26 +129,34 @@ fn parse_object_fields(text: &str) -> Option<Vec<(String, &str)>> {
 
 /// Returns the raw JSON at a path such as `$.name[0]`.
 fn extract_path<'a>(text: &'a str, path: &str) -> Option<&'a str> {
-    let mut found = Reader::new(text).skip().ok()?;
+    let mut selected = Reader::new(text).skip().ok()?;
     let mut rest = path.strip_prefix('$')?;
+
     while !rest.is_empty() {
         if let Some(after) = rest.strip_prefix('[') {
-            let (index, after) = after.split_once(']')?;
+            let (subscript, after) = after.split_once(']')?;
+            selected = find_subscript(selected, subscript)?;
             rest = after;
-            found = match index.trim_matches(['\'', '"']) {
-                name if name.len() < index.len() => find_field(found, name)?,
-                index => parse_array_items(found)?
-                    .get(index.parse::<usize>().ok()?)
-                    .copied()?,
-            };
         } else {
             let after = rest.strip_prefix('.')?;
             let end = after.find(['.', '[']).unwrap_or(after.len());
-            found = find_field(found, &after[..end])?;
+            selected = find_field(selected, &after[..end])?;
             rest = &after[end..];
         }
     }
-    Some(found)
+
+    Some(selected)
+}
+
+/// Returns the field that a quoted subscript names, or the array item at an unquoted index.
+fn find_subscript<'a>(text: &'a str, subscript: &str) -> Option<&'a str> {
+    let unquoted = subscript.trim_matches(['\'', '"']);
+    if unquoted.len() < subscript.len() {
+        return find_field(text, unquoted);
+    }
+
+    let index: usize = subscript.parse().ok()?;
+    parse_array_items(text)?.get(index).copied()
 }
 
 fn find_field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
@@ -158,31 +166,37 @@ fn find_field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
         .map(|(_, raw)| raw)
 }
 
+/// Concatenates JSON arrays, or merges JSON objects. Returns `None` unless the arguments are all of one of these kinds.
 fn concat(arguments: &[Value]) -> Option<Value> {
     let texts: Vec<&str> = arguments.iter().filter_map(Value::as_str).collect();
-    let all_items: Option<Vec<Vec<&str>>> =
-        texts.iter().map(|text| parse_array_items(text)).collect();
-    if let Some(all) = all_items {
-        return Some(format!("[{}]", all.concat().join(",")).into());
+
+    let arrays: Option<Vec<Vec<&str>>> = texts.iter().map(|text| parse_array_items(text)).collect();
+    match arrays {
+        Some(arrays) => Some(format!("[{}]", arrays.concat().join(",")).into()),
+        None => merge_objects(&texts),
     }
+}
+
+/// Merges JSON objects. A later field replaces an earlier one with the same name, and goes to the end.
+fn merge_objects(texts: &[&str]) -> Option<Value> {
+    let objects: Option<Vec<_>> = texts.iter().map(|text| parse_object_fields(text)).collect();
+
     let mut merged: Vec<(String, &str)> = Vec::new();
-    for (name, raw) in texts
-        .iter()
-        .map(|text| parse_object_fields(text))
-        .collect::<Option<Vec<_>>>()?
-        .into_iter()
-        .flatten()
-    {
-        merged.retain(|(known, _)| *known != name);
+    for (name, raw) in objects?.into_iter().flatten() {
+        merged.retain(|(earlier, _)| *earlier != name);
         merged.push((name, raw));
     }
+
     let mut text = String::from("{");
-    for (at, (name, raw)) in merged.iter().enumerate() {
-        text.push_str(if at > 0 { "," } else { "" });
+    for (index, (name, raw)) in merged.iter().enumerate() {
+        if index > 0 {
+            text.push(',');
+        }
         write_string(name, &mut text);
         text.push(':');
         text.push_str(raw);
     }
     text.push('}');
+
     Some(text.into())
 }

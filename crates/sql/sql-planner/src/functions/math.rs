@@ -6,6 +6,9 @@ use crate::decimal::{Decimal, Rounding, power_of_ten};
 use crate::types::Type;
 use crate::value::Value;
 
+const EARTH_RADIUS_KM: f64 = 6371.0;
+const EARTH_RADIUS_MILES: f64 = 3959.0;
+
 pub(super) const MATH_FUNCTIONS: &[Function] = &[
     Function::new("ABS", "N -> N", "the absolute value", |a, _| {
         Some(match &a[0] {
@@ -165,11 +168,11 @@ fn round_to_integer(number: &Value, round: fn(f64) -> f64, rounding: Rounding) -
     })
 }
 
+/// Implements `ROUND` and `TRUNC`. The optional second argument is the number of decimal places.
 fn round_to_digits(arguments: &[Value], ty: &Type, rounding: Rounding) -> Option<Value> {
     if let Value::Int(_) | Value::BigInt(_) = arguments[0] {
         return Some(arguments[0].clone());
     }
-    let digits = i64_arg(arguments, 1).unwrap_or(0);
     if let Value::Double(number) = arguments[0]
         && !number.is_finite()
     {
@@ -179,27 +182,16 @@ fn round_to_digits(arguments: &[Value], ty: &Type, rounding: Rounding) -> Option
             Some(Value::BigInt(number as i64))
         };
     }
+
     let number = to_decimal(&arguments[0])?;
     // Ties round toward positive infinity, so -1.5 becomes -1.
     let rounding = match rounding {
         Rounding::HalfUp if number.unscaled < 0 => Rounding::HalfDown,
         other => other,
     };
-    let rounded = match u32::try_from(digits) {
-        Ok(digits) => number.with_scale(digits.min(number.scale), rounding)?,
-        Err(_) => {
-            let zeros = u32::try_from(-digits).ok()?;
-            let scaled = Decimal {
-                unscaled: number.unscaled,
-                scale: number.scale + zeros,
-            }
-            .with_scale(0, rounding)?;
-            Decimal {
-                unscaled: scaled.unscaled.checked_mul(power_of_ten(zeros)?)?,
-                scale: 0,
-            }
-        }
-    };
+    let places = i64_arg(arguments, 1).unwrap_or(0);
+    let rounded = round_decimal(number, places, rounding)?;
+
     Some(match ty {
         Type::Double => Value::Double(rounded.to_f64()),
         Type::Decimal(precision, scale) => {
@@ -209,19 +201,36 @@ fn round_to_digits(arguments: &[Value], ty: &Type, rounding: Rounding) -> Option
     })
 }
 
-fn log(arguments: &[Value], _: &Type) -> Option<Value> {
-    let [base, number] = match arguments.len() {
-        1 => return Some(f64_arg(arguments, 0).ln().into()),
-        _ => [f64_arg(arguments, 0), f64_arg(arguments, 1)],
+/// Rounds to at most `places` decimal places. A negative number rounds to tens, hundreds and so on.
+fn round_decimal(number: Decimal, places: i64, rounding: Rounding) -> Option<Decimal> {
+    if let Ok(places) = u32::try_from(places) {
+        return number.with_scale(places.min(number.scale), rounding);
+    }
+
+    // Move the point to the left, round to an integer, and move it back.
+    let zeros = u32::try_from(-places).ok()?;
+    let shifted = Decimal {
+        unscaled: number.unscaled,
+        scale: number.scale + zeros,
     };
-    Some(
-        if base <= 0.0 || base == 1.0 {
-            f64::NAN
-        } else {
-            number.ln() / base.ln()
-        }
-        .into(),
-    )
+    let rounded = shifted.with_scale(0, rounding)?;
+    Some(Decimal {
+        unscaled: rounded.unscaled.checked_mul(power_of_ten(zeros)?)?,
+        scale: 0,
+    })
+}
+
+fn log(arguments: &[Value], _: &Type) -> Option<Value> {
+    if arguments.len() == 1 {
+        return Some(f64_arg(arguments, 0).ln().into());
+    }
+
+    let base = f64_arg(arguments, 0);
+    let number = f64_arg(arguments, 1);
+    if base <= 0.0 || base == 1.0 {
+        return Some(f64::NAN.into());
+    }
+    Some((number.ln() / base.ln()).into())
 }
 
 /// Computes the distance with the haversine formula.
@@ -229,14 +238,17 @@ fn geo_distance(arguments: &[Value], _: &Type) -> Option<Value> {
     if arguments[..4].iter().any(Value::is_null) {
         return None;
     }
+
     let radius = match str_arg(arguments, 4).to_ascii_lowercase().as_str() {
-        unit if unit.starts_with("mi") => 3959.0,
-        _ => 6371.0,
+        unit if unit.starts_with("mi") => EARTH_RADIUS_MILES,
+        _ => EARTH_RADIUS_KM,
     };
+
     let [latitude, longitude, to_latitude, to_longitude] =
         [0, 1, 2, 3].map(|at| f64_arg(arguments, at).to_radians());
-    let half = |from: f64, to: f64| ((to - from) / 2.0).sin().powi(2);
-    let part = half(latitude, to_latitude)
-        + half(longitude, to_longitude) * latitude.cos() * to_latitude.cos();
-    Some((radius * 2.0 * part.sqrt().asin()).into())
+    let haversine = |from: f64, to: f64| ((to - from) / 2.0).sin().powi(2);
+    let angle_haversine = haversine(latitude, to_latitude)
+        + haversine(longitude, to_longitude) * latitude.cos() * to_latitude.cos();
+
+    Some((radius * 2.0 * angle_haversine.sqrt().asin()).into())
 }

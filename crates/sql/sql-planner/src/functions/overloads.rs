@@ -27,38 +27,48 @@ pub(crate) fn best_overload(forms: &str, arguments: &[Type]) -> Option<Signature
         .map(|(_, signature)| signature)
 }
 
+/// Matches argument types against one overload. Returns the cost of the implicit casts and the resulting signature.
 fn match_overload(form: &str, arguments: &[Type]) -> Option<(u32, Signature)> {
-    let (takes, returns) = form.split_once("->")?;
-    let takes: Vec<&str> = split_top_level(takes);
-    let needed = takes
+    let (parameters, result) = form.split_once("->")?;
+    let parameters = split_top_level(parameters);
+
+    let required_count = parameters
         .iter()
-        .filter(|take| !take.ends_with(['?', '.']))
+        .filter(|parameter| !parameter.ends_with(['?', '.']))
         .count();
-    let is_open = takes.last().is_some_and(|last| last.ends_with(".."));
-    if arguments.len() < needed || arguments.len() > takes.len() && !is_open {
+    let is_variadic = parameters.last().is_some_and(|last| last.ends_with(".."));
+    let has_too_many = arguments.len() > parameters.len() && !is_variadic;
+    if arguments.len() < required_count || has_too_many {
         return None;
     }
-    let pattern =
-        |at: usize| parse_type_pattern(takes[at.min(takes.len() - 1)].trim_end_matches(['?', '.']));
-    let (mut bindings, mut cost) = (TypeVarBindings::default(), 0);
-    for (at, argument) in arguments.iter().enumerate() {
-        cost += unify(&pattern(at), argument, &mut bindings)?;
+
+    let mut patterns = Vec::new();
+    let mut bindings = TypeVarBindings::default();
+    let mut cost = 0;
+    for (index, argument) in arguments.iter().enumerate() {
+        // The last parameter of a variadic function takes all remaining arguments.
+        let parameter = parameters[index.min(parameters.len() - 1)];
+        let pattern = parse_type_pattern(parameter.trim_end_matches(['?', '.']));
+        cost += unify(&pattern, argument, &mut bindings)?;
+        patterns.push(pattern);
     }
-    let types = (0..arguments.len())
-        .map(|at| substitute_bindings(&pattern(at), &bindings))
-        .collect();
-    Some((
-        cost,
-        Signature {
-            arguments: types,
-            result: substitute_bindings(&parse_type_pattern(returns.trim()), &bindings),
-        },
-    ))
+
+    let signature = Signature {
+        arguments: patterns
+            .iter()
+            .map(|pattern| substitute_bindings(pattern, &bindings))
+            .collect(),
+        result: substitute_bindings(&parse_type_pattern(result.trim()), &bindings),
+    };
+    Some((cost, signature))
 }
 
 /// Splits at commas outside angle brackets.
 fn split_top_level(text: &str) -> Vec<&str> {
-    let (mut parts, mut depth, mut start) = (Vec::new(), 0, 0);
+    let mut parts = Vec::new();
+    let mut depth = 0;
+    let mut start = 0;
+
     for (at, ch) in text.char_indices() {
         match ch {
             '<' => depth += 1,
@@ -70,44 +80,34 @@ fn split_top_level(text: &str) -> Vec<&str> {
             _ => {}
         }
     }
+
     parts.push(text[start..].trim());
     parts.retain(|part| !part.is_empty());
     parts
 }
 
 fn parse_type_pattern(text: &str) -> TypePattern {
-    if let Some(inner) = text
-        .strip_prefix("ARRAY<")
-        .and_then(|text| text.strip_suffix('>'))
-    {
-        return TypePattern::Array(Box::new(parse_type_pattern(inner)));
+    if let Some(item) = type_parameters(text, "ARRAY") {
+        return TypePattern::Array(Box::new(parse_type_pattern(item)));
     }
-    if let Some(inner) = text
-        .strip_prefix("MAP<")
-        .and_then(|text| text.strip_suffix('>'))
-    {
-        let parts = split_top_level(inner);
-        return TypePattern::Map(
-            Box::new(parse_type_pattern(parts[0])),
-            Box::new(parse_type_pattern(parts[1])),
-        );
+
+    if let Some(key_and_value) = type_parameters(text, "MAP") {
+        let parts = split_top_level(key_and_value);
+        let key = Box::new(parse_type_pattern(parts[0]));
+        let value = Box::new(parse_type_pattern(parts[1]));
+        return TypePattern::Map(key, value);
     }
-    if let Some(inner) = text
-        .strip_prefix("STRUCT<")
-        .and_then(|text| text.strip_suffix('>'))
-    {
-        let field = |field: &str| {
-            field
-                .split_once(' ')
-                .map(|(name, ty)| (name.to_owned(), parse_type_pattern(ty)))
-        };
-        return TypePattern::Struct(
-            split_top_level(inner)
-                .into_iter()
-                .filter_map(field)
-                .collect(),
-        );
+
+    if let Some(definitions) = type_parameters(text, "STRUCT") {
+        let mut fields = Vec::new();
+        for definition in split_top_level(definitions) {
+            if let Some((name, ty)) = definition.split_once(' ') {
+                fields.push((name.to_owned(), parse_type_pattern(ty)));
+            }
+        }
+        return TypePattern::Struct(fields);
     }
+
     TypePattern::Type(match text {
         "BOOLEAN" => Type::Boolean,
         "INT" => Type::Int,
@@ -121,6 +121,13 @@ fn parse_type_pattern(text: &str) -> TypePattern {
         "UNIT" => Type::String,
         var_name => return TypePattern::TypeVar(var_name.as_bytes()[0] - b'A'),
     })
+}
+
+/// Returns the text between the angle brackets, if `text` has the form `name<..>`.
+fn type_parameters<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    text.strip_prefix(name)?
+        .strip_prefix('<')?
+        .strip_suffix('>')
 }
 
 /// Matches an argument's type against a parameter's type pattern, binding any type variables. Returns the cost of the
@@ -140,29 +147,33 @@ fn unify(pattern: &TypePattern, argument: &Type, bindings: &mut TypeVarBindings)
         (TypePattern::Map(key, value), Type::Map(key_found, value_found)) => {
             Some(unify(key, key_found, bindings)? + unify(value, value_found, bindings)?)
         }
-        (TypePattern::TypeVar(var), found) => {
-            let violates_bound = match b'A' + var {
-                b'N' => !found.is_number(),
-                b'D' => !matches!(found, Type::Decimal(..)),
-                _ => false,
-            };
-            if violates_bound {
-                return None;
-            }
-            let known = &mut bindings[usize::from(*var)];
-            let common = known
-                .as_ref()
-                .map_or(Some(found.clone()), |known| known.common_supertype(found))?;
-            let cost = if known.as_ref().is_some_and(|known| *known != common) {
-                2
-            } else {
-                1
-            };
-            *known = Some(common);
-            Some(cost)
-        }
+        (TypePattern::TypeVar(var), found) => bind_type_var(*var, found, bindings),
         _ => None,
     }
+}
+
+/// Binds a type variable to `argument`, or widens its binding to include it. Returns the cost, which is higher if an
+/// earlier binding has to change.
+fn bind_type_var(var: u8, argument: &Type, bindings: &mut TypeVarBindings) -> Option<u32> {
+    let satisfies_bound = match b'A' + var {
+        b'N' => argument.is_number(),
+        b'D' => matches!(argument, Type::Decimal(..)),
+        _ => true,
+    };
+    if !satisfies_bound {
+        return None;
+    }
+
+    let binding = &mut bindings[usize::from(var)];
+    let Some(bound) = binding else {
+        *binding = Some(argument.clone());
+        return Some(1);
+    };
+
+    let common = bound.common_supertype(argument)?;
+    let cost = if common == *bound { 1 } else { 2 };
+    *bound = common;
+    Some(cost)
 }
 
 fn substitute_bindings(pattern: &TypePattern, bindings: &TypeVarBindings) -> Type {

@@ -17,12 +17,17 @@ impl<T> PatternCache<T> {
         text: &str,
         compile: impl FnOnce(&str) -> Option<T>,
     ) -> Option<&T> {
-        if let Some(at) = self.0.iter().position(|(known, _)| known == text) {
-            return Some(&self.0[at].1);
-        }
-        self.0.insert(0, (text.to_owned(), compile(text)?));
-        self.0.truncate(CAPACITY);
-        Some(&self.0[0].1)
+        let index = match self.0.iter().position(|(cached, _)| cached == text) {
+            Some(index) => index,
+            None => {
+                self.0.insert(0, (text.to_owned(), compile(text)?));
+                self.0.truncate(CAPACITY);
+                0
+            }
+        };
+
+        let (_, compiled) = &self.0[index];
+        Some(compiled)
     }
 }
 

@@ -127,14 +127,14 @@ pub(super) const TEXT_FUNCTIONS: &[Function] = &[
         "LPAD",
         "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES",
         "pads on the left",
-        |a, _| pad(a, true),
+        |a, _| pad(a, PadSide::Left),
     )
     .with_size_estimator(padded_len),
     Function::new(
         "RPAD",
         "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES",
         "pads on the right",
-        |a, _| pad(a, false),
+        |a, _| pad(a, PadSide::Right),
     )
     .with_size_estimator(padded_len),
     Function::new(
@@ -344,8 +344,12 @@ pub(super) const TEXT_FUNCTIONS: &[Function] = &[
 ];
 
 fn bytes_arg(arguments: &[Value], at: usize) -> &[u8] {
-    match arguments.get(at) {
-        Some(Value::Bytes(bytes)) => bytes,
+    arguments.get(at).map_or(&[], bytes_or_empty)
+}
+
+fn bytes_or_empty(value: &Value) -> &[u8] {
+    match value {
+        Value::Bytes(bytes) => bytes,
         _ => &[],
     }
 }
@@ -361,33 +365,31 @@ fn big_endian_bytes<const N: usize>(arguments: &[Value]) -> Option<[u8; N]> {
 }
 
 fn length(arguments: &[Value], _: &Type) -> Option<Value> {
-    Some(Value::Int(match &arguments[0] {
+    let length = match &arguments[0] {
         Value::Bytes(bytes) => bytes.len(),
         text => text.as_str()?.encode_utf16().count(),
-    } as i32))
+    };
+    Some(Value::Int(length as i32))
 }
 
 /// Joins the non-null parts, separated by `between`.
 fn join(parts: &[Value], between: &Value) -> Option<Value> {
-    let set: Vec<&Value> = parts.iter().filter(|part| !part.is_null()).collect();
-    if let Some(Value::Bytes(_)) = set.first() {
-        let parts: Vec<&[u8]> = set
-            .iter()
-            .map(|part| bytes_arg(std::slice::from_ref(part), 0))
-            .collect();
-        return Some(Value::Bytes(
-            parts
-                .join(bytes_arg(std::slice::from_ref(between), 0))
-                .into(),
-        ));
+    let non_null: Vec<&Value> = parts.iter().filter(|part| !part.is_null()).collect();
+
+    if let Some(Value::Bytes(_)) = non_null.first() {
+        let parts: Vec<&[u8]> = non_null.iter().map(|part| bytes_or_empty(part)).collect();
+        return Some(Value::Bytes(parts.join(bytes_or_empty(between)).into()));
     }
-    let parts: Vec<&str> = set.iter().filter_map(|part| part.as_str()).collect();
+
+    let parts: Vec<&str> = non_null.iter().filter_map(|part| part.as_str()).collect();
     Some(parts.join(between.as_str().unwrap_or_default()).into())
 }
 
 /// Converts the position and length arguments to a range. The position is 1-based, or counts from the end if negative.
 fn substring_range(arguments: &[Value], length: usize) -> Option<std::ops::Range<usize>> {
-    let (position, length) = (i64_arg(arguments, 1)?, length as i64);
+    let position = i64_arg(arguments, 1)?;
+    let length = length as i64;
+
     let start = if position < 0 {
         (length + position).max(0)
     } else {
@@ -397,93 +399,113 @@ fn substring_range(arguments: &[Value], length: usize) -> Option<std::ops::Range
         Some(count) => (start + count.as_i64()?.max(0)).min(length),
         None => length,
     };
+
     Some(start as usize..end as usize)
 }
 
 fn substring(arguments: &[Value], _: &Type) -> Option<Value> {
     if let Value::Bytes(bytes) = &arguments[0] {
-        return Some(Value::Bytes(
-            bytes[substring_range(arguments, bytes.len())?].into(),
-        ));
+        let range = substring_range(arguments, bytes.len())?;
+        return Some(Value::Bytes(bytes[range].into()));
     }
+
     let text = arguments[0].as_str()?;
     if text.is_ascii() {
         return Some(text[substring_range(arguments, text.len())?].into());
     }
+
     let range = substring_range(arguments, text.chars().count())?;
-    Some(
-        text.chars()
-            .skip(range.start)
-            .take(range.len())
-            .collect::<String>()
-            .into(),
-    )
+    let chars = text.chars().skip(range.start).take(range.len());
+    Some(chars.collect::<String>().into())
 }
 
 fn split(arguments: &[Value], _: &Type) -> Option<Value> {
-    if let (Value::Bytes(bytes), Value::Bytes(delimiter)) = (&arguments[0], &arguments[1]) {
-        let part = |part: &[u8]| Value::Bytes(part.into());
-        if delimiter.is_empty() && !bytes.is_empty() {
-            return Some(bytes.chunks(1).map(part).collect::<Vec<_>>().into());
-        }
-        let (mut parts, mut start, mut at) = (Vec::new(), 0, 0);
-        while at < bytes.len() {
-            if !delimiter.is_empty() && bytes[at..].starts_with(delimiter) {
-                parts.push(part(&bytes[start..at]));
-                at += delimiter.len();
-                start = at;
-            } else {
-                at += 1;
-            }
-        }
-        parts.push(part(&bytes[start..]));
-        return Some(parts.into());
+    let parts = match (&arguments[0], &arguments[1]) {
+        (Value::Bytes(bytes), Value::Bytes(delimiter)) => split_bytes(bytes, delimiter),
+        _ => split_text(str_arg(arguments, 0), str_arg(arguments, 1)),
+    };
+    Some(parts.into())
+}
+
+/// Splits at each `delimiter`, or into single bytes if it is empty. Empty input is one empty part.
+fn split_bytes(bytes: &[u8], delimiter: &[u8]) -> Vec<Value> {
+    let to_value = |part: &[u8]| Value::Bytes(part.into());
+    if delimiter.is_empty() && !bytes.is_empty() {
+        return bytes.chunks(1).map(to_value).collect();
     }
-    let (text, delimiter) = (str_arg(arguments, 0), str_arg(arguments, 1));
-    Some(Value::from(match delimiter {
-        "" if !text.is_empty() => text
-            .chars()
-            .map(|ch| ch.to_string().into())
-            .collect::<Vec<Value>>(),
-        "" => vec!["".into()],
-        delimiter => text.split(delimiter).map(Value::from).collect(),
-    }))
+
+    let mut parts = Vec::new();
+    let mut part_start = 0;
+    let mut at = 0;
+    while at < bytes.len() {
+        if bytes[at..].starts_with(delimiter) {
+            parts.push(to_value(&bytes[part_start..at]));
+            at += delimiter.len();
+            part_start = at;
+        } else {
+            at += 1;
+        }
+    }
+
+    parts.push(to_value(&bytes[part_start..]));
+    parts
+}
+
+/// Splits at each `delimiter`, or into characters if it is empty. Empty input is one empty part.
+fn split_text(text: &str, delimiter: &str) -> Vec<Value> {
+    if text.is_empty() {
+        vec!["".into()]
+    } else if delimiter.is_empty() {
+        text.chars().map(|ch| ch.to_string().into()).collect()
+    } else {
+        text.split(delimiter).map(Value::from).collect()
+    }
 }
 
 fn split_to_map(arguments: &[Value], _: &Type) -> Option<Value> {
-    let (text, entries, pair) = (
-        str_arg(arguments, 0),
-        str_arg(arguments, 1),
-        str_arg(arguments, 2),
-    );
-    if entries.is_empty() || pair.is_empty() {
+    let text = str_arg(arguments, 0);
+    let entry_delimiter = str_arg(arguments, 1);
+    let key_value_delimiter = str_arg(arguments, 2);
+    if entry_delimiter.is_empty() || key_value_delimiter.is_empty() {
         return None;
     }
-    let entries = text.split(entries).filter_map(|entry| {
-        let mut parts = entry.split(pair);
+
+    let entries = text.split(entry_delimiter).filter_map(|entry| {
+        let mut parts = entry.split(key_value_delimiter);
         Some((parts.next()?.into(), parts.next()?.into()))
     });
     Some(Value::map(entries))
 }
 
+/// Returns the 1-based position of the nth occurrence of a substring, or 0 if there is none. The search starts at a
+/// 1-based position; a negative one counts from the end and searches backward.
 fn instr(arguments: &[Value], _: &Type) -> Option<Value> {
     let text: Vec<char> = str_arg(arguments, 0).chars().collect();
     let target: Vec<char> = str_arg(arguments, 1).chars().collect();
     let position = i64_arg(arguments, 2).unwrap_or(1);
-    let times = usize::try_from(i64_arg(arguments, 3).unwrap_or(1))
-        .ok()
-        .filter(|times| *times > 0)?;
-    let found =
-        (0..=text.len().saturating_sub(target.len())).filter(|at| text[*at..].starts_with(&target));
-    let at = match position {
+    let occurrence = usize::try_from(i64_arg(arguments, 3).unwrap_or(1)).ok()?;
+    let skipped_matches = occurrence.checked_sub(1)?;
+
+    let last_start = text.len().saturating_sub(target.len());
+    let matches = (0..=last_start).filter(|start| text[*start..].starts_with(&target));
+    let index = match position {
         0 => None,
-        1.. => found.filter(|at| *at as i64 >= position - 1).nth(times - 1),
-        _ => found
-            .rev()
-            .filter(|at| *at as i64 <= text.len() as i64 + position)
-            .nth(times - 1),
+        1.. => {
+            let first_index = position - 1;
+            matches
+                .filter(|start| *start as i64 >= first_index)
+                .nth(skipped_matches)
+        }
+        _ => {
+            let last_index = text.len() as i64 + position;
+            matches
+                .rev()
+                .filter(|start| *start as i64 <= last_index)
+                .nth(skipped_matches)
+        }
     };
-    Some(Value::Int(at.map_or(0, |at| at as i32 + 1)))
+
+    Some(Value::Int(index.map_or(0, |index| index as i32 + 1)))
 }
 
 fn padded_len(arguments: &[Value]) -> usize {
@@ -495,77 +517,83 @@ fn padded_len(arguments: &[Value]) -> usize {
 /// Returns an upper bound on the number of bytes that `REGEXP_REPLACE` inserts. Assumes that each group reference such
 /// as `$1` inserts the entire match.
 fn max_replaced_len(arguments: &[Value]) -> usize {
-    let (text, replacement) = (str_arg(arguments, 0), str_arg(arguments, 2));
-    let matches = with_regex(str_arg(arguments, 1), |regex| {
-        Some(regex.find_iter(text).count())
-    })
-    .unwrap_or(0);
-    let references = if matches == 0 {
-        0
-    } else {
-        replacement.matches('$').count()
-    };
+    let text = str_arg(arguments, 0);
+    let pattern = str_arg(arguments, 1);
+    let replacement = str_arg(arguments, 2);
+
+    let matches = with_regex(pattern, |regex| Some(regex.find_iter(text).count())).unwrap_or(0);
+    if matches == 0 {
+        return 0;
+    }
+
+    let references = replacement.matches('$').count();
     matches
         .saturating_mul(replacement.len())
         .saturating_add(references.saturating_mul(text.len()))
 }
 
-fn pad(arguments: &[Value], is_left: bool) -> Option<Value> {
-    let target = usize::try_from(i64_arg(arguments, 1)?).ok()?;
-    fn pad_to_length<T: Copy>(
-        items: &[T],
-        target: usize,
-        with: &[T],
-        is_left: bool,
-    ) -> Option<Vec<T>> {
-        let missing = target.saturating_sub(items.len());
-        if with.is_empty() {
-            return None;
-        }
-        let more = with.iter().copied().cycle().take(missing);
-        let prefix = items.iter().copied().take(target);
-        Some(if is_left {
-            more.chain(prefix).collect()
-        } else {
-            prefix.chain(more).collect()
-        })
+#[derive(Clone, Copy)]
+enum PadSide {
+    Left,
+    Right,
+}
+
+fn pad(arguments: &[Value], side: PadSide) -> Option<Value> {
+    let length = usize::try_from(i64_arg(arguments, 1)?).ok()?;
+
+    if let (Value::Bytes(bytes), Value::Bytes(padding)) = (&arguments[0], &arguments[2]) {
+        let padded = pad_to_length(bytes, length, padding, side)?;
+        return Some(Value::Bytes(padded.into()));
     }
-    if let (Value::Bytes(bytes), Value::Bytes(with)) = (&arguments[0], &arguments[2]) {
-        return Some(Value::Bytes(
-            pad_to_length(bytes, target, with, is_left)?.into(),
-        ));
+
+    let text: Vec<char> = str_arg(arguments, 0).chars().collect();
+    let padding: Vec<char> = str_arg(arguments, 2).chars().collect();
+    let padded = pad_to_length(&text, length, &padding, side)?;
+    Some(String::from_iter(padded).into())
+}
+
+/// Truncates `items` to `length`, or repeats `padding` to reach it. Returns `None` if `padding` is empty.
+fn pad_to_length<T: Copy>(
+    items: &[T],
+    length: usize,
+    padding: &[T],
+    side: PadSide,
+) -> Option<Vec<T>> {
+    if padding.is_empty() {
+        return None;
     }
-    let chars = |at: usize| str_arg(arguments, at).chars().collect::<Vec<char>>();
-    Some(
-        pad_to_length(&chars(0), target, &chars(2), is_left)?
-            .into_iter()
-            .collect::<String>()
-            .into(),
-    )
+
+    let missing = length.saturating_sub(items.len());
+    let filler = padding.iter().copied().cycle().take(missing);
+    let kept = items.iter().copied().take(length);
+    match side {
+        PadSide::Left => Some(filler.chain(kept).collect()),
+        PadSide::Right => Some(kept.chain(filler).collect()),
+    }
 }
 
 fn initcap(text: &str) -> String {
-    let mut is_start = true;
-    let ch = |ch: char| {
-        let cased = if is_start {
-            ch.to_uppercase().to_string()
+    let mut capitalized = String::with_capacity(text.len());
+    let mut is_word_start = true;
+
+    for ch in text.chars() {
+        if is_word_start {
+            capitalized.extend(ch.to_uppercase());
         } else {
-            ch.to_lowercase().to_string()
-        };
-        is_start = ch.is_whitespace();
-        cased
-    };
-    text.chars().map(ch).collect()
+            capitalized.extend(ch.to_lowercase());
+        }
+        is_word_start = ch.is_whitespace();
+    }
+
+    capitalized
 }
 
 fn chr(arguments: &[Value], _: &Type) -> Option<Value> {
     if let Some(number) = i64_arg(arguments, 0) {
-        return Some(
-            char::from_u32(u32::try_from(number).ok()?)?
-                .to_string()
-                .into(),
-        );
+        let ch = char::from_u32(u32::try_from(number).ok()?)?;
+        return Some(ch.to_string().into());
     }
+
     let units = str_arg(arguments, 0).strip_prefix("\\u")?.split("\\u");
     let units = units
         .map(|digits| u16::from_str_radix(digits, 16).ok())
@@ -582,23 +610,25 @@ fn mask_char(ch: char) -> char {
     }
 }
 
+/// Masks the characters for which `is_masked(index, length of the text, count argument)` is true.
 fn mask_selected_chars(
     arguments: &[Value],
     is_masked: impl Fn(usize, usize, usize) -> bool,
 ) -> Option<Value> {
-    let (text, count) = (
-        str_arg(arguments, 0),
-        usize::try_from(i64_arg(arguments, 1)?).ok()?,
-    );
+    let text = str_arg(arguments, 0);
+    let count = usize::try_from(i64_arg(arguments, 1)?).ok()?;
     let length = text.chars().count();
-    let ch = |(at, ch): (usize, char)| {
-        if is_masked(at, length, count) {
-            mask_char(ch)
+
+    let mut masked = String::with_capacity(text.len());
+    for (index, ch) in text.chars().enumerate() {
+        if is_masked(index, length, count) {
+            masked.push(mask_char(ch));
         } else {
-            ch
+            masked.push(ch);
         }
-    };
-    Some(text.chars().enumerate().map(ch).collect::<String>().into())
+    }
+
+    Some(masked.into())
 }
 
 /// Calls `then` with the compiled pattern.

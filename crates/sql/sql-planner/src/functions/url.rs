@@ -88,6 +88,7 @@ impl Url<'_> {
         if text.contains([' ', '<', '>', '"']) {
             return None;
         }
+
         let (text, fragment) = split_optional_suffix(text, '#');
         let (text, query) = split_optional_suffix(text, '?');
         let Some((protocol, rest)) = text.split_once("://") else {
@@ -100,8 +101,10 @@ impl Url<'_> {
                 fragment,
             });
         };
+
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let (host, port) = split_optional_suffix(authority.rsplit('@').next()?, ':');
+        let host_and_port = authority.rsplit('@').next()?;
+        let (host, port) = split_optional_suffix(host_and_port, ':');
         Some(Url {
             protocol: Some(protocol),
             host: Some(host),
@@ -123,11 +126,11 @@ fn decode(text: &str) -> Option<String> {
         rest.get(..2)
             .is_some_and(|hex| hex.bytes().all(|byte| byte.is_ascii_hexdigit()))
     };
-    let text = text
-        .split('%')
-        .skip(1)
-        .all(is_escape)
-        .then(|| text.replace('+', " "))?;
+    if !text.split('%').skip(1).all(is_escape) {
+        return None;
+    }
+
+    let text = text.replace('+', " ");
     percent_encoding::percent_decode_str(&text)
         .decode_utf8()
         .ok()

@@ -2,12 +2,12 @@
 //!
 //! A date is a number of days and a time or timestamp is a number of milliseconds. Each may also be an ISO 8601 string.
 
+use crate::time::MS_PER_DAY;
 use crate::types::Type;
 use crate::value::Value;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::temporal::Pieces;
 
-const MS_PER_DAY: i64 = 86_400_000;
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// Returns an integer as a value of type `ty`, or `None` if it is out of range.
@@ -77,18 +77,13 @@ fn parse_timestamp(text: &str) -> Option<i64> {
         None if pieces.time_zone_annotation().is_some() => return None,
         None => 0,
     };
-    Some(
-        epoch_ms(pieces.date(), pieces.time().unwrap_or(Time::midnight()))?
-            - i64::from(offset_s) * 1000,
-    )
+
+    let time = pieces.time().unwrap_or(Time::midnight());
+    let local_ms = epoch_ms(pieces.date(), time)?;
+    Some(local_ms - i64::from(offset_s) * 1000)
 }
 
 fn epoch_ms(date: Date, time: Time) -> Option<i64> {
-    i64::try_from(
-        date.to_datetime(time)
-            .duration_since(EPOCH)
-            .as_nanos()
-            .div_euclid(1_000_000),
-    )
-    .ok()
+    let since_epoch = date.to_datetime(time).duration_since(EPOCH);
+    i64::try_from(since_epoch.as_nanos().div_euclid(1_000_000)).ok()
 }

@@ -26,6 +26,7 @@ fn last_word(bytes: &[u8], at: usize) -> u64 {
 pub(super) fn find_quote_or_backslash(bytes: &[u8], from: usize) -> Option<usize> {
     // Sets the high bit of the first zero byte. A borrow can also set it in later bytes, but never in earlier ones.
     let zero_bytes = |word: u64| word.wrapping_sub(ONES) & !word & HIGH_BITS;
+
     let mut at = from;
     while at < bytes.len() {
         let word = word_at(bytes, at);
@@ -53,15 +54,17 @@ pub(super) fn read_digits(bytes: &[u8], at: usize) -> (usize, u64) {
         10_000_000,
         100_000_000,
     ];
+
     let (count, number) = leading_digits(word_at(bytes, at));
     if count < 8 {
         return (count, number);
     }
-    let (more, rest) = leading_digits(word_at(bytes, at + 8));
-    (
-        8 + more,
-        number.wrapping_mul(POWERS_OF_TEN[more]).wrapping_add(rest),
-    )
+
+    let (tail_count, tail) = leading_digits(word_at(bytes, at + 8));
+    let number = number
+        .wrapping_mul(POWERS_OF_TEN[tail_count])
+        .wrapping_add(tail);
+    (8 + tail_count, number)
 }
 
 /// Returns the number of digits that `word` starts with, and their value.
@@ -71,14 +74,14 @@ fn leading_digits(word: u64) -> (usize, u64) {
     // Sets the high bit of the first byte above 9. A carry affects only later bytes.
     let count =
         ((values | values.wrapping_add(ONES * (0x80 - 10))) & HIGH_BITS).trailing_zeros() / 8;
+
     // Shifting the other bytes out pads the digits with leading zeros. Each step then joins neighboring groups.
     let digits = values.checked_shl(64 - 8 * count).unwrap_or(0);
     let pairs = digits.wrapping_mul(10).wrapping_add(digits >> 8) & 0x00ff_00ff_00ff_00ff;
     let quads = pairs.wrapping_mul(100).wrapping_add(pairs >> 16) & 0x0000_ffff_0000_ffff;
-    (
-        count as usize,
-        quads.wrapping_mul(10_000).wrapping_add(quads >> 32) & 0xffff_ffff,
-    )
+    let number = quads.wrapping_mul(10_000).wrapping_add(quads >> 32) & 0xffff_ffff;
+
+    (count as usize, number)
 }
 
 /// The text `"name":` that starts a field, in a form that one comparison matches regardless of ASCII case.
@@ -96,11 +99,15 @@ impl FieldPrefix {
     /// Returns `None` if the name is too long or needs escaping.
     pub(crate) fn new(name: &str) -> Option<FieldPrefix> {
         let text = format!("\"{}\":", name.to_ascii_lowercase());
+        if text.len() > size_of::<u128>() || name.contains(['"', '\\']) {
+            return None;
+        }
+
         let pack = |map: fn(u8) -> u8| {
             text.bytes()
                 .rfold(0, |word, byte| word << 8 | u128::from(map(byte)))
         };
-        (text.len() <= 16 && !name.contains(['"', '\\'])).then(|| FieldPrefix {
+        Some(FieldPrefix {
             lowercase: pack(|byte| byte),
             mask: pack(|_| 0xff),
             case_bits: pack(|byte| if byte.is_ascii_lowercase() { 0x20 } else { 0 }),
@@ -115,7 +122,9 @@ impl FieldPrefix {
             Some(chunk) => u128::from_le_bytes(*chunk),
             None => u128::from(word_at(bytes, at)) | u128::from(word_at(bytes, at + 8)) << 64,
         };
-        ((found | self.case_bits) & self.mask == self.lowercase).then_some(at + self.len)
+
+        let is_match = (found | self.case_bits) & self.mask == self.lowercase;
+        is_match.then_some(at + self.len)
     }
 }
 

@@ -143,12 +143,16 @@ impl Parser {
     }
 
     fn parse_relation_kind(&mut self) -> Result<RelationKind> {
-        match () {
-            () if self.eat_word("STREAM") => Ok(RelationKind::Stream),
-            () if self.eat_word("TABLE") => Ok(RelationKind::Table),
-            () if self.eat_word("VIEW") => Ok(RelationKind::View),
-            () if self.eat_words(&["MATERIALIZED", "VIEW"]) => Ok(RelationKind::MaterializedView),
-            () => self.expected_token_error("STREAM, TABLE, VIEW or MATERIALIZED VIEW"),
+        if self.eat_word("STREAM") {
+            Ok(RelationKind::Stream)
+        } else if self.eat_word("TABLE") {
+            Ok(RelationKind::Table)
+        } else if self.eat_word("VIEW") {
+            Ok(RelationKind::View)
+        } else if self.eat_words(&["MATERIALIZED", "VIEW"]) {
+            Ok(RelationKind::MaterializedView)
+        } else {
+            self.expected_token_error("STREAM, TABLE, VIEW or MATERIALIZED VIEW")
         }
     }
 

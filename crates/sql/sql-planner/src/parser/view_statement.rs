@@ -30,7 +30,12 @@ impl<'a> ViewStatement<'a> {
     pub(crate) fn parse(text: &'a str) -> Result<Option<ViewStatement<'a>>> {
         let leading: Vec<ScriptToken<'_>> = scan_tokens(text).take(6).collect();
         let is_explain = starts_with(&leading, &["EXPLAIN"]);
-        if !starts_with_create(&leading[usize::from(is_explain)..]) {
+        let create_tokens = if is_explain {
+            &leading[1..]
+        } else {
+            &leading[..]
+        };
+        if !starts_with_create(create_tokens) {
             return Ok(None);
         }
 

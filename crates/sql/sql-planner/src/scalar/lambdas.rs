@@ -37,6 +37,7 @@ impl Lambdas {
         if !parser.is_at_end() {
             return parser.expected_token_error("the end of the lambda");
         }
+
         let mut captured = Vec::new();
         for lambda in &mut lambdas {
             capture_columns(lambda, &mut Vec::new(), &mut captured)?;
@@ -57,31 +58,32 @@ impl Lambdas {
     ///
     /// Fails if the function does not accept these arguments and lambdas.
     pub fn compile(self, function: &str, arguments: &[Type]) -> Result<LambdaCall> {
-        let leading = arguments.len().saturating_sub(self.captured.len());
-        let name = |at: usize| {
-            at.checked_sub(leading)
-                .map_or_else(|| format!("argument {at}"), captured_name)
-        };
-        let column = |(at, ty): (usize, &Type)| Column {
-            table: String::new(),
-            name: name(at),
-            sql_type: ty.clone(),
-            role: ColumnRole::Value,
-        };
-        let columns: Vec<Column> = arguments.iter().enumerate().map(column).collect();
-        let value = |at: usize| Expression {
-            pos: 0,
-            kind: ExpressionKind::Column {
-                table: None,
-                name: name(at),
-            },
-        };
-        let arguments = (0..leading).map(value).chain(self.lambdas).collect();
+        let leading_count = arguments.len().saturating_sub(self.captured.len());
+
+        // Each argument becomes a column of the row that the call is evaluated for.
+        let mut columns = Vec::new();
+        for (index, ty) in arguments.iter().enumerate() {
+            let name = if index < leading_count {
+                format!("argument {index}")
+            } else {
+                captured_name(index - leading_count)
+            };
+            columns.push(Column {
+                table: String::new(),
+                name,
+                sql_type: ty.clone(),
+                role: ColumnRole::Value,
+            });
+        }
+
+        let leading_arguments = columns[..leading_count].iter().map(column_reference);
+        let arguments = leading_arguments.chain(self.lambdas).collect();
         let kind = ExpressionKind::Call {
             name: function.to_uppercase(),
             arguments,
             has_star_argument: false,
         };
+
         let types = UserDefinedTypes::new();
         // `parse` has rejected the functions that read the clock.
         Compiler::new(&columns, &types, Clock(|| 0))
@@ -106,6 +108,14 @@ impl LambdaCall {
     }
 }
 
+fn column_reference(column: &Column) -> Expression {
+    let kind = ExpressionKind::Column {
+        table: None,
+        name: column.name.clone(),
+    };
+    Expression { pos: 0, kind }
+}
+
 fn captured_name(index: usize) -> String {
     format!("column {index}")
 }
@@ -116,20 +126,17 @@ fn capture_columns(
     parameters: &mut Vec<String>,
     captured: &mut Vec<Vec<String>>,
 ) -> Result<()> {
-    let (outer, mut skipped) = (parameters.len(), 0);
+    let outer_parameter_count = parameters.len();
+    let mut skipped_children = 0;
+
     match &mut expr.kind {
-        ExpressionKind::Column { table, name }
-            if !parameters.contains(table.as_ref().unwrap_or(name)) =>
-        {
-            let parts: Vec<String> = table.take().into_iter().chain([name.clone()]).collect();
-            let index = captured
-                .iter()
-                .position(|known| *known == parts)
-                .unwrap_or(captured.len());
-            if index == captured.len() {
-                captured.push(parts);
+        ExpressionKind::Column { table, name } => {
+            // In `x.field`, the qualifier can be a parameter.
+            let first_part = table.as_ref().unwrap_or(name);
+            if !parameters.contains(first_part) {
+                let parts: Vec<String> = table.take().into_iter().chain([name.clone()]).collect();
+                *name = captured_name(capture(parts, captured));
             }
-            *name = captured_name(index);
         }
         ExpressionKind::Lambda { names, .. } => parameters.extend(names.iter().cloned()),
         ExpressionKind::Call {
@@ -141,18 +148,30 @@ fn capture_columns(
             );
         }
         // The parser reads a time unit as a column.
-        ExpressionKind::Call { name, .. } => {
-            skipped = usize::from(
-                ScalarFunction::find(name).is_some_and(ScalarFunction::takes_time_unit),
-            );
+        ExpressionKind::Call { name, .. }
+            if ScalarFunction::find(name).is_some_and(ScalarFunction::takes_time_unit) =>
+        {
+            skipped_children = 1;
         }
         _ => {}
     }
+
     let mut children = Vec::new();
     expr.for_each_child_mut(&mut |child| children.push(child));
-    for child in children.into_iter().skip(skipped) {
+    for child in children.into_iter().skip(skipped_children) {
         capture_columns(child, parameters, captured)?;
     }
-    parameters.truncate(outer);
+
+    parameters.truncate(outer_parameter_count);
     Ok(())
+}
+
+/// Returns the index of the column named `parts` in `captured`, adding it if necessary.
+fn capture(parts: Vec<String>, captured: &mut Vec<Vec<String>>) -> usize {
+    if let Some(index) = captured.iter().position(|column| *column == parts) {
+        return index;
+    }
+
+    captured.push(parts);
+    captured.len() - 1
 }

@@ -19,10 +19,12 @@ impl Source {
         Ok(())
     }
 
+    /// Returns whether this source agrees with the option `name = value` of the clause `expected`.
     fn has_option(&self, expected: &WithClauseOptions, name: &str, value: &str) -> Result<bool> {
         let (key_format, value_format) = self.format_names();
         let matches = |actual: &str| actual.eq_ignore_ascii_case(value);
-        Ok(match name {
+
+        let has_option = match name {
             "FORMAT" => matches(key_format) && matches(value_format),
             "KEY_FORMAT" => matches(key_format),
             "VALUE_FORMAT" => matches(value_format),
@@ -42,13 +44,15 @@ impl Source {
                 expected.fails_on_type_mismatch()? == self.value.fails_on_type_mismatch
             }
             "WINDOW_TYPE" | "WINDOW_SIZE" => expected.parse_windowing()? == self.window,
-            "TIMESTAMP" => self
-                .time
-                .as_ref()
-                .is_some_and(|time| time.name.eq_ignore_ascii_case(value.trim_matches('`'))),
+            "TIMESTAMP" => match &self.time {
+                Some(time) => time.name.eq_ignore_ascii_case(value.trim_matches('`')),
+                None => false,
+            },
             _ => self
                 .options()
-                .any(|(known, actual)| known == name && actual == value),
-        })
+                .any(|(option, actual)| option == name && actual == value),
+        };
+
+        Ok(has_option)
     }
 }

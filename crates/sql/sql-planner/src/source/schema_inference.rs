@@ -17,13 +17,14 @@ impl WithClauseOptions {
         side: KeyOrValue,
         format: Format,
     ) -> Result<SchemaOptions> {
-        let [id, full_name, nulls] = side.schema_option_names();
+        let [id_option, full_name_option, nulls_option] = side.schema_option_names();
         let name = format.name();
         let is_protobuf = [PROTOBUF, PROTOBUF_NOSR].contains(&name);
+
         for (option, applies) in [
-            (id, format.needs_registry()),
-            (full_name, is_protobuf || name == "AVRO"),
-            (nulls, is_protobuf),
+            (id_option, format.needs_registry()),
+            (full_name_option, is_protobuf || name == "AVRO"),
+            (nulls_option, is_protobuf),
         ] {
             if !applies && self.string_option(option).is_some() {
                 return error_at(
@@ -32,31 +33,45 @@ impl WithClauseOptions {
                 );
             }
         }
-        if self.string_option(full_name).is_some_and(|name| {
-            !name
-                .split('.')
-                .all(|part| !part.is_empty() && is_name(part))
-        }) {
-            return error_at(
-                self.position_of(full_name),
-                format!("{full_name} must be a name such as 'com.example.Order'"),
-            );
-        }
-        let uses_wrapper_types = match self.string_option(nulls).map(str::to_uppercase).as_deref() {
-            None | Some("OPTIONAL") => false,
-            Some("WRAPPER") => true,
-            Some(_) => {
-                return error_at(
-                    self.position_of(nulls),
-                    format!("{nulls} must be 'OPTIONAL' or 'WRAPPER'"),
-                );
-            }
-        };
+
+        let full_name = self.parse_full_name(full_name_option)?;
+        let uses_wrapper_types = self.parse_uses_wrapper_types(nulls_option)?;
+        let id = self.int_option(id_option)?;
         Ok(SchemaOptions {
-            id: self.int_option(id)?,
-            full_name: self.string_option(full_name).map(str::to_owned),
+            id,
+            full_name,
             uses_wrapper_types,
         })
+    }
+
+    fn parse_full_name(&self, option: &str) -> Result<Option<String>> {
+        let Some(full_name) = self.string_option(option) else {
+            return Ok(None);
+        };
+
+        let is_valid = full_name
+            .split('.')
+            .all(|part| !part.is_empty() && is_name(part));
+        if !is_valid {
+            let message = format!("{option} must be a name such as 'com.example.Order'");
+            return error_at(self.position_of(option), message);
+        }
+        Ok(Some(full_name.to_owned()))
+    }
+
+    fn parse_uses_wrapper_types(&self, option: &str) -> Result<bool> {
+        let Some(representation) = self.string_option(option) else {
+            return Ok(false);
+        };
+
+        match representation.to_uppercase().as_str() {
+            "OPTIONAL" => Ok(false),
+            "WRAPPER" => Ok(true),
+            _ => error_at(
+                self.position_of(option),
+                format!("{option} must be 'OPTIONAL' or 'WRAPPER'"),
+            ),
+        }
     }
 }
 
@@ -74,59 +89,61 @@ impl SchemaSubject<'_> {
     /// Appends the columns that the subject's schema defines. Adds nothing if there is no schema, or if the statement
     /// already declares columns for this part of the record (key or value).
     pub(super) fn infer_columns(&self, columns: &mut Vec<DeclaredColumn>) -> Result<()> {
-        let role = if self.side == KeyOrValue::Key {
-            DeclaredColumnRole::Key
-        } else {
-            DeclaredColumnRole::Value
+        let role = match self.side {
+            KeyOrValue::Key => DeclaredColumnRole::Key,
+            KeyOrValue::Value => DeclaredColumnRole::Value,
         };
-        let (option, has_id) = (
-            self.id_option(),
-            self.options.string_option(self.id_option()).is_some(),
-        );
+        let option = self.id_option();
+        let has_id = self.options.string_option(option).is_some();
+
         if columns.iter().any(|column| column.role == role) {
+            if !has_id {
+                return Ok(());
+            }
             let reason = format!(
                 "the schema selected by {option} already defines these columns; remove either {option} or the column definitions"
             );
-            return if has_id {
-                error_at(self.schema_id_option_pos(), reason)
-            } else {
-                Ok(())
-            };
+            return error_at(self.schema_id_option_pos(), reason);
         }
+
         let Some(codec) = self.codec()? else {
             return Ok(());
         };
         // ksqlDB preserves the case of field names if the schema is selected by ID.
-        let data_type = codec.shape.to_type(if has_id {
+        let case = if has_id {
             NameCase::Exact
         } else {
             NameCase::Upper
-        });
-        for (name, data_type) in self.type_to_columns(data_type)? {
-            let is_free = !PSEUDO_COLUMNS.contains(&name.as_str())
-                && !columns.iter().any(|known| known.name == name);
-            match (is_free, self.side) {
-                (true, _) => columns.push(DeclaredColumn {
-                    name,
-                    data_type,
-                    role: role.clone(),
-                }),
-                (false, KeyOrValue::Key) => {
-                    let fix = "declare the key columns with KEY or PRIMARY KEY";
-                    return error_at(
-                        self.schema_id_option_pos(),
-                        format!(
-                            "column {name} of the key schema conflicts with an existing column; {fix}"
-                        ),
-                    );
+        };
+        let schema_columns = self.type_to_columns(codec.shape.to_type(case))?;
+
+        for (name, data_type) in schema_columns {
+            let is_taken = PSEUDO_COLUMNS.contains(&name.as_str())
+                || columns.iter().any(|column| column.name == name);
+            if is_taken {
+                match self.side {
+                    KeyOrValue::Key => return Err(self.key_conflict_error(&name)),
+                    // Record values often repeat a key field, and in that case the column is read from the key.
+                    KeyOrValue::Value => continue,
                 }
-                // Skip a field of the value schema if a column with that name already exists. Record values often
-                // repeat a key field, and in that case the column is read from the key.
-                (false, KeyOrValue::Value) => {}
             }
+
+            columns.push(DeclaredColumn {
+                name,
+                data_type,
+                role: role.clone(),
+            });
         }
+
         columns.sort_by_key(|column| column.role != DeclaredColumnRole::Key);
         Ok(())
+    }
+
+    fn key_conflict_error(&self, name: &str) -> SqlError {
+        let fix = "declare the key columns with KEY or PRIMARY KEY";
+        let message =
+            format!("column {name} of the key schema conflicts with an existing column; {fix}");
+        SqlError::new(self.schema_id_option_pos(), message)
     }
 
     /// Converts a schema's type to columns. A key schema becomes a single `ROWKEY` column, unless the format is
@@ -137,6 +154,7 @@ impl SchemaSubject<'_> {
             .options
             .string_option("WRAP_SINGLE_VALUE")
             .is_some_and(|text| text.eq_ignore_ascii_case("false"));
+
         match (self.side, ty) {
             (KeyOrValue::Key, ty) if self.format.name() != PROTOBUF => {
                 Ok(vec![("ROWKEY".to_owned(), ty)])
@@ -159,15 +177,13 @@ impl SchemaSubject<'_> {
     /// Fails if the statement specifies a schema ID and the query's result columns do not match that schema.
     pub(crate) fn check_matches_schema(&self, layout: &SerdeLayout) -> Result<()> {
         let option = self.id_option();
-        let Some(codec) = self
-            .options
-            .string_option(option)
-            .map(|_| self.codec())
-            .transpose()?
-            .flatten()
-        else {
+        if self.options.string_option(option).is_none() {
+            return Ok(());
+        }
+        let Some(codec) = self.codec()? else {
             return Ok(());
         };
+
         let written = match &layout.columns[..] {
             [(_, ty)] if !layout.wraps_single_value => ty.clone(),
             columns => Type::Struct(columns.into()),
@@ -175,6 +191,7 @@ impl SchemaSubject<'_> {
         if is_writable_as(&written, &codec.shape) {
             return Ok(());
         }
+
         let expected = codec.shape.to_type(NameCase::Exact);
         let fix = "select the fields of the schema, with its names and types";
         error_at(
@@ -185,32 +202,32 @@ impl SchemaSubject<'_> {
         )
     }
 
+    /// Returns the codec of the schema that the statement selects, or else of the subject's latest schema. Fails if
+    /// that schema has another format than the statement.
     fn codec(&self) -> Result<Option<Arc<SchemaCodec>>> {
         if !self.format.needs_registry() {
             return Ok(None);
         }
-        let (subject, options) = (
-            self.side.subject(self.topic),
-            self.options.parse_schema_options(self.side, self.format)?,
-        );
-        let found = self
+
+        let subject = self.side.subject(self.topic);
+        let options = self.options.parse_schema_options(self.side, self.format)?;
+        let codec = self
             .registry
             .declared_codec(&subject, &options)
             .map_err(|reason| SqlError::new(self.schema_id_option_pos(), reason))?;
-        match found
-            .as_ref()
-            .map(|codec| codec.format_name())
-            .filter(|found| *found != self.format.name())
-        {
-            Some(found) => {
-                let option = format!("{}_FORMAT", self.side.name().to_uppercase());
-                error_at(
-                    self.schema_id_option_pos(),
-                    format!("the schema of {subject} has format {found}; set {option} = '{found}'"),
-                )
-            }
-            None => Ok(found),
+        let Some(codec) = codec else {
+            return Ok(None);
+        };
+
+        let format = codec.format_name();
+        if format != self.format.name() {
+            let option = format!("{}_FORMAT", self.side.name().to_uppercase());
+            let message =
+                format!("the schema of {subject} has format {format}; set {option} = '{format}'");
+            return error_at(self.schema_id_option_pos(), message);
         }
+
+        Ok(Some(codec))
     }
 
     fn id_option(&self) -> &'static str {
@@ -232,21 +249,30 @@ fn is_writable_as(ty: &Type, shape: &SchemaShape) -> bool {
             is_writable_as(&Type::map_entry(key, value), entry)
         }
         (Type::Struct(columns), SchemaShape::Record(fields)) => {
-            let indexes: Vec<Option<usize>> = columns
-                .iter()
-                .map(|(name, _)| field_index(fields, name))
-                .collect();
-            let has_field = |((_, ty), at): (&(String, Type), &Option<usize>)| {
-                at.is_some_and(|at| is_writable_as(ty, &fields[at].shape))
-            };
-            let has_value = |(at, field): (usize, &Field)| {
-                field.is_nullable || field.has_default || indexes.contains(&Some(at))
-            };
-            columns.iter().zip(&indexes).all(has_field) && fields.iter().enumerate().all(has_value)
+            is_writable_as_record(columns, fields)
         }
         (_, SchemaShape::Scalar(field)) => {
-            ty == field || ty.is_number() && crate::cast::is_implicit_cast(ty, field)
+            ty == field || (ty.is_number() && crate::cast::is_implicit_cast(ty, field))
         }
         (_, SchemaShape::Array(_) | SchemaShape::Map(..) | SchemaShape::Record(_)) => false,
     }
+}
+
+/// Returns whether each column can be written to a field, and each field without a column can be left out.
+fn is_writable_as_record(columns: &[(String, Type)], fields: &[Field]) -> bool {
+    let mut has_column = vec![false; fields.len()];
+    for (name, ty) in columns {
+        let Some(index) = field_index(fields, name) else {
+            return false;
+        };
+        if !is_writable_as(ty, &fields[index].shape) {
+            return false;
+        }
+        has_column[index] = true;
+    }
+
+    fields
+        .iter()
+        .zip(has_column)
+        .all(|(field, has_column)| has_column || field.is_nullable || field.has_default)
 }

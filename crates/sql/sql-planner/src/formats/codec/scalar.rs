@@ -9,7 +9,7 @@
 //! | `TIME` | milliseconds since midnight | `{"hours": 12, "minutes": 0, "seconds": 0, "nanos": 0}` |
 //! | `TIMESTAMP` | milliseconds since 1970 | `"2026-01-31T12:00:00Z"` |
 
-use crate::decimal::{Decimal, MAX_PRECISION, Rounding, power_of_ten};
+use crate::decimal::{MAX_PRECISION, Rounding, power_of_ten};
 use crate::encoding::{encode_base64, read_base64};
 use crate::error::FormatError;
 use crate::formats::shape::SchemaShape;
@@ -32,20 +32,24 @@ pub(super) fn decode_scalar(
     to: &mut String,
 ) -> Option<()> {
     let part = |name: &str| json[name].as_i64();
+
     let value = match (kind, ty) {
         (SchemaType::Avro, Type::Bytes) => Value::Bytes(latin1_to_bytes(json.as_str()?)?.into()),
         (SchemaType::Avro, Type::Decimal(_, scale)) => {
-            decode_decimal(&latin1_to_bytes(json.as_str()?)?, i64::from(*scale))?
+            let bytes = latin1_to_bytes(json.as_str()?)?;
+            decode_decimal(&bytes, i64::from(*scale))?
         }
         (SchemaType::Protobuf, Type::Decimal(..)) => {
-            decode_decimal(&read_base64(json["value"].as_str()?)?, part("scale")?)?
+            let bytes = read_base64(json["value"].as_str()?)?;
+            decode_decimal(&bytes, part("scale")?)?
         }
         (SchemaType::Protobuf, Type::Date) => {
             date_value_from_ymd(part("year")?, part("month")?, part("day")?).unwrap_or_default()
         }
         (SchemaType::Protobuf, Type::Time) => {
             let seconds = (part("hours")? * 60 + part("minutes")?) * 60 + part("seconds")?;
-            Value::Time(i32::try_from(seconds * 1000 + part("nanos")? / 1_000_000).ok()?)
+            let millis = seconds * 1000 + part("nanos")? / 1_000_000;
+            Value::Time(i32::try_from(millis).ok()?)
         }
         (SchemaType::Protobuf, Type::Timestamp) => {
             let time: DateTime = json.as_str()?.strip_suffix('Z')?.parse().ok()?;
@@ -62,6 +66,7 @@ pub(super) fn decode_scalar(
             return Some(());
         }
     };
+
     json::write_value(&value, ty, TimeFormat::Numeric, to);
     Some(())
 }
@@ -90,7 +95,7 @@ pub(super) fn encode_scalar(
         (_, Value::Null, _) => Some(Json::Null),
         (SchemaType::Avro, Value::Bytes(bytes), Type::Bytes) => Some(bytes_to_latin1(bytes).into()),
         (SchemaType::Avro, _, Type::Decimal(..)) => {
-            crate::cast::to_decimal(value).map(|one| one.to_string().into())
+            crate::cast::to_decimal(value).map(|number| number.to_string().into())
         }
         (SchemaType::Protobuf, _, Type::Decimal(precision, scale)) => {
             decimal_message(value, *precision, *scale)
@@ -109,9 +114,12 @@ pub(super) fn encode_scalar(
             return Ok(());
         }
     };
+
     // The message omits the value, because users who may not read the query's topics can see its error.
-    let mismatch = || format!("the value is not a valid {field}");
-    to.push_str(&converted.ok_or_else(mismatch)?.to_string());
+    let Some(converted) = converted else {
+        return Err(format!("the value is not a valid {field}").into());
+    };
+    to.push_str(&converted.to_string());
     Ok(())
 }
 
@@ -132,20 +140,18 @@ pub(super) fn protobuf_default(shape: &SchemaShape) -> &'static str {
 
 /// Decodes a decimal. As in Java's `BigDecimal`, a negative scale multiplies by a power of ten.
 fn decode_decimal(bytes: &[u8], scale: i64) -> Option<Value> {
-    let (unscaled, digits) = (
-        decode_twos_complement(bytes)?,
-        u32::try_from(scale.unsigned_abs()).ok()?,
-    );
-    Some(Value::decimal(match scale < 0 {
-        true => Decimal {
-            unscaled: unscaled.checked_mul(power_of_ten(digits)?)?,
-            scale: 0,
-        },
-        false => Decimal {
-            unscaled,
-            scale: Some(digits).filter(|digits| *digits <= MAX_PRECISION)?,
-        },
-    }))
+    let unscaled = decode_twos_complement(bytes)?;
+    let digits = u32::try_from(scale.unsigned_abs()).ok()?;
+
+    if scale < 0 {
+        let integer = unscaled.checked_mul(power_of_ten(digits)?)?;
+        return Some(Value::from_unscaled(integer, 0));
+    }
+    if digits > MAX_PRECISION {
+        return None;
+    }
+
+    Some(Value::from_unscaled(unscaled, digits))
 }
 
 /// Builds a Protobuf decimal message. If the value has more fractional digits than the field's declared `scale`, they
@@ -154,9 +160,9 @@ fn decimal_message(value: &Value, precision: u32, scale: u32) -> Option<Json> {
     let number = crate::cast::to_decimal(value)?;
     let number = number.with_scale(scale.max(number.scale), Rounding::Down)?;
     let precision = precision.max(number.precision());
-    Some(
-        json!({"value": encode_base64(&encode_twos_complement(number.unscaled)), "precision": precision, "scale": number.scale}),
-    )
+    let bytes = encode_base64(&encode_twos_complement(number.unscaled));
+
+    Some(json!({"value": bytes, "precision": precision, "scale": number.scale}))
 }
 
 /// Converts a date to days since the Unix epoch. Returns `None` if the month or day is missing. `google.type.Date`
@@ -171,6 +177,7 @@ fn date_value_from_ymd(year: i64, month: i64, day: i64) -> Option<Value> {
     Some(Value::Date((day - EPOCH).get_days()))
 }
 
+/// Builds the Protobuf JSON for a `DATE`, `TIME` or `TIMESTAMP` field from a value of that type or from an integer.
 fn time_message(value: &Value, field: &Type) -> Option<Json> {
     let number = match (value, field) {
         (Value::Date(number), Type::Date)
@@ -179,10 +186,12 @@ fn time_message(value: &Value, field: &Type) -> Option<Json> {
         (Value::Timestamp(number), Type::Timestamp) | (Value::BigInt(number), _) => *number,
         _ => return None,
     };
+
     if *field == Type::Date {
         let day = EPOCH.checked_add(Span::new().try_days(number).ok()?).ok()?;
         return Some(json!({"year": day.year(), "month": day.month(), "day": day.day()}));
     }
+
     let time = EPOCH
         .at(0, 0, 0, 0)
         .checked_add(SignedDuration::from_millis(number))
@@ -212,22 +221,27 @@ fn latin1_to_bytes(text: &str) -> Option<Vec<u8>> {
 fn encode_twos_complement(number: i128) -> Vec<u8> {
     let bytes = number.to_be_bytes();
     let sign = if number < 0 { 0xff } else { 0 };
-    let is_needed = |at: &usize| bytes[*at] != sign || (bytes[at + 1] ^ sign) & 0x80 != 0;
-    bytes[(0..15).find(is_needed).unwrap_or(15)..].to_vec()
+
+    // A leading byte is redundant if it only repeats the sign, and the next byte's top bit has the same sign.
+    let mut start = 0;
+    while start + 1 < bytes.len() && bytes[start] == sign && (bytes[start + 1] ^ sign) & 0x80 == 0 {
+        start += 1;
+    }
+
+    bytes[start..].to_vec()
 }
 
 /// Decodes a two's-complement number. This is the inverse of [`encode_twos_complement`]. Empty input decodes to 0.
 /// Input longer than 16 bytes is accepted if the extra bytes are only sign extension, as can happen with an Avro
 /// `fixed`.
 fn decode_twos_complement(bytes: &[u8]) -> Option<i128> {
-    let first = if bytes.first().is_some_and(|first| first & 0x80 != 0) {
-        -1
-    } else {
-        0
-    };
-    bytes.iter().try_fold(first, |number: i128, byte| {
-        number.checked_mul(256)?.checked_add(i128::from(*byte))
-    })
+    let is_negative = bytes.first().is_some_and(|first| first & 0x80 != 0);
+
+    let mut number: i128 = if is_negative { -1 } else { 0 };
+    for byte in bytes {
+        number = number.checked_mul(256)?.checked_add(i128::from(*byte))?;
+    }
+    Some(number)
 }
 
 #[cfg(test)]

@@ -23,20 +23,22 @@ impl<'a> NamedTypes<'a> {
     ) -> SchemaShape {
         match node {
             Json::String(name) => {
+                if let Some(ty) = primitive_type(name) {
+                    return SchemaShape::Scalar(ty);
+                }
+
                 let full = full_name(name, namespace);
-                match (primitive_type(name), self.0.get(&full).copied()) {
-                    (Some(node), _) => SchemaShape::Scalar(node),
-                    (None, Some(definition)) => self.named_type_shape(definition, full, walk),
-                    (None, None) => SchemaShape::Json,
+                match self.0.get(&full).copied() {
+                    Some(definition) => self.named_type_shape(definition, full, walk),
+                    None => SchemaShape::Json,
                 }
             }
             Json::Array(union) => self.union_shape(union, namespace, walk),
             _ => match node["name"].as_str() {
-                Some(name) => self.named_type_shape(
-                    node,
-                    full_name(name, node["namespace"].as_str().unwrap_or(namespace)),
-                    walk,
-                ),
+                Some(name) => {
+                    let namespace = node["namespace"].as_str().unwrap_or(namespace);
+                    self.named_type_shape(node, full_name(name, namespace), walk)
+                }
                 None => walk.enter(None, |walk| self.complex_type_shape(node, namespace, walk)),
             },
         }
@@ -54,6 +56,7 @@ impl<'a> NamedTypes<'a> {
         let mut shapes: Vec<SchemaShape> = branches
             .map(|branch| self.node_shape(branch, namespace, walk))
             .collect();
+
         if shapes.len() == 1 {
             shapes.remove(0)
         } else {
@@ -117,14 +120,16 @@ impl<'a> NamedTypes<'a> {
         walk: &mut SchemaTraversal,
     ) -> Field {
         let node = &field["type"];
+        let is_nullable = match node.as_array() {
+            Some(branches) => branches.iter().any(|branch| branch == "null"),
+            None => node == "null",
+        };
         walk.node_count += 1;
+
         Field {
             name: field["name"].as_str().unwrap_or_default().to_owned(),
             shape: self.node_shape(node, namespace, walk),
-            is_nullable: node == "null"
-                || node
-                    .as_array()
-                    .is_some_and(|union| union.iter().any(|node| node == "null")),
+            is_nullable,
             has_default: field.get("default").is_some(),
         }
     }

@@ -14,35 +14,45 @@ struct Document<'a> {
 }
 
 pub(super) fn from_json_schema(schema: &Schema, walk: &mut SchemaTraversal) -> SchemaShape {
-    let root = schema.resolve_reference(0, "#");
-    root.map_or(SchemaShape::Json, |(index, node)| {
-        subschema_shape(Document { schema, index }, node, walk)
-    })
+    match schema.resolve_reference(0, "#") {
+        Some((index, node)) => subschema_shape(Document { schema, index }, node, walk),
+        None => SchemaShape::Json,
+    }
 }
 
 /// Converts a JSON subschema to a `SchemaShape`, combining its own keywords with those of `$ref` and `allOf`.
 fn subschema_shape(root: Document<'_>, node: &Json, walk: &mut SchemaTraversal) -> SchemaShape {
-    let referenced = node["$ref"]
-        .as_str()
-        .map(|reference| referenced_shape(root, reference, walk));
-    let own = walk.enter(None, |walk| {
-        let mut shape = SchemaShape::Json;
-        for part in node["allOf"].as_array().into_iter().flatten() {
-            shape = intersect(shape, subschema_shape(root, part, walk));
-        }
-        let choice = union_branches(node)
-            .and_then(|choices| exactly_one(choices.iter().filter(|node| !is_null(node))));
-        let adds_properties =
-            |branch: &Json| branch["properties"].is_object() || branch["$ref"].is_string();
-        if let Some(choice) = choice {
-            shape = intersect(shape, subschema_shape(root, choice, walk));
-        } else if union_branches(node).is_some_and(|choices| choices.iter().any(adds_properties)) {
+    let referenced = match node["$ref"].as_str() {
+        Some(reference) => referenced_shape(root, reference, walk),
+        None => SchemaShape::Json,
+    };
+    let inline = walk.enter(None, |walk| inline_shape(root, node, walk));
+
+    intersect(referenced, inline)
+}
+
+/// Converts all keywords of a subschema except `$ref`.
+fn inline_shape(root: Document<'_>, node: &Json, walk: &mut SchemaTraversal) -> SchemaShape {
+    let mut shape = SchemaShape::Json;
+    for part in node["allOf"].as_array().into_iter().flatten() {
+        shape = intersect(shape, subschema_shape(root, part, walk));
+    }
+
+    if let Some(branches) = union_branches(node) {
+        let non_null_branches = branches.iter().filter(|branch| !is_null(branch));
+        if let Some(only_branch) = exactly_one(non_null_branches) {
+            shape = intersect(shape, subschema_shape(root, only_branch, walk));
+        } else if branches.iter().any(may_add_properties) {
             // A struct of only the common properties would lose those of the branches.
             return SchemaShape::Json;
         }
-        intersect(shape, shape_from_type(root, node, walk))
-    });
-    intersect(referenced.unwrap_or(SchemaShape::Json), own)
+    }
+
+    intersect(shape, shape_from_type(root, node, walk))
+}
+
+fn may_add_properties(branch: &Json) -> bool {
+    branch["properties"].is_object() || branch["$ref"].is_string()
 }
 
 fn referenced_shape(
@@ -53,12 +63,9 @@ fn referenced_shape(
     let Some((index, target)) = root.schema.resolve_reference(root.index, reference) else {
         return SchemaShape::Json;
     };
-    let name = format!(
-        "{index}#{}",
-        reference
-            .split_once('#')
-            .map_or("", |(_, fragment)| fragment)
-    );
+
+    let (_, fragment) = reference.split_once('#').unwrap_or_default();
+    let name = format!("{index}#{fragment}");
     walk.enter(Some(&name), |walk| {
         subschema_shape(Document { index, ..root }, target, walk)
     })
@@ -67,22 +74,8 @@ fn referenced_shape(
 /// Returns the shape of values that match two subschemas. `SchemaShape::Json` stands for an unknown type.
 fn intersect(first: SchemaShape, second: SchemaShape) -> SchemaShape {
     match (first, second) {
-        (SchemaShape::Record(mut fields), SchemaShape::Record(more)) => {
-            for field in more {
-                match fields.iter().position(|known| known.name == field.name) {
-                    Some(at) => {
-                        let known = &mut fields[at];
-                        known.shape = intersect(
-                            std::mem::replace(&mut known.shape, SchemaShape::Json),
-                            field.shape,
-                        );
-                        known.is_nullable &= field.is_nullable;
-                        known.has_default &= field.has_default;
-                    }
-                    None => fields.push(field),
-                }
-            }
-            SchemaShape::Record(fields)
+        (SchemaShape::Record(a), SchemaShape::Record(b)) => {
+            SchemaShape::Record(intersect_fields(a, b))
         }
         (SchemaShape::Array(a), SchemaShape::Array(b)) => {
             SchemaShape::Array(Box::new(intersect(*a, *b)))
@@ -94,54 +87,87 @@ fn intersect(first: SchemaShape, second: SchemaShape) -> SchemaShape {
     }
 }
 
+/// Returns the fields of both records. A field that both have must satisfy both definitions.
+fn intersect_fields(mut fields: Vec<Field>, other_fields: Vec<Field>) -> Vec<Field> {
+    for other in other_fields {
+        let Some(field) = fields.iter_mut().find(|field| field.name == other.name) else {
+            fields.push(other);
+            continue;
+        };
+
+        let shape = std::mem::replace(&mut field.shape, SchemaShape::Json);
+        field.shape = intersect(shape, other.shape);
+        field.is_nullable &= other.is_nullable;
+        field.has_default &= other.has_default;
+    }
+
+    fields
+}
+
+/// Converts the `type` keyword of a subschema, refined by Kafka Connect's hints.
 fn shape_from_type(root: Document<'_>, node: &Json, walk: &mut SchemaTraversal) -> SchemaShape {
-    let kind = match &node["type"] {
+    if let Some(shape) = connect_logical_shape(node) {
+        return shape;
+    }
+
+    let connect_type = node["connect.type"].as_str();
+    match (declared_type(node), connect_type) {
+        (Some("boolean"), _) => SchemaShape::Scalar(Type::Boolean),
+        (Some("integer"), Some("int8" | "int16" | "int32")) => SchemaShape::Scalar(Type::Int),
+        (Some("integer"), _) => SchemaShape::Scalar(Type::BigInt),
+        (Some("number"), _) => SchemaShape::Scalar(Type::Double),
+        (Some("string"), Some("bytes")) => SchemaShape::Scalar(Type::Bytes),
+        (Some("string"), _) => SchemaShape::Scalar(Type::String),
+        (Some("array"), _) => {
+            SchemaShape::Array(Box::new(subschema_shape(root, &node["items"], walk)))
+        }
+        (Some("object"), _) => record_or_map_shape(root, node, walk),
+        _ => SchemaShape::Json,
+    }
+}
+
+/// Returns the only JSON type other than null that a subschema allows.
+fn declared_type(node: &Json) -> Option<&str> {
+    match &node["type"] {
         Json::Array(kinds) => {
             exactly_one(kinds.iter().filter(|kind| *kind != "null")).and_then(Json::as_str)
         }
         Json::Null if node["properties"].is_object() => Some("object"),
         kind => kind.as_str(),
-    };
-    let logical = node["title"]
-        .as_str()
-        .and_then(|title| title.strip_prefix("org.apache.kafka.connect.data."));
-    SchemaShape::Scalar(match (kind, logical, node["connect.type"].as_str()) {
-        (_, Some("Decimal"), _) => {
+    }
+}
+
+/// Returns the shape of the Kafka Connect logical type that the subschema's title names, if any.
+fn connect_logical_shape(node: &Json) -> Option<SchemaShape> {
+    let title = node["title"].as_str()?;
+
+    match title.strip_prefix("org.apache.kafka.connect.data.")? {
+        "Decimal" => {
             let parameters = &node["connect.parameters"];
-            return decimal_shape(
-                numeric_attribute(parameters, "connect.decimal.precision"),
-                numeric_attribute(parameters, "scale").unwrap_or(0),
-            );
+            let precision = numeric_attribute(parameters, "connect.decimal.precision");
+            let scale = numeric_attribute(parameters, "scale").unwrap_or(0);
+            Some(decimal_shape(precision, scale))
         }
-        (_, Some("Date"), _) => Type::Date,
-        (_, Some("Time"), _) => Type::Time,
-        (_, Some("Timestamp"), _) => Type::Timestamp,
-        (Some("boolean"), ..) => Type::Boolean,
-        (Some("integer"), _, Some("int8" | "int16" | "int32")) => Type::Int,
-        (Some("integer"), ..) => Type::BigInt,
-        (Some("number"), ..) => Type::Double,
-        (Some("string"), _, Some("bytes")) => Type::Bytes,
-        (Some("string"), ..) => Type::String,
-        (Some("array"), ..) => {
-            return SchemaShape::Array(Box::new(subschema_shape(root, &node["items"], walk)));
-        }
-        // The branches of a union may give the properties different types.
-        (Some("object"), ..)
-            if union_branches(node).is_some() && !node["properties"].is_object() =>
-        {
-            return SchemaShape::Json;
-        }
-        (Some("object"), ..) => {
-            return match node["properties"].as_object() {
-                Some(properties) => object_shape(root, properties, &node["required"], walk),
-                None => SchemaShape::Map(
-                    Type::String,
-                    Box::new(subschema_shape(root, &node["additionalProperties"], walk)),
-                ),
-            };
-        }
-        _ => return SchemaShape::Json,
-    })
+        "Date" => Some(SchemaShape::Scalar(Type::Date)),
+        "Time" => Some(SchemaShape::Scalar(Type::Time)),
+        "Timestamp" => Some(SchemaShape::Scalar(Type::Timestamp)),
+        _ => None,
+    }
+}
+
+/// Converts an object to a record if it lists its properties, and otherwise to a map.
+fn record_or_map_shape(root: Document<'_>, node: &Json, walk: &mut SchemaTraversal) -> SchemaShape {
+    if let Some(properties) = node["properties"].as_object() {
+        return object_shape(root, properties, &node["required"], walk);
+    }
+
+    // The branches of a union may give the properties different types.
+    if union_branches(node).is_some() {
+        return SchemaShape::Json;
+    }
+
+    let values = subschema_shape(root, &node["additionalProperties"], walk);
+    SchemaShape::Map(Type::String, Box::new(values))
 }
 
 fn object_shape(
@@ -152,15 +178,20 @@ fn object_shape(
 ) -> SchemaShape {
     let mut properties: Vec<(&String, &Json)> = properties.iter().collect();
     properties.sort_by_key(|(_, node)| node["connect.index"].as_u64());
-    let field = |(name, node): (&String, &Json)| Field {
-        name: name.clone(),
-        shape: subschema_shape(root, node, walk),
-        is_nullable: is_nullable(node),
-        has_default: !required
-            .as_array()
-            .is_some_and(|required| required.iter().any(|one| one == name)),
-    };
-    SchemaShape::Record(properties.into_iter().map(field).collect())
+    let required_names = required.as_array().map_or(&[][..], Vec::as_slice);
+
+    let mut fields = Vec::new();
+    for (name, node) in properties {
+        let is_required = required_names.iter().any(|required| required == name);
+        fields.push(Field {
+            name: name.clone(),
+            shape: subschema_shape(root, node, walk),
+            is_nullable: is_nullable(node),
+            has_default: !is_required,
+        });
+    }
+
+    SchemaShape::Record(fields)
 }
 
 fn union_branches(node: &Json) -> Option<&Vec<Json>> {
@@ -184,5 +215,8 @@ fn is_nullable(node: &Json) -> bool {
 
 /// Returns the item if there is exactly one.
 fn exactly_one<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
-    items.next().filter(|_| items.next().is_none())
+    match (items.next(), items.next()) {
+        (Some(item), None) => Some(item),
+        _ => None,
+    }
 }

@@ -26,18 +26,13 @@ pub(super) fn message_shape(
 
 fn field_shape(field: &FieldDescriptor, walk: &mut SchemaTraversal) -> SchemaShape {
     walk.node_count += 1;
+
     match field.kind() {
         Kind::Message(entry) if field.is_map() => {
             let key = scalar_type(&entry.map_entry_key_field().kind())
                 .expect("Protobuf map keys should be scalars");
-            SchemaShape::Map(
-                key,
-                Box::new(single_value_shape(
-                    &entry.map_entry_value_field().kind(),
-                    field,
-                    walk,
-                )),
-            )
+            let value = single_value_shape(&entry.map_entry_value_field().kind(), field, walk);
+            SchemaShape::Map(key, Box::new(value))
         }
         kind if field.is_list() => {
             SchemaShape::Array(Box::new(single_value_shape(&kind, field, walk)))
@@ -55,6 +50,7 @@ fn single_value_shape(
     let Kind::Message(message) = kind else {
         return scalar_type(kind).map_or(SchemaShape::Json, SchemaShape::Scalar);
     };
+
     match message.full_name() {
         "confluent.type.Decimal" => decimal_shape(
             field_meta_param(field, "precision"),
@@ -95,10 +91,7 @@ fn field_meta_param(field: &FieldDescriptor, name: &str) -> Option<u32> {
         .extensions()
         .find(|(extension, _)| extension.full_name() == "confluent.field_meta")?;
     let parameters = meta.as_message()?.get_field_by_name("params")?;
-    parameters
-        .as_map()?
-        .get(&MapKey::String(name.to_owned()))?
-        .as_str()?
-        .parse()
-        .ok()
+
+    let parameter = parameters.as_map()?.get(&MapKey::String(name.to_owned()))?;
+    parameter.as_str()?.parse().ok()
 }
