@@ -65,16 +65,12 @@ impl Budgets {
         spill_dir: Option<&Path>,
         max_spill_bytes: u64,
     ) -> Result<Budgets> {
-        let parent = spill_dir.map_or_else(std::env::temp_dir, Path::to_path_buf);
-        let directory = match (max_spill_bytes > 0).then(|| SpillDirectory::create(&parent)) {
-            Some(Ok(directory)) => Some(directory),
-            Some(Err(error)) => {
-                let parent = parent.display();
-                tracing::warn!(%parent, %error, "failed to create a spill directory; queries must fit in memory");
-                None
-            }
-            None => None,
+        let directory = if max_spill_bytes > 0 {
+            create_spill_directory(spill_dir)
+        } else {
+            None
         };
+
         let mode = match &directory {
             Some(directory) => DiskManagerMode::Directories(vec![directory.path.clone()]),
             None => DiskManagerMode::Disabled,
@@ -85,6 +81,7 @@ impl Budgets {
         let shared_env = RuntimeEnvBuilder::new()
             .with_disk_manager_builder(disk)
             .build_arc()?;
+
         Ok(Budgets {
             memory,
             spill: Budget::new(spill_limits(max_spill_bytes)),
@@ -135,6 +132,20 @@ impl Budgets {
         env.memory_pool = Arc::new(pool);
         env.disk_manager = Arc::new(disk.build()?);
         Ok(Arc::new(env))
+    }
+}
+
+/// Creates a private directory in `spill_dir`, or else in the system's temporary directory. Logs a failure.
+fn create_spill_directory(spill_dir: Option<&Path>) -> Option<SpillDirectory> {
+    let parent = spill_dir.map_or_else(std::env::temp_dir, Path::to_path_buf);
+
+    match SpillDirectory::create(&parent) {
+        Ok(directory) => Some(directory),
+        Err(error) => {
+            let parent = parent.display();
+            tracing::warn!(%parent, %error, "failed to create a spill directory; queries must fit in memory");
+            None
+        }
     }
 }
 

@@ -87,16 +87,7 @@ pub fn sql_type(ty: &DataType) -> Type {
         DataType::Decimal32(precision, scale)
         | DataType::Decimal64(precision, scale)
         | DataType::Decimal128(precision, scale)
-        | DataType::Decimal256(precision, scale) => {
-            // A negative scale adds zeros to the integer part.
-            let precision = u32::from(*precision) + u32::from((*scale).min(0).unsigned_abs());
-            let scale = u32::from((*scale).max(0).unsigned_abs());
-            if precision <= MAX_DECIMAL_PRECISION {
-                Type::Decimal(precision, scale)
-            } else {
-                Type::String
-            }
-        }
+        | DataType::Decimal256(precision, scale) => decimal_sql_type(*precision, *scale),
         DataType::Binary
         | DataType::LargeBinary
         | DataType::BinaryView
@@ -128,6 +119,19 @@ pub fn sql_type(ty: &DataType) -> Type {
     }
 }
 
+/// Returns the catalog's decimal type for an Arrow decimal, or `STRING` if it has too many digits.
+fn decimal_sql_type(precision: u8, scale: i8) -> Type {
+    // A negative scale adds zeros to the integer part.
+    let precision = u32::from(precision) + u32::from(scale.min(0).unsigned_abs());
+    let scale = u32::from(scale.max(0).unsigned_abs());
+
+    if precision <= MAX_DECIMAL_PRECISION {
+        Type::Decimal(precision, scale)
+    } else {
+        Type::String
+    }
+}
+
 /// Converts values of type `ty` to an array of type [`arrow_type`].
 ///
 /// # Errors
@@ -136,14 +140,7 @@ pub fn sql_type(ty: &DataType) -> Type {
 pub fn values_to_array(values: &[Value], ty: &Type) -> Result<ArrayRef, ArrowError> {
     let array: ArrayRef = match ty {
         Type::Null => Arc::new(NullArray::new(values.len())),
-        Type::Boolean => Arc::new(BooleanArray::from(extract(
-            values,
-            ty,
-            |value| match value {
-                Value::Boolean(value) => Some(*value),
-                _ => None,
-            },
-        )?)),
+        Type::Boolean => Arc::new(BooleanArray::from(extract(values, ty, as_bool)?)),
         Type::Int => to_primitives::<Int32Type>(values, ty, as_i32)?,
         Type::Date => to_primitives::<Date32Type>(values, ty, as_i32)?,
         Type::BigInt => to_primitives::<Int64Type>(values, ty, as_i64)?,
@@ -153,26 +150,13 @@ pub fn values_to_array(values: &[Value], ty: &Type) -> Result<ArrayRef, ArrowErr
         Type::Decimal(_, scale) => {
             to_primitives::<Decimal128Type>(values, ty, |value| value.to_unscaled(*scale))?
         }
-        Type::String => Arc::new(StringViewArray::from(extract(
-            values,
-            ty,
-            |value| match value {
-                Value::Text(text) => Some(&**text),
-                _ => None,
-            },
-        )?)),
-        Type::Bytes => Arc::new(BinaryArray::from(extract(
-            values,
-            ty,
-            |value| match value {
-                Value::Bytes(bytes) => Some(&**bytes),
-                _ => None,
-            },
-        )?)),
+        Type::String => Arc::new(StringViewArray::from(extract(values, ty, as_text)?)),
+        Type::Bytes => Arc::new(BinaryArray::from(extract(values, ty, as_bytes)?)),
         Type::Array(item) => to_lists(values, ty, item)?,
         Type::Map(key, value) => to_maps(values, ty, key, value)?,
         Type::Struct(fields) => to_structs(values, ty, fields)?,
     };
+
     Ok(array)
 }
 
@@ -198,65 +182,37 @@ pub fn array_to_values(array: &dyn Array) -> Result<Vec<Value>, ArrowError> {
                 Value::Timestamp(millis.clamp(i128::from(i64::MIN), i128::from(i64::MAX)) as i64)
             })
         }
-        DataType::Duration(unit) => {
-            from_primitives::<Int64Type>(array, &DataType::Int64, |length| {
-                let micros = to_micros(length, unit);
-                Value::from(format_interval(
-                    0,
-                    micros / MICROS_PER_DAY,
-                    micros % MICROS_PER_DAY,
-                ))
-            })
-        }
-        DataType::Interval(_) => {
-            let ty = DataType::Interval(IntervalUnit::MonthDayNano);
-            from_primitives::<IntervalMonthDayNanoType>(array, &ty, |interval| {
-                let micros = i128::from(interval.nanoseconds / 1000);
-                Value::from(format_interval(
-                    i128::from(interval.months),
-                    i128::from(interval.days),
-                    micros,
-                ))
-            })
-        }
+        DataType::Duration(unit) => from_durations(array, unit),
+        DataType::Interval(_) => from_intervals(array),
         DataType::List(item)
         | DataType::LargeList(item)
         | DataType::ListView(item)
         | DataType::LargeListView(item)
-        | DataType::FixedSizeList(item, _) => {
-            let lists = cast(array, &DataType::List(Arc::clone(item)))?;
-            let convert = |items: ArrayRef| array_to_values(items.as_ref()).map(Value::from);
-            lists
-                .as_list::<i32>()
-                .iter()
-                .map(|items| items.map_or(Ok(Value::Null), convert))
-                .collect()
-        }
-        DataType::Map(..) => array
-            .as_map()
-            .iter()
-            .map(|entries| entries.as_ref().map_or(Ok(Value::Null), from_entries))
-            .collect(),
-        DataType::Struct(_) => {
-            let fields = array
-                .as_struct()
-                .columns()
-                .iter()
-                .map(|field| array_to_values(field.as_ref()));
-            let fields = fields.collect::<Result<Vec<_>, _>>()?;
-            let row =
-                |at: usize| Value::Struct(fields.iter().map(|field| field[at].clone()).collect());
-            Ok((0..array.len())
-                .map(|at| {
-                    if array.is_null(at) {
-                        Value::Null
-                    } else {
-                        row(at)
-                    }
-                })
-                .collect())
-        }
+        | DataType::FixedSizeList(item, _) => from_lists(array, item),
+        DataType::Map(..) => from_maps(array.as_map()),
+        DataType::Struct(_) => from_structs(array.as_struct()),
         other => from_scalars(array, &sql_type(other)),
+    }
+}
+
+fn as_bool(value: &Value) -> Option<bool> {
+    match value {
+        Value::Boolean(value) => Some(*value),
+        _ => None,
+    }
+}
+
+fn as_text(value: &Value) -> Option<&str> {
+    match value {
+        Value::Text(text) => Some(&**text),
+        _ => None,
+    }
+}
+
+fn as_bytes(value: &Value) -> Option<&[u8]> {
+    match value {
+        Value::Bytes(bytes) => Some(&**bytes),
+        _ => None,
     }
 }
 
@@ -326,13 +282,13 @@ fn extract<'v, T>(
     ty: &Type,
     get: impl Fn(&'v Value) -> Option<T>,
 ) -> Result<Vec<Option<T>>, ArrowError> {
-    let one = |value: &'v Value| match value {
+    let convert = |value: &'v Value| match value {
         Value::Null => Ok(None),
         _ => get(value)
             .map(Some)
             .ok_or_else(|| ArrowError::CastError(format!("a value does not fit type {ty}"))),
     };
-    values.iter().map(one).collect()
+    values.iter().map(convert).collect()
 }
 
 fn to_primitives<T: ArrowPrimitiveType>(
@@ -344,10 +300,12 @@ fn to_primitives<T: ArrowPrimitiveType>(
     Ok(Arc::new(array.with_data_type(arrow_type(ty))))
 }
 
+/// Returns which rows are not `NULL`, or `None` if no row is `NULL`.
 fn validity<T>(rows: &[Option<T>]) -> Option<NullBuffer> {
-    rows.iter()
-        .any(Option::is_none)
-        .then(|| rows.iter().map(Option::is_some).collect())
+    if rows.iter().all(Option::is_some) {
+        return None;
+    }
+    Some(rows.iter().map(Option::is_some).collect())
 }
 
 fn offsets<T>(rows: &[Option<&[T]>]) -> Result<OffsetBuffer<i32>, ArrowError> {
@@ -360,18 +318,16 @@ fn to_lists(values: &[Value], ty: &Type, item: &Type) -> Result<ArrayRef, ArrowE
         Value::Array(items) => Some(&**items),
         _ => None,
     })?;
+
     let items: Vec<Value> = rows
         .iter()
         .flatten()
         .flat_map(|items| items.iter().cloned())
         .collect();
     let items = values_to_array(&items, item)?;
-    Ok(Arc::new(ListArray::try_new(
-        item_field(item),
-        offsets(&rows)?,
-        items,
-        validity(&rows),
-    )?))
+
+    let lists = ListArray::try_new(item_field(item), offsets(&rows)?, items, validity(&rows))?;
+    Ok(Arc::new(lists))
 }
 
 fn to_maps(
@@ -384,24 +340,28 @@ fn to_maps(
         Value::Map(pairs) => Some(&**pairs),
         _ => None,
     })?;
+
     let (keys, items): (Vec<Value>, Vec<Value>) = rows
         .iter()
         .flatten()
         .flat_map(|pairs| pairs.iter().cloned())
         .unzip();
+
     let pair = entry_fields(key_type, value_type);
     let columns = vec![
         values_to_array(&keys, key_type)?,
         values_to_array(&items, value_type)?,
     ];
     let entries = StructArray::try_new(pair.clone(), columns, None)?;
-    Ok(Arc::new(MapArray::try_new(
+
+    let maps = MapArray::try_new(
         entries_field(pair),
         offsets(&rows)?,
         entries,
         validity(&rows),
         false,
-    )?))
+    )?;
+    Ok(Arc::new(maps))
 }
 
 fn to_structs(
@@ -413,20 +373,23 @@ fn to_structs(
         Value::Struct(items) if items.len() == fields.len() => Some(&**items),
         _ => None,
     })?;
+
     let mut columns = Vec::with_capacity(fields.len());
-    for (at, (_, field_type)) in fields.iter().enumerate() {
+    for (index, (_, field_type)) in fields.iter().enumerate() {
         let items: Vec<Value> = rows
             .iter()
-            .map(|row| row.map_or(Value::Null, |row| row[at].clone()))
+            .map(|row| row.map_or(Value::Null, |row| row[index].clone()))
             .collect();
         columns.push(values_to_array(&items, field_type)?);
     }
-    Ok(Arc::new(StructArray::try_new_with_length(
+
+    let structs = StructArray::try_new_with_length(
         struct_fields(fields),
         columns,
         validity(&rows),
         rows.len(),
-    )?))
+    )?;
+    Ok(Arc::new(structs))
 }
 
 /// Casts an array. A value that does not fit is an error rather than `NULL`.
@@ -455,8 +418,14 @@ fn from_primitives<T: ArrowPrimitiveType>(
         .collect())
 }
 
+/// Converts an array that is not nested to values of type `ty`.
 fn from_scalars(array: &dyn Array, ty: &Type) -> Result<Vec<Value>, ArrowError> {
     let target = arrow_type(ty);
+    let is_text = matches!(
+        array.data_type(),
+        DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View
+    );
+
     match ty {
         Type::Boolean => Ok(array.as_boolean().iter().map(Value::from).collect()),
         Type::Int => from_primitives::<Int32Type>(array, &target, Value::Int),
@@ -476,37 +445,89 @@ fn from_scalars(array: &dyn Array, ty: &Type) -> Result<Vec<Value>, ArrowError> 
             };
             Ok(array.as_binary::<i32>().iter().map(convert).collect())
         }
-        _ if matches!(
-            array.data_type(),
-            DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View
-        ) =>
-        {
+        _ if is_text => {
             let array = cast(array, &DataType::Utf8View)?;
             Ok(array.as_string_view().iter().map(Value::from).collect())
         }
-        _ => {
-            let (options, nulls) = (FormatOptions::default(), array.logical_nulls());
-            let formatter = ArrayFormatter::try_new(array, &options)?;
-            let is_null = |at: usize| nulls.as_ref().is_some_and(|nulls| nulls.is_null(at));
-            let format = |at: usize| formatter.value(at).try_to_string().map(Value::from);
-            (0..array.len())
-                .map(|at| {
-                    if is_null(at) {
-                        Ok(Value::Null)
-                    } else {
-                        format(at)
-                    }
-                })
-                .collect()
-        }
+        _ => format_values(array),
     }
 }
 
+/// Converts each value to the text that Arrow displays for it.
+fn format_values(array: &dyn Array) -> Result<Vec<Value>, ArrowError> {
+    let options = FormatOptions::default();
+    let nulls = array.logical_nulls();
+    let formatter = ArrayFormatter::try_new(array, &options)?;
+
+    let convert = |row: usize| match &nulls {
+        Some(nulls) if nulls.is_null(row) => Ok(Value::Null),
+        _ => formatter.value(row).try_to_string().map(Value::from),
+    };
+    (0..array.len()).map(convert).collect()
+}
+
+/// Converts durations to the text of intervals of days and time.
+fn from_durations(array: &dyn Array, unit: &TimeUnit) -> Result<Vec<Value>, ArrowError> {
+    from_primitives::<Int64Type>(array, &DataType::Int64, |length| {
+        let micros = to_micros(length, unit);
+        Value::from(format_interval(
+            0,
+            micros / MICROS_PER_DAY,
+            micros % MICROS_PER_DAY,
+        ))
+    })
+}
+
+/// Converts intervals to their text.
+fn from_intervals(array: &dyn Array) -> Result<Vec<Value>, ArrowError> {
+    let ty = DataType::Interval(IntervalUnit::MonthDayNano);
+    from_primitives::<IntervalMonthDayNanoType>(array, &ty, |interval| {
+        let micros = i128::from(interval.nanoseconds / 1000);
+        Value::from(format_interval(
+            i128::from(interval.months),
+            i128::from(interval.days),
+            micros,
+        ))
+    })
+}
+
+fn from_lists(array: &dyn Array, item: &FieldRef) -> Result<Vec<Value>, ArrowError> {
+    let lists = cast(array, &DataType::List(Arc::clone(item)))?;
+
+    let convert = |items: Option<ArrayRef>| match items {
+        Some(items) => array_to_values(items.as_ref()).map(Value::from),
+        None => Ok(Value::Null),
+    };
+    lists.as_list::<i32>().iter().map(convert).collect()
+}
+
+fn from_structs(array: &StructArray) -> Result<Vec<Value>, ArrowError> {
+    let fields = array
+        .columns()
+        .iter()
+        .map(|field| array_to_values(field.as_ref()));
+    let fields = fields.collect::<Result<Vec<_>, _>>()?;
+
+    let convert = |row: usize| {
+        if array.is_null(row) {
+            return Value::Null;
+        }
+        Value::Struct(fields.iter().map(|field| field[row].clone()).collect())
+    };
+    Ok((0..array.len()).map(convert).collect())
+}
+
+fn from_maps(array: &MapArray) -> Result<Vec<Value>, ArrowError> {
+    let convert = |entries: Option<StructArray>| match entries {
+        Some(entries) => from_entries(&entries),
+        None => Ok(Value::Null),
+    };
+    array.iter().map(convert).collect()
+}
+
 fn from_entries(entries: &StructArray) -> Result<Value, ArrowError> {
-    let (keys, values) = (
-        array_to_values(entries.column(0).as_ref())?,
-        array_to_values(entries.column(1).as_ref())?,
-    );
+    let keys = array_to_values(entries.column(0).as_ref())?;
+    let values = array_to_values(entries.column(1).as_ref())?;
     Ok(Value::map(keys.into_iter().zip(values)))
 }
 
@@ -522,38 +543,38 @@ fn to_micros(count: i64, unit: &TimeUnit) -> i128 {
 
 /// Formats an interval in PostgreSQL's default style, such as `1 year 2 mons -3 days +04:05:06.5`.
 fn format_interval(months: i128, days: i128, micros: i128) -> String {
-    let (mut parts, mut follows_negative) = (Vec::new(), false);
+    let mut parts = Vec::new();
+    // A positive part gets a plus sign if it follows a negative part.
+    let mut plus = "";
     for (count, unit) in [(months / 12, "year"), (months % 12, "mon"), (days, "day")] {
-        if count != 0 {
-            let sign = if follows_negative && count > 0 {
-                "+"
-            } else {
-                ""
-            };
-            parts.push(format!(
-                "{sign}{count} {unit}{}",
-                if count == 1 { "" } else { "s" }
-            ));
-            follows_negative = count < 0;
+        if count == 0 {
+            continue;
         }
+
+        let sign = if count > 0 { plus } else { "" };
+        let plural = if count == 1 { "" } else { "s" };
+        parts.push(format!("{sign}{count} {unit}{plural}"));
+        plus = if count < 0 { "+" } else { "" };
     }
+
     if micros != 0 || parts.is_empty() {
-        let sign = match (micros < 0, follows_negative) {
-            (true, _) => "-",
-            (false, true) => "+",
-            (false, false) => "",
-        };
-        let (seconds, fraction) = (
-            micros.abs() / 1_000_000,
-            format!(".{:06}", micros.abs() % 1_000_000),
-        );
-        let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
-        parts.push(format!(
-            "{sign}{:02}:{:02}:{:02}{fraction}",
-            seconds / 3600,
-            seconds / 60 % 60,
-            seconds % 60
-        ));
+        let sign = if micros < 0 { "-" } else { plus };
+        parts.push(format!("{sign}{}", format_clock(micros.abs())));
     }
+
     parts.join(" ")
+}
+
+/// Formats a non-negative number of microseconds as `HH:MM:SS`, with a fraction if there is one.
+fn format_clock(micros: i128) -> String {
+    let seconds = micros / 1_000_000;
+    let fraction = format!(".{:06}", micros % 1_000_000);
+    let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
+
+    format!(
+        "{:02}:{:02}:{:02}{fraction}",
+        seconds / 3600,
+        seconds / 60 % 60,
+        seconds % 60
+    )
 }

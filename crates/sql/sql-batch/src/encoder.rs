@@ -56,6 +56,32 @@ enum Writer {
     Json,
 }
 
+impl Writer {
+    fn parquet(schema: SchemaRef) -> Result<Writer> {
+        let properties = WriterProperties::builder()
+            .set_compression(Compression::SNAPPY)
+            .set_max_row_group_bytes(Some(MAX_ROW_GROUP_BYTES))
+            .build();
+        let writer = ArrowWriter::try_new(Vec::new(), schema, Some(properties))?;
+        Ok(Writer::Parquet(Box::new(writer)))
+    }
+
+    fn csv(header: Option<&[ResultColumn]>, delimiter: u8) -> Result<Writer> {
+        if !delimiter.is_ascii() || matches!(delimiter, b'"' | b'\r' | b'\n') {
+            let message =
+                "the CSV delimiter must be an ASCII character other than a quote or a line break";
+            return Err(BatchError::new("22023", message));
+        }
+
+        let mut pending = Vec::new();
+        if let Some(columns) = header {
+            let names = columns.iter().map(|column| Some(column.name.as_bytes()));
+            write_csv_line(names, delimiter, &mut pending);
+        }
+        Ok(Writer::Csv { delimiter, pending })
+    }
+}
+
 impl FileEncoder {
     /// Creates an encoder for a result with the given columns.
     ///
@@ -64,48 +90,19 @@ impl FileEncoder {
     /// Returns [`BatchError`] if the delimiter is invalid, or if the format cannot represent the columns. Parquet and
     /// JSON require unique column names.
     pub fn new(format: FileFormat, columns: &[ResultColumn]) -> Result<FileEncoder> {
-        let mut names = BTreeSet::new();
-        if !matches!(format, FileFormat::Csv { .. })
-            && let Some(duplicate) = columns
-                .iter()
-                .find(|column| !names.insert(column.name.as_str()))
-        {
-            let message = format!(
-                "the file would have two columns named {}; give one an alias",
-                duplicate.name
-            );
-            return Err(BatchError::new("42701", message));
+        if !matches!(format, FileFormat::Csv { .. }) {
+            check_unique_names(columns)?;
         }
+
         let fields = columns
             .iter()
             .map(|column| Field::new(&column.name, file_type(&column.data_type), true));
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+
         let writer = match format {
-            FileFormat::Parquet => {
-                let properties = WriterProperties::builder()
-                    .set_compression(Compression::SNAPPY)
-                    .set_max_row_group_bytes(Some(MAX_ROW_GROUP_BYTES))
-                    .build();
-                Writer::Parquet(Box::new(ArrowWriter::try_new(
-                    Vec::new(),
-                    Arc::clone(&schema),
-                    Some(properties),
-                )?))
-            }
+            FileFormat::Parquet => Writer::parquet(Arc::clone(&schema))?,
             FileFormat::Csv { header, delimiter } => {
-                if !delimiter.is_ascii() || matches!(delimiter, b'"' | b'\r' | b'\n') {
-                    let message = "the CSV delimiter must be an ASCII character other than a quote or a line break";
-                    return Err(BatchError::new("22023", message));
-                }
-                let mut pending = Vec::new();
-                if header {
-                    write_csv_line(
-                        columns.iter().map(|column| Some(column.name.as_bytes())),
-                        delimiter,
-                        &mut pending,
-                    );
-                }
-                Writer::Csv { delimiter, pending }
+                Writer::csv(header.then_some(columns), delimiter)?
             }
             FileFormat::Json => Writer::Json,
         };
@@ -118,43 +115,23 @@ impl FileEncoder {
     ///
     /// Returns [`BatchError`] if the format cannot represent a value.
     pub fn encode(&mut self, batch: &RecordBatch) -> Result<Vec<u8>> {
-        let mut columns = Vec::new();
-        for column in batch.columns() {
-            columns.push(if file_type(column.data_type()) == *column.data_type() {
-                Arc::clone(column)
-            } else {
-                values_to_array(&array_to_values(column.as_ref())?, &Type::String)?
-            });
-        }
+        let columns = batch
+            .columns()
+            .iter()
+            .map(to_file_type)
+            .collect::<Result<_>>()?;
         let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns)?;
+
         match &mut self.writer {
             Writer::Parquet(writer) => {
                 writer.write(&batch)?;
                 Ok(std::mem::take(writer.inner_mut()))
             }
             Writer::Csv { delimiter, pending } => {
-                let fields = self.schema.fields().iter().zip(batch.columns());
-                let columns = fields
-                    .map(|(field, column)| csv_fields(field, column))
-                    .collect::<Result<Vec<_>>>()?;
-                for row in 0..batch.num_rows() {
-                    write_csv_line(
-                        columns.iter().map(|column| column[row].as_deref()),
-                        *delimiter,
-                        pending,
-                    );
-                }
+                write_csv_rows(&batch, *delimiter, pending)?;
                 Ok(std::mem::take(pending))
             }
-            Writer::Json => {
-                let builder = WriterBuilder::new()
-                    .with_explicit_nulls(true)
-                    .with_encoder_factory(Arc::new(Doubles));
-                let mut writer = builder.build::<_, LineDelimited>(Vec::new());
-                writer.write(&batch)?;
-                writer.finish()?;
-                Ok(writer.into_inner())
-            }
+            Writer::Json => json_lines(&batch),
         }
     }
 
@@ -181,6 +158,29 @@ impl From<ParquetError> for BatchError {
     }
 }
 
+fn check_unique_names(columns: &[ResultColumn]) -> Result<()> {
+    let mut names = BTreeSet::new();
+    for ResultColumn { name, .. } in columns {
+        let is_new = names.insert(name.as_str());
+        if !is_new {
+            let message =
+                format!("the file would have two columns named {name}; give one an alias");
+            return Err(BatchError::new("42701", message));
+        }
+    }
+    Ok(())
+}
+
+/// Converts a column to its [`file_type`].
+fn to_file_type(column: &ArrayRef) -> Result<ArrayRef> {
+    if file_type(column.data_type()) == *column.data_type() {
+        return Ok(Arc::clone(column));
+    }
+
+    let texts = array_to_values(column.as_ref())?;
+    Ok(values_to_array(&texts, &Type::String)?)
+}
+
 /// Returns the type of a column in the file. Types that only have a text form, such as intervals, become strings.
 fn file_type(ty: &DataType) -> DataType {
     let is_text = matches!(
@@ -194,15 +194,38 @@ fn file_type(ty: &DataType) -> DataType {
     }
 }
 
+fn json_lines(batch: &RecordBatch) -> Result<Vec<u8>> {
+    let builder = WriterBuilder::new()
+        .with_explicit_nulls(true)
+        .with_encoder_factory(Arc::new(Doubles));
+    let mut writer = builder.build::<_, LineDelimited>(Vec::new());
+
+    writer.write(batch)?;
+    writer.finish()?;
+    Ok(writer.into_inner())
+}
+
+fn write_csv_rows(batch: &RecordBatch, delimiter: u8, out: &mut Vec<u8>) -> Result<()> {
+    let fields = batch.schema_ref().fields().iter().zip(batch.columns());
+    let columns = fields
+        .map(|(field, column)| csv_fields(field, column))
+        .collect::<Result<Vec<_>>>()?;
+
+    for row in 0..batch.num_rows() {
+        let values = columns.iter().map(|column| column[row].as_deref());
+        write_csv_line(values, delimiter, out);
+    }
+    Ok(())
+}
+
 /// Returns the text of each value, or `None` for `NULL`.
 fn csv_fields(field: &FieldRef, column: &ArrayRef) -> Result<Vec<Option<Vec<u8>>>> {
     let nulls = column.logical_nulls();
-    let rows = (0..column.len()).map(|row| {
-        nulls
-            .as_ref()
-            .is_none_or(|nulls| nulls.is_valid(row))
-            .then_some(row)
+    let rows = (0..column.len()).map(|row| match &nulls {
+        Some(nulls) if nulls.is_null(row) => None,
+        _ => Some(row),
     });
+
     if column.data_type().is_nested() {
         let options = EncoderOptions::default()
             .with_explicit_nulls(true)
@@ -215,6 +238,7 @@ fn csv_fields(field: &FieldRef, column: &ArrayRef) -> Result<Vec<Option<Vec<u8>>
         };
         return Ok(rows.map(|row| row.map(&mut to_json)).collect());
     }
+
     let prefix = if sql_type(column.data_type()) == Type::Bytes {
         "\\x"
     } else {
@@ -223,7 +247,8 @@ fn csv_fields(field: &FieldRef, column: &ArrayRef) -> Result<Vec<Option<Vec<u8>>
     let options = FormatOptions::default();
     let formatter = ArrayFormatter::try_new(column.as_ref(), &options)?;
     let to_text = |row: usize| -> Result<Vec<u8>> {
-        Ok(format!("{prefix}{}", formatter.value(row).try_to_string()?).into_bytes())
+        let text = formatter.value(row).try_to_string()?;
+        Ok(format!("{prefix}{text}").into_bytes())
     };
     rows.map(|row| row.map(to_text).transpose()).collect()
 }
@@ -237,23 +262,32 @@ fn write_csv_line<'a>(
         if index > 0 {
             out.push(delimiter);
         }
-        let Some(text) = field else { continue };
-        // PostgreSQL reads an unquoted `\.` as the end of the data.
-        let is_special = |byte: &u8| *byte == delimiter || matches!(byte, b'"' | b'\r' | b'\n');
-        if text.is_empty() || text == b"\\." || text.iter().any(is_special) {
-            out.push(b'"');
-            for byte in text {
-                if *byte == b'"' {
-                    out.push(b'"');
-                }
-                out.push(*byte);
-            }
-            out.push(b'"');
-        } else {
-            out.extend_from_slice(text);
+        if let Some(text) = field {
+            write_csv_field(text, delimiter, out);
         }
     }
+
     out.push(b'\n');
+}
+
+/// Appends a field that is not `NULL`, in quotes if it needs them.
+fn write_csv_field(text: &[u8], delimiter: u8, out: &mut Vec<u8>) {
+    let is_special = |byte: &u8| *byte == delimiter || matches!(byte, b'"' | b'\r' | b'\n');
+    // PostgreSQL reads an unquoted `\.` as the end of the data.
+    let needs_quotes = text.is_empty() || text == b"\\." || text.iter().any(is_special);
+    if !needs_quotes {
+        out.extend_from_slice(text);
+        return;
+    }
+
+    out.push(b'"');
+    for byte in text {
+        if *byte == b'"' {
+            out.push(b'"');
+        }
+        out.push(*byte);
+    }
+    out.push(b'"');
 }
 
 /// Writes NaN and the infinities as strings, as PostgreSQL does. Arrow would write them as `null`.

@@ -98,18 +98,17 @@ impl BatchEngine {
     /// Returns [`BatchError`] if the statement is invalid or unsupported, or if the timeout expires.
     pub async fn plan(&self, text: &str, context: StatementContext) -> Result<BoundedQuery> {
         let threads = self.lease_threads(&context.account)?;
-
         let deadline = context
             .timeout
             .and_then(|timeout| Instant::now().checked_add(timeout));
-        let (planner, options, text) = (
-            Arc::clone(&self.planner),
-            self.options.clone(),
-            text.to_owned(),
-        );
+
+        let planner = Arc::clone(&self.planner);
+        let options = self.options.clone();
+        let text = text.to_owned();
         let handle = threads.handle().clone();
         let interrupt = Interrupt::new(deadline);
         let statement = InterruptOnDrop(interrupt.clone());
+
         // Planning never yields, so it must not occupy a thread that executes queries.
         let planning = threads.handle().spawn_blocking(move || {
             let planner = planner
@@ -118,6 +117,7 @@ impl BatchEngine {
                 .map_err(BatchError::clone)?;
             interrupt.scope(|| planner.plan(&text, &context, &interrupt, &handle))
         });
+
         let waiting = threads
             .handle()
             .spawn(until(deadline, async move { planning.await? }));
@@ -237,6 +237,7 @@ impl Planner {
             )?;
             Ok(Arc::new(table))
         };
+
         let mut statement = syntax::parse(text)?;
         let names = resolve::resolve(
             &mut statement,
@@ -248,6 +249,7 @@ impl Planner {
         syntax::check_call_modifiers(&statement, &self.template)?;
         postgres::rewrite_statement(&mut statement)?;
         syntax::rename_duplicate_columns(&mut statement)?;
+
         let memory_limit_bytes = self
             .budgets
             .statement_limit(&context.account, context.memory_limit_bytes);
@@ -295,6 +297,7 @@ impl Planner {
             .with_batch_size((partition_bytes >> 14).clamp(128, 8192))
             .with_sort_spill_reservation_bytes((partition_bytes / 16).min(10 << 20))
             .with_sort_in_place_threshold_bytes((partition_bytes / 32).min(1 << 20));
+
         let state = budget::limit_planning(&self.template, interrupt)
             .with_config(config)
             .with_catalog_list(Arc::new(catalogs))

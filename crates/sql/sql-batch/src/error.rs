@@ -2,7 +2,7 @@
 
 use crate::columns::DUPLICATE_SEPARATOR;
 use datafusion::arrow::error::ArrowError;
-use datafusion::common::SchemaError;
+use datafusion::common::{Column, SchemaError};
 use datafusion::error::DataFusionError;
 use std::fmt;
 
@@ -71,18 +71,17 @@ impl From<DataFusionError> for BatchError {
         {
             return cause.clone();
         }
+
         if let DataFusionError::SchemaError(cause, _) = error.find_root()
             && let SchemaError::FieldNotFound {
                 field,
                 valid_fields,
             } = &**cause
-            && valid_fields.iter().any(|known| {
-                known.name.strip_suffix(DUPLICATE_SEPARATOR) == Some(&field.name)
-                    && (field.relation.is_none() || field.relation == known.relation)
-            })
+            && is_ambiguous(field, valid_fields)
         {
             return BatchError::ambiguous_column(&field.name);
         }
+
         let message = error.find_root().message();
         // The optimizer leaves a subquery that it cannot convert in the plan, and the physical planner rejects it.
         if matches!(error.find_root(), DataFusionError::NotImplemented(_))
@@ -91,8 +90,18 @@ impl From<DataFusionError> for BatchError {
             let message = "this correlated subquery is not supported. Rewrite it with a join or a window function.";
             return BatchError::new("0A000", message);
         }
+
         BatchError::new(crate::postgres::sqlstate(&error), message)
     }
+}
+
+/// Returns whether `missing` was not found because it was renamed, as one of several columns with the same name.
+fn is_ambiguous(missing: &Column, valid_fields: &[Column]) -> bool {
+    valid_fields.iter().any(|valid| {
+        let is_renamed = valid.name.strip_suffix(DUPLICATE_SEPARATOR) == Some(&missing.name);
+        let matches_relation = missing.relation.is_none() || missing.relation == valid.relation;
+        is_renamed && matches_relation
+    })
 }
 
 impl From<BatchError> for DataFusionError {

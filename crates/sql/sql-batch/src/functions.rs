@@ -31,20 +31,21 @@ pub(crate) fn register(mut builder: SessionStateBuilder) -> Result<SessionState>
         .get_or_insert_default()
         .insert(0, Arc::new(Operators));
     let mut state = builder.build();
+
     for function in ScalarFunction::all() {
         let name = function.name().to_lowercase();
-        if name == OVERRIDDEN || (name != OMITTED && !state.scalar_functions().contains_key(&name))
-        {
-            state.register_udf(Arc::new(ScalarUDF::new_from_impl(Adapter::new(
-                name, function,
-            ))))?;
+        let is_free = name != OMITTED && !state.scalar_functions().contains_key(&name);
+        if is_free || name == OVERRIDDEN {
+            let adapter = Adapter::new(name, function);
+            state.register_udf(Arc::new(ScalarUDF::new_from_impl(adapter)))?;
         }
     }
+
     for (name, text_index) in LAMBDA_FUNCTIONS {
-        state.register_udf(Arc::new(ScalarUDF::new_from_impl(LambdaFunction::new(
-            name, text_index,
-        ))))?;
+        let function = LambdaFunction::new(name, text_index);
+        state.register_udf(Arc::new(ScalarUDF::new_from_impl(function)))?;
     }
+
     Ok(state)
 }
 

@@ -70,42 +70,14 @@ impl PlannedQuery {
             .iter()
             .map(|field| names.spell(field.name()))
             .collect();
+
         let plan = if parameter_types.is_empty() {
             state.optimize(&plan)?
         } else {
-            let null = |ty: &Option<DataType>| {
-                ScalarValue::try_from(ty.as_ref().unwrap_or(&DataType::Null))
-            };
-            let nulls = parameter_types
-                .iter()
-                .map(null)
-                .collect::<datafusion::error::Result<Vec<_>>>()?;
-            state.analyzer().execute_and_check(
-                plan.with_param_values(nulls)?,
-                state.config_options(),
-                |_, _| {},
-            )?
+            analyze_with_null_parameters(&state, plan, &parameter_types)?
         };
-        let columns = if is_explain(&plan) {
-            let name = "QUERY PLAN".to_owned();
-            vec![ResultColumn {
-                name: name.clone(),
-                stored_name: name,
-                data_type: DataType::Utf8,
-            }]
-        } else {
-            let types = plan
-                .schema()
-                .fields()
-                .iter()
-                .map(|field| field.data_type().clone());
-            let column = |((name, stored_name), data_type)| ResultColumn {
-                name,
-                stored_name,
-                data_type,
-            };
-            spellings.into_iter().zip(types).map(column).collect()
-        };
+
+        let columns = result_columns(&plan, spellings);
         let topics = names
             .tables
             .values()
@@ -135,6 +107,7 @@ impl PlannedQuery {
                 "the statement has parameters, but no values were supplied",
             ));
         }
+
         let plan = budget::limit_windows(self.plan.clone(), &statement.0, self.memory_limit_bytes)?;
         let mut options = PlanOptions::fastest(&self.state);
         loop {
@@ -147,7 +120,12 @@ impl PlannedQuery {
             let Err(error) = self.run_attempt(plan.clone(), &attempt, &batches).await else {
                 return Ok(());
             };
-            options = attempt.next_options(&error).ok_or(error)?;
+
+            // The query runs again if other options can avoid the error.
+            let Some(next_options) = attempt.next_options(&error) else {
+                return Err(error);
+            };
+            options = next_options;
             drop(attempt);
             budget::await_release(&self.state).await;
             self.warnings.clear();
@@ -184,6 +162,7 @@ impl PlannedQuery {
         outcome.map(|()| batches)
     }
 
+    /// Executes `plan` once and sends its rows to `batches`. Stops without an error if the reader is gone.
     async fn run_attempt(
         &self,
         plan: LogicalPlan,
@@ -196,17 +175,21 @@ impl PlannedQuery {
             .map(|column| Field::new(&column.name, column.data_type.clone(), true));
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
         let is_explain = is_explain(&self.plan);
-        let plan = budget::add_checkpoints(attempt.create_plan(plan, &self.state).await?, attempt)?;
+
+        let plan = attempt.create_plan(plan, &self.state).await?;
+        let plan = budget::add_checkpoints(plan, attempt)?;
         let mut stream = execute_stream(plan, self.state.task_ctx())?;
+
         while let Some(batch) = stream.next().await {
             let batch = batch?;
             if batch.num_rows() == 0 {
                 continue;
             }
+
             attempt.start_output()?;
-            for part in budget::split_batch(batch, |part| {
-                Result::Ok(budget::batch_bytes(part) <= MAX_BATCH_BYTES)
-            })? {
+            let fits =
+                |part: &RecordBatch| Result::Ok(budget::batch_bytes(part) <= MAX_BATCH_BYTES);
+            for part in budget::split_batch(batch, fits)? {
                 let part = if is_explain {
                     plan_lines(&part, &schema)?
                 } else {
@@ -217,8 +200,50 @@ impl PlannedQuery {
                 }
             }
         }
+
         Ok(())
     }
+}
+
+/// Analyzes `plan` with a `NULL` of the right type in place of each parameter.
+fn analyze_with_null_parameters(
+    state: &SessionState,
+    plan: LogicalPlan,
+    parameter_types: &[Option<DataType>],
+) -> Result<LogicalPlan> {
+    let mut nulls = Vec::new();
+    for ty in parameter_types {
+        nulls.push(ScalarValue::try_from(
+            ty.as_ref().unwrap_or(&DataType::Null),
+        )?);
+    }
+
+    let plan = plan.with_param_values(nulls)?;
+    Ok(state
+        .analyzer()
+        .execute_and_check(plan, state.config_options(), |_, _| {})?)
+}
+
+/// Returns the columns of the result of `plan`. `spellings` has PostgreSQL's and the catalog's name of each.
+fn result_columns(plan: &LogicalPlan, spellings: Vec<(String, String)>) -> Vec<ResultColumn> {
+    if is_explain(plan) {
+        let name = "QUERY PLAN".to_owned();
+        return vec![ResultColumn {
+            name: name.clone(),
+            stored_name: name,
+            data_type: DataType::Utf8,
+        }];
+    }
+
+    let mut columns = Vec::new();
+    for ((name, stored_name), field) in spellings.into_iter().zip(plan.schema().fields()) {
+        columns.push(ResultColumn {
+            name,
+            stored_name,
+            data_type: field.data_type().clone(),
+        });
+    }
+    columns
 }
 
 fn is_explain(plan: &LogicalPlan) -> bool {
@@ -237,6 +262,7 @@ fn parameter_types(plan: &LogicalPlan) -> Result<Vec<Option<DataType>>> {
                 format!("there is no parameter {name}; use $1 to ${MAX_PARAMETERS}"),
             ));
         };
+
         types.resize(types.len().max(number), None);
         types[number - 1] = ty;
     }
@@ -253,6 +279,7 @@ fn conform(batch: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
     for (column, field) in batch.columns().iter().zip(schema.fields()) {
         columns.push(cast_with_options(column, field.data_type(), &strict)?);
     }
+
     let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
     Ok(RecordBatch::try_new_with_options(
         Arc::clone(schema),
@@ -263,10 +290,9 @@ fn conform(batch: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
 
 /// Converts DataFusion's `EXPLAIN` output, which has one row for each plan, to one row for each line.
 fn plan_lines(batch: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
-    let (titles, plans) = (
-        cast(batch.column(0), &DataType::Utf8)?,
-        cast(batch.column(1), &DataType::Utf8)?,
-    );
+    let titles = cast(batch.column(0), &DataType::Utf8)?;
+    let plans = cast(batch.column(1), &DataType::Utf8)?;
+
     let mut lines = Vec::new();
     for (title, plan) in titles
         .as_string::<i32>()
@@ -280,6 +306,7 @@ fn plan_lines(batch: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
             .filter(|line| !budget::is_checkpoint_line(line));
         lines.extend(operators.map(|line| format!("  {line}")));
     }
+
     let lines: ArrayRef = Arc::new(StringArray::from(lines));
     Ok(RecordBatch::try_new(Arc::clone(schema), vec![lines])?)
 }
@@ -344,12 +371,14 @@ impl BoundedQuery {
             .take()
             .expect("the plan should be present until the query is consumed");
         let warnings = Arc::clone(&planned.warnings);
+
         let (sender, batches) = mpsc::channel(READ_AHEAD_BATCHES);
         let run = planned.run(sender, InterruptOnDrop(statement.0.clone()));
         let task = self
             .threads
             .handle()
             .spawn(until(statement.0.deadline, run));
+
         RunningQuery {
             batches,
             task: Some(task),

@@ -18,8 +18,8 @@ use crate::syntax::{self, MAX_RELATIONS, flow, item_name, simple_name};
 use datafusion::catalog::TableProvider;
 use datafusion::sql::sqlparser::ast::{
     Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, OrderBy, OrderByKind, Query, Select,
-    SelectItem, SetExpr, Statement, TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins,
-    VisitorMut, With,
+    SelectItem, SetExpr, Statement, TableAlias, TableAliasColumnDef, TableFactor,
+    TableFunctionArgs, TableWithJoins, VisitorMut, With,
 };
 use scope::{Relation, Scope};
 use sql_planner::{PlainView, Source, ViewInput};
@@ -91,6 +91,19 @@ impl Names {
             ),
         );
     }
+
+    fn record_columns(&mut self, source: &Source) {
+        for (column, ..) in source.fields() {
+            self.spellings
+                .insert(batch_name(column), (batch_name(column), column.to_owned()));
+        }
+
+        for column in source.view_columns().unwrap_or_default() {
+            let name = batch_name(&column.name);
+            let (_, stored) = self.spell(&name);
+            self.spellings.insert(name, (column.name.clone(), stored));
+        }
+    }
 }
 
 /// Rewrites a parsed statement to standard SQL. `user` is the value of `current_user`.
@@ -101,17 +114,17 @@ pub(crate) fn resolve(
     open_table: OpenTable<'_>,
     user: &str,
 ) -> Result<Names> {
-    let names = Names::default();
     let mut resolver = Resolver {
         sources,
         expansion: views::Expansion::new(statement, views),
         open_table,
         user,
-        names,
+        names: Names::default(),
         ctes: Vec::new(),
         open: Vec::new(),
         relations: 0,
     };
+
     syntax::visit(statement, &mut resolver)?;
     resolver.expansion.unqualify_columns(statement);
     syntax::standardize_quotes(statement)?;
@@ -143,8 +156,13 @@ impl VisitorMut for Resolver<'_> {
     type Break = BatchError;
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<BatchError> {
-        let (mut with, outer_ctes) = (query.with.take(), self.ctes.len());
-        let result = with.as_mut().map_or(Ok(()), |with| self.resolve_with(with));
+        let mut with = query.with.take();
+        let outer_ctes = self.ctes.len();
+
+        let result = match &mut with {
+            Some(with) => self.resolve_with(with),
+            None => Ok(()),
+        };
         self.open.push((with, outer_ctes));
         flow(result)
     }
@@ -162,9 +180,13 @@ impl VisitorMut for Resolver<'_> {
 }
 
 impl Resolver<'_> {
+    /// Resolves each common table expression, and brings it into scope for the following ones and for the query.
     fn resolve_with(&mut self, with: &mut With) -> Result<()> {
         for cte in &mut with.cte_tables {
-            let (name, outer_relations) = (cte.alias.name.value.clone(), self.relations);
+            let name = cte.alias.name.value.clone();
+            let outer_relations = self.relations;
+
+            // A recursive query can refer to itself.
             if with.recursive {
                 let columns = self.apply_alias(&mut cte.alias, None);
                 self.ctes.push(CommonTable {
@@ -173,6 +195,7 @@ impl Resolver<'_> {
                     relations: 0,
                 });
             }
+
             syntax::visit(&mut *cte.query, self)?;
             let columns = self.apply_alias(&mut cte.alias, output_columns(&cte.query.body));
             self.ctes.push(CommonTable {
@@ -180,8 +203,11 @@ impl Resolver<'_> {
                 columns,
                 relations: self.relations - outer_relations,
             });
+
+            // The relations count at each reference, not at the definition.
             self.relations = outer_relations;
         }
+
         Ok(())
     }
 
@@ -211,36 +237,50 @@ impl Resolver<'_> {
         for tables in &mut from {
             scope.append(self.resolve_joins(tables)?);
         }
+
         for item in &select.projection {
             if let SelectItem::ExprWithAlias { alias, .. } = item {
                 self.names.record_alias(alias);
             }
         }
+
         select.projection =
             scope.expand_struct_wildcards(std::mem::take(&mut select.projection))?;
         let written = select.projection.clone();
         calls::rewrite(select, &scope, self.user)?;
-        select
-            .projection
-            .iter_mut()
-            .zip(&written)
-            .for_each(|(item, written)| keep_name(item, written));
+        for (item, written) in select.projection.iter_mut().zip(&written) {
+            keep_name(item, written);
+        }
         select.projection = scope.expand_wildcards(std::mem::take(&mut select.projection))?;
-        if let Some(OrderBy {
-            kind: OrderByKind::Expressions(keys),
-            ..
-        }) = order_by
-        {
-            for key in keys {
-                if !names_result_column(&key.expr, &select.projection)? {
-                    calls::rewrite(&mut key.expr, &scope, self.user)?;
-                }
+
+        if let Some(order_by) = order_by {
+            self.resolve_order_by(order_by, &select.projection, &scope)?;
+        }
+
+        select.from = from;
+        if let Some(window) = window {
+            windows::apply_window(window, select, &scope)?;
+        }
+        Ok(())
+    }
+
+    /// Rewrites the keys of `ORDER BY`, except those that name one of the result columns `items`.
+    fn resolve_order_by(
+        &self,
+        order_by: &mut OrderBy,
+        items: &[SelectItem],
+        scope: &Scope,
+    ) -> Result<()> {
+        let OrderByKind::Expressions(keys) = &mut order_by.kind else {
+            return Ok(());
+        };
+
+        for key in keys {
+            if !names_result_column(&key.expr, items)? {
+                calls::rewrite(&mut key.expr, scope, self.user)?;
             }
         }
-        select.from = from;
-        window.map_or(Ok(()), |window| {
-            windows::apply_window(window, select, &scope)
-        })
+        Ok(())
     }
 
     fn resolve_joins(&mut self, tables: &mut TableWithJoins) -> Result<Scope> {
@@ -260,17 +300,36 @@ impl Resolver<'_> {
         Ok(scope)
     }
 
+    /// Resolves one item of `FROM`, and returns the relations that it provides.
     fn resolve_factor(&mut self, factor: &mut TableFactor) -> Result<Scope> {
         self.count_relations(1)?;
         if temporal::take_time(factor).is_some() {
             return Err(temporal::misplaced_clause());
         }
+
         if let Some(relation) = self.resolve_latest(factor)? {
             return Ok(Scope::of(relation));
         }
         if let Some(relation) = self.expand_view(factor)? {
             return Ok(Scope::of(relation));
         }
+
+        match factor {
+            TableFactor::NestedJoin {
+                table_with_joins, ..
+            } => self.resolve_joins(table_with_joins),
+            TableFactor::Table {
+                name,
+                alias,
+                args: None,
+                ..
+            } => self.resolve_table(name, alias).map(Scope::of),
+            _ => self.resolve_computed(factor).map(Scope::of),
+        }
+    }
+
+    /// Resolves a table function or a subquery in `FROM`, and gives it an alias if it has none.
+    fn resolve_computed(&mut self, factor: &mut TableFactor) -> Result<Relation> {
         let has_one_column = match &*factor {
             TableFactor::Table { name, .. } | TableFactor::Function { name, .. } => {
                 last_part(name)?.value == "generate_series"
@@ -278,18 +337,8 @@ impl Resolver<'_> {
             TableFactor::UNNEST { array_exprs, .. } => array_exprs.len() == 1,
             _ => false,
         };
+
         let (default_name, alias, columns) = match factor {
-            TableFactor::NestedJoin {
-                table_with_joins, ..
-            } => return self.resolve_joins(table_with_joins),
-            TableFactor::Table {
-                name,
-                alias,
-                args: None,
-                ..
-            } => {
-                return self.resolve_table(name, alias).map(Scope::of);
-            }
             TableFactor::Table { name, alias, .. } | TableFactor::Function { name, alias, .. } => {
                 (last_part(name)?.value.clone(), alias, None)
             }
@@ -303,6 +352,7 @@ impl Resolver<'_> {
             ),
             _ => return Err(BatchError::unsupported("this kind of FROM item")),
         };
+
         let alias = alias.get_or_insert_with(|| template::alias(&default_name));
         if has_one_column && alias.columns.is_empty() {
             // PostgreSQL names the only column of a table function after the function's alias.
@@ -311,14 +361,16 @@ impl Resolver<'_> {
                 data_type: None,
             });
         }
+
         let columns = self.apply_alias(alias, columns);
-        Ok(Scope::of(Relation {
+        Ok(Relation {
             name: alias.name.value.clone(),
             columns,
             table_schema: None,
-        }))
+        })
     }
 
+    /// Resolves a name in `FROM` to a common table expression, or else to a stream or table.
     fn resolve_table(
         &mut self,
         name: &mut ObjectName,
@@ -341,6 +393,7 @@ impl Resolver<'_> {
                 (Some(columns), Some(table.provider.schema()))
             }
         };
+
         let Some(alias) = alias else {
             return Ok(Relation {
                 name: last_part(name)?.value.clone(),
@@ -348,6 +401,7 @@ impl Resolver<'_> {
                 table_schema,
             });
         };
+
         if table_schema.is_some() && !alias.columns.is_empty() {
             return Err(BatchError::unsupported(
                 "a list of column aliases for a stream or table",
@@ -369,33 +423,32 @@ impl Resolver<'_> {
         else {
             return Ok(None);
         };
-        let table = match (
-            simple_name(name),
-            args.as_ref().map(|args| args.args.as_slice()),
-        ) {
-            (
-                Some(function),
-                Some([FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Identifier(table)))]),
-            ) if function.value == "latest" => table.clone(),
-            _ => return Ok(None),
+        let Some(table) = latest_argument(name, args.as_ref()) else {
+            return Ok(None);
         };
-        (*name, *args) = (ObjectName::from(vec![table]), None);
+
+        *name = ObjectName::from(vec![table]);
+        *args = None;
         let relation = self.resolve_table(name, alias)?;
+
         let source = self.find_table(name)?.source;
         windows::keep_latest_window(factor, &relation.name, &source)?;
         Ok(Some(relation))
     }
 
+    /// Finds the stream or table `name`, opens it at its first use, and records the spellings of its columns.
     fn find_table(&mut self, name: &ObjectName) -> Result<Table> {
         let table = last_part(name)?;
         check_qualifiers(name)?;
+
         let stored = syntax::stored_spelling(table);
         let exact = self.sources.iter().find(|source| source.name == stored);
-        let Some(source) = exact.or_else(|| {
+        let folded = || {
             self.sources
                 .iter()
                 .find(|source| batch_name(&source.name) == table.value)
-        }) else {
+        };
+        let Some(source) = exact.or_else(folded) else {
             let message = format!("unknown stream or table {stored}");
             return Err(BatchError {
                 sqlstate: "42P01",
@@ -403,6 +456,7 @@ impl Resolver<'_> {
                 missing_table: Some(stored),
             });
         };
+
         if !self.names.tables.contains_key(&table.value) {
             let opened = Table {
                 source: Arc::clone(source),
@@ -412,27 +466,17 @@ impl Resolver<'_> {
             self.names.tables.insert(table.value.clone(), opened);
         }
 
-        let known = self.names.tables[&table.value].clone();
-        if known.source.name != source.name {
+        let opened = self.names.tables[&table.value].clone();
+        if opened.source.name != source.name {
             let feature = format!(
                 "reading both {} and {}, whose names differ only in case,",
-                known.source.name, source.name
+                opened.source.name, source.name
             );
             return Err(BatchError::unsupported(&feature));
         }
-        for (column, ..) in source.fields() {
-            self.names
-                .spellings
-                .insert(batch_name(column), (batch_name(column), column.to_owned()));
-        }
-        for column in source.view_columns().unwrap_or_default() {
-            let name = batch_name(&column.name);
-            let (_, stored) = self.names.spell(&name);
-            self.names
-                .spellings
-                .insert(name, (column.name.clone(), stored));
-        }
-        Ok(known)
+
+        self.names.record_columns(source);
+        Ok(opened)
     }
 
     /// Returns the columns of a relation after its alias has renamed them. Completes a list of column aliases that is
@@ -445,24 +489,24 @@ impl Resolver<'_> {
         if alias.columns.is_empty() {
             return columns;
         }
-        alias
-            .columns
-            .iter()
-            .for_each(|column| self.names.record_alias(&column.name));
-        let remaining = columns.into_iter().flatten().skip(alias.columns.len());
-        alias
-            .columns
-            .extend(remaining.map(|name| TableAliasColumnDef {
+
+        for column in &alias.columns {
+            self.names.record_alias(&column.name);
+        }
+
+        let remaining = columns
+            .unwrap_or_default()
+            .into_iter()
+            .skip(alias.columns.len());
+        for name in remaining {
+            alias.columns.push(TableAliasColumnDef {
                 name: quoted(&name),
                 data_type: None,
-            }));
-        Some(
-            alias
-                .columns
-                .iter()
-                .map(|column| column.name.value.clone())
-                .collect(),
-        )
+            });
+        }
+
+        let names = alias.columns.iter().map(|column| column.name.value.clone());
+        Some(names.collect())
     }
 
     fn count_relations(&mut self, count: usize) -> Result<()> {
@@ -474,6 +518,20 @@ impl Resolver<'_> {
             ));
         }
         Ok(())
+    }
+}
+
+/// Returns `table` if the call of `function` with `args` is `LATEST(table)`.
+fn latest_argument(function: &ObjectName, args: Option<&TableFunctionArgs>) -> Option<Ident> {
+    if simple_name(function)?.value != "latest" {
+        return None;
+    }
+
+    match args?.args.as_slice() {
+        [FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Identifier(table)))] => {
+            Some(table.clone())
+        }
+        _ => None,
     }
 }
 
@@ -505,6 +563,7 @@ fn names_result_column(key: &Expr, items: &[SelectItem]) -> Result<bool> {
     let Expr::Identifier(name) = key else {
         return Ok(false);
     };
+
     let mut named = items
         .iter()
         .filter(|item| item_name(item) == Some(name.value.as_str()))
@@ -515,21 +574,25 @@ fn names_result_column(key: &Expr, items: &[SelectItem]) -> Result<bool> {
     let Some(first) = named.next() else {
         return Ok(false);
     };
-    let is_same = |other: &Expr| match (first, other) {
-        (Expr::Identifier(bare), column) | (column, Expr::Identifier(bare)) => {
-            syntax::column_name(column) == Some(bare.value.as_str())
-        }
-        (Expr::CompoundIdentifier(a), Expr::CompoundIdentifier(b)) => a
-            .iter()
-            .rev()
-            .zip(b.iter().rev())
-            .all(|(a, b)| a.value == b.value),
-        _ => first == other,
-    };
-    if named.all(is_same) {
+
+    if named.all(|other| is_same_value(first, other)) {
         Ok(true)
     } else {
         Err(BatchError::ambiguous_column(&name.value))
+    }
+}
+
+/// Returns whether two expressions are equal, or name the same column with more or fewer qualifiers.
+fn is_same_value(first: &Expr, other: &Expr) -> bool {
+    match (first, other) {
+        (Expr::Identifier(bare), column) | (column, Expr::Identifier(bare)) => {
+            syntax::column_name(column) == Some(bare.value.as_str())
+        }
+        (Expr::CompoundIdentifier(first), Expr::CompoundIdentifier(other)) => {
+            let mut parts = first.iter().rev().zip(other.iter().rev());
+            parts.all(|(left, right)| left.value == right.value)
+        }
+        _ => first == other,
     }
 }
 
@@ -557,6 +620,7 @@ fn keep_name(item: &mut SelectItem, written: &SelectItem) {
     else {
         return;
     };
+
     let name = match written {
         Expr::Identifier(_) | Expr::Function(_) if *expr == *written => None,
         Expr::Function(function) => syntax::function_name(function),

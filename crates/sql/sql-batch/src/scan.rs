@@ -142,19 +142,23 @@ impl TopicTable {
             .snapshot
             .get_or_try_init(|| self.reader.offsets(topic))
             .await?;
+
         let mut ranges = filter.narrow(snapshot);
-        if let Some(timestamp_ms) = filter.min_timestamp_ms() {
-            // All records before the first one with this timestamp are older, even if timestamps are out of order.
-            let partitions: Vec<i32> = ranges.iter().map(|range| range.partition).collect();
-            let firsts = self
-                .reader
-                .offsets_for_time(topic, partitions, timestamp_ms)
-                .await?;
-            for (range, first) in ranges.iter_mut().zip(firsts) {
-                range.offsets.start = range.offsets.start.max(first.unwrap_or(i64::MAX));
-            }
-            ranges.retain(|range| !range.offsets.is_empty());
+        let Some(timestamp_ms) = filter.min_timestamp_ms() else {
+            return Ok(ranges);
+        };
+
+        // All records before the first one with this timestamp are older, even if timestamps are out of order.
+        let partitions: Vec<i32> = ranges.iter().map(|range| range.partition).collect();
+        let firsts = self
+            .reader
+            .offsets_for_time(topic, partitions, timestamp_ms)
+            .await?;
+        for (range, first) in ranges.iter_mut().zip(firsts) {
+            range.offsets.start = range.offsets.start.max(first.unwrap_or(i64::MAX));
         }
+
+        ranges.retain(|range| !range.offsets.is_empty());
         Ok(ranges)
     }
 }
@@ -189,10 +193,11 @@ impl TableProvider for TopicTable {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let filter = ScanFilter::new(filters, &self.source, &self.columns);
         let ranges = self.ranges_to_read(&filter).await?;
+
         let mut columns: Vec<ScanColumn> = match projection {
             Some(projection) => projection
                 .iter()
-                .map(|at| self.columns[*at].clone())
+                .map(|index| self.columns[*index].clone())
                 .collect(),
             None => self.columns.clone(),
         };
@@ -200,6 +205,9 @@ impl TableProvider for TopicTable {
         if keeps_latest {
             columns.extend(latest::extra_columns());
         }
+
+        // A task can stop early only if each row that it produces is a row of the result.
+        let can_stop_early = !keeps_latest && filters.is_empty();
         let spec = ScanSpec {
             source: Arc::clone(&self.source),
             reader: Arc::clone(&self.reader),
@@ -207,8 +215,9 @@ impl TableProvider for TopicTable {
             schema: schema_of(&columns),
             columns,
             filter,
-            limit: limit.filter(|_| !keeps_latest && filters.is_empty()),
+            limit: if can_stop_early { limit } else { None },
         };
+
         let scan = TopicScanExec::new(spec, ranges, state.config().target_partitions());
         let record_count = scan.record_count();
         let scan: Arc<dyn ExecutionPlan> = Arc::new(scan);
@@ -285,11 +294,11 @@ pub fn extra_table_fields() -> Vec<Field> {
 fn fields_in_order(source: &Source) -> Vec<ScanColumn> {
     let mut columns = Vec::new();
 
-    for (at, (name, ty, is_key)) in source.fields().enumerate() {
+    for (field, (name, ty, is_key)) in source.fields().enumerate() {
         let origin = if is_key {
-            Origin::Key(at)
+            Origin::Key(field)
         } else {
-            Origin::Declared(at)
+            Origin::Declared(field)
         };
         columns.push(ScanColumn::new(&batch_name(name), ty.clone(), origin));
     }
@@ -300,7 +309,7 @@ fn fields_in_order(source: &Source) -> Vec<ScanColumn> {
 fn declared_columns(source: &Source) -> Vec<ScanColumn> {
     let mut columns = fields_in_order(source);
     columns.sort_by_key(
-        |column| matches!(column.origin, Origin::Declared(at) if source.is_header_column(at)),
+        |column| matches!(column.origin, Origin::Declared(field) if source.is_header_column(field)),
     );
 
     if source.is_windowed() {

@@ -36,7 +36,23 @@ pub(crate) fn parse(text: &str) -> Result<Statement> {
     let Ok([mut statement]) = <[Statement; 1]>::try_from(parser.parse_statements()?) else {
         return Err(BatchError::new("42601", "expected exactly one statement"));
     };
-    let query = match &mut statement {
+
+    let Statement::Query(query) = unwrap_explain(&mut statement)? else {
+        return Err(BatchError::new(
+            "0A000",
+            "expected SELECT, WITH, VALUES or TABLE, or EXPLAIN of one of them",
+        ));
+    };
+
+    check::check_query(query)?;
+    visit(&mut **query, &mut Normalizer)?;
+    Ok(statement)
+}
+
+/// Returns the statement inside a plain `EXPLAIN`, or else `statement` itself. Converts the options in parentheses to
+/// the flags of `EXPLAIN`, and fails if one is unknown.
+fn unwrap_explain(statement: &mut Statement) -> Result<&mut Statement> {
+    match statement {
         Statement::Explain {
             describe_alias: DescribeAlias::Explain,
             query_plan: false,
@@ -45,32 +61,23 @@ pub(crate) fn parse(text: &str) -> Result<Statement> {
             analyze,
             verbose,
             options,
-            statement,
+            statement: explained,
         } => {
             for option in options.take().unwrap_or_default() {
                 match (option.name.value.to_uppercase().as_str(), &option.arg) {
                     ("ANALYZE", None) => *analyze = true,
                     ("VERBOSE", None) => *verbose = true,
                     _ => {
-                        return Err(BatchError::unsupported(&format!(
-                            "the EXPLAIN option {option}"
-                        )));
+                        let feature = format!("the EXPLAIN option {option}");
+                        return Err(BatchError::unsupported(&feature));
                     }
                 }
             }
-            &mut **statement
+
+            Ok(explained)
         }
-        other => other,
-    };
-    let Statement::Query(query) = query else {
-        return Err(BatchError::new(
-            "0A000",
-            "expected SELECT, WITH, VALUES or TABLE, or EXPLAIN of one of them",
-        ));
-    };
-    check::check_query(query)?;
-    visit(&mut **query, &mut Normalizer)?;
-    Ok(statement)
+        other => Ok(other),
+    }
 }
 
 impl From<ParserError> for BatchError {
@@ -81,13 +88,14 @@ impl From<ParserError> for BatchError {
             }
             ParserError::TokenizerError(text) | ParserError::ParserError(text) => text,
         };
+
         let text = text
             .replacen("Expected: ", "expected ", 1)
             .replacen(", found: ", ", found ", 1);
         let message = match text.rsplit_once(" at Line: ") {
-            Some((cause, at)) => format!(
+            Some((cause, position)) => format!(
                 "syntax error at line {}: {cause}",
-                at.replacen("Column:", "column", 1)
+                position.replacen("Column:", "column", 1)
             ),
             None => format!("syntax error: {text}"),
         };
@@ -171,19 +179,24 @@ pub(crate) fn item_name(item: &SelectItem) -> Option<&str> {
 
 /// Returns the field that `expr` selects from a struct, with `->` or with a dot after a subscript or parenthesis.
 pub(crate) fn field_name(expr: &Expr) -> Option<&str> {
-    let Expr::CompoundFieldAccess { access_chain, .. } = expr else {
-        return None;
-    };
+    match expr {
+        Expr::CompoundFieldAccess { access_chain, .. } => accessed_field(access_chain.last()?),
+        _ => None,
+    }
+}
+
+/// Returns the name in a normalized access to the field of a struct, or `None` for any other subscript.
+pub(crate) fn accessed_field(access: &AccessExpr) -> Option<&str> {
     let AccessExpr::Subscript(Subscript::Index {
         index: Expr::Value(index),
-    }) = access_chain.last()?
+    }) = access
     else {
         return None;
     };
-    if let Value::DoubleQuotedString(name) = &index.value {
-        Some(name.as_str())
-    } else {
-        None
+
+    match &index.value {
+        Value::DoubleQuotedString(name) => Some(name.as_str()),
+        _ => None,
     }
 }
 
@@ -232,7 +245,9 @@ pub(crate) fn rename_duplicate_columns(statement: &mut Statement) -> Result<()> 
                 let Some(name) = item_name(item).map(str::to_owned) else {
                     continue;
                 };
-                if !names.insert(name.clone())
+
+                let is_new = names.insert(name.clone());
+                if !is_new
                     && let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } =
                         item
                 {
@@ -246,6 +261,7 @@ pub(crate) fn rename_duplicate_columns(statement: &mut Statement) -> Result<()> 
             ControlFlow::Continue(())
         }
     }
+
     visit(statement, &mut Duplicates)
 }
 
@@ -273,9 +289,13 @@ fn subquery_columns(body: &SetExpr) -> Option<Vec<&str>> {
 
 /// Renames the first of several columns with the same name too, so that the query around `query` cannot refer to it.
 fn hide_ambiguous_columns(query: &Query, alias: &mut TableAlias) {
-    let Some(names) = subquery_columns(&query.body).filter(|_| alias.columns.is_empty()) else {
+    if !alias.columns.is_empty() {
+        return;
+    }
+    let Some(names) = subquery_columns(&query.body) else {
         return;
     };
+
     let ambiguous: HashSet<&str> = names
         .iter()
         .filter(|name| name.contains(DUPLICATE_SEPARATOR))
@@ -284,6 +304,7 @@ fn hide_ambiguous_columns(query: &Query, alias: &mut TableAlias) {
     if ambiguous.is_empty() {
         return;
     }
+
     for name in names {
         let suffix = if ambiguous.contains(name) {
             DUPLICATE_SEPARATOR
@@ -325,36 +346,46 @@ impl VisitorMut for Normalizer {
         ControlFlow::Continue(())
     }
 
-    /// Moves the leading names of `t.s[1].f` into its root, and turns later names into subscripts, because DataFusion
-    /// does not accept a dot after a subscript or parenthesis. Also removes `pg_catalog.` from the name of a function.
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<BatchError> {
-        if let Expr::Function(function) = expr
-            && function.name.0.len() == 2
-            && function.name.0[0]
-                .as_ident()
-                .is_some_and(|schema| schema.value == "pg_catalog")
-        {
-            function.name.0.remove(0);
-        }
-        let Expr::CompoundFieldAccess { root, access_chain } = expr else {
-            return ControlFlow::Continue(());
-        };
-        for access in std::mem::take(access_chain) {
-            let AccessExpr::Dot(Expr::Identifier(name)) = access else {
-                access_chain.push(access);
-                continue;
-            };
-            match &mut **root {
-                Expr::Identifier(first) if access_chain.is_empty() => {
-                    **root = Expr::CompoundIdentifier(vec![first.clone(), name]);
-                }
-                Expr::CompoundIdentifier(parts) if access_chain.is_empty() => parts.push(name),
-                _ => {
-                    let index = Expr::value(Value::DoubleQuotedString(name.value));
-                    access_chain.push(AccessExpr::Subscript(Subscript::Index { index }));
-                }
+        match expr {
+            Expr::Function(function) => remove_catalog_schema(&mut function.name),
+            Expr::CompoundFieldAccess { root, access_chain } => {
+                normalize_access(root, access_chain)
             }
+            _ => {}
         }
         ControlFlow::Continue(())
+    }
+}
+
+/// Removes `pg_catalog.` from the name of a function.
+fn remove_catalog_schema(ObjectName(parts): &mut ObjectName) {
+    if let [schema, _] = parts.as_slice()
+        && let Some(schema) = schema.as_ident()
+        && schema.value == "pg_catalog"
+    {
+        parts.remove(0);
+    }
+}
+
+/// Moves the leading names of `t.s[1].f` into its root, and turns later names into subscripts, because DataFusion
+/// does not accept a dot after a subscript or parenthesis.
+fn normalize_access(root: &mut Expr, access_chain: &mut Vec<AccessExpr>) {
+    for access in std::mem::take(access_chain) {
+        let AccessExpr::Dot(Expr::Identifier(name)) = access else {
+            access_chain.push(access);
+            continue;
+        };
+
+        match root {
+            Expr::Identifier(first) if access_chain.is_empty() => {
+                *root = Expr::CompoundIdentifier(vec![first.clone(), name]);
+            }
+            Expr::CompoundIdentifier(parts) if access_chain.is_empty() => parts.push(name),
+            _ => {
+                let index = Expr::value(Value::DoubleQuotedString(name.value));
+                access_chain.push(AccessExpr::Subscript(Subscript::Index { index }));
+            }
+        }
     }
 }

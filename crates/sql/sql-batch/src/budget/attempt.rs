@@ -58,6 +58,24 @@ impl PlanOptions {
         }
     }
 
+    /// Returns `state` with the batch size and the kind of joins that these options select.
+    fn apply_to(self, state: SessionState) -> SessionState {
+        if self.batch_rows == state.config().batch_size() && !self.uses_sort_merge_joins {
+            return state;
+        }
+
+        let mut rules = state.physical_optimizers().to_vec();
+        if self.uses_sort_merge_joins {
+            rules.insert(0, Arc::new(UseSortMergeJoins));
+        }
+
+        let config = state.config().clone().with_batch_size(self.batch_rows);
+        SessionStateBuilder::new_from_existing(state)
+            .with_config(config)
+            .with_physical_optimizer_rules(rules)
+            .build()
+    }
+
     fn with_sort_merge_joins(self) -> PlanOptions {
         let batch_rows = self.join_rows.div_ceil(SORT_MERGE_ROWS_DIVISOR);
         PlanOptions {
@@ -96,11 +114,9 @@ impl Attempt {
         interrupt: Interrupt,
     ) -> Arc<Attempt> {
         let tasks = state.config().target_partitions();
-        let values = ValueMemory::new(
-            &state.runtime_env().memory_pool,
-            tasks,
-            2 * MAX_STEP_BYTES * tasks,
-        );
+        let unreserved_bytes = 2 * MAX_STEP_BYTES * tasks;
+        let values = ValueMemory::new(&state.runtime_env().memory_pool, tasks, unreserved_bytes);
+
         Arc::new(Attempt {
             plan,
             memory_limit_bytes,
@@ -117,24 +133,13 @@ impl Attempt {
         plan: LogicalPlan,
         state: &SessionState,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let mut state = state.clone();
-        if self.plan.batch_rows != state.config().batch_size() || self.plan.uses_sort_merge_joins {
-            let mut rules = state.physical_optimizers().to_vec();
-            if self.plan.uses_sort_merge_joins {
-                rules.insert(0, Arc::new(UseSortMergeJoins));
-            }
-            let config = state.config().clone().with_batch_size(self.plan.batch_rows);
-            let builder = SessionStateBuilder::new_from_existing(state);
-            state = builder
-                .with_config(config)
-                .with_physical_optimizer_rules(rules)
-                .build();
-        }
+        let state = self.plan.apply_to(state.clone());
         let plan = limit_calls(plan, &self.values, Stage::Execution)?;
         let plan = state
             .query_planner()
             .create_physical_plan(&plan, &state)
             .await?;
+
         let can_spill = state.runtime_env().disk_manager.tmp_files_enabled();
         self.progress.lock().can_use_sort_merge_joins = can_spill && has_replaceable_join(&plan)?;
         Ok(plan)
@@ -163,10 +168,12 @@ impl Attempt {
 
     /// Returns the options with which to run the query again after `error`, or `None` if the error is final.
     pub(crate) fn next_options(&self, error: &BatchError) -> Option<PlanOptions> {
-        let (progress, plan) = (self.progress.lock(), self.plan);
+        let progress = self.progress.lock();
+        let plan = self.plan;
         if error.sqlstate != OUT_OF_MEMORY || progress.has_output {
             return None;
         }
+
         if let Some(join_rows) = progress.requested_join_rows {
             let plan = PlanOptions { join_rows, ..plan };
             return Some(if plan.uses_sort_merge_joins {
@@ -175,6 +182,7 @@ impl Attempt {
                 plan
             });
         }
+
         if self.values.has_large_batches() && plan.batch_rows > 1 {
             let batch_rows = plan.batch_rows.div_ceil(BATCH_ROWS_DIVISOR);
             return Some(PlanOptions {
@@ -183,8 +191,11 @@ impl Attempt {
                 ..plan
             });
         }
-        (progress.can_use_sort_merge_joins && !plan.uses_sort_merge_joins)
-            .then(|| plan.with_sort_merge_joins())
+
+        if progress.can_use_sort_merge_joins && !plan.uses_sort_merge_joins {
+            return Some(plan.with_sort_merge_joins());
+        }
+        None
     }
 }
 

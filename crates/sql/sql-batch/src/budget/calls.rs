@@ -82,16 +82,21 @@ impl ValueMemory {
         self.is_exceeded.load(Ordering::Relaxed)
     }
 
+    /// Sets the entry of a call to `bytes` for each task, for a batch of `rows` rows. Fails if memory is denied.
     fn set_entry(&self, entry: &AtomicUsize, bytes: usize, rows: usize) -> Result<()> {
-        let (mut total_bytes, bytes) = (self.total_bytes.lock(), bytes.saturating_mul(self.tasks));
+        let mut total_bytes = self.total_bytes.lock();
+        let bytes = bytes.saturating_mul(self.tasks);
         let new_total = (*total_bytes - entry.load(Ordering::Relaxed)).saturating_add(bytes);
         if new_total > self.unreserved_bytes && rows > 1 {
             self.has_large_batches.store(true, Ordering::Relaxed);
         }
-        let resized = self
-            .reservation
-            .try_resize(new_total.saturating_sub(self.unreserved_bytes));
-        resized.inspect_err(|_| self.is_exceeded.store(true, Ordering::Relaxed))?;
+
+        let reserved_bytes = new_total.saturating_sub(self.unreserved_bytes);
+        if let Err(error) = self.reservation.try_resize(reserved_bytes) {
+            self.is_exceeded.store(true, Ordering::Relaxed);
+            return Err(error);
+        }
+
         entry.store(bytes, Ordering::Relaxed);
         *total_bytes = new_total;
         Ok(())
@@ -117,17 +122,21 @@ pub(super) fn limit_calls(
         if matches!(plan, LogicalPlan::TableScan(_)) {
             return Ok(Transformed::no(plan));
         }
-        let (schema, names) = (merge_schema(&plan.inputs()), NamePreserver::new(&plan));
+
+        let schema = merge_schema(&plan.inputs());
+        let names = NamePreserver::new(&plan);
         let limit = |expr: Expr| -> Result<Transformed<Expr>> {
             let name = names.save(&expr);
-            Ok(limit_expression(expr, &schema, memory, stage)?
-                .update_data(|expr| name.restore(expr)))
+            let limited = limit_expression(expr, &schema, memory, stage)?;
+            Ok(limited.update_data(|expr| name.restore(expr)))
         };
+
         plan.map_expressions(|expr| match expr {
             Expr::GroupingSet(_) => expr.map_children(limit),
             _ => limit(expr),
         })
     })?;
+
     Ok(limited.data)
 }
 
@@ -147,21 +156,17 @@ pub(super) fn limit_expression(
         };
         Transformed::yes(ScalarUDF::new_from_impl(call).call(args))
     };
+
     expr.transform_up(|expr| {
-        let is_candidate = match &expr {
-            // `get_field` copies nothing, and the optimizer converts functions such as `coalesce` to `CASE`.
-            Expr::ScalarFunction(call) => call.name() != "get_field" && !call.func.short_circuits(),
-            Expr::BinaryExpr(binary) => binary.op == Operator::StringConcat,
-            Expr::Case(_) | Expr::Cast(_) | Expr::TryCast(_) => stage == Stage::Execution,
-            _ => false,
-        };
-        let ty = if is_candidate {
-            expr.get_type(schema)?
-        } else {
+        if !can_allocate(&expr, stage) {
             return Ok(Transformed::no(expr));
-        };
+        }
+        let ty = expr.get_type(schema)?;
+        if fixed_width(&ty).is_some() {
+            return Ok(Transformed::no(expr));
+        }
+
         Ok(match expr {
-            _ if fixed_width(&ty).is_some() => Transformed::no(expr),
             Expr::ScalarFunction(ScalarFunction { func, args }) => {
                 match func.inner().downcast_ref::<LimitedCall>() {
                     Some(call) => limited(Arc::clone(&call.function), args),
@@ -179,6 +184,17 @@ pub(super) fn limit_expression(
             _ => Transformed::no(expr),
         })
     })
+}
+
+/// Returns whether the root of `expr` is of a kind that can allocate values, and that is limited at `stage`.
+fn can_allocate(expr: &Expr, stage: Stage) -> bool {
+    match expr {
+        // `get_field` copies nothing, and the optimizer converts functions such as `coalesce` to `CASE`.
+        Expr::ScalarFunction(call) => call.name() != "get_field" && !call.func.short_circuits(),
+        Expr::BinaryExpr(binary) => binary.op == Operator::StringConcat,
+        Expr::Case(_) | Expr::Cast(_) | Expr::TryCast(_) => stage == Stage::Execution,
+        _ => false,
+    }
 }
 
 /// Returns `expr` with a limit on the strings, arrays and other variable-size values that it computes for one batch.
@@ -221,22 +237,21 @@ impl LimitedCall {
         batch_rows: usize,
         held_bytes: &mut usize,
     ) -> Result<ColumnarValue> {
-        let (rows, estimate) = (
-            call.number_rows,
-            estimates::result_bytes(self.name(), &call)?,
-        );
+        let rows = call.number_rows;
+        let estimate = estimates::result_bytes(self.name(), &call)?;
+
         // An estimate can be far too high, so a large one must not decide on many rows.
         if rows > 1 && estimate > MAX_STEP_BYTES {
             let mut half = |offset, length| -> Result<ArrayRef> {
                 self.evaluate(slice_call(&call, offset, length), batch_rows, held_bytes)?
                     .into_array(length)
             };
-            let halves = [half(0, rows / 2)?, half(rows / 2, rows - rows / 2)?];
-            return Ok(ColumnarValue::Array(concat(&[
-                halves[0].as_ref(),
-                halves[1].as_ref(),
-            ])?));
+            let first = half(0, rows / 2)?;
+            let second = half(rows / 2, rows - rows / 2)?;
+            let joined = concat(&[first.as_ref(), second.as_ref()])?;
+            return Ok(ColumnarValue::Array(joined));
         }
+
         let earlier_bytes = *held_bytes;
         let reserve = |bytes: usize| {
             self.memory
@@ -244,6 +259,7 @@ impl LimitedCall {
         };
         reserve(estimate)?;
         let result = self.invoke(call, estimate.max(MAX_STEP_BYTES), reserve)?;
+
         let bytes = estimates::value_bytes(&result, rows)?;
         reserve(bytes)?;
         *held_bytes += bytes;
@@ -252,10 +268,9 @@ impl LimitedCall {
 
     /// Computes a constant for the optimizer, which keeps the call if this fails.
     fn fold_constant(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let (max_bytes, mut bytes) = (
-            estimates::argument_bytes(&call)? + MAX_CONSTANT_GROWTH_BYTES,
-            0,
-        );
+        let max_bytes = estimates::argument_bytes(&call)? + MAX_CONSTANT_GROWTH_BYTES;
+
+        let mut bytes = 0;
         let value = self.evaluate(call, 1, &mut bytes)?;
         if bytes > max_bytes {
             self.memory.is_exceeded.store(true, Ordering::Relaxed);
@@ -265,6 +280,25 @@ impl LimitedCall {
             )));
         }
         Ok(value)
+    }
+
+    /// Evaluates a call with constant arguments once for all rows of its batch.
+    fn evaluate_once(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let rows = call.number_rows;
+        let one_row = ScalarFunctionArgs {
+            number_rows: 1,
+            ..call
+        };
+        let mut bytes = 0;
+        let value = self.evaluate(one_row, 1, &mut bytes)?.into_array(1)?;
+
+        // The consumer may repeat the value for each row.
+        let repeated_bytes = total_bytes(&value, Strings::Excluded).saturating_mul(rows);
+        self.memory
+            .set_entry(&self.entry, bytes.max(repeated_bytes), rows)?;
+
+        let constant = ScalarValue::try_from_array(&value, 0)?;
+        Ok(ColumnarValue::Scalar(constant))
     }
 
     /// Calls the function. A function that checks the size of its own results gets a limit of `max_bytes`, which
@@ -356,33 +390,18 @@ impl ScalarUDFImpl for LimitedCall {
         if self.stage == Stage::Planning {
             return self.fold_constant(call);
         }
+
         let rows = call.number_rows;
         let is_constant = self.signature().volatility != Volatility::Volatile
             && call
                 .args
                 .iter()
                 .all(|argument| matches!(argument, ColumnarValue::Scalar(_)));
-        if !is_constant || rows <= 1 {
-            return self.evaluate(call, rows, &mut 0);
+        if is_constant && rows > 1 {
+            self.evaluate_once(call)
+        } else {
+            self.evaluate(call, rows, &mut 0)
         }
-        let mut bytes = 0;
-        let value = self
-            .evaluate(
-                ScalarFunctionArgs {
-                    number_rows: 1,
-                    ..call
-                },
-                1,
-                &mut bytes,
-            )?
-            .into_array(1)?;
-        // The consumer may repeat the value for each row.
-        let repeated_bytes = total_bytes(&value, Strings::Excluded).saturating_mul(rows);
-        self.memory
-            .set_entry(&self.entry, bytes.max(repeated_bytes), rows)?;
-        Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(
-            &value, 0,
-        )?))
     }
 }
 
@@ -439,10 +458,9 @@ impl ScalarUDFImpl for OperatorFunction {
         let [left, right] = call.args.as_slice() else {
             return Ok(call.args.swap_remove(0));
         };
-        let (left, right) = (
-            left.to_array(call.number_rows)?,
-            right.to_array(call.number_rows)?,
-        );
+
+        let left = left.to_array(call.number_rows)?;
+        let right = right.to_array(call.number_rows)?;
         Ok(ColumnarValue::Array(concat_elements_dyn(&left, &right)?))
     }
 }

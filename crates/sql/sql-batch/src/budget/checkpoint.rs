@@ -13,6 +13,7 @@ use super::Attempt;
 use super::coalesce::{coalesce, without_coalescing};
 use super::inputs::{Growth, is_join, limit_input};
 use super::joins::interruptible_join;
+use datafusion::arrow::array::RecordBatch;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::utils::memory::RecordBatchMemoryCounter;
 use datafusion::error::{DataFusionError, Result};
@@ -24,7 +25,7 @@ use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, PhysicalExpr, PlanProperties,
     replace_children_if_necessary,
 };
-use futures_util::stream::{self, StreamExt};
+use futures_util::stream::{self, BoxStream, StreamExt};
 use std::fmt;
 use std::sync::Arc;
 
@@ -39,39 +40,45 @@ pub(crate) fn add_checkpoints(
     plan: Arc<dyn ExecutionPlan>,
     attempt: &Arc<Attempt>,
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    let transformed = plan.transform_up(|input| {
-        let checkpoint = |input, role| -> Arc<dyn ExecutionPlan> {
-            Arc::new(CheckpointExec {
-                input,
-                role,
-                growth: None,
-                attempt: Arc::clone(attempt),
-            })
-        };
-        let mut input = with_limited_inputs(input)?;
-        if let Some(input) = without_coalescing(&input)? {
-            return Ok(Transformed::yes(checkpoint(input, Role::Coalesce)));
-        }
-        if input.is::<WindowAggExec>() {
-            let buffered = checkpoint(Arc::clone(input.children()[0]), Role::ReserveOutput);
-            input = replace_children_if_necessary(input, vec![buffered])?;
-        }
-        let is_window = input.is::<WindowAggExec>() || input.is::<BoundedWindowAggExec>();
-        Ok(Transformed::yes(
-            match interruptible_join(&input, &attempt.interrupt)? {
-                Some(join) => checkpoint(join, Role::RunBlocking),
-                None => checkpoint(
-                    input,
-                    if is_window {
-                        Role::RunBlocking
-                    } else {
-                        Role::Yield
-                    },
-                ),
-            },
-        ))
-    })?;
+    let transformed =
+        plan.transform_up(|operator| add_checkpoint(operator, attempt).map(Transformed::yes))?;
     Ok(transformed.data)
+}
+
+/// Adds a checkpoint with the role that suits `operator`, whose inputs already have theirs.
+fn add_checkpoint(
+    operator: Arc<dyn ExecutionPlan>,
+    attempt: &Arc<Attempt>,
+) -> Result<Arc<dyn ExecutionPlan>> {
+    let checkpoint = |input, role| -> Arc<dyn ExecutionPlan> {
+        Arc::new(CheckpointExec {
+            input,
+            role,
+            growth: None,
+            attempt: Arc::clone(attempt),
+        })
+    };
+
+    let mut operator = with_limited_inputs(operator)?;
+    if let Some(uncoalesced) = without_coalescing(&operator)? {
+        return Ok(checkpoint(uncoalesced, Role::Coalesce));
+    }
+    if let Some(join) = interruptible_join(&operator, &attempt.interrupt)? {
+        return Ok(checkpoint(join, Role::RunBlocking));
+    }
+
+    if operator.is::<WindowAggExec>() {
+        let buffered = checkpoint(Arc::clone(operator.children()[0]), Role::ReserveOutput);
+        operator = replace_children_if_necessary(operator, vec![buffered])?;
+    }
+
+    let is_window = operator.is::<WindowAggExec>() || operator.is::<BoundedWindowAggExec>();
+    let role = if is_window {
+        Role::RunBlocking
+    } else {
+        Role::Yield
+    };
+    Ok(checkpoint(operator, role))
 }
 
 /// Makes the checkpoints below `plan` split their batches to suit it.
@@ -183,8 +190,10 @@ impl ExecutionPlan for CheckpointExec {
             self.attempt.plan.batch_rows
         };
         let context = with_batch_rows(context, rows);
+
         let mut input = self.input.execute(partition, Arc::clone(&context))?;
         let schema = input.schema();
+
         let mut input = match self.role {
             Role::Yield => input.boxed(),
             Role::Coalesce => coalesce(input, rows),
@@ -192,18 +201,7 @@ impl ExecutionPlan for CheckpointExec {
                 tokio::task::block_in_place(|| input.poll_next_unpin(task))
             })
             .boxed(),
-            Role::ReserveOutput => {
-                let reservation =
-                    MemoryConsumer::new("a window function").register(context.memory_pool());
-                let mut counter = RecordBatchMemoryCounter::new();
-                let reserved = input.map(move |batch| {
-                    let batch = batch?;
-                    reservation
-                        .try_grow(counter.count_batch(&batch))
-                        .map(|()| batch)
-                });
-                reserved.boxed()
-            }
+            Role::ReserveOutput => reserve_batches(input, &context),
         };
 
         let interrupt = self.attempt.interrupt.clone();
@@ -219,6 +217,7 @@ impl ExecutionPlan for CheckpointExec {
             ),
             None => input,
         };
+
         // The memory pool does not count the results of window functions, so this limit stops values that keep growing.
         let limit = self
             .attempt
@@ -227,15 +226,35 @@ impl ExecutionPlan for CheckpointExec {
             .max(ALWAYS_ACCEPTED_BATCH_BYTES);
         let batches = input.then(move |batch| async move {
             tokio::task::yield_now().await;
-            match batch {
-                Ok(batch) if batch.columns().iter().any(|column| column.get_array_memory_size() > limit) => {
-                    let message =
-                        format!("a batch of values exceeded the limit of {limit} bytes; select smaller values");
-                    Err(DataFusionError::ResourcesExhausted(message))
-                }
-                other => other,
-            }
+            check_batch_size(batch?, limit)
         });
         Ok(Box::pin(RecordBatchStreamAdapter::new(schema, batches)))
     }
+}
+
+/// Reserves memory for every batch of `input` until the stream is dropped.
+fn reserve_batches(
+    input: SendableRecordBatchStream,
+    context: &TaskContext,
+) -> BoxStream<'static, Result<RecordBatch>> {
+    let reservation = MemoryConsumer::new("a window function").register(context.memory_pool());
+    let mut counter = RecordBatchMemoryCounter::new();
+
+    let reserved = input.map(move |batch| {
+        let batch = batch?;
+        reservation.try_grow(counter.count_batch(&batch))?;
+        Ok(batch)
+    });
+    reserved.boxed()
+}
+
+/// Returns `batch` unless one of its columns is larger than `limit` bytes.
+fn check_batch_size(batch: RecordBatch, limit: usize) -> Result<RecordBatch> {
+    let mut columns = batch.columns().iter();
+    if columns.any(|column| column.get_array_memory_size() > limit) {
+        let message =
+            format!("a batch of values exceeded the limit of {limit} bytes; select smaller values");
+        return Err(DataFusionError::ResourcesExhausted(message));
+    }
+    Ok(batch)
 }

@@ -60,6 +60,7 @@ struct Coalescer {
 }
 
 impl Coalescer {
+    /// Reads the input until a batch has enough rows or bytes, or until the input ends.
     async fn next_batch(&mut self) -> Result<Option<RecordBatch>> {
         while !self.batches.has_completed_batch()
             && let Some(input) = &mut self.input
@@ -71,6 +72,7 @@ impl Coalescer {
                 }
                 None => self.input = None,
             }
+
             if self.batches.has_completed_batch() {
                 self.buffered_bytes = 0;
             }
@@ -79,6 +81,7 @@ impl Coalescer {
                 self.buffered_bytes = 0;
             }
         }
+
         Ok(self.batches.next_completed_batch())
     }
 }

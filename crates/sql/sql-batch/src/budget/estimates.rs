@@ -29,69 +29,85 @@ pub(super) fn result_bytes(function: &str, call: &ScalarFunctionArgs) -> Result<
     let Some(growth) = growth(function) else {
         return Ok(bytes);
     };
+
     let columns = call
         .args
         .iter()
         .map(|argument| argument.to_array(1))
         .collect::<Result<Vec<_>>>()?;
-    Ok((0..call.number_rows)
-        .map(|index| {
-            growth(&Row {
-                columns: &columns,
-                index,
-            })
-        })
-        .fold(bytes, usize::saturating_add))
+
+    let mut total_bytes = bytes;
+    for index in 0..call.number_rows {
+        let row = Row {
+            columns: &columns,
+            index,
+        };
+        total_bytes = total_bytes.saturating_add(growth(&row));
+    }
+    Ok(total_bytes)
 }
 
 /// Returns a bound on the number of bytes by which the result for one row can exceed its arguments.
 fn growth(function: &str) -> Option<fn(&Row<'_>) -> usize> {
     Some(match function {
         "array_to_string" => |row| {
+            let separator_bytes = row.bytes(1).len();
+            let null_text_bytes = row.bytes(2).len();
             row.item_count(0)
-                .saturating_mul(row.bytes(1).len() + row.bytes(2).len())
+                .saturating_mul(separator_bytes + null_text_bytes)
         },
         "concat_ws" => |row| row.bytes(0).len().saturating_mul(row.columns.len()),
         "encode" => |row| row.bytes(0).len(),
         "lpad" | "rpad" => |row| {
-            row.count(1)
-                .saturating_mul(if row.bytes(2).is_ascii() { 1 } else { 4 })
+            let bytes_per_character = if row.bytes(2).is_ascii() { 1 } else { 4 };
+            row.count(1).saturating_mul(bytes_per_character)
         },
         // Each group can capture the whole text.
         "regexp_match" => |row| {
-            row.bytes(0)
-                .len()
-                .saturating_mul(row.text(1).matches('(').count())
+            let group_count = row.text(1).matches('(').count();
+            row.bytes(0).len().saturating_mul(group_count)
         },
-        "regexp_replace" => |row| {
-            // A global pattern can match at every position, and a group reference can repeat the whole text.
-            let can_multiply = row.text(3).contains('g') || row.text(2).contains(['\\', '$']);
-            if can_multiply {
-                row.bytes(0).len().saturating_mul(row.bytes(2).len())
-            } else {
-                0
-            }
-        },
+        "regexp_replace" => regexp_replace_growth,
         "repeat" => |row| row.bytes(0).len().saturating_mul(row.count(1)),
-        "replace" => |row| {
-            let (text, from, to) = (row.text(0), row.text(1), row.text(2));
-            if to.len() > from.len() {
-                text.matches(from).count().saturating_mul(to.len())
-            } else {
-                0
-            }
-        },
+        "replace" => replace_growth,
         // Each item needs a view of 16 bytes. An empty delimiter matches at every character.
         "string_to_array" => |row| 16 * row.text(0).matches(row.text(1)).count(),
-        "translate" => |row| {
-            if row.bytes(2).is_ascii() {
-                0
-            } else {
-                3 * row.bytes(0).len()
-            }
-        },
+        "translate" => translate_growth,
         _ => return None,
     })
+}
+
+/// Returns the [`growth`] of `regexp_replace(text, pattern, replacement, flags)`.
+fn regexp_replace_growth(row: &Row<'_>) -> usize {
+    // A global pattern can match at every position, and a group reference can repeat the whole text.
+    let can_multiply = row.text(3).contains('g') || row.text(2).contains(['\\', '$']);
+    if can_multiply {
+        row.bytes(0).len().saturating_mul(row.bytes(2).len())
+    } else {
+        0
+    }
+}
+
+/// Returns the [`growth`] of `replace(text, from, to)`.
+fn replace_growth(row: &Row<'_>) -> usize {
+    let text = row.text(0);
+    let from = row.text(1);
+    let to = row.text(2);
+
+    if to.len() > from.len() {
+        text.matches(from).count().saturating_mul(to.len())
+    } else {
+        0
+    }
+}
+
+/// Returns the [`growth`] of `translate(text, from, to)`, in which a character of one byte can become one of four.
+fn translate_growth(row: &Row<'_>) -> usize {
+    if row.bytes(2).is_ascii() {
+        0
+    } else {
+        3 * row.bytes(0).len()
+    }
 }
 
 /// One row of arguments. A constant is an array of one value. A missing or `NULL` argument counts as empty.

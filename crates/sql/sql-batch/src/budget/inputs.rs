@@ -59,22 +59,25 @@ impl Growth {
         if let Some(unnest) = plan.downcast_ref::<UnnestExec>() {
             return Ok(Some(Growth::Unnest(unnest.list_column_indices().to_vec())));
         }
+
         // The last phase of an aggregation lists the expressions that the first phase evaluates.
         let aggregate_input = plan
             .downcast_ref::<AggregateExec>()
             .map(|aggregate| aggregate.mode().input_mode());
         let is_first_phase = matches!(aggregate_input, Some(AggregateInputMode::Raw));
-        if !(is_first_phase
+        let evaluates_expressions = is_first_phase
             || plan.is::<ProjectionExec>()
             || plan.is::<FilterExec>()
-            || plan.is::<SortExec>())
-        {
+            || plan.is::<SortExec>();
+        if !evaluates_expressions {
             return Ok(None);
         }
-        let (mut cost, schema) = (ExpressionCost::default(), plan.children()[input].schema());
+
+        let schema = plan.children()[input].schema();
+        let mut cost = ExpressionCost::default();
         plan.apply_expressions(&mut |expr| {
-            cost.add(expr, 1, &schema)
-                .map(|()| TreeNodeRecursion::Continue)
+            cost.add(expr, 1, &schema)?;
+            Ok(TreeNodeRecursion::Continue)
         })?;
         Ok(Some(Growth::Expressions(cost)))
     }
@@ -90,6 +93,7 @@ pub(super) fn limit_input(
     let reservation =
         MemoryConsumer::new("the columns that unnest repeats").register(context.memory_pool());
     let mut wide_bytes = 0;
+
     let parts = input.map(move |batch| -> Result<_> {
         let batch = batch?;
         let parts = match &*growth {
@@ -105,10 +109,12 @@ pub(super) fn limit_input(
                 split_batch(batch, |part| Ok::<_, DataFusionError>(fits(part)))?
             }
         };
+
         Ok(stream::iter(
             parts.into_iter().map(Ok::<_, DataFusionError>),
         ))
     });
+
     parts.try_flatten().boxed()
 }
 
@@ -116,39 +122,36 @@ fn fits_one_step(bytes: usize) -> bool {
     bytes <= MAX_STEP_BYTES
 }
 
+/// Splits `batch` so that unnesting each part takes one step, and reserves the excess of a row that needs more.
 fn split_for_unnest(
     batch: RecordBatch,
     lists: &[ListUnnest],
     memory: &MemoryReservation,
 ) -> Result<Vec<RecordBatch>> {
-    let repeated_bytes = |part: &RecordBatch| {
-        let items = lists
-            .iter()
-            .map(|list| item_count(part.column(list.index_in_input_schema), list.depth));
-        let is_repeated = |index: &usize| {
-            lists
-                .iter()
-                .all(|list| list.index_in_input_schema != *index)
-        };
-        let repeated = (0..part.num_columns()).filter(is_repeated);
-        let row_bytes: usize = repeated
-            .map(|index| max_row_bytes(part.column(index), Strings::Excluded))
-            .sum();
-        row_bytes.saturating_mul(items.max().unwrap_or(0))
-    };
     let parts = split_batch(batch, |part| {
-        Ok::<_, DataFusionError>(fits_one_step(repeated_bytes(part)))
+        Ok::<_, DataFusionError>(fits_one_step(repeated_bytes(part, lists)))
     })?;
+
     // The operator expands a whole row in one step, however many items it has.
-    memory.try_resize(
-        parts
-            .iter()
-            .map(repeated_bytes)
-            .max()
-            .unwrap_or(0)
-            .saturating_sub(MAX_STEP_BYTES),
-    )?;
+    let largest_bytes = parts.iter().map(|part| repeated_bytes(part, lists)).max();
+    memory.try_resize(largest_bytes.unwrap_or(0).saturating_sub(MAX_STEP_BYTES))?;
     Ok(parts)
+}
+
+/// Estimates the size of the other columns of `batch` after they are repeated for each item of `lists`.
+fn repeated_bytes(batch: &RecordBatch, lists: &[ListUnnest]) -> usize {
+    let mut row_bytes = 0;
+    for (index, column) in batch.columns().iter().enumerate() {
+        let is_unnested = lists.iter().any(|list| list.index_in_input_schema == index);
+        if !is_unnested {
+            row_bytes += max_row_bytes(column, Strings::Excluded);
+        }
+    }
+
+    let item_counts = lists
+        .iter()
+        .map(|list| item_count(batch.column(list.index_in_input_schema), list.depth));
+    row_bytes.saturating_mul(item_counts.max().unwrap_or(0))
 }
 
 /// Checks that a full output batch of a join stays small if it consists of rows like those of `batch`. `wide_bytes` is
@@ -161,23 +164,26 @@ fn check_join_input(batch: &RecordBatch, attempt: &Attempt, wide_bytes: &mut usi
             .map(|column| max_row_bytes(column, strings))
             .sum::<usize>()
     };
-    let (join_rows, widest) = (attempt.plan.join_rows, row_bytes(Strings::Included));
+
+    let join_rows = attempt.plan.join_rows;
+    let widest = row_bytes(Strings::Included);
     let max_bytes = (attempt.memory_limit_bytes / attempt.tasks / 4).max(MAX_STEP_BYTES);
     if join_rows == 1 || widest.saturating_mul(join_rows) <= max_bytes {
         return Ok(());
     }
+
     // Leave room for wider rows, so that a query restarts only a few times.
     attempt.restart_with_join_rows((max_bytes / 4 / widest).max(1))?;
+
     // The query has returned rows, so it cannot restart. It continues unless one batch could exceed the whole limit.
     let bytes = batch_bytes(batch);
-    if (bytes / batch.num_rows().max(1)).saturating_mul(join_rows) > attempt.memory_limit_bytes {
+    let average_row_bytes = bytes / batch.num_rows().max(1);
+    if average_row_bytes.saturating_mul(join_rows) > attempt.memory_limit_bytes {
         *wide_bytes += bytes;
     }
-    if row_bytes(Strings::Excluded)
-        .saturating_mul(join_rows)
-        .max(*wide_bytes)
-        > attempt.memory_limit_bytes
-    {
+
+    let copied_bytes = row_bytes(Strings::Excluded).saturating_mul(join_rows);
+    if copied_bytes.max(*wide_bytes) > attempt.memory_limit_bytes {
         return Err(DataFusionError::ResourcesExhausted(format!(
             "the statement exceeded its memory limit of {} bytes in a join of rows of {widest} bytes; \
              select smaller columns, or filter out these rows",
@@ -199,29 +205,43 @@ pub(super) struct ExpressionCost {
 impl ExpressionCost {
     /// Adds the cost of `expr`, whose value its ancestors copy `copies` times.
     fn add(&mut self, expr: &Arc<dyn PhysicalExpr>, copies: usize, schema: &Schema) -> Result<()> {
-        let (width, is_stored) = (
-            fixed_width(&expr.data_type(schema)?),
-            is_stored(expr, schema)?,
-        );
-        let copies = copies + usize::from(!is_stored);
-        self.row_bytes += copies * width.unwrap_or(0);
-        if !is_stored {
-            // A function may convert its arguments, or repeat a constant for each row.
-            let copies = if width.is_some() { 0 } else { copies }
-                .max(usize::from(expr.is::<ScalarFunctionExpr>()));
-            return expr
-                .children()
-                .into_iter()
-                .try_for_each(|child| self.add(child, copies, schema));
+        let width = fixed_width(&expr.data_type(schema)?);
+        if is_stored(expr, schema)? {
+            return self.add_stored(expr, copies, width);
         }
-        if width.is_none() && copies > 0 {
-            match expr.downcast_ref::<Literal>() {
-                Some(literal) => {
-                    self.row_bytes +=
-                        copies * total_bytes(&literal.value().to_array()?, Strings::Included)
-                }
-                None => *self.operands.entry(Arc::clone(expr)).or_default() += copies,
-            }
+
+        // A computed value exists once in addition to its copies. Only one of variable size contains its operands.
+        let copies = copies + 1;
+        self.row_bytes += copies * width.unwrap_or(0);
+        let mut operand_copies = if width.is_some() { 0 } else { copies };
+        // A function may convert its arguments, or repeat a constant for each row.
+        if expr.is::<ScalarFunctionExpr>() {
+            operand_copies = operand_copies.max(1);
+        }
+
+        for child in expr.children() {
+            self.add(child, operand_copies, schema)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the cost of `copies` copies of a value that already exists. `width` is its size, if that is fixed.
+    fn add_stored(
+        &mut self,
+        expr: &Arc<dyn PhysicalExpr>,
+        copies: usize,
+        width: Option<usize>,
+    ) -> Result<()> {
+        if copies == 0 {
+            return Ok(());
+        }
+
+        if let Some(width) = width {
+            self.row_bytes += copies * width;
+        } else if let Some(literal) = expr.downcast_ref::<Literal>() {
+            self.row_bytes += copies * total_bytes(&literal.value().to_array()?, Strings::Included);
+        } else {
+            *self.operands.entry(Arc::clone(expr)).or_default() += copies;
         }
         Ok(())
     }

@@ -37,24 +37,21 @@ pub(super) fn interruptible_join(
             Arc::clone(filter.schema()),
         ))
     };
+
     if let Some(join) = plan.downcast_ref::<NestedLoopJoinExec>()
         && let Some(filter) = join.filter()
     {
-        return Ok(Some(Arc::new(
-            NestedLoopJoinExecBuilder::from(join)
-                .with_filter(wrap(filter))
-                .build()?,
-        )));
+        let builder = NestedLoopJoinExecBuilder::from(join).with_filter(wrap(filter));
+        return Ok(Some(Arc::new(builder.build()?)));
     }
+
     if let Some(join) = plan.downcast_ref::<HashJoinExec>()
         && let Some(filter) = join.filter()
     {
-        return join
-            .builder()
-            .with_filter(wrap(filter))
-            .build_exec()
-            .map(Some);
+        let builder = join.builder().with_filter(wrap(filter));
+        return Ok(Some(builder.build_exec()?));
     }
+
     if let Some(join) = plan.downcast_ref::<SortMergeJoinExec>()
         && let Some(filter) = join.filter()
     {
@@ -62,6 +59,7 @@ pub(super) fn interruptible_join(
         join.filter = wrap(filter);
         return Ok(Some(Arc::new(join)));
     }
+
     Ok(None)
 }
 
@@ -99,6 +97,7 @@ impl PhysicalOptimizerRule for UseSortMergeJoins {
             let Some(join) = replaceable_join(&plan) else {
                 return Ok(Transformed::no(plan));
             };
+
             let merge = SortMergeJoinExec::try_new(
                 Arc::clone(join.left()),
                 Arc::clone(join.right()),
@@ -111,6 +110,7 @@ impl PhysicalOptimizerRule for UseSortMergeJoins {
             let merge = merge.with_projection(join.projection.as_deref().map(<[usize]>::to_vec))?;
             Ok(Transformed::yes(Arc::new(merge) as Arc<dyn ExecutionPlan>))
         })?;
+
         Ok(replaced.data)
     }
 }

@@ -83,14 +83,17 @@ impl MemoryPool for StatementPool {
     }
 
     fn try_grow(&self, reservation: &MemoryReservation, additional: usize) -> Result<()> {
-        let (consumer, mut usage) = (reservation.consumer(), self.usage.lock());
+        let consumer = reservation.consumer();
+        let mut usage = self.usage.lock();
+
         let spillable_limit = self
             .limit_bytes
             .saturating_sub(usage.unspillable_bytes.max(self.limit_bytes / 4));
         let share = spillable_limit / usage.spilling_operators.max(1);
         let exceeds_share =
             consumer.can_spill() && reservation.size().saturating_add(additional) > share;
-        if exceeds_share || usage.total_bytes().saturating_add(additional) > self.limit_bytes {
+        let exceeds_limit = usage.total_bytes().saturating_add(additional) > self.limit_bytes;
+        if exceeds_share || exceeds_limit {
             return Err(DataFusionError::ResourcesExhausted(format!(
                 "the statement exceeded its memory limit of {} bytes in {}; select less data, or raise the limit",
                 self.limit_bytes,

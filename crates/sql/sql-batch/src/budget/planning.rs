@@ -42,10 +42,11 @@ pub(crate) fn limit_planning(
             interrupt: interrupt.clone(),
         })
     };
+    let rules = template.optimizers().iter().map(limit).collect();
+
     let mut builder = SessionStateBuilder::new_from_existing(template.clone());
-    *builder.optimizer() = Some(Optimizer::with_rules(
-        template.optimizers().iter().map(limit).collect(),
-    ));
+    *builder.optimizer() = Some(Optimizer::with_rules(rules));
+
     builder
         .expr_planners()
         .get_or_insert_default()
@@ -78,48 +79,59 @@ impl RelationPlanner for ConstantLimits {
         relation: TableFactor,
         context: &mut dyn RelationPlannerContext,
     ) -> Result<RelationPlanning> {
-        let arguments = match &relation {
+        match &relation {
             TableFactor::Table {
                 args: Some(args), ..
-            } => args.args.as_slice(),
-            TableFactor::Function { args, .. } => args.as_slice(),
-            _ => return Ok(RelationPlanning::Original(Box::new(relation))),
-        };
-        let options = Arc::new(context.context_provider().options().clone());
-        let simplifier = ExprSimplifier::new(
-            SimplifyContext::builder()
-                .with_config_options(options)
-                .build(),
-        );
-        let (schema, memory) = (DFSchema::empty(), ValueMemory::for_constants());
-        for argument in arguments {
-            let (FunctionArg::Unnamed(value)
-            | FunctionArg::Named { arg: value, .. }
-            | FunctionArg::ExprNamed { arg: value, .. }) = argument;
-            let FunctionArgExpr::Expr(value) = value else {
-                continue;
-            };
-            let value = simplifier.coerce(
-                context.sql_expr_to_logical_expr(value.clone(), &schema)?,
-                &schema,
-            )?;
-            simplifier
-                .simplify(limit_expression(value, &schema, &memory, Stage::Planning)?.data)?;
+            } => check_constant_arguments(&args.args, context)?,
+            TableFactor::Function { args, .. } => check_constant_arguments(args, context)?,
+            _ => {}
         }
-        if memory.is_exceeded() {
-            let message = "the arguments of a table function exceeded the memory limit of constants; use smaller values";
-            return Err(DataFusionError::ResourcesExhausted(message.to_owned()));
-        }
+
         Ok(RelationPlanning::Original(Box::new(relation)))
     }
 }
 
+/// Computes `arguments` and discards the results. Fails if they exceed the memory limit of constants.
+fn check_constant_arguments(
+    arguments: &[FunctionArg],
+    context: &mut dyn RelationPlannerContext,
+) -> Result<()> {
+    let options = Arc::new(context.context_provider().options().clone());
+    let simplifier = ExprSimplifier::new(
+        SimplifyContext::builder()
+            .with_config_options(options)
+            .build(),
+    );
+    let schema = DFSchema::empty();
+    let memory = ValueMemory::for_constants();
+
+    for argument in arguments {
+        let (FunctionArg::Unnamed(value)
+        | FunctionArg::Named { arg: value, .. }
+        | FunctionArg::ExprNamed { arg: value, .. }) = argument;
+        let FunctionArgExpr::Expr(value) = value else {
+            continue;
+        };
+
+        let planned = context.sql_expr_to_logical_expr(value.clone(), &schema)?;
+        let coerced = simplifier.coerce(planned, &schema)?;
+        let limited = limit_expression(coerced, &schema, &memory, Stage::Planning)?;
+        simplifier.simplify(limited.data)?;
+    }
+
+    if memory.is_exceeded() {
+        let message = "the arguments of a table function exceeded the memory limit of constants; \
+                       use smaller values";
+        return Err(DataFusionError::ResourcesExhausted(message.to_owned()));
+    }
+    Ok(())
+}
+
 /// Adds the number of nodes that `expr` has after simplification, times `copies`, to `total`.
 fn count_nodes(expr: &Expr, copies: usize, total: &mut usize) -> Result<TreeNodeRecursion> {
-    let literal_bytes = if let Expr::Literal(value, _) = expr {
-        value.size()
-    } else {
-        0
+    let literal_bytes = match expr {
+        Expr::Literal(value, _) => value.size(),
+        _ => 0,
     };
     *total += copies * (1 + literal_bytes / LITERAL_BYTES_PER_NODE);
     if *total > MAX_EXPRESSION_NODES {
@@ -129,6 +141,7 @@ fn count_nodes(expr: &Expr, copies: usize, total: &mut usize) -> Result<TreeNode
         )
         .into());
     }
+
     // `BETWEEN` becomes two comparisons. `coalesce` becomes a `CASE` that tests and returns all arguments but the last.
     let mut repeated_operands = match expr {
         Expr::Between(_) => 1,
@@ -137,6 +150,7 @@ fn count_nodes(expr: &Expr, copies: usize, total: &mut usize) -> Result<TreeNode
         }
         _ => 0,
     };
+
     expr.apply_children(|operand| {
         let copies = if repeated_operands > 0 {
             2 * copies
@@ -216,8 +230,10 @@ impl OptimizerRule for LimitedRule {
         config: &dyn OptimizerConfig,
     ) -> Result<Transformed<LogicalPlan>> {
         self.interrupt.check()?;
+
         let mut total = 0;
         plan.apply_expressions(|expr| count_nodes(expr, 1, &mut total))?;
+
         // Moving a filter below a projection replaces each reference to a column with a copy of its expression.
         if let LogicalPlan::Filter(filter) = &plan
             && let LogicalPlan::Projection(projection) = filter.input.as_ref()
@@ -229,6 +245,7 @@ impl OptimizerRule for LimitedRule {
                 }
             }
         }
+
         self.rule.rewrite(plan, config)
     }
 }

@@ -148,17 +148,19 @@ pub(crate) fn split_batch<E>(
     batch: RecordBatch,
     fits: impl Fn(&RecordBatch) -> Result<bool, E>,
 ) -> Result<Vec<RecordBatch>, E> {
-    let (mut parts, mut pending) = (Vec::new(), vec![batch]);
+    let mut parts = Vec::new();
+    let mut pending = vec![batch];
+
     while let Some(part) = pending.pop() {
         let rows = part.num_rows();
         if rows <= 1 || fits(&part)? {
             parts.push(part);
         } else {
-            pending.extend([
-                part.slice(rows / 2, rows - rows / 2),
-                part.slice(0, rows / 2),
-            ]);
+            // The stack returns the first half first.
+            pending.push(part.slice(rows / 2, rows - rows / 2));
+            pending.push(part.slice(0, rows / 2));
         }
     }
+
     Ok(parts)
 }

@@ -17,29 +17,20 @@ pub(super) struct SpillDirectory {
 }
 
 impl SpillDirectory {
+    /// Removes the abandoned spill directories in `parent`, and creates and locks a new one.
     pub(super) fn create(parent: &Path) -> io::Result<SpillDirectory> {
         fs::create_dir_all(parent)?;
-        for entry in fs::read_dir(parent)? {
-            let entry = entry?;
-            let is_candidate = is_spill_directory(&entry.file_name().to_string_lossy())
-                && entry.file_type().is_ok_and(|kind| kind.is_dir());
-            // Another user's directory cannot be opened, and a running engine's directory cannot be locked.
-            if is_candidate
-                && File::open(entry.path()).is_ok_and(|directory| directory.try_lock().is_ok())
-            {
-                remove(&entry.path());
-            }
-        }
+        remove_abandoned(parent)?;
+
         // The directory gets its prefix only after it is locked, so that no other engine removes it in between.
         let id = RandomState::new().hash_one(std::process::id());
-        let (new, path) = (
-            parent.join(format!(".{PREFIX}{id:016x}")),
-            parent.join(format!("{PREFIX}{id:016x}")),
-        );
-        DirBuilder::new().mode(0o700).create(&new)?;
-        let lock = File::open(&new)?;
+        let hidden = parent.join(format!(".{PREFIX}{id:016x}"));
+        DirBuilder::new().mode(0o700).create(&hidden)?;
+        let lock = File::open(&hidden)?;
         lock.lock()?;
-        fs::rename(&new, &path)?;
+
+        let path = parent.join(format!("{PREFIX}{id:016x}"));
+        fs::rename(&hidden, &path)?;
         Ok(SpillDirectory { path, _lock: lock })
     }
 }
@@ -48,6 +39,23 @@ impl Drop for SpillDirectory {
     fn drop(&mut self) {
         remove(&self.path);
     }
+}
+
+/// Removes the spill directories in `parent` that no engine has locked.
+fn remove_abandoned(parent: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(parent)? {
+        let entry = entry?;
+        let is_candidate = is_spill_directory(&entry.file_name().to_string_lossy())
+            && entry.file_type().is_ok_and(|kind| kind.is_dir());
+
+        // Another user's directory cannot be opened, and a running engine's directory cannot be locked.
+        if is_candidate
+            && File::open(entry.path()).is_ok_and(|directory| directory.try_lock().is_ok())
+        {
+            remove(&entry.path());
+        }
+    }
+    Ok(())
 }
 
 fn is_spill_directory(name: &str) -> bool {

@@ -29,22 +29,22 @@ pub(crate) fn limit_windows(
         let Expr::WindowFunction(call) = &mut expr else {
             return Ok(Transformed::no(expr));
         };
-        match &mut call.fun {
-            WindowFunctionDefinition::AggregateUDF(function)
-                if call.params.distinct || !CONSTANT_COST.contains(&function.name()) =>
-            {
-                let inner = Arc::clone(function);
-                let limited = LimitedAggregate {
-                    inner,
-                    interrupt: interrupt.clone(),
-                    memory_limit_bytes,
-                };
-                *function = Arc::new(AggregateUDF::new_from_impl(limited));
-                Ok(Transformed::yes(expr))
-            }
-            _ => Ok(Transformed::no(expr)),
+        let WindowFunctionDefinition::AggregateUDF(function) = &mut call.fun else {
+            return Ok(Transformed::no(expr));
+        };
+        if !call.params.distinct && CONSTANT_COST.contains(&function.name()) {
+            return Ok(Transformed::no(expr));
         }
+
+        let limited = LimitedAggregate {
+            inner: Arc::clone(function),
+            interrupt: interrupt.clone(),
+            memory_limit_bytes,
+        };
+        *function = Arc::new(AggregateUDF::new_from_impl(limited));
+        Ok(Transformed::yes(expr))
     };
+
     let limited = plan.transform_up_with_subqueries(|plan| match plan {
         LogicalPlan::Window(_) => plan.map_expressions(|expr| expr.transform_up(limit)),
         other => Ok(Transformed::no(other)),
@@ -136,18 +136,20 @@ impl Accumulator for LimitedAccumulator {
             interrupt,
             memory_limit_bytes,
         } = &self.function;
+
         interrupt.check()?;
         let value = self.inner.evaluate()?;
+
         // Each row of the frame gets a result of about this size.
-        if (value.size() - size_of::<ScalarValue>()).saturating_mul(self.frame_rows)
-            > *memory_limit_bytes
-        {
+        let result_bytes = value.size() - size_of::<ScalarValue>();
+        if result_bytes.saturating_mul(self.frame_rows) > *memory_limit_bytes {
             return Err(DataFusionError::ResourcesExhausted(format!(
                 "the statement exceeded its memory limit of {memory_limit_bytes} bytes in the window function {}; \
                  use a smaller window frame, or GROUP BY",
                 function.name()
             )));
         }
+
         Ok(value)
     }
 

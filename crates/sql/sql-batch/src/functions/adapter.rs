@@ -90,13 +90,9 @@ impl ScalarUDFImpl for Adapter {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let call = self.resolve(
-            &args
-                .args
-                .iter()
-                .map(ColumnarValue::data_type)
-                .collect::<Vec<_>>(),
-        )?;
+        let types: Vec<DataType> = args.args.iter().map(ColumnarValue::data_type).collect();
+        let call = self.resolve(&types)?;
+
         evaluate_rows(
             &self.name,
             &args,
@@ -120,23 +116,23 @@ pub(super) fn evaluate_rows(
         // A constant becomes one value, which all rows share.
         columns.push(array_to_values(argument.to_array(1)?.as_ref())?);
     }
-    let (mut results, mut result_bytes) = (Vec::with_capacity(args.number_rows), 0_usize);
+
+    let mut results = Vec::with_capacity(args.number_rows);
+    let mut result_bytes = 0_usize;
     for row in 0..args.number_rows {
         let values: Vec<Value> = columns
             .iter()
             .map(|column| column[row.min(column.len() - 1)].clone())
             .collect();
-        let result = evaluate(&values, max_bytes.saturating_sub(result_bytes));
-        let (value, bytes) = result.ok_or_else(|| {
-            DataFusionError::ResourcesExhausted(format!(
-                "{function} exceeded its memory limit; use smaller values"
-            ))
-        })?;
+        let Some((value, bytes)) = evaluate(&values, max_bytes.saturating_sub(result_bytes)) else {
+            let message = format!("{function} exceeded its memory limit; use smaller values");
+            return Err(DataFusionError::ResourcesExhausted(message));
+        };
+
         result_bytes += bytes;
         results.push(value);
     }
-    Ok(ColumnarValue::Array(values_to_array(
-        &results,
-        result_type,
-    )?))
+
+    let array = values_to_array(&results, result_type)?;
+    Ok(ColumnarValue::Array(array))
 }

@@ -53,11 +53,13 @@ impl LambdaFunction {
                 self.text_index + 1
             );
         };
+
         let mut types: Vec<Type> = fields
             .iter()
             .map(|field| argument_type(field.data_type()))
             .collect();
         types.remove(self.text_index);
+
         let call = Lambdas::parse(text).and_then(|lambdas| lambdas.compile(self.name, &types));
         call.map_err(|error| DataFusionError::Plan(error.message))
     }

@@ -28,14 +28,13 @@ impl ExprPlanner for Operators {
         expr: RawBinaryExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
-        let (left, right) = (&expr.left, &expr.right);
+        let left = &expr.left;
+        let right = &expr.right;
+
         let operator = match expr.op {
             BinaryOperator::Plus if is_string(right, schema) && is_string(left, schema) => {
-                return Ok(PlannerResult::Planned(binary_expr(
-                    expr.left,
-                    Operator::StringConcat,
-                    expr.right,
-                )));
+                let joined = binary_expr(expr.left, Operator::StringConcat, expr.right);
+                return Ok(PlannerResult::Planned(joined));
             }
             BinaryOperator::Eq => Operator::Eq,
             BinaryOperator::NotEq => Operator::NotEq,
@@ -45,6 +44,7 @@ impl ExprPlanner for Operators {
             BinaryOperator::GtEq => Operator::GtEq,
             _ => return Ok(PlannerResult::Original(expr)),
         };
+
         let planned = compare_time(left, operator, right, schema)
             .or_else(|| compare_time(right, operator.swap()?, left, schema));
         Ok(match planned {
@@ -91,35 +91,35 @@ fn compare_time(millis: &Expr, operator: Operator, time: &Expr, schema: &DFSchem
     {
         return None;
     }
+
     if let Expr::Literal(value, _) = time
         && let Some(Some(text)) = value.try_as_str()
         && text.trim().parse::<i64>().is_err()
     {
-        return Some(binary_expr(
-            millis.clone(),
-            operator,
-            lit(sql_planner::parse_timestamp_ms(text)?),
-        ));
+        let time_ms = sql_planner::parse_timestamp_ms(text)?;
+        return Some(binary_expr(millis.clone(), operator, lit(time_ms)));
     }
-    if !matches!(
-        time.get_type(schema).ok()?,
-        DataType::Timestamp(..) | DataType::Date32
-    ) {
-        return None;
+
+    match time.get_type(schema).ok()? {
+        DataType::Timestamp(..) | DataType::Date32 => {
+            Some(compare_timestamp(millis, operator, time))
+        }
+        _ => None,
     }
+}
+
+/// Plans `millis operator time` for a date or a timestamp, which can lie between two milliseconds.
+fn compare_timestamp(millis: &Expr, operator: Operator, time: &Expr) -> Expr {
     let utc = DataType::Timestamp(TimeUnit::Microsecond, Some("+00:00".into()));
     let micros = cast(cast(time.clone(), utc), DataType::Int64);
+
+    // For an integer, `>= 1.5` and `< 1.5` compare with 2, but `> 1.5` and `<= 1.5` compare with 1.
     let rounding = match operator {
         Operator::GtEq | Operator::Lt => 999,
         Operator::Gt | Operator::LtEq => 0,
-        _ => {
-            return Some(binary_expr(
-                millis.clone() * lit(1000_i64),
-                operator,
-                micros,
-            ));
-        }
+        _ => return binary_expr(millis.clone() * lit(1000_i64), operator, micros),
     };
+
     let bound = (micros + lit(SHIFT_MS * 1000 + rounding)) / lit(1000_i64) - lit(SHIFT_MS);
-    Some(binary_expr(millis.clone(), operator, bound))
+    binary_expr(millis.clone(), operator, bound)
 }

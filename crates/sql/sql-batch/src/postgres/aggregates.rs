@@ -9,7 +9,7 @@ use super::kernel::{self, Typed, map_rows};
 use super::numbers::{self, Arithmetic, INEXACT_SCALE, MAX_DIGITS, decimal_type, digits_and_scale};
 use super::operators::arithmetic;
 use super::types::{Kind, TEXT};
-use datafusion::arrow::array::{AsArray, BooleanArray, Float64Array};
+use datafusion::arrow::array::{ArrayRef, AsArray, BooleanArray, Float64Array};
 use datafusion::arrow::compute::nullif;
 use datafusion::arrow::datatypes::{DataType, Float64Type, Int64Type};
 use datafusion::common::{DFSchema, Result};
@@ -27,23 +27,21 @@ const SUM_DIGITS: i32 = 10;
 
 /// Converts a call of the aggregate or window function `name` with the arguments `args`.
 pub(super) fn plan(call: Expr, name: &str, args: &[Expr], schema: &DFSchema) -> Result<Expr> {
-    let input = || {
-        args.first()
-            .map(|arg| Typed::of(arg.clone(), schema))
-            .transpose()
+    let input = match args.first() {
+        Some(arg) => Some(Typed::of(arg.clone(), schema)?),
+        None => None,
     };
-    let planned = match (name, input()?) {
+
+    let planned = match (name, input) {
         ("sum", Some(input)) if args.len() == 1 => sum(&call, input)?,
         ("avg", Some(input)) if args.len() == 1 => average(&call, input)?,
         ("min" | "max", Some(input)) => {
             if !intervals::compares_by_length(&input.ty)? {
                 return Ok(call);
             }
-            return Ok(intervals::decode(with_input(
-                &call,
-                None,
-                intervals::encode(input.expr),
-            )));
+
+            let encoded_result = with_input(&call, None, intervals::encode(input.expr));
+            return Ok(intervals::decode(encoded_result));
         }
         ("ntile", _) => Typed {
             expr: call,
@@ -57,24 +55,30 @@ pub(super) fn plan(call: Expr, name: &str, args: &[Expr], schema: &DFSchema) -> 
             );
         }
         ("string_agg", Some(input)) => {
-            Typed::of(with_input(&call, None, input.coerce(&TEXT)?.expr), schema)?.arrow_cast(&TEXT)
+            let joined = with_input(&call, None, input.coerce(&TEXT)?.expr);
+            Typed::of(joined, schema)?.arrow_cast(&TEXT)
         }
-        ("stddev" | "stddev_pop" | "var" | "var_pop", Some(input)) => {
-            let is_exact = input.kind() != Kind::Float;
-            let input = input.coerce(&DataType::Float64)?;
-            let result = Typed {
-                expr: with_input(&call, None, input.expr.clone()),
-                ty: DataType::Float64,
-            };
-            if is_exact {
-                approximate(result)?
-            } else {
-                reject_overflow(&call, input, result)
-            }
-        }
+        ("stddev" | "stddev_pop" | "var" | "var_pop", Some(input)) => dispersion(&call, input)?,
         _ => Typed::of(call, schema)?,
     };
+
     Ok(planned.expr)
+}
+
+/// Computes a standard deviation or a variance with floats. The result is a decimal unless the input is a float.
+fn dispersion(call: &Expr, input: Typed) -> Result<Typed> {
+    let is_exact = input.kind() != Kind::Float;
+    let input = input.coerce(&DataType::Float64)?;
+    let result = Typed {
+        expr: with_input(call, None, input.expr.clone()),
+        ty: DataType::Float64,
+    };
+
+    if is_exact {
+        approximate(result)
+    } else {
+        Ok(reject_overflow(call, input, result))
+    }
 }
 
 /// Copies a call with another first argument and, optionally, another function.
@@ -95,6 +99,7 @@ fn with_input(call: &Expr, function: Option<Arc<AggregateUDF>>, input: Expr) -> 
         }
         _ => None,
     };
+
     if let Some(first) = first {
         *first = input;
     }
@@ -107,8 +112,10 @@ fn sum(call: &Expr, input: Typed) -> Result<Typed> {
         expr: with_input(call, Some(sum_udaf()), input.expr),
         ty,
     };
+
     let (digits, scale) = digits_and_scale(&input.ty);
     let exact = decimal_type(digits + SUM_DIGITS, scale);
+
     Ok(match input.kind() {
         Kind::Integer if input.ty != DataType::Int64 => total(input, DataType::Int64),
         Kind::Integer | Kind::Numeric if digits + scale + SUM_DIGITS <= MAX_DIGITS => {
@@ -137,25 +144,30 @@ fn reject_overflow(call: &Expr, input: Typed, result: Typed) -> Typed {
         expr: with_input(call, Some(count_udaf()), non_finite.expr),
         ty: DataType::Int64,
     };
+
     kernel::call(
         "reject_overflow",
         vec![result, count],
         DataType::Float64,
-        |args| {
-            let (results, counts) = (
-                args[0].as_primitive::<Float64Type>(),
-                args[1].as_primitive::<Int64Type>(),
-            );
-            map_rows::<Float64Array, f64>(args, |row| match results.value(row) {
-                result if !result.is_finite() && counts.value(row) == 0 => Err(sql_error(
-                    OUT_OF_RANGE,
-                    "value out of range: an aggregate overflows double precision",
-                )),
-                // A NaN with the sign bit set would sort before all numbers instead of after them.
-                result => Ok(if result.is_nan() { f64::NAN } else { result }),
-            })
-        },
+        check_overflow,
     )
+}
+
+/// Checks each result in `args[0]` against the number of its non-finite inputs in `args[1]`.
+fn check_overflow(args: &[ArrayRef]) -> Result<ArrayRef> {
+    let results = args[0].as_primitive::<Float64Type>();
+    let non_finite_inputs = args[1].as_primitive::<Int64Type>();
+
+    map_rows::<Float64Array, f64>(args, |row| {
+        let result = results.value(row);
+        if !result.is_finite() && non_finite_inputs.value(row) == 0 {
+            let message = "value out of range: an aggregate overflows double precision";
+            return Err(sql_error(OUT_OF_RANGE, message));
+        }
+
+        // A NaN with the sign bit set would sort before all numbers instead of after them.
+        Ok(if result.is_nan() { f64::NAN } else { result })
+    })
 }
 
 /// Divides the sum by the count. DataFusion's average is a float for integers, and is truncated for decimals.
@@ -164,22 +176,25 @@ fn average(call: &Expr, input: Typed) -> Result<Typed> {
         expr: with_input(call, Some(count_udaf()), input.expr.clone()),
         ty: DataType::Int64,
     };
-    let (kind, (digits, scale)) = (input.kind(), digits_and_scale(&input.ty));
+    let kind = input.kind();
+    let (digits, scale) = digits_and_scale(&input.ty);
+
     let total = sum(call, input)?;
     if !matches!(kind, Kind::Integer | Kind::Numeric) {
         return arithmetic(Arithmetic::Divide, total, count);
     }
+
     // The average of any bigints must fit, so it gives up one place.
     let places = if kind == Kind::Integer {
         INEXACT_SCALE.min(MAX_DIGITS - digits)
     } else {
         INEXACT_SCALE.max(scale)
     };
-    let (total, count) = (total.into_numeric()?, count.into_numeric()?);
+
     Ok(numbers::wide_arithmetic(
         Arithmetic::Divide,
-        total,
-        count,
+        total.into_numeric()?,
+        count.into_numeric()?,
         decimal_type(digits, places),
     ))
 }

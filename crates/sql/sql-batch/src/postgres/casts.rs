@@ -18,7 +18,7 @@ use datafusion::arrow::datatypes::{
     DataType, Decimal128Type, Float32Type, Float64Type, IntervalMonthDayNano,
     IntervalMonthDayNanoType, i256,
 };
-use datafusion::common::Result;
+use datafusion::common::{DataFusionError, Result};
 use std::sync::Arc;
 
 /// Casts the only array in `args`. The planner has checked that PostgreSQL has such a cast.
@@ -27,11 +27,8 @@ pub(super) fn cast_array(args: &[ArrayRef], to: &DataType) -> Result<ArrayRef> {
         Date32, Decimal128, Float32, Float64, Int16, Int32, Int64, Time64, Timestamp, Utf8,
         Utf8View,
     };
+
     let from = args[0].data_type();
-    let map = |function: fn(i64) -> Option<i64>| -> Result<ArrayRef> {
-        let values = integers(&args[0])?;
-        map_rows::<Int64Array, i64>(args, |row| function(values.value(row)).ok_or_else(overflow))
-    };
     let converted = match (from, to) {
         (Utf8 | Utf8View, _) => from_text(&[checked_cast(&args[0], &Utf8View)?], to)?,
         (_, Utf8View) => to_text(args)?,
@@ -43,29 +40,35 @@ pub(super) fn cast_array(args: &[ArrayRef], to: &DataType) -> Result<ArrayRef> {
             let floats = floats.as_primitive::<Float64Type>();
             map_rows::<Float64Array, f64>(args, |row| Ok(floats.value(row).round_ties_even()))?
         }
-        (Date32, Timestamp(..)) => map(|days| days.checked_mul(DAY_US))?,
-        (Timestamp(..), Date32) => map(|micros| Some(micros.div_euclid(DAY_US)))?,
-        (Timestamp(..), Time64(_)) => map(|micros| Some(micros.rem_euclid(DAY_US)))?,
+        (Date32, Timestamp(..)) => map_integers(args, |days| days.checked_mul(DAY_US))?,
+        (Timestamp(..), Date32) => map_integers(args, |micros| Some(micros.div_euclid(DAY_US)))?,
+        (Timestamp(..), Time64(_)) => map_integers(args, |micros| Some(micros.rem_euclid(DAY_US)))?,
         (Timestamp(..), Timestamp(..)) => checked_cast(&args[0], &Int64)?,
         _ => Arc::clone(&args[0]),
     };
-    if (converted.data_type(), to) == (&Float64, &Float32) {
+
+    if *converted.data_type() == Float64 && *to == Float32 {
         return floats_to_reals(&converted);
     }
     checked_cast(&converted, to)
 }
 
+/// Applies `function` to the days or microseconds in the only array in `args`. `None` stands for an overflow.
+fn map_integers(args: &[ArrayRef], function: fn(i64) -> Option<i64>) -> Result<ArrayRef> {
+    let values = integers(&args[0])?;
+    map_rows::<Int64Array, i64>(args, |row| function(values.value(row)).ok_or_else(overflow))
+}
+
+/// Converts the decimals, floats or integers in the only array in `args` to the decimal type `to`.
 fn to_decimal(args: &[ArrayRef], to: &DataType) -> Result<ArrayRef> {
-    let scale = digits_and_scale(to).1;
+    let (_, scale) = digits_and_scale(to);
+
     match args[0].data_type() {
-        DataType::Decimal128(_, from) => {
+        DataType::Decimal128(_, from_scale) => {
             let values = args[0].as_primitive::<Decimal128Type>();
             decimal_rows(args, to, |row| {
-                Ok(rescale(
-                    i256::from_i128(values.value(row)),
-                    i32::from(*from),
-                    scale,
-                ))
+                let value = i256::from_i128(values.value(row));
+                Ok(rescale(value, i32::from(*from_scale), scale))
             })
         }
         from @ (DataType::Float32 | DataType::Float64) => {
@@ -73,9 +76,11 @@ fn to_decimal(args: &[ArrayRef], to: &DataType) -> Result<ArrayRef> {
             let places: usize = if *from == DataType::Float32 { 5 } else { 14 };
             let floats = checked_cast(&args[0], &DataType::Float64)?;
             let floats = floats.as_primitive::<Float64Type>();
+
             decimal_rows(args, to, |row| {
-                let (value, from) = parse_decimal(&format!("{:.places$e}", floats.value(row)))?;
-                Ok(rescale(value, from, scale))
+                let scientific = format!("{:.places$e}", floats.value(row));
+                let (value, from_scale) = parse_decimal(&scientific)?;
+                Ok(rescale(value, from_scale, scale))
             })
         }
         _ => {
@@ -87,65 +92,35 @@ fn to_decimal(args: &[ArrayRef], to: &DataType) -> Result<ArrayRef> {
     }
 }
 
+/// Parses the texts in the only array in `args` as values of type `to`, or of the widest type of its kind.
 fn from_text(args: &[ArrayRef], to: &DataType) -> Result<ArrayRef> {
     let texts = args[0].as_string_view();
-    let invalid = |name: &str, row: usize| {
-        sql_error(
-            INVALID_TEXT,
-            format!(
-                "invalid input syntax for type {name}: \"{}\"",
-                texts.value(row)
-            ),
-        )
-    };
+
     match to {
         DataType::Boolean => map_rows::<BooleanArray, bool>(args, |row| {
-            parse_boolean(texts.value(row)).ok_or_else(|| invalid("boolean", row))
+            let text = texts.value(row);
+            parse_boolean(text).ok_or_else(|| invalid_syntax("boolean", text))
         }),
         DataType::Int16 | DataType::Int32 | DataType::Int64 => {
-            map_rows::<Int64Array, i64>(args, |row| {
-                let value = texts
-                    .value(row)
-                    .trim()
-                    .parse::<i128>()
-                    .map_err(|_| invalid("integer", row))?;
-                i64::try_from(value).map_err(|_| {
-                    sql_error(OUT_OF_RANGE, format!("{value} is out of range for bigint"))
-                })
-            })
+            map_rows::<Int64Array, i64>(args, |row| parse_integer(texts.value(row)))
         }
-        DataType::Float32 | DataType::Float64 => map_rows::<Float64Array, f64>(args, |row| {
-            let text = texts.value(row).trim();
-            let value = text
-                .parse::<f64>()
-                .map_err(|_| invalid("double precision", row))?;
-            let mantissa = text
-                .split_once(['e', 'E'])
-                .map_or(text, |(mantissa, _)| mantissa);
-            if (value.is_infinite() || value == 0.0)
-                && mantissa.contains(|digit| matches!(digit, '1'..='9'))
-            {
-                return Err(sql_error(
-                    OUT_OF_RANGE,
-                    format!("\"{text}\" is out of range for type double precision"),
-                ));
-            }
-            Ok(value)
-        }),
+        DataType::Float32 | DataType::Float64 => {
+            map_rows::<Float64Array, f64>(args, |row| parse_float(texts.value(row)))
+        }
         DataType::Decimal128(_, scale) => decimal_rows(args, to, |row| {
-            let (value, from) = parse_decimal(texts.value(row))?;
-            Ok(rescale(value, from, i32::from(*scale)))
+            let (value, from_scale) = parse_decimal(texts.value(row))?;
+            Ok(rescale(value, from_scale, i32::from(*scale)))
         }),
         DataType::Date32 => map_rows::<Int64Array, i64>(args, |row| {
-            Ok(parse_timestamp(texts.value(row))?.0.div_euclid(DAY_US))
+            let (local_us, _) = parse_timestamp(texts.value(row))?;
+            Ok(local_us.div_euclid(DAY_US))
         }),
         DataType::Timestamp(_, zone) => map_rows::<Int64Array, i64>(args, |row| {
-            let (local, offset) = parse_timestamp(texts.value(row))?;
-            Ok(if zone.is_some() {
-                local - offset
-            } else {
-                local
-            })
+            let (local_us, offset_us) = parse_timestamp(texts.value(row))?;
+            match zone {
+                Some(_) => Ok(local_us - offset_us),
+                None => Ok(local_us),
+            }
         }),
         DataType::Time64(_) => {
             map_rows::<Int64Array, i64>(args, |row| parse_time(texts.value(row)))
@@ -156,63 +131,105 @@ fn from_text(args: &[ArrayRef], to: &DataType) -> Result<ArrayRef> {
             })
         }
         DataType::Binary => map_rows::<BinaryArray, Vec<u8>>(args, |row| {
-            parse_bytes(texts.value(row)).ok_or_else(|| invalid("bytea", row))
+            let text = texts.value(row);
+            parse_bytes(text).ok_or_else(|| invalid_syntax("bytea", text))
         }),
         _ => checked_cast(&args[0], to),
     }
 }
 
+fn invalid_syntax(type_name: &str, text: &str) -> DataFusionError {
+    let message = format!("invalid input syntax for type {type_name}: \"{text}\"");
+    sql_error(INVALID_TEXT, message)
+}
+
+fn parse_integer(text: &str) -> Result<i64> {
+    let value: i128 = text
+        .trim()
+        .parse()
+        .map_err(|_| invalid_syntax("integer", text))?;
+    i64::try_from(value)
+        .map_err(|_| sql_error(OUT_OF_RANGE, format!("{value} is out of range for bigint")))
+}
+
+/// Parses a float. Fails if a number other than zero overflows to infinity or underflows to zero.
+fn parse_float(text: &str) -> Result<f64> {
+    let number = text.trim();
+    let value: f64 = number
+        .parse()
+        .map_err(|_| invalid_syntax("double precision", text))?;
+
+    let (mantissa, _) = number.split_once(['e', 'E']).unwrap_or((number, ""));
+    let is_extreme = value.is_infinite() || value == 0.0;
+    if is_extreme && mantissa.contains(|digit| matches!(digit, '1'..='9')) {
+        let message = format!("\"{number}\" is out of range for type double precision");
+        return Err(sql_error(OUT_OF_RANGE, message));
+    }
+
+    Ok(value)
+}
+
+/// Parses a prefix of exactly one of the words for true and false.
 fn parse_boolean(text: &str) -> Option<bool> {
-    let text = text.trim().to_lowercase();
-    let words = [("true", true), ("yes", true), ("on", true), ("1", true)];
-    let words = words.into_iter().chain([
+    const WORDS: [(&str, bool); 8] = [
+        ("true", true),
+        ("yes", true),
+        ("on", true),
+        ("1", true),
         ("false", false),
         ("no", false),
         ("off", false),
         ("0", false),
-    ]);
-    let mut matches = words.filter(|(word, _)| word.starts_with(text.as_str()));
+    ];
+
+    let text = text.trim().to_lowercase();
+    let mut matches = WORDS
+        .into_iter()
+        .filter(|(word, _)| word.starts_with(text.as_str()));
     let (_, value) = matches.next()?;
-    matches.next().is_none().then_some(value)
+
+    let is_ambiguous = matches.next().is_some();
+    if is_ambiguous { None } else { Some(value) }
 }
 
 /// Parses the hex format of `bytea`, or text without escapes.
 fn parse_bytes(text: &str) -> Option<Vec<u8>> {
     let Some(hex) = text.strip_prefix("\\x") else {
-        return (!text.contains('\\')).then(|| text.as_bytes().to_vec());
+        if text.contains('\\') {
+            return None;
+        }
+        return Some(text.as_bytes().to_vec());
     };
+
     (0..hex.len())
         .step_by(2)
-        .map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok())
+        .map(|start| u8::from_str_radix(hex.get(start..start + 2)?, 16).ok())
         .collect()
 }
 
+/// Formats the values in the only array in `args` as PostgreSQL does.
 fn to_text(args: &[ArrayRef]) -> Result<ArrayRef> {
     let array = &args[0];
     let texts =
         |text: &dyn Fn(usize) -> Result<String>| map_rows::<StringViewArray, String>(args, text);
+
     match array.data_type() {
         DataType::Float64 => texts(&|row| {
-            Ok(float_text(
-                &format!("{:e}", array.as_primitive::<Float64Type>().value(row)),
-                15,
-            ))
+            let value = array.as_primitive::<Float64Type>().value(row);
+            Ok(float_text(&format!("{value:e}"), f64::DIGITS.cast_signed()))
         }),
         DataType::Float32 => texts(&|row| {
-            Ok(float_text(
-                &format!("{:e}", array.as_primitive::<Float32Type>().value(row)),
-                6,
-            ))
+            let value = array.as_primitive::<Float32Type>().value(row);
+            Ok(float_text(&format!("{value:e}"), f32::DIGITS.cast_signed()))
         }),
         DataType::Timestamp(_, zone) => {
-            let (values, suffix) = (integers(array)?, if zone.is_some() { "+00" } else { "" });
+            let values = integers(array)?;
+            let suffix = if zone.is_some() { "+00" } else { "" };
             texts(&|row| {
                 let micros = values.value(row);
-                Ok(format!(
-                    "{} {}{suffix}",
-                    to_civil(micros)?.date(),
-                    clock_text(micros.rem_euclid(DAY_US))
-                ))
+                let date = to_civil(micros)?.date();
+                let clock = clock_text(micros.rem_euclid(DAY_US));
+                Ok(format!("{date} {clock}{suffix}"))
             })
         }
         DataType::Time64(_) => {
@@ -220,15 +237,16 @@ fn to_text(args: &[ArrayRef]) -> Result<ArrayRef> {
             texts(&|row| Ok(clock_text(values.value(row))))
         }
         DataType::Interval(_) => texts(&|row| {
-            Ok(interval_text(
-                array.as_primitive::<IntervalMonthDayNanoType>().value(row),
-            ))
+            let interval = array.as_primitive::<IntervalMonthDayNanoType>().value(row);
+            Ok(interval_text(interval))
         }),
         DataType::Binary => texts(&|row| {
             let bytes = array.as_binary::<i32>().value(row);
-            Ok(bytes
-                .iter()
-                .fold("\\x".to_owned(), |text, byte| text + &format!("{byte:02x}")))
+            let mut text = "\\x".to_owned();
+            for byte in bytes {
+                text += &format!("{byte:02x}");
+            }
+            Ok(text)
         }),
         _ => checked_cast(array, &DataType::Utf8View),
     }
@@ -243,15 +261,18 @@ fn float_text(scientific: &str, max_exponent: i32) -> String {
     let Some((mantissa, exponent)) = parts else {
         return scientific.replace("inf", "Infinity");
     };
+
     if !(-4..max_exponent).contains(&exponent) {
         return format!("{mantissa}e{exponent:+03}");
     }
+
     let sign = if mantissa.starts_with('-') { "-" } else { "" };
     let digits = mantissa.replace(['-', '.'], "");
     let distance = exponent.unsigned_abs() as usize;
     if exponent < 0 {
         return format!("{sign}0.{}{digits}", "0".repeat(distance - 1));
     }
+
     match digits.split_at_checked(distance + 1) {
         Some((whole, fraction)) if !fraction.is_empty() => format!("{sign}{whole}.{fraction}"),
         _ => format!("{sign}{digits}{}", "0".repeat(distance + 1 - digits.len())),
@@ -270,31 +291,33 @@ fn clock_text(micros: i64) -> String {
     )
 }
 
+/// Formats an interval as PostgreSQL does, such as `1 year 2 mons -3 days +04:05:06`.
 fn interval_text(interval: IntervalMonthDayNano) -> String {
-    let mut parts = Vec::new();
-    // A positive part gets a plus sign if it follows a negative part.
-    let mut plus = "";
-    for (amount, unit) in [
+    let fields = [
         (interval.months / 12, "year"),
         (interval.months % 12, "mon"),
         (interval.days, "day"),
-    ] {
-        if amount != 0 {
-            let (sign, plural) = (
-                if amount > 0 { plus } else { "" },
-                if amount == 1 { "" } else { "s" },
-            );
-            parts.push(format!("{sign}{amount} {unit}{plural}"));
-            plus = if amount < 0 { "+" } else { "" };
+    ];
+
+    let mut parts = Vec::new();
+    // A positive part gets a plus sign if it follows a negative part.
+    let mut plus = "";
+    for (amount, unit) in fields {
+        if amount == 0 {
+            continue;
         }
+
+        let sign = if amount > 0 { plus } else { "" };
+        let plural = if amount == 1 { "" } else { "s" };
+        parts.push(format!("{sign}{amount} {unit}{plural}"));
+        plus = if amount < 0 { "+" } else { "" };
     }
+
     let micros = interval.nanoseconds / 1000;
     if micros != 0 || parts.is_empty() {
-        parts.push(format!(
-            "{}{}",
-            if micros < 0 { "-" } else { plus },
-            clock_text(micros.abs())
-        ));
+        let sign = if micros < 0 { "-" } else { plus };
+        parts.push(format!("{sign}{}", clock_text(micros.abs())));
     }
+
     parts.join(" ")
 }

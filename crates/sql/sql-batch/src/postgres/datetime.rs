@@ -5,7 +5,7 @@ use super::error::{
     unsupported,
 };
 use super::kernel::{Typed, call, integers, map_rows};
-use super::numbers::{decimal_rows, decimal_type};
+use super::numbers::{Arithmetic, decimal_rows, decimal_type};
 use datafusion::arrow::array::{ArrayRef, AsArray, Int64Array, IntervalMonthDayNanoArray};
 use datafusion::arrow::compute::kernels::cast_utils::{
     IntervalParseConfig, IntervalUnit as ParsedUnit, parse_interval_month_day_nano_config,
@@ -94,15 +94,16 @@ pub(super) fn parse_timestamp(text: &str) -> Result<(i64, i64)> {
             format!("invalid date or timestamp: \"{text}\". Use the form 2026-02-14 09:30:00+01.");
         sql_error(INVALID_DATETIME, message)
     })?;
-    let local = midnight(
-        pieces.date().year().into(),
-        pieces.date().month().into(),
-        pieces.date().day().into(),
-    )?;
-    let offset = pieces
-        .to_numeric_offset()
-        .map_or(0, |offset| i64::from(offset.seconds()) * SECOND_US);
-    Ok((local + pieces.time().map_or(0, time_micros), offset))
+
+    let date = pieces.date();
+    let midnight_us = midnight(date.year().into(), date.month().into(), date.day().into())?;
+    let time_us = pieces.time().map_or(0, time_micros);
+    let offset_us = match pieces.to_numeric_offset() {
+        Some(offset) => i64::from(offset.seconds()) * SECOND_US,
+        None => 0,
+    };
+
+    Ok((midnight_us + time_us, offset_us))
 }
 
 pub(super) fn parse_time(text: &str) -> Result<i64> {
@@ -132,17 +133,18 @@ pub(super) fn parse_interval(text: &str) -> Result<IntervalMonthDayNano> {
             words.push(word.to_owned());
             continue;
         }
-        let (sign, clock) = word
-            .strip_prefix('-')
-            .map_or(("", word.trim_start_matches('+')), |clock| ("-", clock));
+
+        // The sign of a clock time applies to each of its parts.
+        let (sign, clock) = match word.strip_prefix('-') {
+            Some(clock) => ("-", clock),
+            None => ("", word.trim_start_matches('+')),
+        };
         let parts = clock.splitn(3, ':').zip(["hours", "minutes", "seconds"]);
         words.extend(parts.map(|(amount, unit)| format!("{sign}{amount} {unit}")));
     }
-    parse_interval_month_day_nano_config(
-        &words.join(" "),
-        IntervalParseConfig::new(ParsedUnit::Second),
-    )
-    .map_err(|_| {
+
+    let config = IntervalParseConfig::new(ParsedUnit::Second);
+    parse_interval_month_day_nano_config(&words.join(" "), config).map_err(|_| {
         sql_error(
             INVALID_DATETIME,
             format!("invalid interval: \"{text}\". Use a form such as '1 day 2 hours'."),
@@ -158,7 +160,9 @@ pub(super) fn combine(
     function: fn(i64, i64) -> Option<i64>,
 ) -> Typed {
     call(name, args.into(), returns, move |args| {
-        let (left, right) = (integers(&args[0])?, integers(&args[1])?);
+        let left = integers(&args[0])?;
+        let right = integers(&args[1])?;
+
         map_rows::<Int64Array, i64>(args, |row| {
             function(left.value(row), right.value(row)).ok_or_else(overflow)
         })
@@ -167,38 +171,48 @@ pub(super) fn combine(
 
 /// Adds an interval to a timestamp or a time.
 pub(super) fn add_interval(value: Typed, interval: Typed) -> Typed {
-    let (ty, is_time) = (value.ty.clone(), value.ty == TIME);
+    let ty = value.ty.clone();
+    let is_time = ty == TIME;
+
     call("add", vec![value, interval], ty, move |args| {
-        let (values, intervals) = (
-            integers(&args[0])?,
-            args[1].as_primitive::<IntervalMonthDayNanoType>(),
-        );
+        let values = integers(&args[0])?;
+        let intervals = args[1].as_primitive::<IntervalMonthDayNanoType>();
+
         map_rows::<Int64Array, i64>(args, |row| {
-            let (mut micros, interval) = (values.value(row), intervals.value(row));
+            let micros = values.value(row);
+            let interval = intervals.value(row);
             if is_time {
-                return Ok((micros + interval.nanoseconds / 1000).rem_euclid(DAY_US));
+                Ok((micros + interval.nanoseconds / 1000).rem_euclid(DAY_US))
+            } else {
+                add_to_timestamp(micros, interval)
             }
-            if interval.months != 0 {
-                let months = Span::new()
-                    .try_months(interval.months)
-                    .map_err(|_| overflow())?;
-                micros = from_civil(
-                    to_civil(micros)?
-                        .checked_add(months)
-                        .map_err(|_| overflow())?,
-                )?;
-            }
-            let rest = i128::from(interval.days) * i128::from(DAY_US)
-                + i128::from(interval.nanoseconds / 1000);
-            i64::try_from(i128::from(micros) + rest).map_err(|_| overflow())
         })
     })
+}
+
+/// Adds the months of `interval` on the calendar, and then its days and its time.
+fn add_to_timestamp(mut micros: i64, interval: IntervalMonthDayNano) -> Result<i64> {
+    if interval.months != 0 {
+        let months = Span::new()
+            .try_months(interval.months)
+            .map_err(|_| overflow())?;
+        let shifted = to_civil(micros)?
+            .checked_add(months)
+            .map_err(|_| overflow())?;
+        micros = from_civil(shifted)?;
+    }
+
+    let rest =
+        i128::from(interval.days) * i128::from(DAY_US) + i128::from(interval.nanoseconds / 1000);
+    i64::try_from(i128::from(micros) + rest).map_err(|_| overflow())
 }
 
 /// Subtracts two timestamps or two times. Whole days of the difference become days of the interval.
 pub(super) fn difference(left: Typed, right: Typed) -> Typed {
     call("subtract", vec![left, right], INTERVAL, |args| {
-        let (left, right) = (integers(&args[0])?, integers(&args[1])?);
+        let left = integers(&args[0])?;
+        let right = integers(&args[1])?;
+
         map_rows::<IntervalMonthDayNanoArray, IntervalMonthDayNano>(args, |row| {
             let micros = left
                 .value(row)
@@ -209,40 +223,56 @@ pub(super) fn difference(left: Typed, right: Typed) -> Typed {
     })
 }
 
-/// Multiplies or divides an interval by a float. A fraction of a month becomes days, and one of a day becomes time.
-pub(super) fn scale_interval(value: Typed, factor: Typed, divides: bool) -> Typed {
-    call(
-        if divides { "divide" } else { "multiply" },
-        vec![value, factor],
-        INTERVAL,
-        move |args| {
-            let values = args[0].as_primitive::<IntervalMonthDayNanoType>();
-            let factors = args[1].as_primitive::<Float64Type>();
-            map_rows::<IntervalMonthDayNanoArray, IntervalMonthDayNano>(args, |row| {
-                let (value, factor) = (values.value(row), factors.value(row));
-                if divides && factor == 0.0 {
-                    return Err(division_by_zero());
-                }
-                if !factor.is_finite() {
-                    return Err(overflow());
-                }
-                let scale = |amount: f64| {
-                    if divides {
-                        amount / factor
-                    } else {
-                        amount * factor
-                    }
-                };
-                let six_places = |amount: f64| (amount * 1e6).round_ties_even() / 1e6;
-                let (months, days) = (scale(f64::from(value.months)), scale(f64::from(value.days)));
-                let extra_days = six_places(months.fract() * 30.0);
-                let seconds = six_places((days.fract() + extra_days.fract()) * 86_400.0);
-                let micros = scale((value.nanoseconds / 1000) as f64) + (seconds % 86_400.0) * 1e6;
-                let days = days.trunc() + extra_days.trunc() + (seconds / 86_400.0).trunc();
-                interval(months as i64, days as i64, micros.round_ties_even() as i64)
-            })
-        },
+/// Multiplies or divides an interval by a float. `op` is [`Arithmetic::Multiply`] or [`Arithmetic::Divide`].
+pub(super) fn scale_interval(op: Arithmetic, value: Typed, factor: Typed) -> Typed {
+    call(op.name(), vec![value, factor], INTERVAL, move |args| {
+        let values = args[0].as_primitive::<IntervalMonthDayNanoType>();
+        let factors = args[1].as_primitive::<Float64Type>();
+
+        map_rows::<IntervalMonthDayNanoArray, IntervalMonthDayNano>(args, |row| {
+            let factor = factors.value(row);
+            if op == Arithmetic::Divide && factor == 0.0 {
+                return Err(division_by_zero());
+            }
+            if !factor.is_finite() {
+                return Err(overflow());
+            }
+
+            if op == Arithmetic::Divide {
+                scale_fields(values.value(row), |amount| amount / factor)
+            } else {
+                scale_fields(values.value(row), |amount| amount * factor)
+            }
+        })
+    })
+}
+
+/// Applies `scale` to each field of an interval. A fraction of a month becomes days, and one of a day becomes time.
+fn scale_fields(
+    value: IntervalMonthDayNano,
+    scale: impl Fn(f64) -> f64,
+) -> Result<IntervalMonthDayNano> {
+    const MONTH_DAYS: f64 = 30.0;
+    const DAY_SECONDS: f64 = 86_400.0;
+
+    let months = scale(f64::from(value.months));
+    let days = scale(f64::from(value.days));
+    let micros = scale((value.nanoseconds / 1000) as f64);
+
+    let extra_days = round_to_six_places(months.fract() * MONTH_DAYS);
+    let extra_seconds = round_to_six_places((days.fract() + extra_days.fract()) * DAY_SECONDS);
+
+    let total_days = days.trunc() + extra_days.trunc() + (extra_seconds / DAY_SECONDS).trunc();
+    let total_micros = micros + (extra_seconds % DAY_SECONDS) * 1e6;
+    interval(
+        months as i64,
+        total_days as i64,
+        total_micros.round_ties_even() as i64,
     )
+}
+
+fn round_to_six_places(amount: f64) -> f64 {
+    (amount * 1e6).round_ties_even() / 1e6
 }
 
 /// Computes an unscaled decimal from the months, days and microseconds of an interval.
@@ -253,8 +283,10 @@ fn interval_number(
     function: fn(i128, i128, i128) -> i128,
 ) -> Typed {
     let ty = decimal_type(24 - scale, scale);
+
     call(name, vec![value], ty.clone(), move |args| {
         let values = args[0].as_primitive::<IntervalMonthDayNanoType>();
+
         decimal_rows(args, &ty, |row| {
             let value = values.value(row);
             let number = function(
@@ -276,6 +308,7 @@ fn field_name(field: &str) -> String {
 pub(super) fn extract_from_interval(field: &str, value: Typed) -> Result<Typed> {
     let field = field_name(field);
     let name = format!("extract_{field}");
+
     Ok(match field.as_str() {
         "year" => interval_number(&name, value, 0, |months, _, _| months / 12),
         "month" => interval_number(&name, value, 0, |months, _, _| months % 12),
@@ -300,14 +333,33 @@ pub(super) fn extract_from_interval(field: &str, value: Typed) -> Result<Typed> 
 
 /// Returns `EXTRACT(field FROM value)` for a timestamp or a time.
 pub(super) fn extract(field: &str, value: Typed) -> Result<Typed> {
-    type Field = fn(i64, Date) -> i64;
     let field = field_name(field);
-    let function: Field = match field.as_str() {
+    let read_field = field_reader(&field, &value.ty)?;
+    let ty = match field.as_str() {
+        "epoch" | "second" => decimal_type(12, 6),
+        "millisecond" => decimal_type(5, 3),
+        _ => decimal_type(8, 0),
+    };
+
+    let name = format!("extract_{field}");
+    Ok(call(&name, vec![value], ty.clone(), move |args| {
+        let values = integers(&args[0])?;
+        decimal_rows(args, &ty, |row| {
+            let micros = values.value(row);
+            let unscaled = read_field(micros, to_civil(micros)?.date());
+            Ok(Some(i256::from_i128(unscaled.into())))
+        })
+    }))
+}
+
+/// Returns the function that computes the unscaled value of `field` from the microseconds and the date of a value.
+fn field_reader(field: &str, ty: &DataType) -> Result<fn(i64, Date) -> i64> {
+    let reader: fn(i64, Date) -> i64 = match field {
         "epoch" => |micros, _| micros,
         "second" | "millisecond" | "microsecond" => |micros, _| micros.rem_euclid(MINUTE_US),
         "minute" => |micros, _| micros.rem_euclid(HOUR_US) / MINUTE_US,
         "hour" => |micros, _| micros.rem_euclid(DAY_US) / HOUR_US,
-        _ if value.ty == TIME => {
+        _ if *ty == TIME => {
             return unsupported(
                 &format!("the field \"{field}\" of a time"),
                 "Use a timestamp.",
@@ -332,43 +384,32 @@ pub(super) fn extract(field: &str, value: Typed) -> Result<Typed> {
             );
         }
     };
-    let ty = match field.as_str() {
-        "epoch" | "second" => decimal_type(12, 6),
-        "millisecond" => decimal_type(5, 3),
-        _ => decimal_type(8, 0),
-    };
-    Ok(call(
-        &format!("extract_{field}"),
-        vec![value],
-        ty.clone(),
-        move |args| {
-            let values = integers(&args[0])?;
-            decimal_rows(args, &ty, |row| {
-                let micros = values.value(row);
-                Ok(Some(i256::from_i128(
-                    function(micros, to_civil(micros)?.date()).into(),
-                )))
-            })
-        },
-    ))
+
+    Ok(reader)
+}
+
+/// The length of a unit of `date_trunc`.
+#[derive(Clone, Copy)]
+enum Step {
+    Micros(i64),
+    Months(i64),
 }
 
 /// Returns `date_trunc(unit, value)` for a timestamp.
 pub(super) fn truncate(unit: &str, value: Typed) -> Result<Typed> {
     let unit = field_name(unit);
-    // A unit is either a fixed number of microseconds or a number of months.
-    let (step_us, step_months): (i64, i64) = match unit.as_str() {
-        "microsecond" => (1, 0),
-        "millisecond" => (1000, 0),
-        "second" => (SECOND_US, 0),
-        "minute" => (MINUTE_US, 0),
-        "hour" => (HOUR_US, 0),
-        "day" => (DAY_US, 0),
-        "week" => (7 * DAY_US, 0),
-        "month" => (0, 1),
-        "quarter" => (0, 3),
-        "year" => (0, 12),
-        "decade" => (0, 120),
+    let step = match unit.as_str() {
+        "microsecond" => Step::Micros(1),
+        "millisecond" => Step::Micros(1000),
+        "second" => Step::Micros(SECOND_US),
+        "minute" => Step::Micros(MINUTE_US),
+        "hour" => Step::Micros(HOUR_US),
+        "day" => Step::Micros(DAY_US),
+        "week" => Step::Micros(7 * DAY_US),
+        "month" => Step::Months(1),
+        "quarter" => Step::Months(3),
+        "year" => Step::Months(12),
+        "decade" => Step::Months(120),
         _ => {
             return unsupported(
                 &format!("the unit \"{unit}\" of date_trunc"),
@@ -376,26 +417,26 @@ pub(super) fn truncate(unit: &str, value: Typed) -> Result<Typed> {
             );
         }
     };
+
+    let name = format!("date_trunc_{unit}");
     let ty = value.ty.clone();
-    Ok(call(
-        &format!("date_trunc_{unit}"),
-        vec![value],
-        ty,
-        move |args| {
-            let values = integers(&args[0])?;
-            map_rows::<Int64Array, i64>(args, |row| {
-                let micros = values.value(row);
-                if step_months == 0 {
-                    // 1970-01-05 was a Monday.
-                    return bin(micros, step_us, 4 * DAY_US);
-                }
-                let civil = to_civil(micros)?;
-                let months = i64::from(civil.year()) * 12 + i64::from(civil.month()) - 1;
-                let months = months - months.rem_euclid(step_months);
-                midnight(months.div_euclid(12), months.rem_euclid(12) + 1, 1)
-            })
-        },
-    ))
+    Ok(call(&name, vec![value], ty, move |args| {
+        let values = integers(&args[0])?;
+        map_rows::<Int64Array, i64>(args, |row| truncate_timestamp(values.value(row), step))
+    }))
+}
+
+fn truncate_timestamp(micros: i64, step: Step) -> Result<i64> {
+    match step {
+        // 1970-01-05 was a Monday.
+        Step::Micros(step_us) => bin(micros, step_us, 4 * DAY_US),
+        Step::Months(step_months) => {
+            let civil = to_civil(micros)?;
+            let months = i64::from(civil.year()) * 12 + i64::from(civil.month()) - 1;
+            let months = months - months.rem_euclid(step_months);
+            midnight(months.div_euclid(12), months.rem_euclid(12) + 1, 1)
+        }
+    }
 }
 
 fn bin(micros: i64, step_us: i64, origin_us: i64) -> Result<i64> {
@@ -410,7 +451,9 @@ pub(super) fn date_bin(stride: Typed, value: Typed, origin: Typed) -> Typed {
     let ty = value.ty.clone();
     call("date_bin", vec![stride, value, origin], ty, |args| {
         let strides = args[0].as_primitive::<IntervalMonthDayNanoType>();
-        let (values, origins) = (integers(&args[1])?, integers(&args[2])?);
+        let values = integers(&args[1])?;
+        let origins = integers(&args[2])?;
+
         map_rows::<Int64Array, i64>(args, |row| {
             let stride = strides.value(row);
             let step_us = i64::from(stride.days)
@@ -421,6 +464,7 @@ pub(super) fn date_bin(stride: Typed, value: Typed, origin: Typed) -> Typed {
                     "the stride of date_bin must be positive and cannot contain months or years";
                 return Err(sql_error(INVALID_PARAMETER, message));
             }
+
             bin(values.value(row), step_us, origins.value(row))
         })
     })
@@ -429,33 +473,42 @@ pub(super) fn date_bin(stride: Typed, value: Typed, origin: Typed) -> Typed {
 /// Returns `value AT TIME ZONE zone`, which converts between `timestamptz` and local `timestamp`.
 pub(super) fn at_time_zone(zone: Typed, value: Typed) -> Typed {
     let is_local = value.ty == TIMESTAMP;
-    call(
-        "timezone",
-        vec![zone, value],
-        if is_local { timestamptz() } else { TIMESTAMP },
-        move |args| {
-            let (names, values) = (args[0].as_string_view(), integers(&args[1])?);
-            let mut current = ("UTC", TimeZone::UTC);
-            map_rows::<Int64Array, i64>(args, |row| {
-                if names.value(row) != current.0 {
-                    current = (names.value(row), time_zone(names.value(row))?);
-                }
-                let (zone, micros) = (&current.1, values.value(row));
-                if is_local {
-                    // PostgreSQL resolves both skipped and repeated local times to the later instant.
-                    let instant = zone
-                        .to_ambiguous_timestamp(to_civil(micros)?)
-                        .later()
-                        .map_err(|_| overflow())?;
-                    return Ok(instant.as_microsecond());
-                }
-                // Truncating a negative instant toward zero could move it across a transition.
-                let second =
-                    Timestamp::from_second(micros.div_euclid(SECOND_US)).map_err(|_| overflow())?;
-                Ok(micros + i64::from(zone.to_offset(second).seconds()) * SECOND_US)
-            })
-        },
-    )
+    let returns = if is_local { timestamptz() } else { TIMESTAMP };
+
+    call("timezone", vec![zone, value], returns, move |args| {
+        let names = args[0].as_string_view();
+        let values = integers(&args[1])?;
+
+        let mut zone_name = "UTC";
+        let mut zone = TimeZone::UTC;
+        map_rows::<Int64Array, i64>(args, |row| {
+            if names.value(row) != zone_name {
+                zone = time_zone(names.value(row))?;
+                zone_name = names.value(row);
+            }
+
+            if is_local {
+                local_to_utc(values.value(row), &zone)
+            } else {
+                utc_to_local(values.value(row), &zone)
+            }
+        })
+    })
+}
+
+fn local_to_utc(micros: i64, zone: &TimeZone) -> Result<i64> {
+    // PostgreSQL resolves both skipped and repeated local times to the later instant.
+    let instant = zone
+        .to_ambiguous_timestamp(to_civil(micros)?)
+        .later()
+        .map_err(|_| overflow())?;
+    Ok(instant.as_microsecond())
+}
+
+fn utc_to_local(micros: i64, zone: &TimeZone) -> Result<i64> {
+    // Truncating a negative instant toward zero could move it across a transition.
+    let second = Timestamp::from_second(micros.div_euclid(SECOND_US)).map_err(|_| overflow())?;
+    Ok(micros + i64::from(zone.to_offset(second).seconds()) * SECOND_US)
 }
 
 /// Looks up a zone by its full name. PostgreSQL reads abbreviations and offsets differently from the IANA database.
@@ -463,27 +516,35 @@ fn time_zone(name: &str) -> Result<TimeZone> {
     if name.eq_ignore_ascii_case("UTC") || name.eq_ignore_ascii_case("GMT") {
         return Ok(TimeZone::UTC);
     }
-    TimeZone::get(name)
-        .ok()
-        .filter(|_| name.contains('/'))
-        .ok_or_else(|| {
+
+    match TimeZone::get(name) {
+        Ok(zone) if name.contains('/') => Ok(zone),
+        _ => {
             let message = format!(
                 "time zone \"{name}\" not recognized. Use UTC or a name such as Europe/Berlin."
             );
-            sql_error(INVALID_PARAMETER, message)
-        })
+            Err(sql_error(INVALID_PARAMETER, message))
+        }
+    }
 }
 
 /// Computes `age(end, start)`: the difference of two timestamps in years, months, days and time.
 pub(super) fn age(args: &[ArrayRef]) -> Result<ArrayRef> {
-    let (ends, starts) = (integers(&args[0])?, integers(&args[1])?);
+    let ends = integers(&args[0])?;
+    let starts = integers(&args[1])?;
+
     map_rows::<IntervalMonthDayNanoArray, IntervalMonthDayNano>(args, |row| {
-        let (end, start) = (ends.value(row), starts.value(row));
-        let (later, earlier) = (to_civil(end.max(start))?, to_civil(end.min(start))?);
+        let end = ends.value(row);
+        let start = starts.value(row);
+        let later = to_civil(end.max(start))?;
+        let earlier = to_civil(end.min(start))?;
+
         let mut micros = time_micros(later.time()) - time_micros(earlier.time());
         let mut days = i64::from(later.day() - earlier.day());
         let mut months = i64::from(later.year() - earlier.year()) * 12
             + i64::from(later.month() - earlier.month());
+
+        // A negative field borrows from the next larger one.
         if micros < 0 {
             micros += DAY_US;
             days -= 1;
@@ -492,6 +553,7 @@ pub(super) fn age(args: &[ArrayRef]) -> Result<ArrayRef> {
             days += i64::from(earlier.days_in_month());
             months -= 1;
         }
+
         let sign = if end < start { -1 } else { 1 };
         interval(sign * months, sign * days, sign * micros)
     })

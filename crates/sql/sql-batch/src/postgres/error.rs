@@ -70,6 +70,7 @@ pub(crate) fn sqlstate(error: &DataFusionError) -> &'static str {
             .find(|(part, _)| text.contains(*part))
             .map_or(default, |(_, code)| *code)
     };
+
     match error.find_root() {
         DataFusionError::External(inner) => inner
             .downcast_ref::<SqlError>()

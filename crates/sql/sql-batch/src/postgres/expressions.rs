@@ -3,6 +3,7 @@
 //! DataFusion passes the schema to an expression planner only for operators and function calls. The syntax rewrite
 //! therefore wraps the other expressions that depend on types in a call of [`RESOLVE`], which is replaced here.
 
+use super::arrays::Quantifier;
 use super::error::unsupported;
 use super::kernel::Typed;
 use super::operators::{self, compare, exactly};
@@ -44,36 +45,42 @@ impl ExprPlanner for PostgresExpressions {
         raw: RawScalarExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawScalarExpr>> {
-        if raw.func.name() == RESOLVE {
-            let [expr]: [Expr; 1] = exactly(raw.args)?;
-            resolve(expr.unalias(), schema).map(PlannerResult::Planned)
-        } else if matches!(raw.func.name(), arrays::ANY | arrays::ALL) && raw.args.len() == 3 {
-            let args = raw
-                .args
-                .into_iter()
-                .map(|arg| Typed::of(arg, schema))
-                .collect::<Result<_>>()?;
-            arrays::compare_elements(raw.func.name() == arrays::ALL, args, schema)
-                .map(PlannerResult::Planned)
-        } else if functions::is_planned(raw.func.name()) {
-            functions::plan(&raw.func, raw.args, schema).map(PlannerResult::Planned)
-        } else {
-            Ok(PlannerResult::Original(raw))
-        }
+        let planned = match raw.func.name() {
+            RESOLVE => {
+                let [expr]: [Expr; 1] = exactly(raw.args)?;
+                resolve(expr.unalias(), schema)?
+            }
+            name @ (arrays::ANY | arrays::ALL) if raw.args.len() == 3 => {
+                let quantifier = if name == arrays::ALL {
+                    Quantifier::All
+                } else {
+                    Quantifier::Any
+                };
+                let args = raw.args.into_iter().map(|arg| Typed::of(arg, schema));
+                arrays::compare_elements(quantifier, args.collect::<Result<_>>()?, schema)?
+            }
+            name if functions::is_planned(name) => functions::plan(&raw.func, raw.args, schema)?,
+            _ => return Ok(PlannerResult::Original(raw)),
+        };
+
+        Ok(PlannerResult::Planned(planned))
     }
 }
 
+/// Plans an expression that the syntax rewrite has marked, with the types of its operands.
 fn resolve(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     let typed = |expr: Expr| Typed::of(expr, schema);
+
     Ok(match expr {
         Expr::Literal(value, _) => number(value)?,
         Expr::Cast(cast) => arrays::cast(typed(*cast.expr)?, cast.field.data_type(), schema)?.expr,
-        Expr::Negative(value) => match typed(*value)? {
-            value if value.kind() == Kind::Unknown => {
-                numbers::negate(value.cast(&DataType::Int32)?).expr
+        Expr::Negative(value) => {
+            let mut value = typed(*value)?;
+            if value.kind() == Kind::Unknown {
+                value = value.cast(&DataType::Int32)?;
             }
-            value => numbers::negate(value).expr,
-        },
+            numbers::negate(value).expr
+        }
         Expr::BinaryExpr(binary)
             if matches!(
                 binary.op,
@@ -82,29 +89,8 @@ fn resolve(expr: Expr, schema: &DFSchema) -> Result<Expr> {
         {
             compare(typed(*binary.left)?, binary.op, typed(*binary.right)?)?
         }
-        Expr::Between(between) => {
-            let values = vec![
-                typed(*between.expr)?,
-                typed(*between.low)?,
-                typed(*between.high)?,
-            ];
-            let [value, low, high] = exactly(comparable(values)?)?;
-            Expr::Between(Between::new(
-                Box::new(value),
-                between.negated,
-                Box::new(low),
-                Box::new(high),
-            ))
-        }
-        Expr::InList(list) => {
-            let values = std::iter::once(*list.expr)
-                .chain(list.list)
-                .map(typed)
-                .collect::<Result<Vec<_>>>()?;
-            let mut values = comparable(values)?;
-            let value = values.remove(0);
-            Expr::InList(InList::new(Box::new(value), values, list.negated))
-        }
+        Expr::Between(between) => resolve_between(between, schema)?,
+        Expr::InList(list) => resolve_in_list(list, schema)?,
         Expr::InSubquery(mut search) => {
             subqueries::plan_comparison(&mut search.expr, &mut search.subquery, schema)?;
             Expr::InSubquery(search)
@@ -126,12 +112,43 @@ fn resolve(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     })
 }
 
+fn resolve_between(between: Between, schema: &DFSchema) -> Result<Expr> {
+    let value = Typed::of(*between.expr, schema)?;
+    let low = Typed::of(*between.low, schema)?;
+    let high = Typed::of(*between.high, schema)?;
+
+    let [value, low, high] = exactly(comparable(vec![value, low, high])?)?;
+    Ok(Expr::Between(Between::new(
+        Box::new(value),
+        between.negated,
+        Box::new(low),
+        Box::new(high),
+    )))
+}
+
+fn resolve_in_list(list: InList, schema: &DFSchema) -> Result<Expr> {
+    let values = std::iter::once(*list.expr)
+        .chain(list.list)
+        .map(|value| Typed::of(value, schema))
+        .collect::<Result<Vec<_>>>()?;
+
+    let mut values = comparable(values)?;
+    let value = values.remove(0);
+    Ok(Expr::InList(InList::new(
+        Box::new(value),
+        values,
+        list.negated,
+    )))
+}
+
 /// Types a number literal as `integer` if it fits, then as `bigint`, and otherwise as `numeric`.
 fn number(value: ScalarValue) -> Result<Expr> {
     let text = match value {
         ScalarValue::Int64(Some(number)) => {
-            let narrow =
-                i32::try_from(number).map_or(value, |number| ScalarValue::Int32(Some(number)));
+            let narrow = match i32::try_from(number) {
+                Ok(integer) => ScalarValue::Int32(Some(integer)),
+                Err(_) => value,
+            };
             return Ok(Expr::Literal(narrow, None));
         }
         ScalarValue::UInt64(Some(number)) => number.to_string(),
@@ -146,11 +163,14 @@ fn number(value: ScalarValue) -> Result<Expr> {
         }
         other => return Ok(Expr::Literal(other, None)),
     };
+
     Ok(strings::text_literal(&text).into_numeric()?.expr)
 }
 
+/// Converts the results of a `CASE` to their common type, and its tests to booleans or to the type of its operand.
 fn resolve_case(case: Case, schema: &DFSchema) -> Result<Expr> {
-    let (mut tests, mut results) = (Vec::new(), Vec::new());
+    let mut tests = Vec::new();
+    let mut results = Vec::new();
     for (test, result) in case.when_then_expr {
         tests.push(Typed::of(*test, schema)?);
         results.push(Typed::of(*result, schema)?);
@@ -158,14 +178,16 @@ fn resolve_case(case: Case, schema: &DFSchema) -> Result<Expr> {
     if let Some(otherwise) = case.else_expr {
         results.push(Typed::of(*otherwise, schema)?);
     }
+
     let (operand, tests) = match case.expr {
         Some(operand) => {
             tests.push(Typed::of(*operand, schema)?);
             let mut tests = comparable(tests)?;
-            tests
-                .iter_mut()
-                .for_each(|test| numbers::merge_zeros(test, schema));
-            (tests.pop().map(Box::new), tests)
+            for test in &mut tests {
+                numbers::merge_zeros(test, schema);
+            }
+            let operand = tests.pop().map(Box::new);
+            (operand, tests)
         }
         None => {
             let conditions = tests
@@ -174,6 +196,7 @@ fn resolve_case(case: Case, schema: &DFSchema) -> Result<Expr> {
             (None, conditions.collect::<Result<Vec<Expr>>>()?)
         }
     };
+
     let mut results = unify(results)?
         .into_iter()
         .map(|result| Box::new(result.expr));
@@ -182,12 +205,14 @@ fn resolve_case(case: Case, schema: &DFSchema) -> Result<Expr> {
         .map(Box::new)
         .zip(results.by_ref())
         .collect();
-    Ok(Expr::Case(Case::new(operand, branches, results.next())))
+    let otherwise = results.next();
+    Ok(Expr::Case(Case::new(operand, branches, otherwise)))
 }
 
 fn resolve_like(like: Like, schema: &DFSchema) -> Result<Expr> {
     let value = Typed::of(*like.expr, schema)?.coerce(&TEXT)?;
     let pattern = Typed::of(*like.pattern, schema)?.coerce(&TEXT)?;
+
     let pattern = match (pattern.as_str(), like.escape_char.unwrap_or('\\')) {
         (Some(text), escape) => strings::like_pattern(text, escape)?,
         (None, '\\') => pattern.clone(),
@@ -195,6 +220,7 @@ fn resolve_like(like: Like, schema: &DFSchema) -> Result<Expr> {
             return unsupported("ESCAPE with a variable pattern", "Escape with a backslash.");
         }
     };
+
     Ok(Expr::Like(Like::new(
         like.negated,
         Box::new(value.expr),

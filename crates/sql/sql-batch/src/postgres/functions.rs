@@ -9,7 +9,7 @@ use super::operators::{arithmetic, exactly};
 use super::patterns::Template;
 use super::strings::{self, text_literal};
 use super::types::{Kind, TEXT, type_name, unify};
-use datafusion::arrow::array::{AsArray, Int64Array, StringViewArray};
+use datafusion::arrow::array::{ArrayRef, AsArray, Int64Array, StringViewArray};
 use datafusion::arrow::datatypes::{DataType, Float64Type};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::functions::core::expr_fn::nullif;
@@ -53,12 +53,14 @@ pub(super) fn is_planned(name: &str) -> bool {
         .any(|planned| planned == name)
 }
 
+/// Plans a call of a function for which [`is_planned`] is true. Fails if it does not take these arguments.
 pub(super) fn plan(function: &ScalarUDF, args: Vec<Expr>, schema: &DFSchema) -> Result<Expr> {
     let name = function.name();
     let args = args
         .into_iter()
         .map(|arg| Typed::of(arg, schema))
         .collect::<Result<Vec<_>>>()?;
+
     let planned = if is_allowed(name) {
         adapted(function, &args, schema)?
     } else if let Some(planned) = math(name, &args)? {
@@ -68,6 +70,7 @@ pub(super) fn plan(function: &ScalarUDF, args: Vec<Expr>, schema: &DFSchema) -> 
     } else {
         text(name, &args)?
     };
+
     planned.ok_or_else(|| {
         let types: Vec<String> = args.iter().map(|arg| type_name(&arg.ty)).collect();
         let message = format!(
@@ -95,32 +98,42 @@ fn coerce_all(args: &[Typed], parameters: &[DataType]) -> Result<Vec<Typed>> {
         .collect()
 }
 
+/// Converts the arguments or the result of one of DataFusion's functions. Returns `None` if no signature matches.
 fn adapted(function: &ScalarUDF, args: &[Typed], schema: &DFSchema) -> Result<Option<Expr>> {
-    use DataType::Int64;
-    let has_intervals = || {
-        args.iter().try_fold(false, |found, arg| {
-            intervals::compares_by_length(&arg.ty).map(|is| found || is)
-        })
-    };
-    let converted = match (function.name(), args) {
-        ("now", []) => return Ok(Some(Typed::of(function.call(Vec::new()), schema)?.expr)),
-        ("array_length", [_]) => args.to_vec(),
+    let planned = match (function.name(), args) {
+        ("now", []) => Typed::of(function.call(Vec::new()), schema)?.expr,
         ("array_length", [_, _]) => {
             let length = Typed::of(function.call(exprs(args.to_vec())), schema)?
                 .arrow_cast(&DataType::Int32);
-            return Ok(Some(nullif(length.expr, lit(0_i32))));
+            nullif(length.expr, lit(0_i32))
         }
-        ("nullif", [a, b]) if a.kind() == Kind::Float || b.kind() == Kind::Float => {
-            return Ok(Some(
-                numbers::float_nullif(exactly(unify(args.to_vec())?)?).expr,
-            ));
+        ("nullif", [left, right]) if left.kind() == Kind::Float || right.kind() == Kind::Float => {
+            let operands = exactly(unify(args.to_vec())?)?;
+            numbers::float_nullif(operands).expr
         }
-        ("nullif", [_, _]) if has_intervals()? => {
-            return Ok(Some(intervals::nullif(unify(args.to_vec())?).expr));
+        ("nullif", [_, _]) if has_intervals(args)? => intervals::nullif(unify(args.to_vec())?).expr,
+        (name @ ("greatest" | "least"), _) if has_intervals(args)? => {
+            intervals::extreme(name, unify(args.to_vec())?).expr
         }
-        (name @ ("greatest" | "least"), _) if has_intervals()? => {
-            return Ok(Some(intervals::extreme(name, unify(args.to_vec())?).expr));
-        }
+        (name, _) => match convert_arguments(name, args)? {
+            Some(converted) => function.call(exprs(converted)),
+            None => return Ok(None),
+        },
+    };
+
+    Ok(Some(planned))
+}
+
+fn has_intervals(args: &[Typed]) -> Result<bool> {
+    intervals::any_compares_by_length(args.iter().map(|arg| &arg.ty))
+}
+
+/// Converts `args` to the parameter types of DataFusion's function `name`. Returns `None` if no signature matches.
+fn convert_arguments(name: &str, args: &[Typed]) -> Result<Option<Vec<Typed>>> {
+    use DataType::Int64;
+
+    let converted = match (name, args) {
+        ("array_length", [_]) => args.to_vec(),
         ("coalesce" | "greatest" | "least", [_, ..]) | ("nullif" | "nvl", [_, _]) => {
             unify(args.to_vec())?
         }
@@ -139,26 +152,21 @@ fn adapted(function: &ScalarUDF, args: &[Typed], schema: &DFSchema) -> Result<Op
         }
         ("split_part", [_, _, _]) => coerce_all(args, &[TEXT, TEXT, Int64])?,
         ("chr", [_]) => coerce_all(args, &[Int64])?,
-        ("regexp_like" | "regexp_match", [value, pattern, flags @ ..]) => regex_arguments(
-            vec![
-                value.clone().coerce(&TEXT)?,
-                strings::regex(pattern.clone())?,
-            ],
-            flags,
-        )?,
+        ("regexp_like" | "regexp_match", [value, pattern, flags @ ..]) => {
+            let value = value.clone().coerce(&TEXT)?;
+            let pattern = strings::regex(pattern.clone())?;
+            regex_arguments(vec![value, pattern], flags)?
+        }
         ("regexp_replace", [value, pattern, replacement, flags @ ..]) => {
-            let (pattern, replacement) = (
-                strings::regex(pattern.clone())?,
-                strings::replacement(replacement.clone())?,
-            );
-            regex_arguments(
-                vec![value.clone().coerce(&TEXT)?, pattern, replacement],
-                flags,
-            )?
+            let pattern = strings::regex(pattern.clone())?;
+            let replacement = strings::replacement(replacement.clone())?;
+            let value = value.clone().coerce(&TEXT)?;
+            regex_arguments(vec![value, pattern, replacement], flags)?
         }
         _ => return Ok(None),
     };
-    Ok(Some(function.call(exprs(converted))))
+
+    Ok(Some(converted))
 }
 
 /// Appends the flags of a regular expression function. Only `g` and `i` mean the same in PostgreSQL and DataFusion.
@@ -189,8 +197,10 @@ fn output_text(value: Typed) -> Result<Typed> {
     Ok(Typed { expr, ty: TEXT })
 }
 
+/// Plans a call of a string function. Returns `None` if no signature matches.
 fn text(name: &str, args: &[Typed]) -> Result<Option<Expr>> {
     use DataType::Int64;
+
     Ok(Some(match (name, args) {
         ("substring", [value, pattern])
             if pattern.kind() == Kind::Text || pattern.ty == DataType::Utf8 =>
@@ -208,32 +218,30 @@ fn text(name: &str, args: &[Typed]) -> Result<Option<Expr>> {
             strings::change_case(name, value.clone().coerce(&TEXT)?).expr
         }
         ("repeat", [_, _]) => {
-            call(
-                name,
-                coerce_all(args, &[TEXT, Int64])?,
-                TEXT,
-                strings::repeat,
-            )
-            .expr
+            let args = coerce_all(args, &[TEXT, Int64])?;
+            call(name, args, TEXT, strings::repeat).expr
         }
         ("lpad" | "rpad", [_, _] | [_, _, _]) => {
             let mut args = coerce_all(args, &[TEXT, Int64, TEXT])?;
             args.resize(3, text_literal(" "));
-            let on_left = name == "lpad";
-            call(name, args, TEXT, move |args| strings::pad(args, on_left)).expr
+            let side = if name == "lpad" {
+                strings::Side::Left
+            } else {
+                strings::Side::Right
+            };
+            call(name, args, TEXT, move |args| strings::pad(args, side)).expr
         }
         _ => return Ok(None),
     }))
 }
 
+/// Plans a call of a mathematical function. Returns `None` if no signature matches.
 fn math(name: &str, args: &[Typed]) -> Result<Option<Typed>> {
-    let function: fn(f64, f64) -> f64 = match (name, args) {
-        ("numeric", [value]) => return value.clone().into_numeric().map(Some),
-        ("mod", [left, right]) => {
-            return arithmetic(Arithmetic::Modulo, left.clone(), right.clone()).map(Some);
-        }
-        ("round", [value, places]) => return round(value, places, Rounding::Nearest).map(Some),
-        ("trunc", [value, places]) => return round(value, places, Rounding::TowardZero).map(Some),
+    let planned = match (name, args) {
+        ("numeric", [value]) => value.clone().into_numeric()?,
+        ("mod", [left, right]) => arithmetic(Arithmetic::Modulo, left.clone(), right.clone())?,
+        ("round", [value, places]) => round(value, places, Rounding::Nearest)?,
+        ("trunc", [value, places]) => round(value, places, Rounding::TowardZero)?,
         ("round" | "trunc" | "ceil" | "ceiling" | "floor", [value])
             if value.kind() == Kind::Numeric =>
         {
@@ -243,8 +251,20 @@ fn math(name: &str, args: &[Typed]) -> Result<Option<Typed>> {
                 "floor" => Rounding::Down,
                 _ => Rounding::Up,
             };
-            return Ok(Some(numbers::round_decimal(value.clone(), 0, rounding)));
+            numbers::round_decimal(value.clone(), 0, rounding)
         }
+        _ => match float_implementation(name, args) {
+            Some(function) => compute_with_floats(name, args, function)?,
+            None => return Ok(None),
+        },
+    };
+
+    Ok(Some(planned))
+}
+
+/// Returns the function `name` for floats. A function of one argument ignores its second parameter.
+fn float_implementation(name: &str, args: &[Typed]) -> Option<fn(f64, f64) -> f64> {
+    let function: fn(f64, f64) -> f64 = match (name, args) {
         ("round", [_]) => |x, _| x.round_ties_even(),
         ("trunc", [_]) => |x, _| x.trunc(),
         ("ceil" | "ceiling", [_]) => |x, _| x.ceil(),
@@ -278,50 +298,56 @@ fn math(name: &str, args: &[Typed]) -> Result<Option<Typed>> {
         ("atan2", [_, _]) => f64::atan2,
         ("degrees", [_]) => |x, _| x.to_degrees(),
         ("radians", [_]) => |x, _| x.to_radians(),
-        _ => return Ok(None),
+        _ => return None,
     };
+
+    Some(function)
+}
+
+/// Applies `function` to `args` as floats, and converts the result to a decimal where PostgreSQL returns one.
+fn compute_with_floats(name: &str, args: &[Typed], function: fn(f64, f64) -> f64) -> Result<Typed> {
     let has_decimals = args.iter().map(Typed::kind).max() == Some(Kind::Numeric);
+
     // The name also selects the check for underflow, which does not apply to decimals.
     let label = if has_decimals {
         format!("numeric {name}")
     } else {
         name.to_owned()
     };
-    let result = numbers::float_function(
-        &label,
-        coerce_all(args, &[DataType::Float64, DataType::Float64])?,
-        function,
-    );
-    Ok(Some(match name {
-        "sign" if has_decimals => result.cast(&decimal_type(1, 0))?,
-        "log" if args.len() == 2 => approximate(result)?,
+    let floats = coerce_all(args, &[DataType::Float64, DataType::Float64])?;
+    let result = numbers::float_function(&label, floats, function);
+
+    match name {
+        "sign" if has_decimals => result.cast(&decimal_type(1, 0)),
+        "log" if args.len() == 2 => approximate(result),
         "sqrt" | "exp" | "ln" | "log" | "log10" | "power" | "pow" if has_decimals => {
-            approximate(result)?
+            approximate(result)
         }
-        _ => result,
-    }))
+        _ => Ok(result),
+    }
 }
 
 /// Rounds to a number of places. PostgreSQL has no such function for floats; here they are rounded as decimals.
 fn round(value: &Typed, places: &Typed, rounding: Rounding) -> Result<Typed> {
-    let Expr::Literal(ScalarValue::Int32(Some(places)), _) =
-        places.clone().coerce(&DataType::Int32)?.expr
-    else {
+    let places = places.clone().coerce(&DataType::Int32)?;
+    let Expr::Literal(ScalarValue::Int32(Some(places)), _) = places.expr else {
         return unsupported(
             "rounding to a variable number of places",
             "Use an integer literal.",
         );
     };
     let places = places.clamp(-MAX_DIGITS, MAX_DIGITS);
+
     match value.kind() {
-        Kind::Float => numbers::round_decimal(approximate(value.clone())?, places, rounding)
-            .cast(&DataType::Float64),
+        Kind::Float => {
+            let decimal = approximate(value.clone())?;
+            numbers::round_decimal(decimal, places, rounding).cast(&DataType::Float64)
+        }
         Kind::Text => value.clone().coerce(&decimal_type(MAX_DIGITS, 0)),
-        _ => Ok(numbers::round_decimal(
-            value.clone().into_numeric()?,
-            places,
-            rounding,
-        )),
+        _ => {
+            let decimal = value.clone().into_numeric()?;
+            Ok(numbers::round_decimal(decimal, places, rounding))
+        }
     }
 }
 
@@ -344,8 +370,9 @@ fn constant<'a>(function: &str, value: &'a Typed) -> Result<&'a str> {
     }
 }
 
+/// Plans a call of a date or time function. Returns `None` if no signature matches.
 fn date_and_time(name: &str, args: &[Typed]) -> Result<Option<Typed>> {
-    Ok(Some(match (name, args) {
+    let planned = match (name, args) {
         ("extract", [field, value]) => extract(constant(name, field)?, value)?,
         ("date_part", [field, value]) => {
             extract(constant(name, field)?, value)?.cast(&DataType::Float64)?
@@ -356,72 +383,72 @@ fn date_and_time(name: &str, args: &[Typed]) -> Result<Option<Typed>> {
         ("date", [value]) => value.clone().cast(&DataType::Date32)?,
         ("date_bin", [stride, value, origin]) => {
             let [value, origin] = exactly(unify(vec![value.clone(), origin.clone()])?)?;
-            datetime::date_bin(
-                stride.clone().coerce(&INTERVAL)?,
-                timestamp(&value)?,
-                timestamp(&origin)?,
-            )
+            let stride = stride.clone().coerce(&INTERVAL)?;
+            datetime::date_bin(stride, timestamp(&value)?, timestamp(&origin)?)
         }
         ("timezone", [zone, value]) => {
             datetime::at_time_zone(zone.clone().coerce(&TEXT)?, timestamp(value)?)
         }
-        ("age", [end, start]) => call(
-            name,
-            vec![timestamp(end)?, timestamp(start)?],
-            INTERVAL,
-            datetime::age,
-        ),
+        ("age", [end, start]) => {
+            let bounds = vec![timestamp(end)?, timestamp(start)?];
+            call(name, bounds, INTERVAL, datetime::age)
+        }
         ("make_date", [_, _, _]) => {
             let parts = coerce_all(args, &[DataType::Int64, DataType::Int64, DataType::Int64])?;
-            call(name, parts, DataType::Date32, |args| {
-                let (years, months, days) = (
-                    integers(&args[0])?,
-                    integers(&args[1])?,
-                    integers(&args[2])?,
-                );
-                map_rows::<Int64Array, i64>(args, |row| {
-                    Ok(
-                        datetime::midnight(years.value(row), months.value(row), days.value(row))?
-                            / DAY_US,
-                    )
-                })
-            })
+            call(name, parts, DataType::Date32, make_date)
         }
-        ("to_timestamp", [_]) => call(
-            name,
-            coerce_all(args, &[DataType::Float64])?,
-            timestamptz(),
-            |args| {
-                let seconds = args[0].as_primitive::<Float64Type>();
-                map_rows::<Int64Array, i64>(args, |row| {
-                    let (whole, fraction) =
-                        (seconds.value(row).trunc(), seconds.value(row).fract());
-                    let micros = (whole.abs() < 9e12)
-                        .then(|| whole as i64 * 1_000_000 + (fraction * 1e6).round() as i64);
-                    micros.ok_or_else(datetime::overflow)
-                })
-            },
-        ),
+        ("to_timestamp", [_]) => {
+            let seconds = coerce_all(args, &[DataType::Float64])?;
+            call(name, seconds, timestamptz(), seconds_to_timestamp)
+        }
         ("to_timestamp", [_, template]) => parse_with_template(args, constant(name, template)?)?,
         ("to_date", [_, template]) => {
             parse_with_template(args, constant(name, template)?)?.cast(&DataType::Date32)?
         }
-        ("to_char", [value, template]) if value.kind().has_date() => {
-            let parsed = Template::parse(constant(name, template)?)?;
-            let zone = if value.ty == TIMESTAMP { "" } else { "UTC" };
-            call(
-                name,
-                vec![timestamp(value)?, template.clone().coerce(&TEXT)?],
-                TEXT,
-                move |args| {
-                    let values = integers(&args[0])?;
-                    map_rows::<StringViewArray, String>(args, |row| {
-                        parsed.format(values.value(row), zone)
-                    })
-                },
-            )
-        }
+        ("to_char", [value, template]) if value.kind().has_date() => to_char(value, template)?,
         _ => return Ok(None),
+    };
+
+    Ok(Some(planned))
+}
+
+/// Computes `make_date(year, month, day)` in days since the Unix epoch.
+fn make_date(args: &[ArrayRef]) -> Result<ArrayRef> {
+    let years = integers(&args[0])?;
+    let months = integers(&args[1])?;
+    let days = integers(&args[2])?;
+
+    map_rows::<Int64Array, i64>(args, |row| {
+        let midnight_us = datetime::midnight(years.value(row), months.value(row), days.value(row))?;
+        Ok(midnight_us / DAY_US)
+    })
+}
+
+/// Computes `to_timestamp(seconds)` in microseconds.
+fn seconds_to_timestamp(args: &[ArrayRef]) -> Result<ArrayRef> {
+    /// A round bound below which the microseconds fit an `i64`.
+    const MAX_SECONDS: f64 = 9e12;
+
+    let seconds = args[0].as_primitive::<Float64Type>();
+    map_rows::<Int64Array, i64>(args, |row| {
+        let whole = seconds.value(row).trunc();
+        let fraction = seconds.value(row).fract();
+        if whole.abs() < MAX_SECONDS {
+            Ok(whole as i64 * 1_000_000 + (fraction * 1e6).round() as i64)
+        } else {
+            Err(datetime::overflow())
+        }
+    })
+}
+
+fn to_char(value: &Typed, template: &Typed) -> Result<Typed> {
+    let parsed = Template::parse(constant("to_char", template)?)?;
+    let zone = if value.ty == TIMESTAMP { "" } else { "UTC" };
+    let args = vec![timestamp(value)?, template.clone().coerce(&TEXT)?];
+
+    Ok(call("to_char", args, TEXT, move |args| {
+        let values = integers(&args[0])?;
+        map_rows::<StringViewArray, String>(args, |row| parsed.format(values.value(row), zone))
     }))
 }
 

@@ -52,6 +52,19 @@ pub(super) fn compares_by_length(ty: &DataType) -> Result<bool> {
     Ok(*ty == INTERVAL)
 }
 
+/// Returns whether any of `types` is compared by its length. Fails if any of them has intervals nested in it.
+pub(super) fn any_compares_by_length<'a>(
+    types: impl Iterator<Item = &'a DataType>,
+) -> Result<bool> {
+    let mut has_interval = false;
+    for ty in types {
+        if compares_by_length(ty)? {
+            has_interval = true;
+        }
+    }
+    Ok(has_interval)
+}
+
 /// Applies [`compares_by_length`] to the type of `key`.
 pub(super) fn is_interval_key(key: &Expr, schema: &DFSchema) -> Result<bool> {
     compares_by_length(&key.get_type(schema)?)
@@ -59,21 +72,15 @@ pub(super) fn is_interval_key(key: &Expr, schema: &DFSchema) -> Result<bool> {
 
 /// Returns the length of an interval in microseconds.
 pub(super) fn length(interval: Expr) -> Expr {
-    let length = call(
-        "interval_length",
-        vec![Typed {
-            expr: interval,
-            ty: INTERVAL,
-        }],
-        LENGTH,
-        |args| {
-            Ok(Arc::new(
-                intervals(&args[0])
-                    .unary::<_, Decimal128Type>(length_us)
-                    .with_data_type(LENGTH),
-            ))
-        },
-    );
+    let interval = Typed {
+        expr: interval,
+        ty: INTERVAL,
+    };
+
+    let length = call("interval_length", vec![interval], LENGTH, |args| {
+        let lengths = intervals(&args[0]).unary::<_, Decimal128Type>(length_us);
+        Ok(Arc::new(lengths.with_data_type(LENGTH)))
+    });
     length.expr
 }
 
@@ -87,54 +94,46 @@ pub(super) fn use_length(key: &mut Expr, schema: &DFSchema) -> Result<()> {
 
 /// Converts an interval to a number for `min` and `max`. The high half is the length, and the low half has the fields.
 pub(super) fn encode(interval: Expr) -> Expr {
-    let encoded = call(
-        "encode_interval",
-        vec![Typed {
-            expr: interval,
-            ty: INTERVAL,
-        }],
-        ENCODED,
-        |args| {
-            let numbers = intervals(&args[0]).unary::<_, Decimal256Type>(|value| {
-                let (months, days) = (
-                    u128::from(value.months.cast_unsigned()),
-                    u128::from(value.days.cast_unsigned()),
-                );
-                let fields =
-                    (months << 96) | (days << 64) | u128::from(value.nanoseconds.cast_unsigned());
-                i256::from_parts(fields, length_us(value))
-            });
-            Ok(Arc::new(numbers.with_data_type(ENCODED)))
-        },
-    );
+    let interval = Typed {
+        expr: interval,
+        ty: INTERVAL,
+    };
+
+    let encoded = call("encode_interval", vec![interval], ENCODED, |args| {
+        let numbers = intervals(&args[0]).unary::<_, Decimal256Type>(encode_value);
+        Ok(Arc::new(numbers.with_data_type(ENCODED)))
+    });
     encoded.expr
+}
+
+fn encode_value(value: IntervalMonthDayNano) -> i256 {
+    let months = u128::from(value.months.cast_unsigned());
+    let days = u128::from(value.days.cast_unsigned());
+    let nanoseconds = u128::from(value.nanoseconds.cast_unsigned());
+
+    let fields = (months << 96) | (days << 64) | nanoseconds;
+    i256::from_parts(fields, length_us(value))
 }
 
 /// Reverses [`encode`].
 pub(super) fn decode(number: Expr) -> Expr {
-    let decoded = call(
-        "decode_interval",
-        vec![Typed {
-            expr: number,
-            ty: ENCODED,
-        }],
-        INTERVAL,
-        |args| {
-            Ok(Arc::new(
-                args[0]
-                    .as_primitive::<Decimal256Type>()
-                    .unary::<_, IntervalMonthDayNanoType>(|number| {
-                        let (fields, _) = number.to_parts();
-                        IntervalMonthDayNano::new(
-                            (fields >> 96) as i32,
-                            (fields >> 64) as i32,
-                            fields as i64,
-                        )
-                    }),
-            ))
-        },
-    );
+    let number = Typed {
+        expr: number,
+        ty: ENCODED,
+    };
+
+    let decoded = call("decode_interval", vec![number], INTERVAL, |args| {
+        let numbers = args[0].as_primitive::<Decimal256Type>();
+        Ok(Arc::new(
+            numbers.unary::<_, IntervalMonthDayNanoType>(decode_value),
+        ))
+    });
     decoded.expr
+}
+
+fn decode_value(number: i256) -> IntervalMonthDayNano {
+    let (fields, _) = number.to_parts();
+    IntervalMonthDayNano::new((fields >> 96) as i32, (fields >> 64) as i32, fields as i64)
 }
 
 /// Computes `greatest` or `least` of intervals. Of equal lengths, the first is chosen.
@@ -165,45 +164,58 @@ pub(super) fn nullif(args: Vec<Typed>) -> Typed {
 /// Groups by the lengths of the keys that are intervals. Each group returns one of its equal intervals as the key.
 pub(super) fn group_by_length(aggregate: Aggregate) -> Result<Transformed<LogicalPlan>> {
     let schema = Arc::clone(aggregate.input.schema());
-    let mut keys = Vec::new();
-    for (position, key) in grouping_set_to_exprlist(&aggregate.group_expr)?
-        .into_iter()
-        .enumerate()
-    {
+    let all_keys = grouping_set_to_exprlist(&aggregate.group_expr)?;
+
+    // An additional call for each interval key picks the interval that its group returns.
+    let mut interval_positions = Vec::new();
+    let mut key_calls = Vec::new();
+    for (position, key) in all_keys.into_iter().enumerate() {
         if is_interval_key(key, &schema)? {
-            keys.push((
-                position,
-                max(encode(key.clone())).alias(format!("interval key {position}")),
-            ));
+            interval_positions.push(position);
+            key_calls.push(max(encode(key.clone())).alias(format!("interval key {position}")));
         }
     }
-    if keys.is_empty() {
+    if interval_positions.is_empty() {
         return Ok(Transformed::no(LogicalPlan::Aggregate(aggregate)));
     }
+
     let names = aggregate.schema.columns();
-    let convert = |mut key: Expr| use_length(&mut key, &schema).map(|()| Transformed::yes(key));
-    let groups = aggregate.group_expr.into_iter().map(|group| match group {
-        Expr::GroupingSet(_) => Ok(group.map_children(convert)?.data),
-        key => Ok(convert(key)?.data),
-    });
-    let calls = aggregate
-        .aggr_expr
+    let groups = aggregate
+        .group_expr
         .into_iter()
-        .chain(keys.iter().map(|(_, call)| call.clone()))
-        .collect();
-    let grouped = Aggregate::try_new(aggregate.input, groups.collect::<Result<_>>()?, calls)?;
+        .map(|group| use_lengths_in_group(group, &schema))
+        .collect::<Result<_>>()?;
+    let mut calls = aggregate.aggr_expr;
+    calls.extend(key_calls);
+    let grouped = Aggregate::try_new(aggregate.input, groups, calls)?;
+
     let mut columns: Vec<Expr> = grouped
         .schema
         .columns()
         .into_iter()
         .map(Expr::Column)
         .collect();
-    for ((position, _), encoded) in keys.into_iter().zip(columns.split_off(names.len())) {
+    let encoded_keys = columns.split_off(names.len());
+    for (position, encoded) in interval_positions.into_iter().zip(encoded_keys) {
         // The length is NULL in a grouping set that omits this key.
         let key = when(columns[position].clone().is_not_null(), decode(encoded)).end()?;
         columns[position] =
             key.alias_qualified(names[position].relation.clone(), &names[position].name);
     }
+
     let projection = Projection::try_new(columns, Arc::new(LogicalPlan::Aggregate(grouped)))?;
     Ok(Transformed::yes(LogicalPlan::Projection(projection)))
+}
+
+/// Applies [`use_length`] to an item of `GROUP BY`, which is a key or a grouping set.
+fn use_lengths_in_group(group: Expr, schema: &DFSchema) -> Result<Expr> {
+    let convert = |mut key: Expr| -> Result<Transformed<Expr>> {
+        use_length(&mut key, schema)?;
+        Ok(Transformed::yes(key))
+    };
+
+    match group {
+        Expr::GroupingSet(_) => Ok(group.map_children(convert)?.data),
+        key => Ok(convert(key)?.data),
+    }
 }

@@ -56,6 +56,7 @@ pub(super) fn call(
         returns: returns.clone(),
         body: Box::new(body),
     };
+
     Typed {
         expr: ScalarUDF::new_from_impl(kernel).call(exprs),
         ty: returns,
@@ -96,6 +97,7 @@ where
         NullBuffer::union(nulls.as_ref(), arg.nulls())
     });
     let rows = args.first().map_or(0, |arg| arg.len());
+
     let mut values = Vec::with_capacity(rows);
     for row in 0..rows {
         let is_null = nulls.as_ref().is_some_and(|nulls| nulls.is_null(row));
@@ -174,15 +176,14 @@ impl ScalarUDFImpl for Kernel {
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let arrays = ColumnarValue::values_to_arrays(&call.args)?;
         let result = checked_cast(&(self.body)(&arrays)?, &self.returns)?;
-        if call
+
+        let is_constant = call
             .args
             .iter()
-            .all(|arg| matches!(arg, ColumnarValue::Scalar(_)))
-        {
-            return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(
-                result.as_ref(),
-                0,
-            )?));
+            .all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
+        if is_constant {
+            let value = ScalarValue::try_from_array(result.as_ref(), 0)?;
+            return Ok(ColumnarValue::Scalar(value));
         }
         Ok(ColumnarValue::Array(result))
     }

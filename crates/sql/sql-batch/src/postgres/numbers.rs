@@ -75,7 +75,9 @@ pub(super) fn digits_and_scale(ty: &DataType) -> (i32, i32) {
 /// Applies Arrow's overflow-checking kernel. The operands are integers or intervals of the same type, or decimals.
 pub(super) fn checked(op: Arithmetic, left: Typed, right: Typed, returns: DataType) -> Typed {
     call(op.name(), vec![left, right], returns, move |args| {
-        let (left, right) = (&args[0], &args[1]);
+        let left = &args[0];
+        let right = &args[1];
+
         let result = match op {
             Arithmetic::Add => numeric::add(left, right),
             Arithmetic::Subtract => numeric::sub(left, right),
@@ -112,29 +114,32 @@ pub(super) fn float_arithmetic(op: Arithmetic, left: Typed, right: Typed) -> Typ
         vec![left, right],
         DataType::Float64,
         move |args| {
-            let (left, right) = (
-                args[0].as_primitive::<Float64Type>(),
-                args[1].as_primitive::<Float64Type>(),
-            );
+            let left = args[0].as_primitive::<Float64Type>();
+            let right = args[1].as_primitive::<Float64Type>();
             map_rows::<Float64Array, f64>(args, |row| {
-                let (a, b) = (left.value(row), right.value(row));
-                let result = match op {
-                    Arithmetic::Add => a + b,
-                    Arithmetic::Subtract => a - b,
-                    Arithmetic::Multiply => a * b,
-                    Arithmetic::Divide | Arithmetic::Modulo if b == 0.0 && !a.is_nan() => {
-                        return Err(division_by_zero());
-                    }
-                    Arithmetic::Divide => a / b,
-                    Arithmetic::Modulo => a % b,
-                };
-                if matches!(op, Arithmetic::Multiply | Arithmetic::Divide) && b != 0.0 {
-                    reject_underflow(op.name(), result, a, b)?;
-                }
-                finite(op.name(), result, a, b)
+                apply_to_floats(op, left.value(row), right.value(row))
             })
         },
     )
+}
+
+/// Computes `a op b`. Fails on a division by zero, an underflow or an overflow.
+fn apply_to_floats(op: Arithmetic, a: f64, b: f64) -> Result<f64> {
+    let result = match op {
+        Arithmetic::Add => a + b,
+        Arithmetic::Subtract => a - b,
+        Arithmetic::Multiply => a * b,
+        Arithmetic::Divide | Arithmetic::Modulo if b == 0.0 && !a.is_nan() => {
+            return Err(division_by_zero());
+        }
+        Arithmetic::Divide => a / b,
+        Arithmetic::Modulo => a % b,
+    };
+
+    if matches!(op, Arithmetic::Multiply | Arithmetic::Divide) && b != 0.0 {
+        reject_underflow(op.name(), result, a, b)?;
+    }
+    finite(op.name(), result, a, b)
 }
 
 /// Calls a function of one or two `double precision` arguments. A function of one argument receives it twice.
@@ -143,15 +148,16 @@ pub(super) fn float_function(
     args: Vec<Typed>,
     function: impl Fn(f64, f64) -> f64 + Send + Sync + 'static,
 ) -> Typed {
-    let (owned_name, can_underflow) = (
-        name.to_owned(),
-        matches!(name, "exp" | "pow" | "power" | "radians"),
-    );
+    let owned_name = name.to_owned();
+    let can_underflow = matches!(name, "exp" | "pow" | "power" | "radians");
+
     call(name, args, DataType::Float64, move |args| {
         let first = args[0].as_primitive::<Float64Type>();
         let last = args[args.len() - 1].as_primitive::<Float64Type>();
+
         map_rows::<Float64Array, f64>(args, |row| {
-            let (a, b) = (first.value(row), last.value(row));
+            let a = first.value(row);
+            let b = last.value(row);
             let result = function(a, b);
             if can_underflow {
                 reject_underflow(&owned_name, result, a, b)?;
@@ -166,22 +172,19 @@ pub(super) fn merge_zeros(key: &mut Expr, schema: &DFSchema) {
     let Some(ty) = key.get_type(schema).ok().filter(DataType::is_floating) else {
         return;
     };
-    let merged = call(
-        "merge_zeros",
-        vec![Typed {
-            expr: std::mem::take(key),
-            ty: ty.clone(),
-        }],
-        ty,
-        |args| {
-            let floats = checked_cast(&args[0], &DataType::Float64)?;
-            Ok(Arc::new(
-                floats
-                    .as_primitive::<Float64Type>()
-                    .unary::<_, Float64Type>(|value| value + 0.0),
-            ))
-        },
-    );
+
+    let value = Typed {
+        expr: std::mem::take(key),
+        ty: ty.clone(),
+    };
+    let merged = call("merge_zeros", vec![value], ty, |args| {
+        let floats = checked_cast(&args[0], &DataType::Float64)?;
+        let floats = floats.as_primitive::<Float64Type>();
+        // In IEEE 754, -0 + 0 is 0.
+        Ok(Arc::new(
+            floats.unary::<_, Float64Type>(|value| value + 0.0),
+        ))
+    });
     *key = merged.expr;
 }
 
@@ -189,7 +192,8 @@ pub(super) fn merge_zeros(key: &mut Expr, schema: &DFSchema) {
 pub(super) fn float_nullif([value, other]: [Typed; 2]) -> Typed {
     let ty = value.ty.clone();
     call("nullif", vec![value, other], ty, |args| {
-        let [left, right] = [0, 1].map(|at| ColumnarValue::Array(Arc::clone(&args[at])));
+        let left = ColumnarValue::Array(Arc::clone(&args[0]));
+        let right = ColumnarValue::Array(Arc::clone(&args[1]));
         let is_equal = apply_cmp(Operator::Eq, &left, &right)?.into_array(args[0].len())?;
         Ok(nullif(&args[0], is_equal.as_boolean())?)
     })
@@ -210,10 +214,13 @@ fn reject_underflow(name: &str, result: f64, a: f64, b: f64) -> Result<()> {
 pub(super) fn floats_to_reals(floats: &ArrayRef) -> Result<ArrayRef> {
     let values = floats.as_primitive::<Float64Type>();
     map_rows::<Float32Array, f32>(std::slice::from_ref(floats), |row| {
-        let (name, value) = ("the cast to real", values.value(row));
+        let name = "the cast to real";
+        let value = values.value(row);
         let real = value as f32;
+
         reject_underflow(name, real.into(), value, value)?;
-        finite(name, real.into(), value, value).map(|_| real)
+        finite(name, real.into(), value, value)?;
+        Ok(real)
     })
 }
 
@@ -231,8 +238,8 @@ fn finite(name: &str, result: f64, a: f64, b: f64) -> Result<f64> {
 
 /// Applies `op` to two decimal operands.
 pub(super) fn decimal_arithmetic(op: Arithmetic, left: Typed, right: Typed) -> Typed {
-    let ((left_digits, left_scale), (right_digits, right_scale)) =
-        (digits_and_scale(&left.ty), digits_and_scale(&right.ty));
+    let (left_digits, left_scale) = digits_and_scale(&left.ty);
+    let (right_digits, right_scale) = digits_and_scale(&right.ty);
     let larger_scale = left_scale.max(right_scale);
     let (digits, scale) = match op {
         Arithmetic::Add | Arithmetic::Subtract => (left_digits.max(right_digits) + 1, larger_scale),
@@ -240,10 +247,12 @@ pub(super) fn decimal_arithmetic(op: Arithmetic, left: Typed, right: Typed) -> T
         Arithmetic::Divide => (left_digits + right_scale, larger_scale.max(INEXACT_SCALE)),
         Arithmetic::Modulo => (left_digits.min(right_digits), larger_scale),
     };
+
     let fits = digits + scale <= MAX_DIGITS;
     if fits && !matches!(op, Arithmetic::Divide | Arithmetic::Modulo) {
         return checked(op, left, right, decimal_type(digits, scale));
     }
+
     let scale = if fits {
         scale
     } else {
@@ -259,67 +268,80 @@ pub(super) fn wide_arithmetic(
     right: Typed,
     returns: DataType,
 ) -> Typed {
-    let (left_scale, right_scale) = (digits_and_scale(&left.ty).1, digits_and_scale(&right.ty).1);
-    let (common, scale) = (left_scale.max(right_scale), digits_and_scale(&returns).1);
+    let (_, left_scale) = digits_and_scale(&left.ty);
+    let (_, right_scale) = digits_and_scale(&right.ty);
+    let (_, result_scale) = digits_and_scale(&returns);
+    let scales = Scales {
+        left: left_scale,
+        right: right_scale,
+        result: result_scale,
+    };
+
     let ty = returns.clone();
     call(op.name(), vec![left, right], returns, move |args| {
-        let (left, right) = (
-            args[0].as_primitive::<Decimal128Type>(),
-            args[1].as_primitive::<Decimal128Type>(),
-        );
+        let left = args[0].as_primitive::<Decimal128Type>();
+        let right = args[1].as_primitive::<Decimal128Type>();
+
         decimal_rows(args, &ty, |row| {
-            let (a, b) = (
-                i256::from_i128(left.value(row)),
-                i256::from_i128(right.value(row)),
-            );
+            let a = i256::from_i128(left.value(row));
+            let b = i256::from_i128(right.value(row));
             if b == i256::ZERO && matches!(op, Arithmetic::Divide | Arithmetic::Modulo) {
                 return Err(division_by_zero());
             }
-            let aligned = |combine: fn(i256, i256) -> Option<i256>| {
-                rescale(
-                    combine(
-                        rescale(a, left_scale, common)?,
-                        rescale(b, right_scale, common)?,
-                    )?,
-                    common,
-                    scale,
-                )
-            };
-            Ok(match op {
-                Arithmetic::Add => aligned(i256::checked_add),
-                Arithmetic::Subtract => aligned(i256::checked_sub),
-                Arithmetic::Modulo => aligned(i256::checked_rem),
-                Arithmetic::Multiply => a
-                    .checked_mul(b)
-                    .and_then(|product| rescale(product, left_scale + right_scale, scale)),
-                Arithmetic::Divide => rescale(a, left_scale, scale + right_scale)
-                    .and_then(|a| divide(a, b, Rounding::Nearest)),
-            })
+
+            Ok(apply_to_unscaled(op, a, b, scales))
         })
     })
+}
+
+/// The scales of the operands and the result of a decimal operation.
+#[derive(Clone, Copy)]
+struct Scales {
+    left: i32,
+    right: i32,
+    result: i32,
+}
+
+/// Computes `left op right` for unscaled values, and rounds it to the scale of the result. Returns `None` on overflow.
+fn apply_to_unscaled(op: Arithmetic, left: i256, right: i256, scales: Scales) -> Option<i256> {
+    let combine: fn(i256, i256) -> Option<i256> = match op {
+        Arithmetic::Multiply => {
+            let product = left.checked_mul(right)?;
+            return rescale(product, scales.left + scales.right, scales.result);
+        }
+        Arithmetic::Divide => {
+            let dividend = rescale(left, scales.left, scales.result + scales.right)?;
+            return divide(dividend, right, Rounding::Nearest);
+        }
+        Arithmetic::Add => i256::checked_add,
+        Arithmetic::Subtract => i256::checked_sub,
+        Arithmetic::Modulo => i256::checked_rem,
+    };
+
+    let common_scale = scales.left.max(scales.right);
+    let left = rescale(left, scales.left, common_scale)?;
+    let right = rescale(right, scales.right, common_scale)?;
+    rescale(combine(left, right)?, common_scale, scales.result)
 }
 
 /// Rounds a decimal to `places` places, which may be negative.
 pub(super) fn round_decimal(value: Typed, places: i32, rounding: Rounding) -> Typed {
     let (digits, scale) = digits_and_scale(&value.ty);
     let returns = decimal_type(digits + 1, places);
-    let (ty, result_scale) = (returns.clone(), digits_and_scale(&returns).1);
-    let kept = places.min(scale);
-    let divisor = power_of_ten(scale - kept);
-    call(
-        &format!("round_{rounding:?}_{places}").to_lowercase(),
-        vec![value],
-        returns,
-        move |args| {
-            let values = args[0].as_primitive::<Decimal128Type>();
-            decimal_rows(args, &ty, |row| {
-                let rounded = divisor.and_then(|divisor| {
-                    divide(i256::from_i128(values.value(row)), divisor, rounding)
-                });
-                Ok(rounded.and_then(|rounded| rescale(rounded, kept, result_scale)))
-            })
-        },
-    )
+    let (_, result_scale) = digits_and_scale(&returns);
+
+    let kept_places = places.min(scale);
+    let divisor = power_of_ten(scale - kept_places);
+    let round = move |value: i128| {
+        let rounded = divide(i256::from_i128(value), divisor?, rounding)?;
+        rescale(rounded, kept_places, result_scale)
+    };
+
+    let name = format!("round_{rounding:?}_{places}").to_lowercase();
+    call(&name, vec![value], returns.clone(), move |args| {
+        let values = args[0].as_primitive::<Decimal128Type>();
+        decimal_rows(args, &returns, |row| Ok(round(values.value(row))))
+    })
 }
 
 /// Builds an array of the decimal type `ty` from unscaled values. `None` stands for an overflow.
@@ -330,22 +352,23 @@ pub(super) fn decimal_rows(
 ) -> Result<ArrayRef> {
     let (digits, scale) = digits_and_scale(ty);
     let limit = 10_u128.pow((digits + scale).unsigned_abs());
-    let array = map_rows::<Decimal128Array, i128>(args, |row| {
-        value(row)?.and_then(i256::to_i128).filter(|value| value.unsigned_abs() < limit).ok_or_else(|| {
-            let message = format!(
-                "numeric field overflow: a value does not fit numeric({}, {scale}). Use a smaller scale or double \
-                 precision.",
-                digits + scale
-            );
-            sql_error(OUT_OF_RANGE, message)
-        })
-    })?;
-    Ok(Arc::new(
-        array
-            .as_primitive::<Decimal128Type>()
-            .clone()
-            .with_data_type(ty.clone()),
-    ))
+
+    let array =
+        map_rows::<Decimal128Array, i128>(args, |row| match value(row)?.and_then(i256::to_i128) {
+            Some(unscaled) if unscaled.unsigned_abs() < limit => Ok(unscaled),
+            _ => Err(decimal_overflow(digits + scale, scale)),
+        })?;
+
+    let decimals = array.as_primitive::<Decimal128Type>().clone();
+    Ok(Arc::new(decimals.with_data_type(ty.clone())))
+}
+
+fn decimal_overflow(precision: i32, scale: i32) -> DataFusionError {
+    let message = format!(
+        "numeric field overflow: a value does not fit numeric({precision}, {scale}). \
+         Use a smaller scale or double precision."
+    );
+    sql_error(OUT_OF_RANGE, message)
 }
 
 /// Converts an unscaled value from one scale to another, rounding half away from zero. Returns `None` on overflow.
@@ -355,9 +378,10 @@ pub(super) fn rescale(value: i256, from: i32, to: i32) -> Option<i256> {
     } else if from < to {
         value.checked_mul(power_of_ten(to - from)?)
     } else {
-        power_of_ten(from - to).map_or(Some(i256::ZERO), |divisor| {
-            divide(value, divisor, Rounding::Nearest)
-        })
+        match power_of_ten(from - to) {
+            Some(divisor) => divide(value, divisor, Rounding::Nearest),
+            None => Some(i256::ZERO),
+        }
     }
 }
 
@@ -369,57 +393,36 @@ fn power_of_ten(exponent: i32) -> Option<i256> {
         .or_else(|| i256::from_i128(10).checked_pow(exponent))
 }
 
+/// Divides two integers and rounds the quotient. Returns `None` on overflow or if `divisor` is zero.
 fn divide(dividend: i256, divisor: i256, rounding: Rounding) -> Option<i256> {
     let (quotient, remainder) = dividend.checked_div_rem(divisor)?;
+    if remainder == i256::ZERO {
+        return Some(quotient);
+    }
+
     let is_negative = dividend.is_negative() != divisor.is_negative();
-    let away_from_zero = remainder != i256::ZERO
-        && match rounding {
-            Rounding::Nearest => {
-                remainder.wrapping_abs()
-                    >= divisor
-                        .wrapping_abs()
-                        .wrapping_sub(remainder.wrapping_abs())
-            }
-            Rounding::TowardZero => false,
-            Rounding::Up => !is_negative,
-            Rounding::Down => is_negative,
-        };
-    match (away_from_zero, is_negative) {
-        (false, _) => Some(quotient),
-        (true, false) => quotient.checked_add(i256::ONE),
-        (true, true) => quotient.checked_sub(i256::ONE),
+    let away_from_zero = match rounding {
+        Rounding::Nearest => {
+            let remainder = remainder.wrapping_abs();
+            remainder >= divisor.wrapping_abs().wrapping_sub(remainder)
+        }
+        Rounding::TowardZero => false,
+        Rounding::Up => !is_negative,
+        Rounding::Down => is_negative,
+    };
+
+    if !away_from_zero {
+        Some(quotient)
+    } else if is_negative {
+        quotient.checked_sub(i256::ONE)
+    } else {
+        quotient.checked_add(i256::ONE)
     }
 }
 
 /// Parses a number such as `-1.50e3` into its unscaled value and its scale.
 pub(super) fn parse_decimal(text: &str) -> Result<(i256, i32)> {
-    let parse = || -> Option<(i256, i32)> {
-        let (mantissa, exponent) = text
-            .trim()
-            .split_once(['e', 'E'])
-            .unwrap_or((text.trim(), "0"));
-        let unsigned = mantissa.strip_prefix(['-', '+']).unwrap_or(mantissa);
-        let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
-        if whole.is_empty() && fraction.is_empty() {
-            return None;
-        }
-        let mut value = i256::ZERO;
-        for digit in whole.chars().chain(fraction.chars()) {
-            let digit = i256::from_i128(i128::from(digit.to_digit(10)?));
-            value = value.checked_mul(i256::from_i128(10))?.checked_add(digit)?;
-        }
-        let scale = i32::from(i16::try_from(fraction.len()).ok()?)
-            - i32::from(exponent.parse::<i16>().ok()?);
-        Some((
-            if mantissa.starts_with('-') {
-                value.wrapping_neg()
-            } else {
-                value
-            },
-            scale,
-        ))
-    };
-    parse().ok_or_else(|| {
+    try_parse_decimal(text.trim()).ok_or_else(|| {
         sql_error(
             INVALID_TEXT,
             format!("invalid input syntax for type numeric: \"{text}\""),
@@ -427,15 +430,40 @@ pub(super) fn parse_decimal(text: &str) -> Result<(i256, i32)> {
     })
 }
 
+/// Returns the unscaled value and the scale of `text`, or `None` if it is malformed or too large.
+fn try_parse_decimal(text: &str) -> Option<(i256, i32)> {
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let unsigned = mantissa.strip_prefix(['-', '+']).unwrap_or(mantissa);
+    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+    if whole.is_empty() && fraction.is_empty() {
+        return None;
+    }
+
+    let mut value = i256::ZERO;
+    for digit in whole.chars().chain(fraction.chars()) {
+        let digit = i256::from_i128(i128::from(digit.to_digit(10)?));
+        value = value.checked_mul(i256::from_i128(10))?.checked_add(digit)?;
+    }
+    if mantissa.starts_with('-') {
+        value = value.wrapping_neg();
+    }
+
+    let places = i16::try_from(fraction.len()).ok()?;
+    let exponent = exponent.parse::<i16>().ok()?;
+    Some((value, i32::from(places) - i32::from(exponent)))
+}
+
 /// Converts decimals to the nearest floats. Arrow's cast rounds twice if a value has more than 15 digits.
 pub(super) fn decimals_to_floats(args: &[ArrayRef]) -> Result<ArrayRef> {
     let values = args[0].as_primitive::<Decimal128Type>();
-    let scale = digits_and_scale(values.data_type()).1;
+    let (_, scale) = digits_and_scale(values.data_type());
+
     map_rows::<Float64Array, f64>(args, |row| {
         let value = values.value(row);
         if value.unsigned_abs() < (1 << f64::MANTISSA_DIGITS) && (0..=18).contains(&scale) {
             return Ok(value as f64 / 10_i64.pow(scale.unsigned_abs()) as f64);
         }
+
         format!("{value}e{}", -scale)
             .parse::<f64>()
             .map_err(|error| sql_error(OUT_OF_RANGE, error.to_string()))

@@ -12,8 +12,52 @@ use datafusion::logical_expr::planner::{PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::{Expr, Operator, binary_expr};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 
+/// Plans a binary operator, or returns it unchanged if DataFusion's rules apply.
 pub(super) fn plan(raw: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
-    let operator = match raw.op {
+    let Some(operator) = planned_operator(&raw.op) else {
+        return Ok(PlannerResult::Original(raw));
+    };
+    let left = Typed::of(raw.left, schema)?;
+    let right = Typed::of(raw.right, schema)?;
+
+    let planned = match operator {
+        Operator::Plus => arithmetic(Arithmetic::Add, left, right)?.expr,
+        Operator::Minus => arithmetic(Arithmetic::Subtract, left, right)?.expr,
+        Operator::Multiply => arithmetic(Arithmetic::Multiply, left, right)?.expr,
+        Operator::Divide => arithmetic(Arithmetic::Divide, left, right)?.expr,
+        Operator::Modulo => arithmetic(Arithmetic::Modulo, left, right)?.expr,
+        Operator::StringConcat if left.kind() == Kind::Other || right.kind() == Kind::Other => {
+            return Ok(PlannerResult::Original(RawBinaryExpr {
+                op: raw.op,
+                left: left.expr,
+                right: right.expr,
+            }));
+        }
+        Operator::StringConcat => concatenate(left, right)?,
+        Operator::RegexMatch
+        | Operator::RegexIMatch
+        | Operator::RegexNotMatch
+        | Operator::RegexNotIMatch => binary_expr(
+            left.coerce(&TEXT)?.expr,
+            operator,
+            strings::regex(right)?.expr,
+        ),
+        Operator::Eq | Operator::NotEq
+            if is_composite_value(&left) && is_composite_value(&right) =>
+        {
+            // The call only rejects structs that contain intervals.
+            intervals::compares_by_length(&left.ty)?;
+            binary_expr(left.expr, operator, right.expr)
+        }
+        _ => compare(left, operator, right)?,
+    };
+
+    Ok(PlannerResult::Planned(planned))
+}
+
+/// Returns DataFusion's operator for `op` if [`plan`] handles it.
+fn planned_operator(op: &BinaryOperator) -> Option<Operator> {
+    Some(match op {
         BinaryOperator::Eq => Operator::Eq,
         BinaryOperator::NotEq => Operator::NotEq,
         BinaryOperator::Lt => Operator::Lt,
@@ -30,50 +74,24 @@ pub(super) fn plan(raw: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResul
         BinaryOperator::PGRegexIMatch => Operator::RegexIMatch,
         BinaryOperator::PGRegexNotMatch => Operator::RegexNotMatch,
         BinaryOperator::PGRegexNotIMatch => Operator::RegexNotIMatch,
-        _ => return Ok(PlannerResult::Original(raw)),
-    };
-    let (left, right) = (Typed::of(raw.left, schema)?, Typed::of(raw.right, schema)?);
-    let planned = match operator {
-        Operator::Plus => arithmetic(Arithmetic::Add, left, right)?.expr,
-        Operator::Minus => arithmetic(Arithmetic::Subtract, left, right)?.expr,
-        Operator::Multiply => arithmetic(Arithmetic::Multiply, left, right)?.expr,
-        Operator::Divide => arithmetic(Arithmetic::Divide, left, right)?.expr,
-        Operator::Modulo => arithmetic(Arithmetic::Modulo, left, right)?.expr,
-        Operator::StringConcat => match (left.kind(), right.kind()) {
-            (Kind::Other, _) | (_, Kind::Other) => {
-                return Ok(PlannerResult::Original(RawBinaryExpr {
-                    op: raw.op,
-                    left: left.expr,
-                    right: right.expr,
-                }));
-            }
-            (Kind::Bytes, _) | (_, Kind::Bytes) => binary_expr(
-                left.coerce(&DataType::Binary)?.expr,
-                operator,
-                right.coerce(&DataType::Binary)?.expr,
-            ),
-            (Kind::Text | Kind::Unknown, _) | (_, Kind::Text | Kind::Unknown) => {
-                binary_expr(left.cast(&TEXT)?.expr, operator, right.cast(&TEXT)?.expr)
-            }
-            _ => return Err(no_operator("concatenate", &left, &right)),
-        },
-        Operator::RegexMatch
-        | Operator::RegexIMatch
-        | Operator::RegexNotMatch
-        | Operator::RegexNotIMatch => binary_expr(
-            left.coerce(&TEXT)?.expr,
-            operator,
-            strings::regex(right)?.expr,
+        _ => return None,
+    })
+}
+
+/// Plans `left || right` for bytes or text.
+fn concatenate(left: Typed, right: Typed) -> Result<Expr> {
+    let (left, right) = match (left.kind(), right.kind()) {
+        (Kind::Bytes, _) | (_, Kind::Bytes) => (
+            left.coerce(&DataType::Binary)?,
+            right.coerce(&DataType::Binary)?,
         ),
-        Operator::Eq | Operator::NotEq
-            if is_composite_value(&left) && is_composite_value(&right) =>
-        {
-            intervals::compares_by_length(&left.ty)?;
-            binary_expr(left.expr, operator, right.expr)
+        (Kind::Text | Kind::Unknown, _) | (_, Kind::Text | Kind::Unknown) => {
+            (left.cast(&TEXT)?, right.cast(&TEXT)?)
         }
-        _ => compare(left, operator, right)?,
+        _ => return Err(no_operator("concatenate", &left, &right)),
     };
-    Ok(PlannerResult::Planned(planned))
+
+    Ok(binary_expr(left.expr, Operator::StringConcat, right.expr))
 }
 
 /// Returns whether `value` is a struct but not a row constructor such as `(a, b)`. PostgreSQL, like Arrow, treats the
@@ -95,15 +113,14 @@ pub(super) fn exactly<T, const N: usize>(values: Vec<T>) -> Result<[T; N]> {
         .map_err(|_| internal_datafusion_err!("wrong number of operands"))
 }
 
+/// Plans `left op right`. Numbers are computed in the wider of their two kinds.
 pub(super) fn arithmetic(op: Arithmetic, left: Typed, right: Typed) -> Result<Typed> {
-    let (a, b) = (left.kind(), right.kind());
-    if ![a, b]
-        .iter()
-        .all(|kind| kind.is_number() || *kind == Kind::Unknown)
-    {
+    let can_be_number = |kind: Kind| kind.is_number() || kind == Kind::Unknown;
+    if !can_be_number(left.kind()) || !can_be_number(right.kind()) {
         return datetime_arithmetic(op, left, right);
     }
-    match a.max(b) {
+
+    match left.kind().max(right.kind()) {
         Kind::Integer => {
             let [left, right] = exactly(unify(vec![left, right])?)?;
             let ty = left.ty.clone();
@@ -116,10 +133,9 @@ pub(super) fn arithmetic(op: Arithmetic, left: Typed, right: Typed) -> Result<Ty
         )),
         Kind::Float => {
             let is_real = left.ty == DataType::Float32 && right.ty == DataType::Float32;
-            let (left, right) = (
-                left.cast(&DataType::Float64)?,
-                right.cast(&DataType::Float64)?,
-            );
+            let left = left.cast(&DataType::Float64)?;
+            let right = right.cast(&DataType::Float64)?;
+
             let result = numbers::float_arithmetic(op, left, right);
             if is_real {
                 result.cast(&DataType::Float32)
@@ -131,10 +147,13 @@ pub(super) fn arithmetic(op: Arithmetic, left: Typed, right: Typed) -> Result<Ty
     }
 }
 
+/// Plans `left op right` for dates, times, timestamps and intervals. Fails if PostgreSQL has no such operator.
 fn datetime_arithmetic(op: Arithmetic, left: Typed, right: Typed) -> Result<Typed> {
     use Arithmetic::{Add, Divide, Multiply, Subtract};
     use Kind::{Date, Float, Integer, Interval, Numeric, Time, Timestamp, Unknown};
+
     Ok(match (op, left.kind(), right.kind()) {
+        // These operations commute, and the arms below handle only the opposite order.
         (Add, Integer | Time, Date)
         | (Add, Interval, Date | Timestamp | Time)
         | (Add, Unknown, Timestamp | Time | Interval)
@@ -176,14 +195,15 @@ fn datetime_arithmetic(op: Arithmetic, left: Typed, right: Typed) -> Result<Type
             numbers::checked(op, left, right.cast(&INTERVAL)?, INTERVAL)
         }
         (Multiply | Divide, Interval, Unknown | Integer | Numeric | Float) => {
-            datetime::scale_interval(left, right.cast(&DataType::Float64)?, op == Divide)
+            datetime::scale_interval(op, left, right.cast(&DataType::Float64)?)
         }
         _ => return Err(no_operator(op.name(), &left, &right)),
     })
 }
 
 fn no_operator(verb: &str, left: &Typed, right: &Typed) -> DataFusionError {
-    let (left, right) = (type_name(&left.ty), type_name(&right.ty));
+    let left = type_name(&left.ty);
+    let right = type_name(&right.ty);
     sql_error(
         UNDEFINED_FUNCTION,
         format!("no operator can {verb} {left} and {right}. Add an explicit cast."),

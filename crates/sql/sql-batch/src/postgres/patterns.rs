@@ -43,8 +43,13 @@ enum Part {
 pub(super) struct Template(Vec<Part>);
 
 impl Template {
+    /// Splits a template into patterns and literal text. The prefix `FM` turns off the padding of one pattern.
     pub(super) fn parse(template: &str) -> Result<Template> {
-        let (mut parts, mut rest, mut padded, mut quoted) = (Vec::new(), template, true, false);
+        let mut parts = Vec::new();
+        let mut rest = template;
+        let mut padded = true;
+        let mut quoted = false;
+
         while let Some(first) = rest.chars().next() {
             let mut length = first.len_utf8();
             if first == '\\' {
@@ -57,26 +62,28 @@ impl Template {
             } else if quoted {
                 parts.push(Part::Literal(first));
             } else if spelling(rest, "FM").is_some() {
-                (padded, length) = (false, 2);
-            } else if let Some((pattern, case)) = PATTERNS
-                .split(' ')
-                .find_map(|pattern| Some((pattern, spelling(rest, pattern)?)))
-            {
+                padded = false;
+                length = "FM".len();
+            } else if let Some((pattern, case)) = leading_pattern(rest) {
                 if spelling(&rest[pattern.len()..], "TH").is_some() {
                     return unsupported("the suffix TH in a date template", "Remove the suffix.");
                 }
+
                 parts.push(Part::Field {
                     pattern,
                     case,
                     padded,
                 });
-                (padded, length) = (true, pattern.len());
+                padded = true;
+                length = pattern.len();
             } else {
                 parts.push(Part::Literal(first));
                 padded = true;
             }
+
             rest = &rest[length..];
         }
+
         Ok(Template(parts))
     }
 
@@ -100,6 +107,7 @@ impl Template {
                 }
             }
         }
+
         Ok(text)
     }
 
@@ -111,18 +119,19 @@ impl Template {
                 format!("\"{text}\" does not match the date template"),
             )
         };
-        let (mut year, mut month, mut day, mut time_us) = (None, 1, 1, 0);
+
+        let mut year = None;
+        let mut month = 1;
+        let mut day = 1;
+        let mut time_us = 0;
+
         let mut rest = text.trim();
         for part in &self.0 {
             let Part::Field { pattern, .. } = *part else {
-                let mut characters = rest.chars();
-                characters
-                    .next()
-                    .filter(|character| !character.is_ascii_digit())
-                    .ok_or_else(invalid)?;
-                rest = characters.as_str();
+                rest = skip_separator(rest).ok_or_else(invalid)?;
                 continue;
             };
+
             let mut number = |digits: usize, limit: i64| {
                 take_number(&mut rest, digits, limit).ok_or_else(invalid)
             };
@@ -133,13 +142,8 @@ impl Template {
                 "HH24" => time_us += number(2, 23)? * HOUR_US,
                 "MI" => time_us += number(2, 59)? * MINUTE_US,
                 "SS" => time_us += number(2, 59)? * SECOND_US,
-                "MS" | "US" => {
-                    let before = rest.len();
-                    let fraction =
-                        take_number(&mut rest, if pattern == "MS" { 3 } else { 6 }, SECOND_US);
-                    time_us += fraction.ok_or_else(invalid)?
-                        * 10_i64.pow((6 + rest.len() - before) as u32);
-                }
+                "MS" => time_us += take_fraction_us(&mut rest, 3).ok_or_else(invalid)?,
+                "US" => time_us += take_fraction_us(&mut rest, 6).ok_or_else(invalid)?,
                 "MON" | "MONTH" => {
                     month = take_month(&mut rest, pattern == "MON").ok_or_else(invalid)?
                 }
@@ -151,12 +155,20 @@ impl Template {
                 }
             }
         }
+
         match year {
             Some(year) if rest.is_empty() => Ok(midnight(year, month, day)? + time_us),
             Some(_) => Err(invalid()),
             None => unsupported("parsing a date without a year", "Add YYYY to the template."),
         }
     }
+}
+
+/// Returns the pattern at the start of `text`, and the case in which it is spelled.
+fn leading_pattern(text: &str) -> Option<(&'static str, Case)> {
+    PATTERNS
+        .split(' ')
+        .find_map(|pattern| Some((pattern, spelling(text, pattern)?)))
 }
 
 /// Returns the case in which `text` starts with `pattern`, if it does.
@@ -173,6 +185,7 @@ fn spelling(text: &str, pattern: &str) -> Option<Case> {
     }
 }
 
+/// Formats the field of a timestamp that `pattern` selects.
 fn format_field(pattern: &str, padded: bool, micros: i64, zone: &str) -> Result<String> {
     let civil = to_civil(micros)?;
     let number = |value: i16, width: usize| {
@@ -189,8 +202,10 @@ fn format_field(pattern: &str, padded: bool, micros: i64, zone: &str) -> Result<
             name.to_owned()
         }
     };
+
     let month = MONTH_NAMES[usize::from(civil.month().unsigned_abs()) - 1];
     let weekday = WEEKDAYS[usize::from(civil.weekday().to_sunday_zero_offset().unsigned_abs())];
+
     Ok(match pattern {
         "YYYY" => number(civil.year(), 4),
         "YY" => number(civil.year() % 100, 2),
@@ -223,6 +238,19 @@ fn format_field(pattern: &str, padded: bool, micros: i64, zone: &str) -> Result<
             );
         }
     })
+}
+
+/// Returns `text` without its first character, or `None` if that is a digit or is missing.
+fn skip_separator(text: &str) -> Option<&str> {
+    text.strip_prefix(|character: char| !character.is_ascii_digit())
+}
+
+/// Removes a fraction of a second of at most `digits` digits from the start of `text`, and returns its microseconds.
+fn take_fraction_us(text: &mut &str, digits: usize) -> Option<i64> {
+    let length_before = text.len();
+    let fraction = take_number(text, digits, SECOND_US)?;
+    let places = length_before - text.len();
+    Some(fraction * 10_i64.pow((6 - places) as u32))
 }
 
 /// Removes a number of at most `digits` digits from the start of `text`.

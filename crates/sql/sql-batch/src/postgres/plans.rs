@@ -50,10 +50,10 @@ impl RelationPlanner for SetOperationTypes {
                     alias: None,
                     sample,
                 })?;
+
                 let plan = plan.transform_up(unify_operands)?.data;
-                Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(
-                    plan, None,
-                ))))
+                let planned = PlannedRelation::new(plan, None);
+                Ok(RelationPlanning::Planned(Box::new(planned)))
             }
             other => Ok(RelationPlanning::Original(Box::new(other))),
         }
@@ -76,33 +76,43 @@ fn unify_operands(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
 
 /// Converts the corresponding columns of two operands to their common types.
 fn unify_columns(operands: [&LogicalPlan; 2]) -> Result<[LogicalPlan; 2]> {
-    let columns = |plan: &LogicalPlan| -> Vec<Typed> {
-        let columns = plan
-            .schema()
-            .columns()
-            .into_iter()
-            .zip(plan.schema().fields().iter());
-        columns
-            .map(|(column, field)| Typed {
-                expr: Expr::Column(column),
-                ty: field.data_type().clone(),
-            })
-            .collect()
-    };
-    let (mut left, mut right) = (Vec::new(), Vec::new());
-    for (a, b) in columns(operands[0]).into_iter().zip(columns(operands[1])) {
-        let [a, b]: [Typed; 2] = if a.ty == b.ty {
-            [a, b]
+    let [left, right] = operands;
+
+    let mut left_values = Vec::new();
+    let mut right_values = Vec::new();
+    for (left_column, right_column) in typed_columns(left).into_iter().zip(typed_columns(right)) {
+        let [left_value, right_value]: [Typed; 2] = if left_column.ty == right_column.ty {
+            [left_column, right_column]
         } else {
-            exactly(unify(vec![a, b])?)?
+            exactly(unify(vec![left_column, right_column])?)?
         };
-        left.push(a.expr);
-        right.push(b.expr);
+        left_values.push(left_value.expr);
+        right_values.push(right_value.expr);
     }
+
     Ok([
-        replace_columns(operands[0], left)?,
-        replace_columns(operands[1], right)?,
+        replace_columns(left, left_values)?,
+        replace_columns(right, right_values)?,
     ])
+}
+
+fn typed_columns(plan: &LogicalPlan) -> Vec<Typed> {
+    let columns = plan
+        .schema()
+        .columns()
+        .into_iter()
+        .zip(plan.schema().fields().iter());
+    columns
+        .map(|(column, field)| Typed {
+            expr: Expr::Column(column),
+            ty: field.data_type().clone(),
+        })
+        .collect()
+}
+
+fn column_exprs(plan: &LogicalPlan) -> Vec<Expr> {
+    let columns = plan.schema().columns();
+    columns.into_iter().map(Expr::Column).collect()
 }
 
 /// Replaces the columns of `plan` with `values`, and keeps their names.
@@ -110,6 +120,7 @@ fn replace_columns(plan: &LogicalPlan, values: Vec<Expr>) -> Result<LogicalPlan>
     if values.iter().all(|value| matches!(value, Expr::Column(_))) {
         return Ok(plan.clone());
     }
+
     let named =
         values
             .into_iter()
@@ -118,6 +129,7 @@ fn replace_columns(plan: &LogicalPlan, values: Vec<Expr>) -> Result<LogicalPlan>
                 Expr::Column(_) => value,
                 _ => value.alias_qualified(column.relation, column.name),
             });
+
     LogicalPlanBuilder::new(plan.clone())
         .project(named)?
         .build()
@@ -169,21 +181,10 @@ impl AnalyzerRule for PostgresPlans {
 
 /// Corrects the operators that merge rows with equal intervals.
 fn group_intervals(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
-    let has_intervals = |plan: &LogicalPlan| -> Result<bool> {
-        let mut fields = plan.schema().fields().iter();
-        fields.try_fold(false, |found, field| {
-            Ok(intervals::compares_by_length(field.data_type())? || found)
-        })
-    };
     match plan {
         LogicalPlan::Aggregate(aggregate) => intervals::group_by_length(aggregate),
         LogicalPlan::Distinct(Distinct::All(input)) if has_intervals(&input)? => {
-            let columns = input
-                .schema()
-                .columns()
-                .into_iter()
-                .map(Expr::Column)
-                .collect();
+            let columns = column_exprs(&input);
             intervals::group_by_length(Aggregate::try_new(input, columns, Vec::new())?)
         }
         LogicalPlan::RecursiveQuery(ref query) if query.is_distinct && has_intervals(&plan)? => {
@@ -193,6 +194,12 @@ fn group_intervals(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     }
 }
 
+fn has_intervals(plan: &LogicalPlan) -> Result<bool> {
+    let fields = plan.schema().fields();
+    intervals::any_compares_by_length(fields.iter().map(|field| field.data_type()))
+}
+
+/// Converts the keys by which one operator sorts or matches rows, so that they compare as in PostgreSQL.
 fn correct_keys(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     match plan {
         LogicalPlan::Join(mut join) if is_set_operation(&join) => {
@@ -200,55 +207,58 @@ fn correct_keys(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
                 use_length(left, join.left.schema())?;
                 use_length(right, join.right.schema())?;
             }
-            Ok(Transformed::yes(if ignores_duplicates(&join) {
-                match_occurrences(join)?
+
+            if ignores_duplicates(&join) {
+                Ok(Transformed::yes(match_occurrences(join)?))
             } else {
-                LogicalPlan::Join(join)
-            }))
+                Ok(Transformed::yes(LogicalPlan::Join(join)))
+            }
         }
         LogicalPlan::Sort(mut sort) => {
-            sort.expr
-                .iter_mut()
-                .try_for_each(|key| correct_key(&mut key.expr, sort.input.schema()))?;
+            for key in &mut sort.expr {
+                correct_key(&mut key.expr, sort.input.schema())?;
+            }
             Ok(Transformed::yes(LogicalPlan::Sort(sort)))
         }
         LogicalPlan::Distinct(Distinct::On(mut distinct)) => {
-            let order = distinct
-                .sort_expr
-                .iter_mut()
-                .flatten()
-                .map(|key| &mut key.expr);
-            distinct
-                .on_expr
-                .iter_mut()
-                .chain(order)
-                .try_for_each(|key| correct_key(key, distinct.input.schema()))?;
+            for key in &mut distinct.on_expr {
+                correct_key(key, distinct.input.schema())?;
+            }
+            for key in distinct.sort_expr.iter_mut().flatten() {
+                correct_key(&mut key.expr, distinct.input.schema())?;
+            }
             Ok(Transformed::yes(LogicalPlan::Distinct(Distinct::On(
                 distinct,
             ))))
         }
         LogicalPlan::Window(Window { ref input, .. })
         | LogicalPlan::Aggregate(Aggregate { ref input, .. }) => {
-            let (schema, names) = (Arc::clone(input.schema()), NamePreserver::new(&plan));
-            // The calls of one window operator must have equal keys. When DataFusion extracts a common subexpression
-            // from the keys, it adds an alias only in the calls that have none, so all calls get one here.
-            let needs_aliases =
-                matches!(&plan, LogicalPlan::Window(window) if window.window_expr.len() > 1);
-            plan.map_expressions(|expr| {
-                let name = names.save(&expr);
-                let corrected =
-                    name.restore(expr.transform_up(|call| correct_call(call, &schema))?.data);
-                Ok(Transformed::yes(match corrected {
-                    Expr::WindowFunction(_) if needs_aliases => {
-                        let name = corrected.schema_name().to_string();
-                        corrected.alias(name)
-                    }
-                    other => other,
-                }))
-            })
+            let schema = Arc::clone(input.schema());
+            correct_calls(plan, &schema)
         }
         other => Ok(Transformed::no(other)),
     }
+}
+
+/// Corrects the keys of every call in a window or aggregate operator, and keeps the names of its results.
+fn correct_calls(plan: LogicalPlan, input_schema: &DFSchema) -> Result<Transformed<LogicalPlan>> {
+    let names = NamePreserver::new(&plan);
+    // The calls of one window operator must have equal keys. When DataFusion extracts a common subexpression
+    // from the keys, it adds an alias only in the calls that have none, so all calls get one here.
+    let needs_aliases =
+        matches!(&plan, LogicalPlan::Window(window) if window.window_expr.len() > 1);
+
+    plan.map_expressions(|expr| {
+        let name = names.save(&expr);
+        let corrected = expr.transform_up(|call| correct_call(call, input_schema))?;
+        let corrected = name.restore(corrected.data);
+
+        if needs_aliases && matches!(corrected, Expr::WindowFunction(_)) {
+            let alias = corrected.schema_name().to_string();
+            return Ok(Transformed::yes(corrected.alias(alias)));
+        }
+        Ok(Transformed::yes(corrected))
+    })
 }
 
 /// Converts `key` so that Arrow sorts and hashes it as PostgreSQL does.
@@ -265,31 +275,33 @@ fn correct_call(mut call: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> 
             if params.distinct {
                 correct_distinct_arguments(window.fun.name(), &mut params.args, schema)?;
             }
-            let order = params.order_by.iter_mut().map(|key| &mut key.expr);
-            params
-                .partition_by
-                .iter_mut()
-                .chain(order)
-                .try_for_each(|key| correct_key(key, schema))?;
+
+            for key in &mut params.partition_by {
+                correct_key(key, schema)?;
+            }
+            for key in &mut params.order_by {
+                correct_key(&mut key.expr, schema)?;
+            }
         }
         Expr::AggregateFunction(aggregate) => {
             let params = &mut aggregate.params;
             if params.distinct {
                 correct_distinct_arguments(aggregate.func.name(), &mut params.args, schema)?;
             }
+
             // A single key leaves the order of equal values open, so its zeros need not be merged.
-            let correct = if params.distinct || params.order_by.len() > 1 {
-                correct_key
-            } else {
-                use_length
-            };
-            params
-                .order_by
-                .iter_mut()
-                .try_for_each(|key| correct(&mut key.expr, schema))?;
+            let merges_zeros = params.distinct || params.order_by.len() > 1;
+            for key in &mut params.order_by {
+                if merges_zeros {
+                    correct_key(&mut key.expr, schema)?;
+                } else {
+                    use_length(&mut key.expr, schema)?;
+                }
+            }
         }
         _ => return Ok(Transformed::no(call)),
     }
+
     Ok(Transformed::yes(call))
 }
 
@@ -323,31 +335,28 @@ fn ignores_duplicates(join: &Join) -> bool {
 
 /// Numbers the occurrences of each row on both sides, and adds that number to the join key.
 fn match_occurrences(mut join: Join) -> Result<LogicalPlan> {
-    let columns: Vec<Expr> = join
-        .left
-        .schema()
-        .columns()
-        .into_iter()
-        .map(Expr::Column)
-        .collect();
+    const LEFT_NUMBER: &str = "left occurrence";
+    const RIGHT_NUMBER: &str = "right occurrence";
+
+    let columns = column_exprs(&join.left);
     let (left_keys, right_keys): (Vec<Expr>, Vec<Expr>) = join.on.iter().cloned().unzip();
-    let numbered = |input: &LogicalPlan, keys: Vec<Expr>, name: &str| -> Result<LogicalPlan> {
-        let mut number = WindowFunction::new(row_number_udwf(), Vec::new());
-        number.params.partition_by = keys;
-        LogicalPlanBuilder::new(input.clone())
-            .window(vec![Expr::WindowFunction(Box::new(number)).alias(name)])?
-            .build()
-    };
-    let (left_name, right_name) = ("left occurrence", "right occurrence");
-    let (left, right) = (
-        numbered(&join.left, left_keys, left_name)?,
-        numbered(&join.right, right_keys, right_name)?,
-    );
+    let left = number_occurrences(&join.left, left_keys, LEFT_NUMBER)?;
+    let right = number_occurrences(&join.right, right_keys, RIGHT_NUMBER)?;
+
     join.on.push((
-        Expr::Column(Column::from_name(left_name)),
-        Expr::Column(Column::from_name(right_name)),
+        Expr::Column(Column::from_name(LEFT_NUMBER)),
+        Expr::Column(Column::from_name(RIGHT_NUMBER)),
     ));
     LogicalPlanBuilder::new(rejoin(join, left, right)?)
         .project(columns)?
+        .build()
+}
+
+/// Adds the column `name`, which numbers the rows that have equal `keys`.
+fn number_occurrences(input: &LogicalPlan, keys: Vec<Expr>, name: &str) -> Result<LogicalPlan> {
+    let mut number = WindowFunction::new(row_number_udwf(), Vec::new());
+    number.params.partition_by = keys;
+    LogicalPlanBuilder::new(input.clone())
+        .window(vec![Expr::WindowFunction(Box::new(number)).alias(name)])?
         .build()
 }

@@ -10,11 +10,11 @@ use datafusion::common::{DataFusionError, Result};
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, ArrayElemTypeDef, BinaryOperator, CastKind, CeilFloorKind, CharacterLength,
     DataType, DateTimeField, Distinct, ExactNumberInfo, Expr, Function, FunctionArg,
-    FunctionArgExpr, FunctionArgumentList, FunctionArguments, GroupByExpr, Ident, LimitClause,
-    NamedWindowExpr, ObjectName, OrderBy, OrderByKind, Query, Select, SelectItem, SetExpr,
-    Statement, TableFactor, TableWithJoins, TimezoneInfo, TrimWhereField, UnaryOperator, Value,
-    VisitMut, VisitorMut, WindowFrameBound, WindowSpec, WindowType, visit_expressions,
-    visit_expressions_mut,
+    FunctionArgExpr, FunctionArgumentList, FunctionArguments, GroupByExpr, Ident, Interval,
+    LimitClause, NamedWindowExpr, ObjectName, OrderBy, OrderByExpr, OrderByKind, Query, Select,
+    SelectItem, SetExpr, Statement, TableFactor, TableWithJoins, TimezoneInfo, TrimWhereField,
+    UnaryOperator, Value, VisitMut, VisitorMut, WindowFrameBound, WindowSpec, WindowType,
+    visit_expressions, visit_expressions_mut,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
@@ -61,28 +61,29 @@ impl VisitorMut for Rewriter {
     }
 
     fn post_visit_query(&mut self, query: &mut Query) -> Flow {
-        if let Some(OrderBy {
-            kind: OrderByKind::Expressions(keys),
-            ..
-        }) = &mut query.order_by
-        {
-            keys.iter_mut().for_each(|key| unmark_number(&mut key.expr));
+        for key in order_keys(&mut query.order_by) {
+            unmark_number(&mut key.expr);
         }
+
         if let Some(LimitClause::LimitOffset { limit, offset, .. }) = &mut query.limit_clause {
-            limit
-                .iter_mut()
-                .chain(offset.as_mut().map(|offset| &mut offset.value))
-                .for_each(resolve_row_count);
+            if let Some(limit) = limit {
+                resolve_row_count(limit);
+            }
+            if let Some(offset) = offset {
+                resolve_row_count(&mut offset.value);
+            }
         }
+
         // DataFusion recognizes a recursive query by its UNION, and takes the types from its first operand.
-        let Some(with) = query.with.as_mut().filter(|with| !with.recursive) else {
-            return Flow::Continue(());
-        };
-        flow(
-            with.cte_tables
-                .iter_mut()
-                .try_for_each(|cte| mark_set_operation(&mut cte.query)),
-        )
+        if let Some(with) = &mut query.with
+            && !with.recursive
+        {
+            for cte in &mut with.cte_tables {
+                flow(mark_set_operation(&mut cte.query))?;
+            }
+        }
+
+        Flow::Continue(())
     }
 
     fn pre_visit_select(&mut self, select: &mut Select) -> Flow {
@@ -104,11 +105,13 @@ impl VisitorMut for Rewriter {
         if let GroupByExpr::Expressions(keys, _) = &mut select.group_by {
             keys.iter_mut().for_each(unmark_number);
         }
+
         for window in &mut select.named_window {
             if let NamedWindowExpr::WindowSpec(window) = &mut window.1 {
                 unmark_frame(window);
             }
         }
+
         if let Some(Distinct::On(keys)) = &mut select.distinct {
             keys.iter_mut().for_each(unmark_number);
             if keys.iter().any(is_number) {
@@ -118,6 +121,7 @@ impl VisitorMut for Rewriter {
                 ));
             }
         }
+
         Flow::Continue(())
     }
 
@@ -156,6 +160,17 @@ impl VisitorMut for Rewriter {
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> Flow {
         flow(rewrite_expr(take(expr)).map(|rewritten| *expr = rewritten))
+    }
+}
+
+/// Returns the keys of an `ORDER BY` clause. A missing clause and `ORDER BY ALL` have none.
+fn order_keys(order_by: &mut Option<OrderBy>) -> &mut [OrderByExpr] {
+    match order_by {
+        Some(OrderBy {
+            kind: OrderByKind::Expressions(keys),
+            ..
+        }) => keys,
+        _ => &mut [],
     }
 }
 
@@ -280,37 +295,88 @@ fn rewrite_expr(expr: Expr) -> Result<Expr> {
             return unsupported("TRY_CAST, SAFE_CAST or a cast with FORMAT", "Use CAST.");
         }
         Expr::TypedString(literal) => cast(Expr::Value(literal.value), literal.data_type),
-        Expr::Interval(interval)
-            if interval.leading_field.is_none() && interval.value.to_string().contains(':') =>
-        {
-            cast(
-                *interval.value,
-                DataType::Interval {
-                    fields: None,
-                    precision: None,
-                },
-            )
-        }
-        Expr::Interval(mut interval) => {
-            unmark_number(&mut interval.value);
-            Expr::Interval(interval)
-        }
+        Expr::Interval(interval) => rewrite_interval(interval),
         Expr::UnaryOp {
             op: UnaryOperator::Minus,
-            mut expr,
+            expr,
+        } => rewrite_negation(expr),
+        Expr::Collate { expr, collation }
+            if collation.to_string().eq_ignore_ascii_case("\"C\"") =>
+        {
+            *expr
+        }
+
+        Expr::Subquery(mut query) => {
+            mark_set_operation(&mut query)?;
+            mark(Expr::Subquery(query))
+        }
+        Expr::AnyOp {
+            left,
+            compare_op,
+            right,
+            ..
+        } => quantify(ANY, left, compare_op, right),
+        Expr::AllOp {
+            left,
+            compare_op,
+            right,
+        } => quantify(ALL, left, compare_op, right),
+        Expr::InSubquery {
+            expr,
+            mut subquery,
+            negated,
         } => {
-            unmark_number(&mut expr);
-            // DataFusion would negate only the first field of a bare interval literal.
-            let expr = if matches!(*expr, Expr::Interval(_)) {
-                Box::new(Expr::Nested(expr))
-            } else {
-                expr
-            };
-            mark(Expr::UnaryOp {
-                op: UnaryOperator::Minus,
+            mark_set_operation(&mut subquery)?;
+            mark(Expr::InSubquery {
                 expr,
+                subquery,
+                negated,
             })
         }
+        Expr::Function(function) => rewrite_call(function),
+
+        expr @ (Expr::Between { .. }
+        | Expr::Case { .. }
+        | Expr::ILike { .. }
+        | Expr::InList { .. }
+        | Expr::IsDistinctFrom(..)
+        | Expr::IsNotDistinctFrom(..)
+        | Expr::Like { .. }) => mark(expr),
+        expr if is_number(&expr) => mark(expr),
+        other => to_function_call(other),
+    })
+}
+
+/// Rewrites an interval literal. One with a clock time, such as `'1 day 02:00'`, becomes a cast of its text.
+fn rewrite_interval(mut interval: Interval) -> Expr {
+    if interval.leading_field.is_none() && interval.value.to_string().contains(':') {
+        let data_type = DataType::Interval {
+            fields: None,
+            precision: None,
+        };
+        return cast(*interval.value, data_type);
+    }
+
+    unmark_number(&mut interval.value);
+    Expr::Interval(interval)
+}
+
+fn rewrite_negation(mut operand: Box<Expr>) -> Expr {
+    unmark_number(&mut operand);
+    // DataFusion would negate only the first field of a bare interval literal.
+    if matches!(*operand, Expr::Interval(_)) {
+        operand = Box::new(Expr::Nested(operand));
+    }
+
+    mark(Expr::UnaryOp {
+        op: UnaryOperator::Minus,
+        expr: operand,
+    })
+}
+
+/// Rewrites special syntax for a function, such as `a ^ b`, to an ordinary call. Returns other expressions unchanged.
+fn to_function_call(expr: Expr) -> Expr {
+    match expr {
         Expr::BinaryOp {
             left,
             op: BinaryOperator::PGExp,
@@ -340,55 +406,14 @@ fn rewrite_expr(expr: Expr) -> Result<Expr> {
             ..
         } => {
             let start = substring_from.map_or_else(|| number(1), |start| *start);
-            let args = [*expr, start]
-                .into_iter()
-                .chain(substring_for.map(|length| *length))
-                .collect();
+            let mut args = vec![*expr, start];
+            if let Some(length) = substring_for {
+                args.push(*length);
+            }
             call(if shorthand { "substr" } else { "substring" }, args)
         }
-        Expr::Collate { expr, collation }
-            if collation.to_string().eq_ignore_ascii_case("\"C\"") =>
-        {
-            *expr
-        }
-        Expr::Subquery(mut query) => {
-            mark_set_operation(&mut query)?;
-            mark(Expr::Subquery(query))
-        }
-        Expr::AnyOp {
-            left,
-            compare_op,
-            right,
-            ..
-        } => quantify(ANY, left, compare_op, right),
-        Expr::AllOp {
-            left,
-            compare_op,
-            right,
-        } => quantify(ALL, left, compare_op, right),
-        Expr::InSubquery {
-            expr,
-            mut subquery,
-            negated,
-        } => {
-            mark_set_operation(&mut subquery)?;
-            mark(Expr::InSubquery {
-                expr,
-                subquery,
-                negated,
-            })
-        }
-        Expr::Function(function) => rewrite_call(function),
-        expr @ (Expr::Between { .. }
-        | Expr::Case { .. }
-        | Expr::ILike { .. }
-        | Expr::InList { .. }
-        | Expr::IsDistinctFrom(..)
-        | Expr::IsNotDistinctFrom(..)
-        | Expr::Like { .. }) => mark(expr),
-        expr if is_number(&expr) => mark(expr),
         other => other,
-    })
+    }
 }
 
 /// Rewrites a comparison with `ANY` or `ALL` to a call of `function`, unless it has a subquery instead of an array.
@@ -419,11 +444,13 @@ fn rewrite_call(mut function: Function) -> Expr {
     if let Some(WindowType::WindowSpec(window)) = &mut function.over {
         unmark_frame(window);
     }
+
     match function_name(&function) {
         "variance" => function.name = ObjectName::from(vec![Ident::new("var_samp")]),
         "every" => function.name = ObjectName::from(vec![Ident::new("bool_and")]),
         _ => {}
     }
+
     let is_converted = CONVERTED
         .split(' ')
         .any(|name| name == function_name(&function));
@@ -453,6 +480,7 @@ fn cast(expr: Expr, data_type: DataType) -> Expr {
     }
 }
 
+/// Replaces `FETCH FIRST n ROWS ONLY` with `LIMIT n`, and keeps the offset.
 fn fetch_to_limit(query: &mut Query) -> Result<()> {
     let Some(fetch) = query.fetch.take() else {
         return Ok(());
@@ -463,6 +491,7 @@ fn fetch_to_limit(query: &mut Query) -> Result<()> {
             "Filter on rank() in a subquery.",
         );
     }
+
     let offset = match query.limit_clause.take() {
         None => None,
         Some(LimitClause::LimitOffset {
@@ -472,6 +501,7 @@ fn fetch_to_limit(query: &mut Query) -> Result<()> {
         }) if limit_by.is_empty() => offset,
         Some(_) => return unsupported("LIMIT together with FETCH", "Remove one of them."),
     };
+
     let limit = Some(fetch.quantity.unwrap_or_else(|| number(1)));
     query.limit_clause = Some(LimitClause::LimitOffset {
         limit,
@@ -484,30 +514,21 @@ fn fetch_to_limit(query: &mut Query) -> Result<()> {
 /// Replaces each `ORDER BY` expression of a `SELECT DISTINCT` with the position of the equal select item. DataFusion
 /// would require the columns of the expression to be selected.
 fn sort_distinct_by_position(query: &mut Query) {
-    let (
-        SetExpr::Select(select),
-        Some(OrderBy {
-            kind: OrderByKind::Expressions(keys),
-            ..
-        }),
-    ) = (&*query.body, &mut query.order_by)
-    else {
+    let SetExpr::Select(select) = &*query.body else {
         return;
     };
     if select.distinct != Some(Distinct::Distinct) {
         return;
     }
-    for key in keys
-        .iter_mut()
-        .filter(|key| !matches!(key.expr, Expr::Identifier(_) | Expr::Value(_)))
-    {
+
+    for key in order_keys(&mut query.order_by) {
+        if matches!(key.expr, Expr::Identifier(_) | Expr::Value(_)) {
+            continue;
+        }
+
         // The items after a wildcard have no known position.
-        if let Some(index) = select
-            .projection
-            .iter()
-            .map_while(named_item)
-            .position(|(_, expr)| *expr == key.expr)
-        {
+        let mut items = select.projection.iter().map_while(named_item);
+        if let Some(index) = items.position(|(_, expr)| *expr == key.expr) {
             key.expr = number(index + 1);
         }
     }
@@ -519,17 +540,13 @@ fn rename_shadowing_columns(query: &mut Query) -> Result<()> {
     let SetExpr::Select(select) = &mut *query.body else {
         return Ok(());
     };
-    let mut keys: Vec<&mut Expr> = Vec::new();
-    if let Some(OrderBy {
-        kind: OrderByKind::Expressions(order),
-        ..
-    }) = &mut query.order_by
-    {
-        keys.extend(order.iter_mut().map(|key| &mut key.expr));
-    }
+
+    let order = order_keys(&mut query.order_by);
+    let mut keys: Vec<&mut Expr> = order.iter_mut().map(|key| &mut key.expr).collect();
     if let Some(Distinct::On(on)) = &mut select.distinct {
         keys.extend(on);
     }
+
     let mut inputs = HashSet::new();
     for key in &mut keys {
         while let Expr::Nested(inner) = key {
@@ -542,31 +559,45 @@ fn rename_shadowing_columns(query: &mut Query) -> Result<()> {
     if inputs.is_empty() {
         return Ok(());
     }
-    let (mut names, mut is_renamed) = (Vec::new(), false);
+
+    let mut names = Vec::new();
+    let mut is_renamed = false;
     for (position, item) in select.projection.iter_mut().enumerate() {
         let name = named_item(item).map(|(name, _)| name);
         names.push(name.clone());
-        let Some(name) = name.filter(|name| inputs.contains(name)) else {
-            continue;
-        };
-        let expr = match item {
-            SelectItem::UnnamedExpr(Expr::Identifier(_) | Expr::CompoundIdentifier(_)) => continue,
-            SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => take(expr),
-            _ => continue,
-        };
-        let alias = quoted(&format!("{name}{DUPLICATE_SEPARATOR}{position}"));
-        for key in keys
-            .iter_mut()
-            .filter(|key| matches!(key, Expr::Identifier(bare) if bare.value == name))
+        if let Some(name) = name
+            && inputs.contains(&name)
+            && let Some(expr) = take_renamable(item)
         {
-            **key = Expr::Identifier(alias.clone());
+            let alias = quoted(&format!("{name}{DUPLICATE_SEPARATOR}{position}"));
+            redirect_bare_keys(&mut keys, &name, &alias);
+            *item = SelectItem::ExprWithAlias { expr, alias };
+            is_renamed = true;
         }
-        (*item, is_renamed) = (SelectItem::ExprWithAlias { expr, alias }, true);
     }
+
     if is_renamed {
         restore_names(query, names)
     } else {
         Ok(())
+    }
+}
+
+/// Takes the expression out of a select item, unless the item is a wildcard or a column without an alias.
+fn take_renamable(item: &mut SelectItem) -> Option<Expr> {
+    match item {
+        SelectItem::UnnamedExpr(Expr::Identifier(_) | Expr::CompoundIdentifier(_)) => None,
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(take(expr)),
+        _ => None,
+    }
+}
+
+/// Replaces each key that consists only of `name` with `alias`.
+fn redirect_bare_keys(keys: &mut [&mut Expr], name: &str, alias: &Ident) {
+    for key in keys {
+        if matches!(key, Expr::Identifier(bare) if bare.value == name) {
+            **key = Expr::Identifier(alias.clone());
+        }
     }
 }
 
@@ -591,6 +622,7 @@ fn restore_names(query: &mut Query, names: Vec<Option<String>>) -> Result<()> {
         let feature = "an ORDER BY expression with the name of a result column, next to this *,";
         return unsupported(feature, "List the columns, or rename the result column.");
     };
+
     let columns: Vec<String> = (0..names.len())
         .map(|position| format!("c{position}"))
         .collect();
@@ -601,6 +633,7 @@ fn restore_names(query: &mut Query, names: Vec<Option<String>>) -> Result<()> {
     let mut outer = Parser::new(&PostgreSqlDialect {})
         .try_with_sql(&text)?
         .parse_query()?;
+
     if let SetExpr::Select(select) = &mut *outer.body
         && let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation
     {
@@ -611,6 +644,7 @@ fn restore_names(query: &mut Query, names: Vec<Option<String>>) -> Result<()> {
         };
         select.projection = columns.iter().zip(&names).map(item).collect();
     }
+
     *query = *outer;
     Ok(())
 }
@@ -648,10 +682,12 @@ fn mark_set_operation(query: &mut Query) -> Result<()> {
         SetExpr::SetOperation { .. } => {}
         _ => return Ok(()),
     }
+
     let text = format!("SELECT * FROM (SELECT 1) AS \"{SET_OPERATION}\"");
     let mut outer = Parser::new(&PostgreSqlDialect {})
         .try_with_sql(&text)?
         .parse_query()?;
+
     if let SetExpr::Select(select) = &mut *outer.body
         && let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation
     {
@@ -701,7 +737,9 @@ fn own_name(expr: &Expr) -> Option<String> {
             ..
         } => return own_name(inner),
         Expr::Subquery(query) => {
-            return Some(named_item(query.body.as_select()?.projection.first()?)?.0);
+            let first_item = query.body.as_select()?.projection.first()?;
+            let (name, _) = named_item(first_item)?;
+            return Some(name);
         }
         Expr::Function(function) => function_name(function),
         Expr::Array(_) => "array",
@@ -728,6 +766,7 @@ fn own_name(expr: &Expr) -> Option<String> {
         Expr::Tuple(_) => "row",
         _ => return None,
     };
+
     Some(name.to_owned())
 }
 
@@ -752,5 +791,6 @@ fn internal_type_name(data_type: &DataType) -> String {
         DataType::Time(..) => "time",
         other => return other.to_string().to_lowercase(),
     };
+
     name.to_owned()
 }

@@ -38,12 +38,13 @@ fn map_text(name: &str, value: Typed, convert: fn(&str) -> Result<String>) -> Re
 
 /// Computes `upper`, `lower` or `initcap`. Each character maps to one character, so `ß` has no uppercase form.
 pub(super) fn change_case(name: &str, value: Typed) -> Typed {
-    let (first_is_upper, rest_is_upper) = (name != "lower", name == "upper");
+    let first_is_upper = name != "lower";
+    let rest_is_upper = name == "upper";
+
     call(name, vec![value], TEXT, move |args| {
-        let (mut results, mut result) = (
-            StringViewBuilder::with_capacity(args[0].len()),
-            String::new(),
-        );
+        let mut results = StringViewBuilder::with_capacity(args[0].len());
+        let mut result = String::new();
+
         for text in args[0].as_string_view() {
             result.clear();
             let mut is_upper = first_is_upper;
@@ -53,10 +54,12 @@ pub(super) fn change_case(name: &str, value: Typed) -> Typed {
                 } else {
                     to_lower(character)
                 });
-                is_upper = rest_is_upper || (first_is_upper && !character.is_alphanumeric());
+                let ends_word = first_is_upper && !character.is_alphanumeric();
+                is_upper = rest_is_upper || ends_word;
             }
             results.append_option(text.map(|_| &result));
         }
+
         Ok(Arc::new(results.finish()))
     })
 }
@@ -70,10 +73,10 @@ fn to_upper(character: char) -> char {
         '\u{1fb3}' | '\u{1fc3}' | '\u{1ff3}' => 9,
         _ => {
             let mut full = character.to_uppercase();
-            return full
-                .next()
-                .filter(|_| full.next().is_none())
-                .unwrap_or(character);
+            return match (full.next(), full.next()) {
+                (Some(upper), None) => upper,
+                _ => character,
+            };
         }
     };
     char::from_u32(u32::from(character) + distance).unwrap_or(character)
@@ -86,58 +89,78 @@ fn to_lower(character: char) -> char {
 
 /// Converts a regular expression to Rust's syntax, in which a dot does not match a newline by default.
 pub(super) fn regex(pattern: Typed) -> Result<Typed> {
-    map_text("regex", pattern, |pattern| {
-        let mut converted = "(?s)".to_owned();
-        let (mut characters, mut in_brackets) = (pattern.chars(), false);
-        loop {
-            let rest = characters.as_str();
-            if in_brackets
-                && let Some((name, class)) = NAMED_CLASSES
-                    .iter()
-                    .find(|(name, _)| rest.starts_with(name))
-            {
-                converted.push_str(class);
-                characters = rest[name.len()..].chars();
-                continue;
-            }
-            let Some(character) = characters.next() else {
-                break;
-            };
-            converted.push(character);
-            // The number of bytes after `character` in which a closing bracket does not end the list.
-            let mut literal_bytes = 0;
-            if character == '[' && in_brackets {
-                literal_bytes = rest
-                    .find(":]")
-                    .filter(|_| rest.starts_with("[:"))
-                    .map_or(0, |end| end + 1);
-            } else if character == '[' {
-                in_brackets = true;
-                literal_bytes = ["[]", "[^]"]
-                    .iter()
-                    .find(|start| rest.starts_with(*start))
-                    .map_or(0, |s| s.len() - 1);
-            } else if character == ']' {
-                in_brackets = false;
-            }
-            let (literal, remaining) = characters.as_str().split_at(literal_bytes);
-            converted.push_str(literal);
-            characters = remaining.chars();
-            if character == '\\' {
-                match characters.next() {
-                    Some('y') => converted.push('b'),
-                    Some('Y') => converted.push('B'),
-                    Some('b') => converted.push_str("x08"),
-                    Some('B') => converted.push('\\'),
-                    Some('Z') => converted.push('z'),
-                    Some('<') => converted.push_str("x3C"),
-                    Some('>') => converted.push_str("x3E"),
-                    other => converted.extend(other),
-                }
-            }
+    map_text("regex", pattern, |pattern| Ok(convert_regex(pattern)))
+}
+
+/// Translates the named classes and the escapes of a PostgreSQL regular expression, and lets a dot match a newline.
+fn convert_regex(pattern: &str) -> String {
+    let mut converted = "(?s)".to_owned();
+    let mut rest = pattern;
+    let mut in_brackets = false;
+
+    while let Some(character) = rest.chars().next() {
+        if in_brackets
+            && let Some((name, class)) = NAMED_CLASSES
+                .iter()
+                .find(|(name, _)| rest.starts_with(name))
+        {
+            converted.push_str(class);
+            rest = &rest[name.len()..];
+            continue;
         }
-        Ok(converted)
-    })
+
+        let mut copied_bytes = character.len_utf8();
+        match character {
+            '[' => {
+                copied_bytes = opening_bracket_bytes(rest, in_brackets);
+                in_brackets = true;
+            }
+            ']' => in_brackets = false,
+            _ => {}
+        }
+        converted.push_str(&rest[..copied_bytes]);
+        rest = &rest[copied_bytes..];
+
+        if character == '\\'
+            && let Some(escaped) = rest.chars().next()
+        {
+            push_escaped(&mut converted, escaped);
+            rest = &rest[escaped.len_utf8()..];
+        }
+    }
+
+    converted
+}
+
+/// Returns the length of the `[` that starts `text`, together with the following bytes in which a closing bracket does
+/// not end the list.
+fn opening_bracket_bytes(text: &str, in_brackets: bool) -> usize {
+    if in_brackets {
+        match text.find(":]") {
+            Some(end) if text.starts_with("[:") => end + ":]".len(),
+            _ => "[".len(),
+        }
+    } else if text.starts_with("[]") {
+        "[]".len()
+    } else if text.starts_with("[^]") {
+        "[^]".len()
+    } else {
+        "[".len()
+    }
+}
+
+/// Appends what follows the backslash in Rust's form of PostgreSQL's escape `\escaped`.
+fn push_escaped(converted: &mut String, escaped: char) {
+    match escaped {
+        'y' => converted.push('b'),
+        'Y' => converted.push('B'),
+        'b' => converted.push_str("x08"),
+        'B' => converted.push('\\'),
+        'Z' => converted.push('z'),
+        '<' => converted.push_str("x3C"),
+        '>' => converted.push_str("x3E"),
+        other => converted.push(other),
+    }
 }
 
 /// Converts the replacement of `regexp_replace` to Rust's syntax, in which `$` refers to groups.
@@ -145,6 +168,7 @@ pub(super) fn replacement(replacement: Typed) -> Result<Typed> {
     map_text("replacement", replacement, |replacement| {
         let mut converted = String::new();
         let mut characters = replacement.chars();
+
         while let Some(character) = characters.next() {
             match character {
                 '$' => converted.push_str("$$"),
@@ -161,6 +185,7 @@ pub(super) fn replacement(replacement: Typed) -> Result<Typed> {
                 other => converted.push(other),
             }
         }
+
         Ok(converted)
     })
 }
@@ -169,6 +194,7 @@ pub(super) fn replacement(replacement: Typed) -> Result<Typed> {
 pub(super) fn like_pattern(pattern: &str, escape: char) -> Result<Typed> {
     let mut converted = String::new();
     let mut characters = pattern.chars();
+
     while let Some(mut character) = characters.next() {
         let is_escaped = character == escape;
         if is_escaped {
@@ -180,48 +206,49 @@ pub(super) fn like_pattern(pattern: &str, escape: char) -> Result<Typed> {
             };
             character = characters.next().ok_or_else(dangling)?;
         }
+
         if character == '\\' || (is_escaped && matches!(character, '%' | '_')) {
             converted.push('\\');
         }
         converted.push(character);
     }
+
     Ok(text_literal(&converted))
 }
 
 /// Computes `repeat(text, count)`.
 pub(super) fn repeat(args: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, counts) = (args[0].as_string_view(), integers(&args[1])?);
+    let texts = args[0].as_string_view();
+    let counts = integers(&args[1])?;
+
     map_rows::<StringViewArray, String>(args, |row| {
-        let (text, count) = (
-            texts.value(row),
-            usize::try_from(counts.value(row)).unwrap_or(0),
-        );
-        Ok(text.repeat(count))
+        let count = usize::try_from(counts.value(row)).unwrap_or(0);
+        Ok(texts.value(row).repeat(count))
     })
 }
 
+/// The side on which [`pad`] fills a text.
+#[derive(Clone, Copy)]
+pub(super) enum Side {
+    Left,
+    Right,
+}
+
 /// Computes `lpad(text, length, fill)` or `rpad(text, length, fill)`.
-pub(super) fn pad(args: &[ArrayRef], on_left: bool) -> Result<ArrayRef> {
-    let (texts, lengths, fills) = (
-        args[0].as_string_view(),
-        integers(&args[1])?,
-        args[2].as_string_view(),
-    );
+pub(super) fn pad(args: &[ArrayRef], side: Side) -> Result<ArrayRef> {
+    let texts = args[0].as_string_view();
+    let lengths = integers(&args[1])?;
+    let fills = args[2].as_string_view();
+
     map_rows::<StringViewArray, String>(args, |row| {
-        let (fill, length) = (
-            fills.value(row),
-            usize::try_from(lengths.value(row)).unwrap_or(0),
-        );
+        let length = usize::try_from(lengths.value(row)).unwrap_or(0);
         let kept: String = texts.value(row).chars().take(length).collect();
-        let padding: String = fill
-            .chars()
-            .cycle()
-            .take(length - kept.chars().count())
-            .collect();
-        Ok(if on_left {
-            padding + &kept
-        } else {
-            kept + &padding
-        })
+        let missing = length - kept.chars().count();
+        let padding: String = fills.value(row).chars().cycle().take(missing).collect();
+
+        match side {
+            Side::Left => Ok(padding + &kept),
+            Side::Right => Ok(kept + &padding),
+        }
     })
 }

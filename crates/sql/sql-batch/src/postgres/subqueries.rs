@@ -5,7 +5,7 @@ use super::intervals;
 use super::kernel::{Typed, call, map_rows};
 use super::operators::exactly;
 use super::types::unify;
-use datafusion::arrow::array::{AsArray, UInt64Array};
+use datafusion::arrow::array::{ArrayRef, AsArray, UInt64Array};
 use datafusion::arrow::compute::take;
 use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DFSchema, Result, ScalarValue};
@@ -28,6 +28,7 @@ pub(super) fn plan_comparison(
         }
         value => std::slice::from_mut(value),
     };
+
     let mut columns: Vec<Expr> = plan
         .schema()
         .columns()
@@ -35,12 +36,11 @@ pub(super) fn plan_comparison(
         .map(Expr::Column)
         .collect();
     for (position, (value, field)) in values.iter_mut().zip(fields).enumerate() {
-        let item = Typed::of(
-            Expr::Literal(ScalarValue::try_from(field.data_type())?, None),
-            schema,
-        )?;
+        let null = ScalarValue::try_from(field.data_type())?;
+        let item = Typed::of(Expr::Literal(null, None), schema)?;
         let [converted, _] = exactly(unify(vec![Typed::of(value.clone(), schema)?, item])?)?;
         *value = converted.expr;
+
         if intervals::compares_by_length(&converted.ty)? {
             let column =
                 Typed::of(columns[position].clone(), plan.schema())?.coerce(&converted.ty)?;
@@ -49,10 +49,11 @@ pub(super) fn plan_comparison(
             *value = intervals::length(std::mem::take(value));
         }
     }
-    if columns
+
+    let has_converted_column = columns
         .iter()
-        .any(|column| !matches!(column, Expr::Column(_)))
-    {
+        .any(|column| !matches!(column, Expr::Column(_)));
+    if has_converted_column {
         subquery.subquery = Arc::new(LogicalPlanBuilder::from(plan).project(columns)?.build()?);
     }
     Ok(())
@@ -68,27 +69,27 @@ pub(super) fn plan_scalar(mut subquery: Subquery, schema: &DFSchema) -> Result<E
     {
         return Ok(Expr::ScalarSubquery(subquery));
     }
+
     let [column] = exactly(plan.schema().columns())?;
     let ty = plan.schema().field(0).data_type().clone();
     let collected = LogicalPlanBuilder::from(plan)
         .aggregate(Vec::<Expr>::new(), [array_agg(Expr::Column(column))])?;
     subquery.subquery = Arc::new(collected.build()?);
-    let value = call(
-        "single_row",
-        vec![Typed::of(Expr::ScalarSubquery(subquery), schema)?],
-        ty,
-        |args| {
-            let arrays = args[0].as_list::<i32>();
-            let positions =
-                map_rows::<UInt64Array, u64>(args, |row| match arrays.value_length(row) {
-                    1 => Ok(arrays.offsets()[row] as u64),
-                    _ => Err(sql_error(
-                        CARDINALITY_VIOLATION,
-                        "more than one row returned by a subquery used as an expression",
-                    )),
-                })?;
-            Ok(take(arrays.values(), &positions, None)?)
-        },
-    );
-    Ok(value.expr)
+
+    let rows = Typed::of(Expr::ScalarSubquery(subquery), schema)?;
+    Ok(call("single_row", vec![rows], ty, single_element).expr)
+}
+
+/// Returns the only element of each array in `args[0]`. Fails if an array has another length.
+fn single_element(args: &[ArrayRef]) -> Result<ArrayRef> {
+    let arrays = args[0].as_list::<i32>();
+    let positions = map_rows::<UInt64Array, u64>(args, |row| match arrays.value_length(row) {
+        1 => Ok(arrays.offsets()[row] as u64),
+        _ => Err(sql_error(
+            CARDINALITY_VIOLATION,
+            "more than one row returned by a subquery used as an expression",
+        )),
+    })?;
+
+    Ok(take(arrays.values(), &positions, None)?)
 }

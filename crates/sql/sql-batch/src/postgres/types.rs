@@ -61,6 +61,23 @@ impl Kind {
     pub(super) fn has_date(self) -> bool {
         matches!(self, Kind::Date | Kind::Timestamp)
     }
+
+    /// Returns whether both kinds are numbers, or both have a date.
+    fn is_related_to(self, other: Kind) -> bool {
+        (self.is_number() && other.is_number()) || (self.has_date() && other.has_date())
+    }
+
+    /// Returns whether PostgreSQL has an explicit cast to `target`. Arrays, maps and structs have none.
+    fn can_cast_to(self, target: Kind) -> bool {
+        match (self, target) {
+            (Kind::Other, _) | (_, Kind::Other) => false,
+            (Kind::Unknown | Kind::Text, _) | (_, Kind::Text) | (Kind::Timestamp, Kind::Time) => {
+                true
+            }
+            (Kind::Boolean, Kind::Integer) | (Kind::Integer, Kind::Boolean) => true,
+            _ => self.is_related_to(target),
+        }
+    }
 }
 
 /// Returns PostgreSQL's name for a type, for error messages.
@@ -124,34 +141,13 @@ impl Typed {
             return Ok(self);
         }
         if self.ty == DataType::Null {
-            return Ok(match self.expr {
-                Expr::Placeholder(Placeholder { id, .. }) => {
-                    let field = Arc::new(Field::new("", to.clone(), true));
-                    Typed {
-                        expr: Expr::Placeholder(Placeholder::new_with_field(id, Some(field))),
-                        ty: to.clone(),
-                    }
-                }
-                Expr::Literal(..) => Typed::literal(ScalarValue::try_from(to)?),
-                expr => Typed {
-                    expr,
-                    ty: DataType::Null,
-                }
-                .arrow_cast(to),
-            });
+            return self.cast_untyped(to);
         }
-        let exists = match (self.kind(), Kind::of(to)) {
-            (Kind::Other, Kind::Other) => return Ok(self.arrow_cast(to)),
-            (Kind::Other, _) | (_, Kind::Other) => false,
-            (Kind::Unknown | Kind::Text, _) | (_, Kind::Text) | (Kind::Timestamp, Kind::Time) => {
-                true
-            }
-            (Kind::Boolean, Kind::Integer) | (Kind::Integer, Kind::Boolean) => true,
-            (from, to) => {
-                (from.is_number() && to.is_number()) || (from.has_date() && to.has_date())
-            }
-        };
-        if !exists {
+        if self.kind() == Kind::Other && Kind::of(to) == Kind::Other {
+            return Ok(self.arrow_cast(to));
+        }
+
+        if !self.kind().can_cast_to(Kind::of(to)) {
             let message = format!(
                 "cannot cast type {} to {}",
                 type_name(&self.ty),
@@ -159,34 +155,51 @@ impl Typed {
             );
             return Err(sql_error(CANNOT_CAST, message));
         }
+
         if let Expr::Literal(value, _) = &self.expr {
             let converted = cast_array(&[value.to_array()?], to)?;
-            return Ok(Typed::literal(ScalarValue::try_from_array(
-                converted.as_ref(),
-                0,
-            )?));
+            let literal = ScalarValue::try_from_array(converted.as_ref(), 0)?;
+            return Ok(Typed::literal(literal));
         }
+
+        let name = format!("to {}", type_name(to));
         let target = to.clone();
-        Ok(call(
-            &format!("to {}", type_name(to)),
-            vec![self],
-            to.clone(),
-            move |args| cast_array(args, &target),
-        ))
+        Ok(call(&name, vec![self], to.clone(), move |args| {
+            cast_array(args, &target)
+        }))
+    }
+
+    /// Gives the type `to` to a parameter, a NULL or another expression of Arrow's null type.
+    fn cast_untyped(self, to: &DataType) -> Result<Typed> {
+        Ok(match self.expr {
+            Expr::Placeholder(Placeholder { id, .. }) => {
+                let field = Arc::new(Field::new("", to.clone(), true));
+                Typed {
+                    expr: Expr::Placeholder(Placeholder::new_with_field(id, Some(field))),
+                    ty: to.clone(),
+                }
+            }
+            Expr::Literal(..) => Typed::literal(ScalarValue::try_from(to)?),
+            _ => self.arrow_cast(to),
+        })
     }
 
     /// Applies an implicit cast, which only widens a value or gives a type to an unknown one.
     pub(super) fn coerce(self, to: &DataType) -> Result<Typed> {
-        let (from, target) = (self.kind(), Kind::of(to));
-        let is_related =
-            (from.is_number() && target.is_number()) || (from.has_date() && target.has_date());
-        if !(from == Kind::Unknown || from == target || (is_related && from < target)) {
-            let (expected, found) = (type_name(to), type_name(&self.ty));
+        let from = self.kind();
+        let target = Kind::of(to);
+
+        let is_widening = from.is_related_to(target) && from < target;
+        let is_implicit = from == Kind::Unknown || from == target || is_widening;
+        if !is_implicit {
+            let expected = type_name(to);
+            let found = type_name(&self.ty);
             let message = format!(
                 "expected a value of type {expected}, but found {found}. Add an explicit cast."
             );
             return Err(sql_error(DATATYPE_MISMATCH, message));
         }
+
         let is_exact = matches!(from, Kind::Integer | Kind::Numeric) && target != Kind::Float;
         if is_exact && !matches!(self.expr, Expr::Literal(..)) {
             Ok(self.arrow_cast(to))
@@ -212,36 +225,38 @@ impl Typed {
         } else {
             decimal_type(MAX_DIGITS, INEXACT_SCALE)
         };
+
         self.cast(&ty)
     }
 }
 
 /// Returns the type to which both types convert implicitly.
 fn common_type(left: &DataType, right: &DataType) -> Result<DataType> {
-    let (a, b) = (Kind::of(left), Kind::of(right));
-    let is_related = a == b || (a.is_number() && b.is_number()) || (a.has_date() && b.has_date());
-    if b == Kind::Unknown || left == right {
+    let left_kind = Kind::of(left);
+    let right_kind = Kind::of(right);
+    if right_kind == Kind::Unknown || left == right {
         return Ok(left.clone());
-    } else if a == Kind::Unknown {
+    }
+    if left_kind == Kind::Unknown {
         return Ok(right.clone());
-    } else if !is_related {
-        let (left, right) = (type_name(left), type_name(right));
+    }
+
+    if left_kind != right_kind && !left_kind.is_related_to(right_kind) {
+        let left = type_name(left);
+        let right = type_name(right);
         let message = format!("types {left} and {right} cannot be matched. Add an explicit cast.");
         return Err(sql_error(DATATYPE_MISMATCH, message));
     }
-    let ((left_digits, left_scale), (right_digits, right_scale)) =
-        (digits_and_scale(left), digits_and_scale(right));
-    Ok(match a.max(b) {
+
+    let (left_digits, left_scale) = digits_and_scale(left);
+    let (right_digits, right_scale) = digits_and_scale(right);
+    let has_zone = |ty: &DataType| matches!(ty, DataType::Timestamp(_, Some(_)));
+
+    Ok(match left_kind.max(right_kind) {
         Kind::Integer if left_digits < right_digits => right.clone(),
         Kind::Numeric => decimal_type(left_digits.max(right_digits), left_scale.max(right_scale)),
         Kind::Float => DataType::Float64,
-        Kind::Timestamp
-            if [left, right]
-                .iter()
-                .any(|ty| matches!(ty, DataType::Timestamp(_, Some(_)))) =>
-        {
-            timestamptz()
-        }
+        Kind::Timestamp if has_zone(left) || has_zone(right) => timestamptz(),
         Kind::Timestamp => TIMESTAMP,
         _ => left.clone(),
     })
@@ -254,6 +269,7 @@ fn resolve(values: &mut [Typed]) -> Result<DataType> {
             .iter()
             .try_fold(DataType::Null, |ty, value| common_type(&ty, &value.ty))
     };
+
     match Kind::of(&fold(values)?) {
         Kind::Unknown => return Ok(TEXT),
         Kind::Numeric => {
@@ -263,6 +279,7 @@ fn resolve(values: &mut [Typed]) -> Result<DataType> {
         }
         _ => {}
     }
+
     fold(values)
 }
 
@@ -281,7 +298,9 @@ pub(super) fn comparable(mut values: Vec<Typed>) -> Result<Vec<Expr>> {
     if matches!(ty, DataType::Struct(_)) {
         return unsupported("comparing rows or structs", "Compare their fields.");
     }
-    let scale = digits_and_scale(&ty).1;
+
+    // Decimals whose common type would need more than 38 digits are compared with 256 bits.
+    let (_, scale) = digits_and_scale(&ty);
     let overflows = |value: &Typed| {
         value.kind().is_number() && digits_and_scale(&value.ty).0 + scale > MAX_DIGITS
     };
@@ -292,15 +311,14 @@ pub(super) fn comparable(mut values: Vec<Typed>) -> Result<Vec<Expr>> {
             .map(|value| Ok(value.into_numeric()?.arrow_cast(&wide).expr))
             .collect();
     }
+
     let is_interval = intervals::compares_by_length(&ty)?;
-    let key = |value: Typed| {
-        if is_interval {
-            intervals::length(value.expr)
-        } else {
-            value.expr
-        }
-    };
-    Ok(unify(values)?.into_iter().map(key).collect())
+    let keys = unify(values)?.into_iter().map(|value| value.expr);
+    if is_interval {
+        Ok(keys.map(intervals::length).collect())
+    } else {
+        Ok(keys.collect())
+    }
 }
 
 /// Maps the SQL type names that DataFusion reads differently from PostgreSQL.
@@ -335,6 +353,7 @@ impl TypePlanner for PostgresTypes {
             }
             _ => return Ok(None),
         };
+
         Ok(Some(Arc::new(Field::new("", ty, true))))
     }
 }

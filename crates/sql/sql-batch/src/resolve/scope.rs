@@ -3,7 +3,7 @@
 use super::template;
 use crate::columns::{PSEUDOCOLUMNS, quoted};
 use crate::error::{BatchError, Result};
-use crate::syntax::{MARKER_QUOTE, simple_name};
+use crate::syntax::{MARKER_QUOTE, accessed_field, simple_name};
 use datafusion::arrow::datatypes::{DataType, Fields, SchemaRef};
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, BinaryOperator, ExcludeSelectItem, Expr, JoinConstraint, JoinOperator, ObjectName,
@@ -30,8 +30,12 @@ impl Relation {
     /// Returns a reference to a column, if the relation is known to have it.
     pub(super) fn column(&self, name: &str) -> Option<Expr> {
         let is_declared = self.columns.iter().flatten().any(|column| column == name);
-        (is_declared || (self.table_schema.is_some() && PSEUDOCOLUMNS.contains(&name)))
-            .then(|| qualified(&self.name, name))
+        let is_pseudocolumn = self.table_schema.is_some() && PSEUDOCOLUMNS.contains(&name);
+        if is_declared || is_pseudocolumn {
+            Some(qualified(&self.name, name))
+        } else {
+            None
+        }
     }
 
     fn outputs(&self) -> Vec<Output> {
@@ -85,18 +89,42 @@ impl Output {
                 alias: quoted(&name),
             },
             Output::Column { expr, .. } => SelectItem::UnnamedExpr(*expr),
-            Output::Unknown { relation, except } => {
-                let object = |name: &String| ObjectName::from(vec![quoted(name)]);
-                let opt_exclude = (!except.is_empty())
-                    .then(|| ExcludeSelectItem::Multiple(except.iter().map(object).collect()));
-                SelectItem::QualifiedWildcard(
-                    SelectItemQualifiedWildcardKind::ObjectName(object(&relation)),
-                    WildcardAdditionalOptions {
-                        opt_exclude,
-                        ..WildcardAdditionalOptions::default()
-                    },
-                )
-            }
+            Output::Unknown { relation, except } => wildcard_except(&relation, &except),
+        }
+    }
+}
+
+/// Returns `relation.*` without the columns `except`.
+fn wildcard_except(relation: &str, except: &[String]) -> SelectItem {
+    let object = |name: &str| ObjectName::from(vec![quoted(name)]);
+
+    let mut options = WildcardAdditionalOptions::default();
+    if !except.is_empty() {
+        let columns = except.iter().map(|name| object(name)).collect();
+        options.opt_exclude = Some(ExcludeSelectItem::Multiple(columns));
+    }
+
+    SelectItem::QualifiedWildcard(
+        SelectItemQualifiedWildcardKind::ObjectName(object(relation)),
+        options,
+    )
+}
+
+/// The side of a join that provides the value of a column of `USING`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MergedValue {
+    Left,
+    Right,
+    Either,
+}
+
+impl MergedValue {
+    /// Returns the value as SQL, in which `$1` is the left column and `$2` is the right one.
+    fn template(self) -> &'static str {
+        match self {
+            MergedValue::Left => "$1",
+            MergedValue::Right => "$2",
+            MergedValue::Either => "coalesce($1, $2)",
         }
     }
 }
@@ -135,59 +163,71 @@ impl Scope {
         mut right: Scope,
         operator: &'a mut JoinOperator,
     ) -> Result<Option<&'a mut Expr>> {
-        let (constraint, merge) = match operator {
+        let (constraint, merged_value) = match operator {
             JoinOperator::Join(constraint)
             | JoinOperator::Inner(constraint)
             | JoinOperator::Left(constraint)
             | JoinOperator::LeftOuter(constraint)
-            | JoinOperator::CrossJoin(constraint) => (constraint, "$1"),
+            | JoinOperator::CrossJoin(constraint) => (constraint, MergedValue::Left),
             JoinOperator::Right(constraint) | JoinOperator::RightOuter(constraint) => {
-                (constraint, "$2")
+                (constraint, MergedValue::Right)
             }
-            JoinOperator::FullOuter(constraint) => (constraint, "coalesce($1, $2)"),
+            JoinOperator::FullOuter(constraint) => (constraint, MergedValue::Either),
             _ => return Err(BatchError::unsupported("this kind of join")),
         };
-        self.first_is_optional |= merge != "$1";
+        if merged_value != MergedValue::Left {
+            self.first_is_optional = true;
+        }
+
         if let Some(names) = self.shared_columns(&right, constraint)? {
-            if names.len() > MAX_USING_COLUMNS {
-                return Err(BatchError::too_complex(
-                    "columns in USING",
-                    MAX_USING_COLUMNS,
-                ));
-            }
-            let (mut merged, mut equalities) = (Vec::new(), Vec::new());
-            for name in names {
-                let (a, b) = (
-                    self.take_column(&name, "left")?,
-                    right.take_column(&name, "right")?,
-                );
-                let expr = Box::new(template::expression(merge, &[&a, &b])?);
-                merged.push(Output::Column {
-                    name,
-                    expr,
-                    is_merged: true,
-                });
-                equalities.push(template::expression("$1 = $2", &[&a, &b])?);
-            }
-            merged.append(&mut self.outputs);
-            self.outputs = merged;
-            let and = |a, b| Expr::BinaryOp {
-                left: Box::new(a),
-                op: BinaryOperator::And,
-                right: Box::new(b),
-            };
-            let condition = equalities
-                .into_iter()
-                .reduce(and)
-                .map_or_else(|| template::expression("true", &[]), Ok)?;
+            let condition = self.merge_columns(&mut right, names, merged_value)?;
             *constraint = JoinConstraint::On(condition);
         }
         self.append(right);
-        Ok(if let JoinConstraint::On(condition) = constraint {
-            Some(condition)
-        } else {
-            None
-        })
+
+        match constraint {
+            JoinConstraint::On(condition) => Ok(Some(condition)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Replaces the columns `names` of both sides with one column each at the start of `*`. Returns the condition that
+    /// they are equal.
+    fn merge_columns(
+        &mut self,
+        right: &mut Scope,
+        names: Vec<String>,
+        merged_value: MergedValue,
+    ) -> Result<Expr> {
+        if names.len() > MAX_USING_COLUMNS {
+            return Err(BatchError::too_complex(
+                "columns in USING",
+                MAX_USING_COLUMNS,
+            ));
+        }
+
+        let mut merged = Vec::new();
+        let mut equalities = Vec::new();
+        for name in names {
+            let left_value = self.take_column(&name, "left")?;
+            let right_value = right.take_column(&name, "right")?;
+            let values = [&left_value, &right_value];
+
+            let expr = Box::new(template::expression(merged_value.template(), &values)?);
+            merged.push(Output::Column {
+                name,
+                expr,
+                is_merged: true,
+            });
+            equalities.push(template::expression("$1 = $2", &values)?);
+        }
+        merged.append(&mut self.outputs);
+        self.outputs = merged;
+
+        match equalities.into_iter().reduce(and) {
+            Some(condition) => Ok(condition),
+            None => template::expression("true", &[]),
+        }
     }
 
     /// Returns the columns that `USING` or `NATURAL` compares, or `None` for any other constraint.
@@ -197,40 +237,33 @@ impl Scope {
         constraint: &JoinConstraint,
     ) -> Result<Option<Vec<String>>> {
         match constraint {
-            JoinConstraint::Using(names) => {
-                let names: Option<_> = names
-                    .iter()
-                    .map(|name| Some(simple_name(name)?.value.clone()))
-                    .collect();
-                names
-                    .map(Some)
-                    .ok_or_else(|| BatchError::new("42601", "USING takes unqualified column names"))
-            }
-            JoinConstraint::Natural => {
-                if self
-                    .outputs
-                    .iter()
-                    .chain(&right.outputs)
-                    .any(|output| output.name().is_none())
-                {
-                    let message = "NATURAL JOIN requires a distinct name for each column; add aliases, or write USING";
-                    return Err(BatchError::new("0A000", message));
-                }
-                let names = self
-                    .outputs
-                    .iter()
-                    .filter_map(Output::name)
-                    .filter(|name| right.has_column(name));
-                Ok(Some(names.map(str::to_owned).collect()))
-            }
+            JoinConstraint::Using(names) => using_columns(names).map(Some),
+            JoinConstraint::Natural => self.natural_columns(right).map(Some),
             JoinConstraint::On(_) | JoinConstraint::None => Ok(None),
         }
+    }
+
+    /// Returns the names that both sides have. Fails unless the columns of both sides are known.
+    fn natural_columns(&self, right: &Scope) -> Result<Vec<String>> {
+        let mut outputs = self.outputs.iter().chain(&right.outputs);
+        if outputs.any(|output| output.name().is_none()) {
+            let message = "NATURAL JOIN requires a distinct name for each column; \
+                           add aliases, or write USING";
+            return Err(BatchError::new("0A000", message));
+        }
+
+        let names = self
+            .outputs
+            .iter()
+            .filter_map(Output::name)
+            .filter(|name| right.has_column(name));
+        Ok(names.map(str::to_owned).collect())
     }
 
     /// Removes a column of `USING` from the expansion of `*`, and returns its value.
     fn take_column(&mut self, name: &str, side: &str) -> Result<Expr> {
         let matches: Vec<usize> = (0..self.outputs.len())
-            .filter(|at| self.outputs[*at].name() == Some(name))
+            .filter(|index| self.outputs[*index].name() == Some(name))
             .collect();
         if matches.len() > 1 {
             let message = format!(
@@ -238,11 +271,14 @@ impl Scope {
             );
             return Err(BatchError::new("42702", message));
         }
-        if let Some(Output::Column { expr, .. }) =
-            matches.first().map(|at| self.outputs.remove(*at))
+
+        if let Some(&index) = matches.first()
+            && let Output::Column { expr, .. } = self.outputs.remove(index)
         {
             return Ok(*expr);
         }
+
+        // If the columns of exactly one relation are unknown, the column can only be one of them.
         let mut unknown = self
             .outputs
             .iter_mut()
@@ -252,6 +288,7 @@ impl Scope {
             except.push(name.to_owned());
             return Ok(qualified(relation, name));
         }
+
         Err(BatchError::new(
             "42703",
             format!("column {name} of USING does not exist on the {side} side"),
@@ -295,35 +332,34 @@ impl Scope {
     ) -> Result<Vec<SelectItem>> {
         let mut expanded = Vec::new();
         for item in items {
-            if let SelectItem::UnnamedExpr(Expr::CompoundFieldAccess { root, access_chain }) = &item
-                && let [path @ .., AccessExpr::Subscript(Subscript::Index { index })] =
-                    access_chain.as_slice()
-                && matches!(index, Expr::Identifier(name) if name.quote_style == Some(MARKER_QUOTE))
-            {
-                let Some(fields) = self.struct_fields(root, path) else {
-                    return Err(BatchError::unsupported(
-                        "->* after anything but a struct column of a stream or table",
-                    ));
-                };
-                for field in &fields {
-                    let index = Expr::value(Value::DoubleQuotedString(field.name().clone()));
-                    let access_chain = [
-                        path,
-                        &[AccessExpr::Subscript(Subscript::Index { index })][..],
-                    ]
-                    .concat();
-                    let expr = Expr::CompoundFieldAccess {
-                        root: root.clone(),
-                        access_chain,
-                    };
-                    expanded.push(SelectItem::UnnamedExpr(expr));
-                }
-            } else {
-                expanded.push(item);
+            match struct_wildcard(&item) {
+                Some((root, path)) => expanded.extend(self.select_fields(root, path)?),
+                None => expanded.push(item),
             }
             check_column_count(&expanded)?;
         }
         Ok(expanded)
+    }
+
+    /// Returns a select item for each field of the struct that `path` leads to from `root`.
+    fn select_fields(&self, root: &Expr, path: &[AccessExpr]) -> Result<Vec<SelectItem>> {
+        let Some(fields) = self.struct_fields(root, path) else {
+            return Err(BatchError::unsupported(
+                "->* after anything but a struct column of a stream or table",
+            ));
+        };
+
+        let mut items = Vec::new();
+        for field in &fields {
+            let index = Expr::value(Value::DoubleQuotedString(field.name().clone()));
+            let mut access_chain = path.to_vec();
+            access_chain.push(AccessExpr::Subscript(Subscript::Index { index }));
+            items.push(SelectItem::UnnamedExpr(Expr::CompoundFieldAccess {
+                root: Box::new(root.clone()),
+                access_chain,
+            }));
+        }
+        Ok(items)
     }
 
     /// Returns the fields of a struct that is a column of a stream or table, or is nested in such a column.
@@ -335,30 +371,16 @@ impl Scope {
             }
             _ => return None,
         };
-        let named = self
-            .relations
-            .iter()
-            .find(|relation| names.len() > 1 && relation.name == names[0]);
-        let relation = named.or_else(|| {
-            self.relations
-                .iter()
-                .find(|relation| relation.column(names[0]).is_some())
-        })?;
+
+        let relation = self.take_relation(&mut names)?;
         for access in path {
-            let AccessExpr::Subscript(Subscript::Index {
-                index: Expr::Value(index),
-            }) = access
-            else {
-                return None;
-            };
-            let Value::DoubleQuotedString(name) = &index.value else {
-                return None;
-            };
-            names.push(name.as_str());
+            names.push(accessed_field(access)?);
         }
+
         let mut fields = relation.table_schema.as_ref()?.fields();
-        for name in names.into_iter().skip(usize::from(named.is_some())) {
-            let DataType::Struct(inner) = fields.find(name)?.1.data_type() else {
+        for name in names {
+            let (_, field) = fields.find(name)?;
+            let DataType::Struct(inner) = field.data_type() else {
                 return None;
             };
             fields = inner;
@@ -366,6 +388,25 @@ impl Scope {
         Some(fields.clone())
     }
 
+    /// Returns the relation of the column reference `names`. Removes the first name if it is that of the relation.
+    fn take_relation(&self, names: &mut Vec<&str>) -> Option<&Relation> {
+        let first = names[0];
+        if names.len() > 1
+            && let Some(relation) = self
+                .relations
+                .iter()
+                .find(|relation| relation.name == first)
+        {
+            names.remove(0);
+            return Some(relation);
+        }
+
+        self.relations
+            .iter()
+            .find(|relation| relation.column(first).is_some())
+    }
+
+    /// Replaces each `*` and `t.*` with the columns that it stands for.
     pub(super) fn expand_wildcards(&self, items: Vec<SelectItem>) -> Result<Vec<SelectItem>> {
         let mut expanded = Vec::new();
         for item in items {
@@ -377,24 +418,59 @@ impl Scope {
                     SelectItemQualifiedWildcardKind::ObjectName(name),
                     _,
                 ) => {
-                    let table = &super::last_part(name)?.value;
-                    let Some(relation) = self
-                        .relations
-                        .iter()
-                        .find(|relation| relation.name == *table)
-                    else {
-                        return Err(BatchError::new(
-                            "42P01",
-                            format!("{table} in {table}.* is not in the FROM clause"),
-                        ));
-                    };
+                    let relation = self.wildcard_relation(name)?;
                     expanded.extend(relation.outputs().into_iter().map(Output::into_item));
                 }
                 _ => expanded.push(item),
             }
             check_column_count(&expanded)?;
         }
+
         Ok(expanded)
+    }
+
+    fn wildcard_relation(&self, qualifier: &ObjectName) -> Result<&Relation> {
+        let table = &super::last_part(qualifier)?.value;
+        let relation = self
+            .relations
+            .iter()
+            .find(|relation| relation.name == *table);
+        relation.ok_or_else(|| {
+            let message = format!("{table} in {table}.* is not in the FROM clause");
+            BatchError::new("42P01", message)
+        })
+    }
+}
+
+fn and(left: Expr, right: Expr) -> Expr {
+    Expr::BinaryOp {
+        left: Box::new(left),
+        op: BinaryOperator::And,
+        right: Box::new(right),
+    }
+}
+
+fn using_columns(names: &[ObjectName]) -> Result<Vec<String>> {
+    let column = |name: &ObjectName| match simple_name(name) {
+        Some(name) => Ok(name.value.clone()),
+        None => Err(BatchError::new(
+            "42601",
+            "USING takes unqualified column names",
+        )),
+    };
+    names.iter().map(column).collect()
+}
+
+/// Returns the root of `s` and the accesses that follow it, if `item` is `s->*`.
+fn struct_wildcard(item: &SelectItem) -> Option<(&Expr, &[AccessExpr])> {
+    if let SelectItem::UnnamedExpr(Expr::CompoundFieldAccess { root, access_chain }) = &item
+        && let [path @ .., AccessExpr::Subscript(Subscript::Index { index })] =
+            access_chain.as_slice()
+        && matches!(index, Expr::Identifier(name) if name.quote_style == Some(MARKER_QUOTE))
+    {
+        Some((root, path))
+    } else {
+        None
     }
 }
 

@@ -35,6 +35,7 @@ pub(super) fn wrap(
         .try_with_sql(text)?
         .parse_query()?;
     fill(&mut *subquery, arguments)?;
+
     let SetExpr::Select(select) = &mut *subquery.body else {
         unreachable!("the template should be a SELECT: {text}")
     };
@@ -42,6 +43,7 @@ pub(super) fn wrap(
         .from
         .last_mut()
         .expect("the template should have a FROM clause");
+
     std::mem::swap(&mut input.relation, factor);
     *factor = TableFactor::Derived {
         lateral: false,
@@ -69,6 +71,7 @@ pub(super) fn placeholders(first: usize, count: usize) -> String {
         .join(", ")
 }
 
+/// Replaces the placeholders in `template` with copies of `arguments`. Fails if it would repeat a large argument.
 fn fill(template: &mut impl VisitMut, arguments: &[&Expr]) -> Result<()> {
     let mut is_used = vec![false; arguments.len()];
     let outcome = visit_expressions_mut(template, |expr| {
@@ -78,22 +81,26 @@ fn fill(template: &mut impl VisitMut, arguments: &[&Expr]) -> Result<()> {
         let Value::Placeholder(name) = &value.value else {
             return ControlFlow::Continue(());
         };
-        let index = name[1..]
-            .parse::<usize>()
-            .expect("a template should have numbered placeholders")
-            - 1;
-        if std::mem::replace(&mut is_used[index], true) && is_large(arguments[index]) {
+        let number: usize = name[1..]
+            .parse()
+            .expect("a template should have numbered placeholders");
+        let index = number - 1;
+
+        if is_used[index] && is_large(arguments[index]) {
             return ControlFlow::Break(BatchError::too_complex(
                 "operators in one argument",
                 MAX_REPEATED_NODES,
             ));
         }
+        is_used[index] = true;
+
         *expr = match arguments[index] {
             binary @ Expr::BinaryOp { .. } => Expr::Nested(Box::new(binary.clone())),
             other => other.clone(),
         };
         ControlFlow::Continue(())
     });
+
     outcome.break_value().map_or(Ok(()), Err)
 }
 

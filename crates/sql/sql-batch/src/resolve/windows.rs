@@ -36,49 +36,53 @@ fn marker<'a>(name: &'a ObjectName, arguments: &[FunctionArg]) -> Option<(&'a st
 
 /// Removes the `WINDOW` clause from the end of `FROM`.
 pub(super) fn take_window(from: &mut Vec<TableWithJoins>) -> Result<Option<Window>> {
-    let Some(TableWithJoins {
-        relation:
-            TableFactor::Table {
-                name,
-                args: Some(args),
-                alias,
-                ..
-            },
-        joins,
-    }) = from.last()
+    let Some(TableWithJoins { relation, joins }) = from.last() else {
+        return Ok(None);
+    };
+    let TableFactor::Table {
+        name,
+        args: Some(args),
+        alias,
+        ..
+    } = relation
     else {
         return Ok(None);
     };
     let Some((kind, numbers)) = marker(name, &args.args) else {
         return Ok(None);
     };
+
     if alias.is_some() || !joins.is_empty() {
         return Err(BatchError::new(
             "42601",
             "WINDOW must come after all joins, and before WHERE and GROUP BY",
         ));
     }
-    let window = match (kind, numbers.as_slice()) {
-        ("tumbling", &[size_ms]) if size_ms > 0 => Window::Time {
-            size_ms,
-            advance_ms: size_ms,
-        },
-        ("hopping", &[size_ms, advance_ms]) if (1..=size_ms).contains(&advance_ms) => {
-            Window::Time {
-                size_ms,
-                advance_ms,
-            }
-        }
-        ("session", &[gap_ms]) => Window::Session { gap_ms },
-        _ => {
-            return Err(BatchError::new(
-                "22023",
-                "a window must advance by at least 1 ms, and by at most its size",
-            ));
-        }
-    };
+
+    let window = parse_window(kind, &numbers)?;
     from.pop();
     Ok(Some(window))
+}
+
+/// Returns the window that a marker with the name `kind` and these durations in milliseconds describes.
+fn parse_window(kind: &str, durations_ms: &[i64]) -> Result<Window> {
+    match (kind, durations_ms) {
+        ("tumbling", &[size_ms]) if size_ms > 0 => Ok(Window::Time {
+            size_ms,
+            advance_ms: size_ms,
+        }),
+        ("hopping", &[size_ms, advance_ms]) if (1..=size_ms).contains(&advance_ms) => {
+            Ok(Window::Time {
+                size_ms,
+                advance_ms,
+            })
+        }
+        ("session", &[gap_ms]) => Ok(Window::Session { gap_ms }),
+        _ => Err(BatchError::new(
+            "22023",
+            "a window must advance by at least 1 ms, and by at most its size",
+        )),
+    }
 }
 
 /// Adds the columns `windowstart` and `windowend` to the first relation, and groups by them.
@@ -86,14 +90,8 @@ pub(super) fn apply_window(window: Window, select: &mut Select, scope: &Scope) -
     let (Some(first), Some(relation)) = (select.from.first_mut(), scope.relations.first()) else {
         return Err(BatchError::new("42601", "WINDOW requires FROM"));
     };
-    let is_session_of_join = matches!(window, Window::Session { .. }) && scope.relations.len() > 1;
-    let is_nested = matches!(first.relation, TableFactor::NestedJoin { .. });
-    if is_session_of_join || is_nested || scope.first_is_optional || !scope.joined_times.is_empty()
-    {
-        let message = "a bounded query cannot apply this WINDOW to this join; move the join to a subquery that selects \
-                       one ROWTIME column";
-        return Err(BatchError::new("0A000", message));
-    }
+    check_windowed_join(window, &first.relation, scope)?;
+
     let GroupByExpr::Expressions(groups, _) = &mut select.group_by else {
         return Err(BatchError::unsupported("WINDOW with GROUP BY ALL"));
     };
@@ -103,11 +101,10 @@ pub(super) fn apply_window(window: Window, select: &mut Select, scope: &Scope) -
         }
     }
     groups.retain(|group| !matches!(column_name(group), Some("windowstart" | "windowend")));
-    let (factor, name, time) = (
-        &mut first.relation,
-        relation.name.as_str(),
-        row_time(relation, "WINDOW")?,
-    );
+
+    let factor = &mut first.relation;
+    let name = relation.name.as_str();
+    let time = row_time(relation, "WINDOW")?;
     match window {
         Window::Time {
             size_ms,
@@ -121,7 +118,22 @@ pub(super) fn apply_window(window: Window, select: &mut Select, scope: &Scope) -
             add_sessions(factor, name, &time, groups, gap_ms)?;
         }
     }
+
     groups.extend([qualified(name, "windowstart"), qualified(name, "windowend")]);
+    Ok(())
+}
+
+/// Fails if `window` cannot be computed from the `first` relation of `scope` alone, before the joins.
+fn check_windowed_join(window: Window, first: &TableFactor, scope: &Scope) -> Result<()> {
+    let is_session_of_join = matches!(window, Window::Session { .. }) && scope.relations.len() > 1;
+    let is_nested = matches!(first, TableFactor::NestedJoin { .. });
+    let has_within = !scope.joined_times.is_empty();
+
+    if is_session_of_join || is_nested || scope.first_is_optional || has_within {
+        let message = "a bounded query cannot apply this WINDOW to this join; \
+                       move the join to a subquery that selects one ROWTIME column";
+        return Err(BatchError::new("0A000", message));
+    }
     Ok(())
 }
 
@@ -139,6 +151,7 @@ fn selected_at<'a>(group: &Expr, projection: &'a [SelectItem]) -> Option<&'a Exp
     }
 }
 
+/// Replaces `factor` with a subquery that has one row for each record and each window that contains its `time`.
 fn add_time_windows(
     factor: &mut TableFactor,
     name: &str,
@@ -146,7 +159,9 @@ fn add_time_windows(
     size_ms: i64,
     advance_ms: i64,
 ) -> Result<()> {
+    // The second remainder rounds a negative time down instead of toward zero.
     let latest_start = format!("$1 - ($1 % {advance_ms} + {advance_ms}) % {advance_ms}");
+
     let text = if size_ms == advance_ms {
         format!(
             "SELECT *, {latest_start} AS windowstart, {latest_start} + {size_ms} AS windowend FROM t"
@@ -161,6 +176,7 @@ fn add_time_windows(
             (size_ms - 1) / advance_ms
         )
     };
+
     wrap(factor, name, &text, &[time])
 }
 
@@ -174,6 +190,7 @@ fn add_sessions(
 ) -> Result<()> {
     let arguments: Vec<&Expr> = std::iter::once(time).chain(groups).collect();
     let keys = placeholders(2, groups.len());
+
     let (by_time, by_session) = if groups.is_empty() {
         (
             "ORDER BY $1".to_owned(),
@@ -185,7 +202,8 @@ fn add_sessions(
             format!(r#"PARTITION BY {keys}, "session number""#),
         )
     };
-    for columns in [
+
+    let steps = [
         format!(
             r#"CASE WHEN $1 - lag($1) OVER ({by_time}) > {gap_ms} THEN 1 END AS "session mark""#
         ),
@@ -193,13 +211,10 @@ fn add_sessions(
         format!(
             "min($1) OVER ({by_session}) AS windowstart, max($1) OVER ({by_session}) AS windowend"
         ),
-    ] {
-        wrap(
-            factor,
-            name,
-            &format!("SELECT *, {columns} FROM t"),
-            &arguments,
-        )?;
+    ];
+    for columns in steps {
+        let text = format!("SELECT *, {columns} FROM t");
+        wrap(factor, name, &text, &arguments)?;
     }
     Ok(())
 }
@@ -213,10 +228,12 @@ pub(super) fn apply_within(condition: &mut Expr, scope: &mut Scope) -> Result<()
     let [first, .., last] = scope.relations.as_slice() else {
         unreachable!("a join should have two sides")
     };
+
     let right = row_time(last, "WITHIN")?;
     if scope.joined_times.is_empty() {
         scope.joined_times.push(row_time(first, "WITHIN")?);
     }
+
     let times: Vec<&Expr> = scope.joined_times.iter().collect();
     let text = if times.len() == 1 {
         "$1".to_owned()
@@ -224,6 +241,7 @@ pub(super) fn apply_within(condition: &mut Expr, scope: &mut Scope) -> Result<()
         format!("greatest({})", placeholders(1, times.len()))
     };
     let left = template::expression(&text, &times)?;
+
     let text = format!("$1 AND $2 >= $3 - {before_ms} AND $2 <= $3 + {after_ms}");
     *condition = template::expression(&text, &[&*condition, &right, &left])?;
     scope.joined_times.push(right);
@@ -240,6 +258,7 @@ fn take_within(condition: &mut Expr) -> Option<(i64, i64)> {
     else {
         return None;
     };
+
     let Expr::Function(function) = &**left else {
         return take_within(left);
     };
@@ -250,6 +269,7 @@ fn take_within(condition: &mut Expr) -> Option<(i64, i64)> {
     let &[before_ms, after_ms] = numbers.as_slice() else {
         return None;
     };
+
     *condition = take(right);
     Some((before_ms, after_ms))
 }
@@ -270,9 +290,13 @@ pub(super) fn keep_latest_window(
     name: &str,
     source: &Source,
 ) -> Result<()> {
-    let is_key =
-        |(column, _, is_key): (&str, _, bool)| is_key.then(|| qualified(name, &batch_name(column)));
-    let keys: Vec<Expr> = source.fields().filter_map(is_key).collect();
+    let mut keys = Vec::new();
+    for (column, _, is_key) in source.fields() {
+        if is_key {
+            keys.push(qualified(name, &batch_name(column)));
+        }
+    }
+
     if !source.is_table || source.windowing().is_none() || keys.is_empty() {
         let message = format!(
             "LATEST requires a windowed table, which {} is not; remove LATEST",
@@ -280,12 +304,14 @@ pub(super) fn keep_latest_window(
         );
         return Err(BatchError::new("42809", message));
     }
+
     let order = format!(
         "PARTITION BY {} ORDER BY windowstart DESC, windowend DESC",
         placeholders(1, keys.len())
     );
     let text = format!(r#"SELECT *, row_number() OVER ({order}) AS "window rank" FROM t"#);
     wrap(factor, name, &text, &keys.iter().collect::<Vec<_>>())?;
+
     wrap(
         factor,
         name,

@@ -10,7 +10,7 @@ use datafusion::arrow::array::{
     Int64Array, IntervalMonthDayNanoArray, ListArray, MapArray, NullArray, NullBufferBuilder,
     StringArray, StructArray,
 };
-use datafusion::arrow::buffer::OffsetBuffer;
+use datafusion::arrow::buffer::{NullBuffer, OffsetBuffer};
 use datafusion::arrow::datatypes::{DataType, IntervalMonthDayNano, i256};
 use datafusion::arrow::error::ArrowError;
 use std::sync::Arc;
@@ -137,11 +137,8 @@ impl ColumnReader {
             Values::Intervals(intervals) => {
                 let months = i32::try_from(read_integer(input)?).ok()?;
                 let days = i32::try_from(read_integer(input)?).ok()?;
-                intervals.push(IntervalMonthDayNano::new(
-                    months,
-                    days,
-                    read_integer(input)?,
-                ));
+                let nanoseconds = read_integer(input)?;
+                intervals.push(IntervalMonthDayNano::new(months, days, nanoseconds));
             }
             Values::Strings { ends, bytes } => {
                 read_string(input, bytes)?;
@@ -204,33 +201,8 @@ impl ColumnReader {
             Values::Intervals(intervals) => {
                 Arc::new(IntervalMonthDayNanoArray::new(intervals.into(), nulls))
             }
-            Values::Strings { ends, bytes } if Encoding::of(&ty)? == Encoding::Text => cast(
-                &StringArray::try_new(offsets(&ends)?, bytes.into(), nulls)?,
-                &ty,
-            )?,
-            Values::Strings { ends, bytes } => cast(
-                &BinaryArray::try_new(offsets(&ends)?, bytes.into(), nulls)?,
-                &ty,
-            )?,
-            Values::Lists { ends, elements } => {
-                let elements = elements.finish()?;
-                match ty {
-                    DataType::List(field) => {
-                        Arc::new(ListArray::try_new(field, offsets(&ends)?, elements, nulls)?)
-                    }
-                    DataType::Map(field, is_sorted) => {
-                        let entries = elements.as_struct_opt().ok_or_else(damaged)?.clone();
-                        Arc::new(MapArray::try_new(
-                            field,
-                            offsets(&ends)?,
-                            entries,
-                            nulls,
-                            is_sorted,
-                        )?)
-                    }
-                    _ => unreachable!("only arrays and maps are read as lists"),
-                }
-            }
+            Values::Strings { ends, bytes } => string_array(&ty, &ends, bytes, nulls)?,
+            Values::Lists { ends, elements } => list_array(ty, &ends, elements.finish()?, nulls)?,
             Values::Structs(columns) => {
                 let DataType::Struct(fields) = ty else {
                     unreachable!("only structs are read as structs");
@@ -241,7 +213,45 @@ impl ColumnReader {
                 )?)
             }
         };
+
         Ok(array)
+    }
+}
+
+/// Builds an array of text or bytes of type `ty`, whose values end at the positions `ends` in `bytes`.
+fn string_array(
+    ty: &DataType,
+    ends: &[usize],
+    bytes: Vec<u8>,
+    nulls: Option<NullBuffer>,
+) -> Result<ArrayRef, ArrowError> {
+    if Encoding::of(ty)? == Encoding::Text {
+        let texts = StringArray::try_new(offsets(ends)?, bytes.into(), nulls)?;
+        cast(&texts, ty)
+    } else {
+        let binaries = BinaryArray::try_new(offsets(ends)?, bytes.into(), nulls)?;
+        cast(&binaries, ty)
+    }
+}
+
+/// Builds an array of lists or maps of type `ty`, whose values end at the positions `ends` in `elements`.
+fn list_array(
+    ty: DataType,
+    ends: &[usize],
+    elements: ArrayRef,
+    nulls: Option<NullBuffer>,
+) -> Result<ArrayRef, ArrowError> {
+    match ty {
+        DataType::List(field) => {
+            let lists = ListArray::try_new(field, offsets(ends)?, elements, nulls)?;
+            Ok(Arc::new(lists))
+        }
+        DataType::Map(field, is_sorted) => {
+            let entries = elements.as_struct_opt().ok_or_else(damaged)?.clone();
+            let maps = MapArray::try_new(field, offsets(ends)?, entries, nulls, is_sorted)?;
+            Ok(Arc::new(maps))
+        }
+        _ => unreachable!("only arrays and maps are read as lists"),
     }
 }
 

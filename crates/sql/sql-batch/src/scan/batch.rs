@@ -141,7 +141,7 @@ impl SourceBatchBuilder {
 
         for (column, builder) in self.columns.iter().zip(&mut self.builders) {
             let appended = match column.origin {
-                Origin::Key(at) | Origin::Declared(at) => builder.append(decoder.cell(at)),
+                Origin::Key(field) | Origin::Declared(field) => builder.append(decoder.cell(field)),
                 Origin::WindowStart => {
                     builder.append_value(&Value::from(window.map(|(start, _)| start)))
                 }

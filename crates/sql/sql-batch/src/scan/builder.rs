@@ -72,6 +72,7 @@ impl ColumnBuilder {
             (ColumnBuilder::Decimal(builder, scale), _) => {
                 append_primitive(builder, value, |value| value.to_unscaled(*scale))?;
             }
+
             (ColumnBuilder::Boolean(builder), Value::Boolean(value)) => {
                 builder.append_value(*value)
             }
@@ -80,11 +81,13 @@ impl ColumnBuilder {
             (ColumnBuilder::String(builder), Value::Null) => builder.append_null(),
             (ColumnBuilder::Bytes(builder), Value::Bytes(bytes)) => builder.append_value(&**bytes),
             (ColumnBuilder::Bytes(builder), Value::Null) => builder.append_null(),
+
             (ColumnBuilder::Nested(values, _), _) => values.push(value.clone()),
             (ColumnBuilder::Boolean(_) | ColumnBuilder::String(_) | ColumnBuilder::Bytes(_), _) => {
                 return None;
             }
         }
+
         Some(())
     }
 

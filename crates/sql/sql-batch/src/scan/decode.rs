@@ -5,7 +5,7 @@
 //! that decompress to more than [`UNRESERVED_BATCH_BYTES`] need a reservation.
 
 use super::batch::{RecordFacts, SourceBatchBuilder};
-use super::reader::PartitionRange;
+use super::reader::{FetchedBatches, PartitionRange};
 use super::{Origin, ScanSpec};
 use crate::exact_rows::EXACT_ROW_HEADER;
 use datafusion::arrow::record_batch::RecordBatch;
@@ -52,7 +52,8 @@ impl ScanTask {
         output: Sender<Result<RecordBatch>>,
     ) -> Result<ScanTask> {
         let builder = SourceBatchBuilder::with_columns(&spec.source, spec.columns.clone())?;
-        let is_selected = |at: usize| spec.filter.uses(Origin::Key(at)) || builder.reads(at);
+        let is_selected =
+            |field: usize| spec.filter.uses(Origin::Key(field)) || builder.reads(field);
         let decoder = RecordDecoder::new(Arc::clone(&spec.source), is_selected);
 
         Ok(ScanTask {
@@ -74,40 +75,60 @@ impl ScanTask {
         if ranges.is_empty() {
             return Ok(());
         }
+
         let spec = Arc::clone(&self.spec);
         let mut fetches = spec.reader.fetch(&spec.source.topic, ranges).await?;
         let mut scratch = Vec::new();
+
         while self.rows_left > 0
             && let Some(fetched) = fetches.next().await
         {
             let fetched = fetched?;
-            let (range, mut rest) = (&fetched.range, fetched.bytes.as_slice());
-            while !rest.is_empty() && self.rows_left > 0 {
-                let (batch, after) = BatchView::parse(rest)
-                    .map_err(|error| self.error(range.partition, range.offsets.start, &error))?;
-                rest = after;
-                if batch.header.base_offset.0 < range.offsets.end {
-                    self.read_batch(batch, range, &mut scratch).await?;
-                }
-                if self.reservation.size() > 0 {
-                    scratch = Vec::new();
-                    self.flush().await?;
-                    self.reservation.free();
-                }
-            }
+            self.read_fetched(&fetched, &mut scratch).await?;
             // Deliver the rows now, because a `LIMIT` above a selective filter may need no more.
             self.flush().await?;
         }
+
         Ok(())
     }
 
+    /// Reads the record batches of one fetch, until the scan's limit is reached.
+    async fn read_fetched(
+        &mut self,
+        fetched: &FetchedBatches,
+        scratch: &mut Vec<u8>,
+    ) -> Result<()> {
+        let range = &fetched.range;
+        let mut rest = fetched.bytes.as_slice();
+
+        while !rest.is_empty() && self.rows_left > 0 {
+            let (batch, after) = BatchView::parse(rest)
+                .map_err(|error| self.error(range.partition, range.offsets.start, &error))?;
+            rest = after;
+            if batch.header.base_offset.0 < range.offsets.end {
+                self.read_batch(batch, range, scratch).await?;
+            }
+
+            // The reservation of a large batch covers both its decompressed records and its rows.
+            if self.reservation.size() > 0 {
+                *scratch = Vec::new();
+                self.flush().await?;
+                self.reservation.free();
+            }
+        }
+
+        Ok(())
+    }
+
+    /// Decompresses `batch` into `scratch`, and turns its records within `range` into rows.
     async fn read_batch(
         &mut self,
         batch: BatchView<'_>,
         range: &PartitionRange,
         scratch: &mut Vec<u8>,
     ) -> Result<()> {
-        let (base_offset, mut max_bytes) = (batch.header.base_offset.0, UNRESERVED_BATCH_BYTES);
+        let base_offset = batch.header.base_offset.0;
+        let mut max_bytes = UNRESERVED_BATCH_BYTES;
         let mut records = loop {
             match batch.records(scratch, max_bytes) {
                 Ok(records) => break records,
@@ -118,8 +139,10 @@ impl ScanTask {
             }
             tokio::task::yield_now().await;
         };
+
         loop {
             let has_more = self.read_records(&mut records, range)?;
+
             if self.is_full() {
                 self.flush().await?;
             }
@@ -127,6 +150,7 @@ impl ScanTask {
                 self.bytes_since_yield = 0;
                 tokio::task::yield_now().await;
             }
+
             if !has_more || self.rows_left == 0 {
                 return Ok(());
             }
@@ -136,12 +160,17 @@ impl ScanTask {
     /// Reserves memory for a batch that decompresses to more than `bytes`, and returns the new size limit.
     fn reserve_more_than(&self, bytes: usize, partition: i32, offset: i64) -> Result<usize> {
         let max_bytes = 2 * bytes;
-        // The records are held twice: decompressed, and in Arrow columns.
-        let limit = match max_bytes <= MAX_DECOMPRESSED_BYTES {
-            true if self.reservation.try_resize(2 * max_bytes).is_ok() => return Ok(max_bytes),
-            true => "the statement's memory limit",
-            false => "the limit for one batch",
+
+        let limit = if max_bytes <= MAX_DECOMPRESSED_BYTES {
+            // The records are held twice: decompressed, and in Arrow columns.
+            if self.reservation.try_resize(2 * max_bytes).is_ok() {
+                return Ok(max_bytes);
+            }
+            "the statement's memory limit"
+        } else {
+            "the limit for one batch"
         };
+
         Err(DataFusionError::ResourcesExhausted(format!(
             "the record batch in topic {}, partition {partition}, offset {offset} decompresses to more than {} MiB, \
              which exceeds {limit}",
@@ -163,6 +192,7 @@ impl ScanTask {
             let record =
                 record.map_err(|error| self.error(range.partition, range.offsets.start, &error))?;
             self.bytes_since_yield += record.size() + RECORD_COST_BYTES;
+
             // `rowtime` has conditions only if it is the record timestamp.
             let is_wanted = range.offsets.contains(&record.offset.0)
                 && self.spec.filter.allows(Origin::Offset, record.offset.0)
@@ -170,6 +200,7 @@ impl ScanTask {
             if !is_wanted {
                 continue;
             }
+
             // Hand the thread's other tasks to another thread while it may wait for the schema registry.
             if self.decoder.has_new_schema(record.key, record.value)
                 && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
@@ -179,22 +210,24 @@ impl ScanTask {
                 self.read_record(&record, range.partition)?;
             }
         }
+
         Ok(true)
     }
 
+    /// Appends the row of a record, if it has one. An unreadable record becomes a warning.
     fn read_record(&mut self, record: &RecordView<'_>, partition: i32) -> Result<()> {
         let offset = record.offset.0;
         let decoded = self.decode(record);
         let ScanSpec {
             source, warnings, ..
         } = &*self.spec;
+        let lacks_key = || {
+            source.is_table && record.key.is_none() && source.fields().any(|(.., is_key)| is_key)
+        };
+
         match decoded {
             Ok(None) => {}
-            Ok(Some(_))
-                if source.is_table
-                    && record.key.is_none()
-                    && source.fields().any(|(.., is_key)| is_key) =>
-            {
+            Ok(Some(_)) if lacks_key() => {
                 warnings.add(source, partition, offset, || {
                     "the record has no key, which a table requires".to_owned()
                 });
@@ -214,6 +247,7 @@ impl ScanTask {
                 return Err(self.error(partition, offset, &error));
             }
         }
+
         Ok(())
     }
 
@@ -223,6 +257,7 @@ impl ScanTask {
         if !self.spec.filter.allows_key(&self.decoder) {
             return Ok(None);
         }
+
         let row_time = self.decoder.read_value(record.value, record.timestamp.0)?;
         self.decoder.read_headers(|| {
             Headers(
@@ -232,7 +267,10 @@ impl ScanTask {
                     .collect(),
             )
         });
-        Ok((record.value.is_some() || self.spec.source.is_table).then_some(row_time))
+
+        // Only a table needs its tombstones.
+        let has_row = record.value.is_some() || self.spec.source.is_table;
+        Ok(if has_row { Some(row_time) } else { None })
     }
 
     fn append_row(&mut self, record: &RecordView<'_>, partition: i32, row_time: i64) -> Result<()> {

@@ -45,6 +45,7 @@ impl TopicScanExec {
             Boundedness::Bounded,
         );
         let properties = Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative));
+
         TopicScanExec {
             spec: Arc::new(spec),
             tasks,
@@ -72,6 +73,7 @@ impl DisplayAs for TopicScanExec {
             limit,
             ..
         } = &*self.spec;
+
         let columns: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
         let mut details = vec![
             format!("topic={}", source.topic),
@@ -80,12 +82,14 @@ impl DisplayAs for TopicScanExec {
         if !filter.descriptions.is_empty() {
             details.push(format!("filters=[{}]", filter.descriptions.join(", ")));
         }
-        details.extend(limit.map(|limit| format!("limit={limit}")));
-        details.push(format!(
-            "partitions={}",
-            self.tasks.iter().map(Vec::len).sum::<usize>()
-        ));
+        if let Some(limit) = limit {
+            details.push(format!("limit={limit}"));
+        }
+
+        let partition_count: usize = self.tasks.iter().map(Vec::len).sum();
+        details.push(format!("partitions={partition_count}"));
         details.push(format!("max_records={}", self.record_count()));
+
         match format {
             DisplayFormatType::Default | DisplayFormatType::Verbose => {
                 write!(f, "TopicScanExec: {}", details.join(", "))
@@ -165,16 +169,16 @@ fn assign_ranges(mut ranges: Vec<PartitionRange>, max_tasks: usize) -> Vec<Vec<P
         .min(ranges.len())
         .min(max_tasks)
         .max(1);
-    let (mut tasks, mut loads) = (
-        vec![Vec::<PartitionRange>::new(); count],
-        vec![0usize; count],
-    );
+
+    let mut tasks = vec![Vec::<PartitionRange>::new(); count];
+    let mut loads = vec![0usize; count];
     ranges.sort_by_key(|range| Reverse(range.offset_count()));
     for range in ranges {
         let lightest = (0..count).min_by_key(|task| loads[*task]).unwrap_or(0);
         loads[lightest] += range.offset_count();
         tasks[lightest].push(range);
     }
+
     for ranges in &mut tasks {
         ranges.sort_by_key(|range| range.partition);
     }

@@ -38,6 +38,7 @@ impl Condition {
     pub(super) fn new(filter: &Expr, source: &Source, columns: &[ScanColumn]) -> Option<Condition> {
         let (name, allowed) = parse(filter)?;
         let column = columns.iter().find(|column| column.name == name)?;
+
         let is_supported = match column.origin {
             Origin::Key(_) => {
                 let is_recorded_exactly = column.data_type == crate::arrow_type(&column.ty);
@@ -53,7 +54,11 @@ impl Condition {
             | Origin::CanonicalKey
             | Origin::IsTombstone => false,
         };
-        is_supported.then_some(Condition {
+        if !is_supported {
+            return None;
+        }
+
+        Some(Condition {
             origin: column.origin,
             allowed,
         })
@@ -62,9 +67,15 @@ impl Condition {
 
 impl ScanFilter {
     pub(super) fn new(filters: &[Expr], source: &Source, columns: &[ScanColumn]) -> ScanFilter {
-        let one =
-            |filter: &Expr| Some((Condition::new(filter, source, columns)?, filter.to_string()));
-        let (conditions, descriptions) = filters.iter().filter_map(one).unzip();
+        let mut conditions = Vec::new();
+        let mut descriptions = Vec::new();
+        for filter in filters {
+            if let Some(condition) = Condition::new(filter, source, columns) {
+                conditions.push(condition);
+                descriptions.push(filter.to_string());
+            }
+        }
+
         ScanFilter {
             conditions,
             descriptions,
@@ -81,17 +92,17 @@ impl ScanFilter {
     /// Applies the conditions on partitions and offsets, and omits empty ranges.
     pub(super) fn narrow(&self, ranges: &[PartitionRange]) -> Vec<PartitionRange> {
         let (first, last) = self.bounds(Origin::Offset);
-        let narrow = |range: &PartitionRange| {
+
+        let mut narrowed = Vec::new();
+        for range in ranges {
+            let partition = range.partition;
             let offsets =
                 range.offsets.start.max(first)..range.offsets.end.min(last.saturating_add(1));
-            let is_read =
-                !offsets.is_empty() && self.allows(Origin::Partition, i64::from(range.partition));
-            is_read.then_some(PartitionRange {
-                partition: range.partition,
-                offsets,
-            })
-        };
-        ranges.iter().filter_map(narrow).collect()
+            if !offsets.is_empty() && self.allows(Origin::Partition, i64::from(partition)) {
+                narrowed.push(PartitionRange { partition, offsets });
+            }
+        }
+        narrowed
     }
 
     /// Returns the lower bound on record timestamps, if it is positive.
@@ -110,8 +121,10 @@ impl ScanFilter {
     /// Returns whether the conditions on key columns accept the decoder's current record.
     pub(super) fn allows_key(&self, decoder: &RecordDecoder) -> bool {
         self.conditions.iter().all(|Condition { origin, allowed }| {
-            let Origin::Key(at) = origin else { return true };
-            match decoder.cell(*at) {
+            let Origin::Key(field) = origin else {
+                return true;
+            };
+            match decoder.cell(*field) {
                 Cell::Text(text) => allowed.has_string(text),
                 Cell::Value(Value::Text(text)) => allowed.has_string(text),
                 Cell::Value(Value::Int(number)) => allowed.has_integer(i64::from(*number)),
@@ -124,22 +137,27 @@ impl ScanFilter {
 
     /// Returns inclusive bounds on an integer column.
     fn bounds(&self, origin: Origin) -> (i64, i64) {
-        let (mut min, mut max) = (i64::MIN, i64::MAX);
-        for condition in self
-            .conditions
-            .iter()
-            .filter(|condition| condition.origin == origin)
-        {
+        let mut min = i64::MIN;
+        let mut max = i64::MAX;
+
+        for condition in &self.conditions {
+            if condition.origin != origin {
+                continue;
+            }
+
             let (low, high) = match &condition.allowed {
                 Allowed::Between(low, high) => (Some(low), Some(high)),
                 Allowed::Integers(numbers) => (numbers.first(), numbers.last()),
                 Allowed::Strings(_) => (None, None),
             };
-            (min, max) = (
-                low.map_or(min, |low| min.max(*low)),
-                high.map_or(max, |high| max.min(*high)),
-            );
+            if let Some(&low) = low {
+                min = min.max(low);
+            }
+            if let Some(&high) = high {
+                max = max.min(high);
+            }
         }
+
         (min, max)
     }
 }
@@ -190,34 +208,48 @@ impl Allowed {
 /// Returns the column that a filter tests and the values that it accepts. DataFusion has already split `AND` and
 /// `BETWEEN`, and has turned short `IN` lists into `OR`.
 fn parse(filter: &Expr) -> Option<(&str, Allowed)> {
-    let mut found: Option<(&str, Allowed)> = None;
+    let mut combined: Option<(&str, Allowed)> = None;
     // A long chain of `OR` must not overflow the stack.
     let mut alternatives = vec![filter];
+
     while let Some(alternative) = alternatives.pop() {
-        let (name, allowed) = match alternative {
-            Expr::BinaryExpr(or) if or.op == Operator::Or => {
-                alternatives.extend([&*or.left, &*or.right]);
-                continue;
+        if let Expr::BinaryExpr(or) = alternative
+            && or.op == Operator::Or
+        {
+            alternatives.extend([&*or.left, &*or.right]);
+            continue;
+        }
+
+        let (name, allowed) = parse_alternative(alternative)?;
+        combined = match combined {
+            None => Some((name, allowed)),
+            Some((earlier_name, earlier)) if earlier_name == name => {
+                Some((name, earlier.union(allowed)?))
             }
-            Expr::BinaryExpr(test) => parse_comparison(&test.left, test.op, &test.right)
-                .or_else(|| parse_comparison(&test.right, test.op.swap()?, &test.left))?,
-            Expr::InList(test) if !test.negated => {
-                let (first, rest) = test.list.split_first()?;
-                let add = |all: Allowed, item: &Expr| all.union(Allowed::equal_to(item)?);
-                (
-                    column_name(&test.expr)?,
-                    rest.iter().try_fold(Allowed::equal_to(first)?, add)?,
-                )
-            }
-            _ => return None,
-        };
-        found = Some(match found {
-            None => (name, allowed),
-            Some((known, all)) if known == name => (name, all.union(allowed)?),
             Some(_) => return None,
-        });
+        };
     }
-    found
+
+    combined
+}
+
+/// Returns the column and the accepted values of one comparison or `IN` list.
+fn parse_alternative(alternative: &Expr) -> Option<(&str, Allowed)> {
+    match alternative {
+        Expr::BinaryExpr(test) => parse_comparison(&test.left, test.op, &test.right)
+            .or_else(|| parse_comparison(&test.right, test.op.swap()?, &test.left)),
+        Expr::InList(test) if !test.negated => {
+            let name = column_name(&test.expr)?;
+            let (first, rest) = test.list.split_first()?;
+
+            let mut allowed = Allowed::equal_to(first)?;
+            for item in rest {
+                allowed = allowed.union(Allowed::equal_to(item)?)?;
+            }
+            Some((name, allowed))
+        }
+        _ => None,
+    }
 }
 
 fn parse_comparison<'e>(

@@ -142,11 +142,13 @@ async fn list_ranges(client: Client, topic: String) -> Result<Vec<PartitionRange
         .iter()
         .map(|partition| partition.partition)
         .collect();
+
     let ends = list_offsets(&client, &topic, &partitions, LATEST_TIMESTAMP).await?;
     let starts = list_offsets(&client, &topic, &partitions, EARLIEST_TIMESTAMP).await?;
-    let range = |(at, partition): (usize, i32)| PartitionRange {
+
+    let range = |(index, partition): (usize, i32)| PartitionRange {
         partition,
-        offsets: starts[at]..ends[at],
+        offsets: starts[index]..ends[index],
     };
     Ok(partitions.into_iter().enumerate().map(range).collect())
 }
@@ -165,6 +167,7 @@ async fn list_offsets(
     Ok(keys.iter().map(|key| offsets[key]).collect())
 }
 
+/// Sends the record batches of `ranges` to `sender`. Stops without an error if the query has ended.
 async fn fetch_ranges(
     client: Client,
     topic: &str,
@@ -179,8 +182,12 @@ async fn fetch_ranges(
         ..ConsumerOptions::default()
     };
     let mut consumer = Consumer::new(client, options);
-    let (mut waiting, mut unread) = (ranges.into_iter(), BTreeMap::<i32, Range<i64>>::new());
+
+    let mut waiting = ranges.into_iter();
+    // The offsets that remain in each assigned partition.
+    let mut unread = BTreeMap::<i32, Range<i64>>::new();
     let mut last_progress = Instant::now();
+
     loop {
         while unread.len() < MAX_ACTIVE_PARTITIONS
             && let Some(PartitionRange { partition, offsets }) = waiting.next()
@@ -194,24 +201,20 @@ async fn fetch_ranges(
         if unread.is_empty() {
             return Ok(());
         }
+
         let polled = consumer
             .poll_with_timeout(stall_timeout)
             .await
             .map_err(|_| stalled(topic, stall_timeout))?;
         for records in polled.map_err(client_error)? {
             let partition = records.partition;
-            let Some(rest) = unread.get_mut(&partition) else {
+            let Some(offsets) = take_offsets(&mut unread, partition, records.next_offset()) else {
                 continue;
             };
-            let offsets = rest.start..records.next_offset().min(rest.end);
-            if offsets.is_empty() {
-                continue;
-            }
-            rest.start = offsets.end;
-            if rest.start == rest.end {
-                unread.remove(&partition);
+            if !unread.contains_key(&partition) {
                 consumer.unassign(topic, partition);
             }
+
             let bytes = records.copy_data_batches().map_err(client_error)?;
             let batches = FetchedBatches {
                 range: PartitionRange { partition, offsets },
@@ -222,11 +225,32 @@ async fn fetch_ranges(
             }
             last_progress = Instant::now();
         }
+
         // A poll also returns if only the high watermark has moved.
         if last_progress.elapsed() > stall_timeout {
             return Err(stalled(topic, stall_timeout));
         }
     }
+}
+
+/// Removes the offsets of `partition` below `next_offset` from `unread`, and returns them unless there are none.
+/// Removes the partition when none of its offsets remain.
+fn take_offsets(
+    unread: &mut BTreeMap<i32, Range<i64>>,
+    partition: i32,
+    next_offset: i64,
+) -> Option<Range<i64>> {
+    let rest = unread.get_mut(&partition)?;
+    let offsets = rest.start..next_offset.min(rest.end);
+    if offsets.is_empty() {
+        return None;
+    }
+
+    rest.start = offsets.end;
+    if rest.start == rest.end {
+        unread.remove(&partition);
+    }
+    Some(offsets)
 }
 
 fn client_error(error: client::Error) -> DataFusionError {

@@ -61,25 +61,24 @@ pub(super) fn plan(
     scan: Arc<dyn ExecutionPlan>,
     record_count: usize,
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    let (schema, count) = (
-        scan.schema(),
-        scan.properties().output_partitioning().partition_count(),
-    );
+    let schema = scan.schema();
+    let task_count = scan.properties().output_partitioning().partition_count();
+
+    // All records of a key must reach the same task.
     let mut input = scan;
-    if count > 1 {
-        let by_key = Partitioning::Hash(vec![extra_column(&schema, KEY)], count);
+    if task_count > 1 {
+        let by_key = Partitioning::Hash(vec![extra_column(&schema, KEY)], task_count);
         input = Arc::new(RepartitionExec::try_new(input, by_key)?);
     }
+
     let sorted = SortExec::new(ordering(&schema), input).with_preserve_partitioning(true);
-    Ok(Arc::new(LatestRowExec::new(
-        Arc::new(sorted),
-        record_count,
-    )?))
+    let latest = LatestRowExec::new(Arc::new(sorted), record_count)?;
+    Ok(Arc::new(latest))
 }
 
 fn extra_column(schema: &Schema, column: usize) -> Arc<dyn PhysicalExpr> {
-    let at = schema.fields().len() - EXTRA_COLUMN_COUNT + column;
-    Arc::new(Column::new(schema.field(at).name(), at))
+    let index = schema.fields().len() - EXTRA_COLUMN_COUNT + column;
+    Arc::new(Column::new(schema.field(index).name(), index))
 }
 
 fn ordering(schema: &Schema) -> LexOrdering {
@@ -187,17 +186,21 @@ impl ExecutionPlan for LatestRowExec {
             Some(batch) => reducer.push(batch?),
             None => reducer.finish(),
         };
+
+        // A final `None` tells the reducer that the last key has ended.
         let input = self
             .input
             .execute(partition, context)?
             .map(Some)
             .chain(stream::iter([None]));
+
         let flatten = |batches: Vec<RecordBatch>| {
             stream::iter(batches.into_iter().map(Ok::<_, DataFusionError>))
         };
+        let output = input.map(reduce).map_ok(flatten).try_flatten();
         Ok(Box::pin(RecordBatchStreamAdapter::new(
             self.schema(),
-            input.map(reduce).map_ok(flatten).try_flatten(),
+            output,
         )))
     }
 
@@ -206,9 +209,10 @@ impl ExecutionPlan for LatestRowExec {
         _inputs: &[Arc<Statistics>],
         args: &StatisticsArgs,
     ) -> Result<Arc<Statistics>> {
-        let shares = args.partition().map_or(1, |_| {
-            self.properties.output_partitioning().partition_count()
-        });
+        let shares = match args.partition() {
+            Some(_) => self.properties.output_partitioning().partition_count(),
+            None => 1,
+        };
         let count = Precision::Inexact(self.record_count.div_ceil(shares));
         Ok(Arc::new(
             Statistics::new_unknown(&self.schema()).with_num_rows(count),
@@ -225,22 +229,45 @@ struct SortedBatch {
     tombstones: BooleanArray,
 }
 
+impl SortedBatch {
+    /// Downcasts the extra columns of `rows`, which start at the position `first_extra`.
+    fn new(rows: RecordBatch, first_extra: usize) -> SortedBatch {
+        let extra = &rows.columns()[first_extra..];
+        let keys = extra[KEY].as_binary::<i32>().clone();
+        let partitions = extra[PARTITION].as_primitive::<Int32Type>().clone();
+        let timestamps = extra[TIMESTAMP].as_primitive::<Int64Type>().clone();
+        let tombstones = extra[IS_TOMBSTONE].as_boolean().clone();
+
+        SortedBatch {
+            rows,
+            keys,
+            partitions,
+            timestamps,
+            tombstones,
+        }
+    }
+}
+
 struct Row {
     batch: Arc<SortedBatch>,
-    at: usize,
+    index: usize,
 }
 
 impl Row {
     fn key(&self) -> &[u8] {
-        self.batch.keys.value(self.at)
+        self.batch.keys.value(self.index)
     }
 
     fn partition(&self) -> i32 {
-        self.batch.partitions.value(self.at)
+        self.batch.partitions.value(self.index)
     }
 
     fn timestamp(&self) -> i64 {
-        self.batch.timestamps.value(self.at)
+        self.batch.timestamps.value(self.index)
+    }
+
+    fn is_tombstone(&self) -> bool {
+        self.batch.tombstones.value(self.index)
     }
 }
 
@@ -255,23 +282,13 @@ struct Reducer {
 impl Reducer {
     /// Returns the rows of the keys that end before the last row of `rows`.
     fn push(&mut self, rows: RecordBatch) -> Result<Vec<RecordBatch>> {
-        let extra = &rows.columns()[self.projection.len()..];
-        let keys = extra[KEY].as_binary::<i32>().clone();
-        let partitions = extra[PARTITION].as_primitive::<Int32Type>().clone();
-        let timestamps = extra[TIMESTAMP].as_primitive::<Int64Type>().clone();
-        let tombstones = extra[IS_TOMBSTONE].as_boolean().clone();
-        let batch = Arc::new(SortedBatch {
-            rows,
-            keys,
-            partitions,
-            timestamps,
-            tombstones,
-        });
+        let batch = Arc::new(SortedBatch::new(rows, self.projection.len()));
+
         let mut winners = Vec::new();
-        for at in 0..batch.rows.num_rows() {
+        for index in 0..batch.rows.num_rows() {
             let row = Row {
                 batch: Arc::clone(&batch),
-                at,
+                index,
             };
             match self.previous.take() {
                 Some(previous) if previous.key() != row.key() => {
@@ -284,6 +301,7 @@ impl Reducer {
             }
             self.previous = Some(row);
         }
+
         self.gather(&winners)
     }
 
@@ -292,30 +310,30 @@ impl Reducer {
         self.gather(winner.as_slice())
     }
 
+    /// Makes the last row of a key in one partition the key's winner, unless the winner so far has a later timestamp.
     fn end_partition(&mut self, last: Row) {
-        if self
+        let is_latest = self
             .best
             .as_ref()
-            .is_none_or(|best| best.timestamp() <= last.timestamp())
-        {
+            .is_none_or(|best| best.timestamp() <= last.timestamp());
+        if is_latest {
             self.best = Some(last);
         }
     }
 
+    /// Returns the winner of the key that ends with `last`, or `None` if it is a tombstone.
     fn end_key(&mut self, last: Row) -> Option<Row> {
         self.end_partition(last);
-        self.best
-            .take()
-            .filter(|best| !best.batch.tombstones.value(best.at))
+        self.best.take().filter(|best| !best.is_tombstone())
     }
 
     /// Copies rows into batches. Only the first row can be from an earlier input batch than the others.
     fn gather(&self, rows: &[Row]) -> Result<Vec<RecordBatch>> {
         let mut batches = Vec::new();
         for rows in rows.chunk_by(|a, b| Arc::ptr_eq(&a.batch, &b.batch)) {
-            let indices = UInt64Array::from_iter_values(rows.iter().map(|row| row.at as u64));
-            batches
-                .push(take_record_batch(&rows[0].batch.rows, &indices)?.project(&self.projection)?);
+            let indices = UInt64Array::from_iter_values(rows.iter().map(|row| row.index as u64));
+            let taken = take_record_batch(&rows[0].batch.rows, &indices)?;
+            batches.push(taken.project(&self.projection)?);
         }
         Ok(batches)
     }

@@ -63,6 +63,7 @@ impl MemoryTopicReader {
         let mut logs = self.logs.lock();
         let log = logs.entry((topic.to_owned(), partition)).or_default();
         let start = log.timestamps.len() as i64;
+
         let options = BatchOptions {
             base_offset: Offset(start),
             compression,
@@ -73,8 +74,9 @@ impl MemoryTopicReader {
             batch.append(record);
             log.timestamps.push(record.timestamp.0);
         }
-        log.batches
-            .push((start..log.timestamps.len() as i64, batch.build()));
+
+        let end = log.timestamps.len() as i64;
+        log.batches.push((start..end, batch.build()));
     }
 
     /// Returns the number of records that scans have fetched so far.
@@ -84,41 +86,41 @@ impl MemoryTopicReader {
     }
 
     fn split_into_fetches(&self, topic: &str, ranges: &[PartitionRange]) -> Vec<FetchedBatches> {
-        let (logs, mut fetches) = (self.logs.lock(), Vec::<FetchedBatches>::new());
-        for PartitionRange {
-            partition,
-            offsets: wanted,
-        } in ranges
-        {
-            let Some(log) = logs.get(&(topic.to_owned(), *partition)) else {
+        let logs = self.logs.lock();
+        let mut fetches = Vec::new();
+
+        for wanted in ranges {
+            let partition = wanted.partition;
+            let Some(log) = logs.get(&(topic.to_owned(), partition)) else {
                 continue;
             };
+
             for (offsets, bytes) in &log.batches {
-                let offsets = offsets.start.max(wanted.start)..offsets.end.min(wanted.end);
-                if offsets.is_empty() {
-                    continue;
-                }
-                match fetches.last_mut() {
-                    Some(last)
-                        if last.range.partition == *partition && last.bytes.len() < FETCH_BYTES =>
-                    {
-                        last.range.offsets.end = offsets.end;
-                        last.bytes.extend_from_slice(bytes);
-                    }
-                    _ => {
-                        let range = PartitionRange {
-                            partition: *partition,
-                            offsets,
-                        };
-                        fetches.push(FetchedBatches {
-                            range,
-                            bytes: bytes.clone(),
-                        });
-                    }
+                let offsets =
+                    offsets.start.max(wanted.offsets.start)..offsets.end.min(wanted.offsets.end);
+                if !offsets.is_empty() {
+                    add_batch(&mut fetches, PartitionRange { partition, offsets }, bytes);
                 }
             }
         }
+
         fetches
+    }
+}
+
+/// Appends a batch to the last fetch if that is of the same partition and has room, and otherwise starts a new fetch.
+fn add_batch(fetches: &mut Vec<FetchedBatches>, range: PartitionRange, bytes: &[u8]) {
+    if let Some(last) = fetches.last_mut()
+        && last.range.partition == range.partition
+        && last.bytes.len() < FETCH_BYTES
+    {
+        last.range.offsets.end = range.offsets.end;
+        last.bytes.extend_from_slice(bytes);
+    } else {
+        fetches.push(FetchedBatches {
+            range,
+            bytes: bytes.to_vec(),
+        });
     }
 }
 

@@ -49,22 +49,25 @@ impl ScanWarnings {
     ) {
         let mut by_source = self.by_source.lock();
         let records = by_source.entry(source.name.clone()).or_default();
-        if records.remembered.contains(&(partition, offset)) {
+        let position = (partition, offset);
+        if records.remembered.contains(&position) {
             return;
         }
-        if records
+
+        let is_first = records
             .remembered
             .first()
-            .is_none_or(|first| (partition, offset) < *first)
-        {
+            .is_none_or(|first| position < *first);
+        if is_first {
             records.first = format!(
                 "topic {}, partition {partition}, offset {offset}: {}",
                 source.topic,
                 reason()
             );
         }
+
         records.count += 1;
-        records.remembered.insert((partition, offset));
+        records.remembered.insert(position);
         if records.remembered.len() > MAX_REMEMBERED_RECORDS {
             records.remembered.pop_last();
         }

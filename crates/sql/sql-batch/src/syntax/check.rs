@@ -33,46 +33,46 @@ pub(super) fn check_query(query: &Query) -> Result<()> {
 
 /// Rejects clauses of aggregate and window calls on functions that would ignore them.
 pub(crate) fn check_call_modifiers(statement: &Statement, state: &SessionState) -> Result<()> {
-    let check = |function: &Function| {
-        let name = function
-            .name
-            .0
-            .last()
-            .and_then(|part| part.as_ident())
-            .map_or("", |name| name.value.as_str());
-        let (is_distinct, clauses) = match &function.args {
-            FunctionArguments::List(list) => {
-                (list.duplicate_treatment.is_some(), list.clauses.as_slice())
-            }
-            _ => (false, [].as_slice()),
-        };
-        let is_ordered = clauses
-            .iter()
-            .any(|clause| matches!(clause, FunctionArgumentClause::OrderBy(_)));
-        let has_modifier = is_distinct
-            || !clauses.is_empty()
-            || !function.within_group.is_empty()
-            || function.filter.is_some()
-            || function.null_treatment.is_some()
-            || function.over.is_some();
-        let is_scalar = state.scalar_functions().contains_key(name)
-            || state.higher_order_functions().contains_key(name);
-        if has_modifier && (is_scalar || name == "unnest") {
-            let message = format!(
-                "{name} is not an aggregate function; remove DISTINCT, ORDER BY, FILTER or OVER"
-            );
-            return Err(BatchError::new("42809", message));
-        }
-        reject(&[(
-            is_ordered && function.over.is_some(),
-            "ORDER BY among the arguments of a window function",
-        )])
-    };
     let outcome = visit_expressions(statement, |expr| match expr {
-        Expr::Function(function) => flow(check(function)),
+        Expr::Function(function) => flow(check_call(function, state)),
         _ => ControlFlow::Continue(()),
     });
     outcome.break_value().map_or(Ok(()), Err)
+}
+
+/// Applies [`check_call_modifiers`] to one call.
+fn check_call(function: &Function, state: &SessionState) -> Result<()> {
+    let last_part = function.name.0.last().and_then(|part| part.as_ident());
+    let name = last_part.map_or("", |name| name.value.as_str());
+    let (is_distinct, clauses) = match &function.args {
+        FunctionArguments::List(list) => {
+            (list.duplicate_treatment.is_some(), list.clauses.as_slice())
+        }
+        _ => (false, [].as_slice()),
+    };
+
+    let has_modifier = is_distinct
+        || !clauses.is_empty()
+        || !function.within_group.is_empty()
+        || function.filter.is_some()
+        || function.null_treatment.is_some()
+        || function.over.is_some();
+    let is_scalar = state.scalar_functions().contains_key(name)
+        || state.higher_order_functions().contains_key(name);
+    if has_modifier && (is_scalar || name == "unnest") {
+        let message = format!(
+            "{name} is not an aggregate function; remove DISTINCT, ORDER BY, FILTER or OVER"
+        );
+        return Err(BatchError::new("42809", message));
+    }
+
+    let is_ordered = clauses
+        .iter()
+        .any(|clause| matches!(clause, FunctionArgumentClause::OrderBy(_)));
+    reject(&[(
+        is_ordered && function.over.is_some(),
+        "ORDER BY among the arguments of a window function",
+    )])
 }
 
 /// Fails with the first clause that is present.
@@ -100,30 +100,20 @@ impl Checker {
         Ok(())
     }
 
+    /// Counts the set operations and common table expressions of `query`, and rejects its unsupported clauses.
     fn check_clauses(&mut self, query: &Query) -> Result<()> {
-        let mut pending = vec![&*query.body];
-        while let Some(body) = pending.pop() {
-            if let SetExpr::SetOperation {
-                left,
-                right,
-                set_quantifier,
-                ..
-            } = body
-            {
-                self.count_relation()?;
-                let is_standard = matches!(
-                    set_quantifier,
-                    SetQuantifier::All | SetQuantifier::Distinct | SetQuantifier::None
-                );
-                reject(&[(!is_standard, "BY NAME")])?;
-                pending.extend([&**left, &**right]);
-            }
-        }
+        self.check_set_operations(&query.body)?;
+
         for cte in query.with.iter().flat_map(|with| &with.cte_tables) {
             self.count_relation()?;
             check_alias(Some(&cte.alias))?;
             reject(&[(cte.from.is_some(), "FROM after a common table expression")])?;
         }
+
+        let has_interpolate = query
+            .order_by
+            .as_ref()
+            .is_some_and(|order| order.interpolate.is_some());
         reject(&[
             (
                 !query.locks.is_empty(),
@@ -136,14 +126,32 @@ impl Checker {
             (query.settings.is_some(), "SETTINGS"),
             (query.format_clause.is_some(), "FORMAT"),
             (!query.pipe_operators.is_empty(), "the pipe operator"),
-            (
-                query
-                    .order_by
-                    .as_ref()
-                    .is_some_and(|order| order.interpolate.is_some()),
-                "INTERPOLATE",
-            ),
+            (has_interpolate, "INTERPOLATE"),
         ])
+    }
+
+    fn check_set_operations(&mut self, body: &SetExpr) -> Result<()> {
+        let mut pending = vec![body];
+        while let Some(body) = pending.pop() {
+            let SetExpr::SetOperation {
+                left,
+                right,
+                set_quantifier,
+                ..
+            } = body
+            else {
+                continue;
+            };
+
+            self.count_relation()?;
+            let is_standard = matches!(
+                set_quantifier,
+                SetQuantifier::All | SetQuantifier::Distinct | SetQuantifier::None
+            );
+            reject(&[(!is_standard, "BY NAME")])?;
+            pending.extend([&**left, &**right]);
+        }
+        Ok(())
     }
 }
 
@@ -179,19 +187,8 @@ impl Visitor for Checker {
         if self.depth + fields > MAX_DEPTH {
             return ControlFlow::Break(BatchError::too_complex("levels of operators", MAX_DEPTH));
         }
-        flow(match expr {
-            Expr::Cube(elements) if elements.len() > MAX_CUBE_ELEMENTS => Err(
-                BatchError::too_complex("elements in CUBE", MAX_CUBE_ELEMENTS),
-            ),
-            Expr::Rollup(elements) if elements.len() > MAX_ROLLUP_ELEMENTS => Err(
-                BatchError::too_complex("elements in ROLLUP", MAX_ROLLUP_ELEMENTS),
-            ),
-            Expr::Function(function) => reject(&[(
-                !matches!(function.parameters, FunctionArguments::None),
-                "a second argument list",
-            )]),
-            _ => Ok(()),
-        })
+
+        flow(check_expression(expr))
     }
 
     fn post_visit_expr(&mut self, _: &Expr) -> ControlFlow<BatchError> {
@@ -200,7 +197,26 @@ impl Visitor for Checker {
     }
 }
 
+fn check_expression(expr: &Expr) -> Result<()> {
+    match expr {
+        Expr::Cube(elements) if elements.len() > MAX_CUBE_ELEMENTS => Err(BatchError::too_complex(
+            "elements in CUBE",
+            MAX_CUBE_ELEMENTS,
+        )),
+        Expr::Rollup(elements) if elements.len() > MAX_ROLLUP_ELEMENTS => Err(
+            BatchError::too_complex("elements in ROLLUP", MAX_ROLLUP_ELEMENTS),
+        ),
+        Expr::Function(function) => reject(&[(
+            !matches!(function.parameters, FunctionArguments::None),
+            "a second argument list",
+        )]),
+        _ => Ok(()),
+    }
+}
+
 fn check_select(select: &Select) -> Result<()> {
+    select.from.iter().try_for_each(check_joins)?;
+
     let (GroupByExpr::All(modifiers) | GroupByExpr::Expressions(_, modifiers)) = &select.group_by;
     let has_wildcard_option = select.projection.iter().any(|item| match item {
         SelectItem::Wildcard(options) | SelectItem::QualifiedWildcard(_, options) => {
@@ -208,7 +224,7 @@ fn check_select(select: &Select) -> Result<()> {
         }
         _ => false,
     });
-    select.from.iter().try_for_each(check_joins)?;
+
     reject(&[
         (select.into.is_some(), "SELECT INTO"),
         (select.select_modifiers.is_some(), "a SELECT modifier"),
@@ -222,9 +238,11 @@ fn check_select(select: &Select) -> Result<()> {
     ])
 }
 
+/// Accepts only inner and outer joins with a condition, and cross joins without one.
 fn check_joins(tables: &TableWithJoins) -> Result<()> {
     for join in &tables.joins {
         reject(&[(join.global, "GLOBAL JOIN")])?;
+
         match &join.join_operator {
             JoinOperator::CrossJoin(JoinConstraint::None) => {}
             JoinOperator::Join(constraint)
@@ -248,9 +266,11 @@ fn check_joins(tables: &TableWithJoins) -> Result<()> {
             }
         }
     }
+
     Ok(())
 }
 
+/// Rejects the clauses of a `FROM` item that DataFusion would ignore.
 fn check_table_factor(factor: &TableFactor) -> Result<()> {
     match factor {
         TableFactor::Table {
@@ -266,15 +286,12 @@ fn check_table_factor(factor: &TableFactor) -> Result<()> {
             index_hints,
         } => {
             check_alias(alias.as_ref())?;
+
+            let has_settings = args.as_ref().is_some_and(|args| args.settings.is_some());
+            let has_hint = !with_hints.is_empty() || !index_hints.is_empty();
             reject(&[
-                (
-                    args.as_ref().is_some_and(|args| args.settings.is_some()),
-                    "SETTINGS",
-                ),
-                (
-                    !with_hints.is_empty() || !index_hints.is_empty(),
-                    "a table hint",
-                ),
+                (has_settings, "SETTINGS"),
+                (has_hint, "a table hint"),
                 (version.is_some(), "a table version"),
                 (*with_ordinality, "WITH ORDINALITY"),
                 (!partitions.is_empty(), "PARTITION"),
@@ -313,14 +330,13 @@ fn check_table_factor(factor: &TableFactor) -> Result<()> {
 
 fn check_alias(alias: Option<&TableAlias>) -> Result<()> {
     let Some(alias) = alias else { return Ok(()) };
+
+    let has_type = alias
+        .columns
+        .iter()
+        .any(|column| column.data_type.is_some());
     reject(&[
         (alias.at.is_some(), "AT after an alias"),
-        (
-            alias
-                .columns
-                .iter()
-                .any(|column| column.data_type.is_some()),
-            "a type in a list of column aliases",
-        ),
+        (has_type, "a type in a list of column aliases"),
     ])
 }

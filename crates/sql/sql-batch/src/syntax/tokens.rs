@@ -94,115 +94,151 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
     if tokens.len() > MAX_TOKENS {
         return Err(BatchError::too_complex("tokens", MAX_TOKENS));
     }
+
     let end = tokens
         .last()
         .map_or(Location::new(1, 1), |token| token.span.end);
     tokens.push(TokenWithSpan::new(Token::EOF, Span::new(end, end)));
+
+    let tokens = replace_own_syntax(tokens)?;
+    check_dimensions(&tokens)?;
+    Ok(enclose_grouping_items(tokens))
+}
+
+/// Replaces Thalweg's own syntax in `tokens`, which end with `EOF`. A replacement has the position of its first token.
+fn replace_own_syntax(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpan>> {
+    const LAMBDA_FUNCTIONS: [&str; 3] = ["TRANSFORM", "FILTER", "REDUCE"];
+
     let mut input = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens);
     let mut output: Vec<TokenWithSpan> = Vec::new();
     // For each open parenthesis, whether it belongs to a function that takes lambdas.
     let mut takes_lambdas = Vec::new();
+
     loop {
         let TokenWithSpan { token, span } = input.next_token();
-        let (is_end, previous) = (
-            token == Token::EOF,
-            output.last().map(|previous| &previous.token),
-        );
+        let is_end = token == Token::EOF;
+        let previous = output.last().map(|previous| &previous.token);
+
         if token == Token::LParen {
-            takes_lambdas.push(
-                previous.is_some_and(|name| is_word(name, &["TRANSFORM", "FILTER", "REDUCE"])),
-            );
+            takes_lambdas.push(previous.is_some_and(|name| is_word(name, &LAMBDA_FUNCTIONS)));
         } else if token == Token::RParen {
             takes_lambdas.pop();
         }
-        let replacement =
-            match token == Token::Comma && takes_lambdas.last() == Some(&true) && is_lambda(&input)
-            {
-                true => lambdas(&mut input)?,
-                false => replace(token, previous, &mut input)?,
-            };
-        output.extend(
-            replacement
-                .into_iter()
-                .map(|token| TokenWithSpan::new(token, span)),
-        );
+
+        let is_in_lambda_call = takes_lambdas.last() == Some(&true);
+        let replacement = if token == Token::Comma && is_in_lambda_call && is_lambda(&input) {
+            lambdas(&mut input)?
+        } else {
+            replace(token, previous, &mut input)?
+        };
+        for token in replacement {
+            output.push(TokenWithSpan::new(token, span));
+        }
+
         if is_end {
-            break;
+            return Ok(output);
         }
     }
+}
+
+/// Fails if `tokens` have more than [`MAX_DIMENSIONS`] consecutive subscripts and nested types.
+fn check_dimensions(tokens: &[TokenWithSpan]) -> Result<()> {
     let is_dimension = |pair: &&[TokenWithSpan]| match (&pair[0].token, &pair[1].token) {
         (Token::RBracket, Token::LBracket | Token::Period) => true,
         (first, Token::Lt) => is_word(first, &["ARRAY", "STRUCT", "MAP"]),
         _ => false,
     };
-    if output.windows(2).filter(is_dimension).count() > MAX_DIMENSIONS {
+
+    if tokens.windows(2).filter(is_dimension).count() > MAX_DIMENSIONS {
         return Err(BatchError::too_complex(
             "nested subscripts and types",
             MAX_DIMENSIONS,
         ));
     }
-    Ok(enclose_grouping_items(output))
+    Ok(())
 }
 
 /// Adds parentheses around each item of `ROLLUP` or `CUBE` that continues after a leading pair of them. The parser
 /// would read that pair as a list of columns.
 fn enclose_grouping_items(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-    let starts_list = |at: usize| at > 0 && is_word(&tokens[at - 1].token, &["ROLLUP", "CUBE"]);
-    // The position of each open parenthesis or bracket, and whether its current item is being enclosed.
-    let mut open: Vec<(usize, bool)> = Vec::new();
-    let mut inserted = HashMap::new();
-    for (at, pair) in tokens.windows(2).enumerate() {
-        if matches!(pair[0].token, Token::Comma | Token::RParen)
-            && open
-                .last_mut()
-                .is_some_and(|(_, is_enclosed)| std::mem::take(is_enclosed))
-        {
-            inserted.insert(at, Token::RParen);
-        }
-        if matches!(pair[0].token, Token::LParen | Token::LBracket) {
-            open.push((at, false));
-        } else if matches!(pair[0].token, Token::RParen | Token::RBracket)
-            && let Some((start, _)) = open.pop()
-            && let Some((list, is_enclosed)) = open.last_mut()
-            && starts_list(*list)
-            && (start == *list + 1 || tokens[start - 1].token == Token::Comma)
-            && !matches!(pair[1].token, Token::Comma | Token::RParen)
-        {
-            inserted.insert(start, Token::LParen);
-            *is_enclosed = true;
-        }
-    }
+    let mut inserted = missing_parentheses(&tokens);
+
     let mut output = Vec::with_capacity(tokens.len() + inserted.len());
-    for (at, token) in tokens.into_iter().enumerate() {
-        output.extend(
-            inserted
-                .remove(&at)
-                .map(|added| TokenWithSpan::new(added, token.span)),
-        );
+    for (position, token) in tokens.into_iter().enumerate() {
+        if let Some(parenthesis) = inserted.remove(&position) {
+            output.push(TokenWithSpan::new(parenthesis, token.span));
+        }
         output.push(token);
     }
     output
 }
 
+/// A parenthesis or bracket that has not been closed yet.
+struct OpenList {
+    position: usize,
+    /// Whether the current item of the list has received an opening parenthesis, and still needs the closing one.
+    is_enclosing_item: bool,
+}
+
+/// Returns the parentheses that [`enclose_grouping_items`] adds, by the position of the token that each precedes.
+fn missing_parentheses(tokens: &[TokenWithSpan]) -> HashMap<usize, Token> {
+    let ends_item = |token: &Token| matches!(token, Token::Comma | Token::RParen);
+    let mut open: Vec<OpenList> = Vec::new();
+    let mut inserted = HashMap::new();
+
+    for (position, pair) in tokens.windows(2).enumerate() {
+        let token = &pair[0].token;
+        let next = &pair[1].token;
+
+        if ends_item(token)
+            && let Some(list) = open.last_mut()
+            && list.is_enclosing_item
+        {
+            inserted.insert(position, Token::RParen);
+            list.is_enclosing_item = false;
+        }
+
+        match token {
+            Token::LParen | Token::LBracket => open.push(OpenList {
+                position,
+                is_enclosing_item: false,
+            }),
+            Token::RParen | Token::RBracket => {
+                let Some(closed) = open.pop() else { continue };
+                if let Some(list) = open.last_mut()
+                    && starts_grouping_item(tokens, list.position, closed.position)
+                    && !ends_item(next)
+                {
+                    inserted.insert(closed.position, Token::LParen);
+                    list.is_enclosing_item = true;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    inserted
+}
+
+/// Returns whether the list that opens at `list` belongs to `ROLLUP` or `CUBE`, and has an item that starts at `start`.
+fn starts_grouping_item(tokens: &[TokenWithSpan], list: usize, start: usize) -> bool {
+    let is_grouping = list > 0 && is_word(&tokens[list - 1].token, &["ROLLUP", "CUBE"]);
+    is_grouping && (start == list + 1 || tokens[start - 1].token == Token::Comma)
+}
+
 /// Returns the tokens that replace `token` and whatever this function consumes from `input`.
 fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Result<Vec<Token>> {
     const WINDOW_KINDS: [&str; 3] = ["TUMBLING", "HOPPING", "SESSION"];
-    const BEFORE_QUERY: [&str; 7] = [
-        "UNION",
-        "INTERSECT",
-        "EXCEPT",
-        "ALL",
-        "EXPLAIN",
-        "ANALYZE",
-        "VERBOSE",
-    ];
+
     let [next, second, third] = input.peek_tokens::<3>();
+
     if is_word(&token, &["FOR"]) && is_word(&next, &["SYSTEM_TIME"]) && is_word(&second, &["AS"]) {
         return as_of(input);
     }
     if token == Token::Assignment {
         return Ok(vec![Token::RArrow]);
     }
+
     if let (Token::Arrow, Token::Word(field)) = (&token, &next) {
         input.advance_token();
         let stored = if field.quote_style.is_some() {
@@ -210,31 +246,28 @@ fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Re
         } else {
             field.value.to_uppercase()
         };
-        return Ok(vec![
-            Token::LBracket,
-            Token::DoubleQuotedString(batch_name(&stored)),
-            Token::RBracket,
-        ]);
+        return Ok(subscript(Token::DoubleQuotedString(batch_name(&stored))));
     }
-    if (token == Token::Arrow && input.consume_token(&Token::Mul))
+
+    // `->*` can be two tokens or one.
+    let is_split_wildcard = token == Token::Arrow && next == Token::Mul;
+    if is_split_wildcard {
+        input.advance_token();
+    }
+    if is_split_wildcard
         || matches!(&token, Token::CustomBinaryOperator(operator) if operator == "->*")
     {
-        return Ok(vec![
-            Token::LBracket,
-            Token::make_word("*", Some(MARKER_QUOTE)),
-            Token::RBracket,
-        ]);
+        return Ok(subscript(Token::make_word("*", Some(MARKER_QUOTE))));
     }
-    let starts_query = previous.is_none_or(|token| {
-        matches!(token, Token::LParen | Token::RParen) || is_word(token, &BEFORE_QUERY)
-    });
-    if starts_query && is_word(&token, &["TABLE"]) && matches!(next, Token::Word(_)) {
+
+    if can_start_query(previous) && is_word(&token, &["TABLE"]) && matches!(next, Token::Word(_)) {
         return Ok(vec![
             Token::make_keyword("SELECT"),
             Token::Mul,
             Token::make_keyword("FROM"),
         ]);
     }
+
     if is_word(&token, &["WINDOW"]) {
         let is_named = matches!(next, Token::Word(_))
             && is_word(&second, &WINDOW_KINDS)
@@ -246,6 +279,7 @@ fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Re
             return window(input);
         }
     }
+
     if is_word(&token, &["WITHIN"])
         && matches!(
             (&next, &second),
@@ -254,7 +288,30 @@ fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Re
     {
         return within(input);
     }
+
     Ok(vec![token])
+}
+
+fn subscript(index: Token) -> Vec<Token> {
+    vec![Token::LBracket, index, Token::RBracket]
+}
+
+/// Returns whether a query can start after `previous`, which is `None` at the start of the statement.
+fn can_start_query(previous: Option<&Token>) -> bool {
+    const BEFORE_QUERY: [&str; 7] = [
+        "UNION",
+        "INTERSECT",
+        "EXCEPT",
+        "ALL",
+        "EXPLAIN",
+        "ANALYZE",
+        "VERBOSE",
+    ];
+
+    match previous {
+        None | Some(Token::LParen | Token::RParen) => true,
+        Some(token) => is_word(token, &BEFORE_QUERY),
+    }
 }
 
 /// Returns whether the next tokens are `x =>` or `(x, y) =>`. A lambda has at most three parameters.
@@ -281,13 +338,26 @@ fn is_lambda(input: &Parser<'_>) -> bool {
 /// Consumes the remaining arguments of a call, which are lambdas. Returns their text and the columns that they capture
 /// as arguments, each preceded by a comma.
 fn lambdas(input: &mut Parser<'_>) -> Result<Vec<Token>> {
-    let (mut words, mut depth) = (Vec::new(), 0_usize);
-    let quote = |text: &str, quote: char| {
-        format!(
-            "{quote}{}{quote}",
-            text.replace(quote, &format!("{quote}{quote}"))
-        )
-    };
+    let text = take_remaining_arguments(input)?;
+    let parsed = sql_planner::Lambdas::parse(&text)
+        .map_err(|error| BatchError::new("42601", error.message))?;
+
+    let mut tokens = vec![Token::Comma, Token::SingleQuotedString(text)];
+    for column in parsed.captured_columns() {
+        let mut separator = Token::Comma;
+        for part in column {
+            tokens.extend([separator, Token::make_word(part, Some('"'))]);
+            separator = Token::Period;
+        }
+    }
+    Ok(tokens)
+}
+
+/// Consumes the tokens before the parenthesis that closes the current call, and returns their text.
+fn take_remaining_arguments(input: &mut Parser<'_>) -> Result<String> {
+    let mut words = Vec::new();
+    let mut depth = 0_usize;
+
     loop {
         match &input.peek_token_ref().token {
             Token::EOF => break,
@@ -296,13 +366,8 @@ fn lambdas(input: &mut Parser<'_>) -> Result<Vec<Token>> {
             Token::LParen => depth += 1,
             _ => {}
         }
-        words.push(match input.next_token().token {
-            Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) => {
-                quote(&text, '\'')
-            }
-            Token::Word(word) if word.quote_style.is_some() => quote(&word.value, '"'),
-            other => other.to_string(),
-        });
+
+        words.push(token_text(input.next_token().token));
         if words.len() > MAX_LAMBDA_TOKENS {
             return Err(BatchError::too_complex(
                 "tokens in the lambdas of a call",
@@ -310,23 +375,23 @@ fn lambdas(input: &mut Parser<'_>) -> Result<Vec<Token>> {
             ));
         }
     }
-    let text = words.join(" ");
-    let parsed = sql_planner::Lambdas::parse(&text)
-        .map_err(|error| BatchError::new("42601", error.message))?;
-    let mut tokens = vec![Token::Comma, Token::SingleQuotedString(text)];
-    for column in parsed.captured_columns() {
-        for (index, part) in column.iter().enumerate() {
-            tokens.extend([
-                if index == 0 {
-                    Token::Comma
-                } else {
-                    Token::Period
-                },
-                Token::make_word(part, Some('"')),
-            ]);
-        }
+
+    Ok(words.join(" "))
+}
+
+/// Returns the text of a token, with standard quoting for strings and quoted names.
+fn token_text(token: Token) -> String {
+    match token {
+        Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) => quote(&text, '\''),
+        Token::Word(word) if word.quote_style.is_some() => quote(&word.value, '"'),
+        other => other.to_string(),
     }
-    Ok(tokens)
+}
+
+/// Encloses `text` in `mark`, and doubles each `mark` in it.
+fn quote(text: &str, mark: char) -> String {
+    let escaped = text.replace(mark, &format!("{mark}{mark}"));
+    format!("{mark}{escaped}{mark}")
 }
 
 /// Parses a `WINDOW` clause from its kind on. Grace period and retention have no effect, because a bounded query
@@ -334,6 +399,7 @@ fn lambdas(input: &mut Parser<'_>) -> Result<Vec<Token>> {
 fn window(input: &mut Parser<'_>) -> Result<Vec<Token>> {
     let kind = input.next_token().token.to_string().to_lowercase();
     input.expect_token(&Token::LParen)?;
+
     if kind != "session" {
         expect_words(input, &["SIZE"])?;
     }
@@ -343,6 +409,7 @@ fn window(input: &mut Parser<'_>) -> Result<Vec<Token>> {
         expect_words(input, &["ADVANCE", "BY"])?;
         arguments.push(duration_ms(input)?);
     }
+
     while input.consume_token(&Token::Comma) {
         let is_retention = is_word(&input.peek_token().token, &["RETENTION"]);
         let words: &[&str] = if is_retention {
@@ -353,6 +420,7 @@ fn window(input: &mut Parser<'_>) -> Result<Vec<Token>> {
         expect_words(input, words)?;
         duration_ms(input)?;
     }
+
     input.expect_token(&Token::RParen)?;
     Ok([vec![Token::Comma], marker(&kind, &arguments)].concat())
 }
@@ -368,10 +436,12 @@ fn within(input: &mut Parser<'_>) -> Result<Vec<Token>> {
     } else {
         [duration_ms(input)?; 2]
     };
+
     if is_word(&input.peek_token().token, &["GRACE"]) {
         expect_words(input, &["GRACE", "PERIOD"])?;
         duration_ms(input)?;
     }
+
     expect_words(input, &["ON"])?;
     Ok([
         vec![Token::make_keyword("ON")],
@@ -422,13 +492,16 @@ fn marker(name: &str, arguments: &[i64]) -> Vec<Token> {
 fn duration_ms(input: &mut Parser<'_>) -> std::result::Result<i64, ParserError> {
     /// Leaves room to add a duration to a timestamp.
     const MAX_DURATION_MS: i64 = i64::MAX / 4;
-    let (count, unit) = (input.next_token(), input.next_token());
+
+    let count = input.next_token();
+    let unit = input.next_token();
     let millis = match (&count.token, &unit.token) {
         (Token::Number(count, _), Token::Word(unit)) => {
             sql_planner::duration_ms(count, &unit.value)
         }
         _ => None,
     };
+
     match millis {
         Some(millis) if millis <= MAX_DURATION_MS => Ok(millis),
         _ => input.expected("a duration such as 5 MINUTES", count),
