@@ -128,6 +128,7 @@ impl Accumulator {
                 };
                 add_times(total, value, weight);
             }
+
             (Accumulator::IntervalSum { count, totals }, Addends::Intervals(intervals)) => {
                 *count += weight;
                 let interval = intervals[row];
@@ -140,6 +141,7 @@ impl Accumulator {
                     add_times(total, i256::from(part), weight);
                 }
             }
+
             (Accumulator::FloatSum { count, total }, Addends::Floats(floats)) => {
                 *count += weight;
                 total.add(floats[row], weight);
@@ -149,6 +151,7 @@ impl Accumulator {
                 sums.values.add(floats[row], weight);
                 sums.squares.add_product(floats[row], floats[row], weight);
             }
+
             _ => unreachable!("the lowering should choose an accumulator that suits the values"),
         }
     }
@@ -166,6 +169,7 @@ impl Accumulator {
             | Accumulator::IntervalSum { count: 0, .. }
             | Accumulator::FloatSum { count: 0, .. }
             | Accumulator::First(None) => write_null(bytes),
+
             Accumulator::ExactSum { total, .. } => match ty {
                 DataType::Int64 => write_integer(narrow::<i64>(*total)?, bytes),
                 DataType::Decimal128(..) => {
@@ -180,6 +184,7 @@ impl Accumulator {
                 write_integer(narrow::<i64>(nanoseconds)?, bytes);
             }
             Accumulator::FloatSum { total, .. } => write_float(total.value(), bytes),
+
             Accumulator::Moments { count, sums } => match sums.spread(*count, spread) {
                 Some(result) => write_float(result, bytes),
                 None => write_null(bytes),
@@ -188,6 +193,7 @@ impl Accumulator {
             Accumulator::Recomputed(result) if result.is_empty() => return None,
             Accumulator::Recomputed(result) => bytes.extend_from_slice(result),
         }
+
         Some(())
     }
 
@@ -200,10 +206,11 @@ impl Accumulator {
             }
             Accumulator::IntervalSum { count, totals } => {
                 write_integer(*count, bytes);
-                totals
-                    .iter()
-                    .for_each(|total| write_wide_integer(*total, bytes));
+                for total in totals.iter() {
+                    write_wide_integer(*total, bytes);
+                }
             }
+
             Accumulator::FloatSum { count, total } => {
                 write_integer(*count, bytes);
                 write_exact_sum(total, bytes);
@@ -213,6 +220,7 @@ impl Accumulator {
                 write_exact_sum(&sums.values, bytes);
                 write_exact_sum(&sums.squares, bytes);
             }
+
             // No value is empty, so an empty one stands for none.
             Accumulator::First(None) => write_bytes(&[], bytes),
             Accumulator::First(Some(chosen)) => {
@@ -237,6 +245,7 @@ impl Accumulator {
                     *total = read_wide_integer(bytes)?;
                 }
             }
+
             Accumulator::FloatSum { count, total } => {
                 *count = read_integer(bytes)?;
                 **total = ExactSum::decode(read_bytes(bytes)?)?;
@@ -246,6 +255,7 @@ impl Accumulator {
                 sums.values = ExactSum::decode(read_bytes(bytes)?)?;
                 sums.squares = ExactSum::decode(read_bytes(bytes)?)?;
             }
+
             Accumulator::First(chosen) => {
                 let value = read_bytes(bytes)?.to_vec();
                 if !value.is_empty() {
@@ -255,6 +265,7 @@ impl Accumulator {
             }
             Accumulator::Recomputed(result) => *result = read_bytes(bytes)?.to_vec(),
         }
+
         Some(())
     }
 }

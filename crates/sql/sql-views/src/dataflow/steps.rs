@@ -107,12 +107,13 @@ impl CompiledStep {
                 let results = project(expressions, rows, rejects)?;
                 reject_long_rows(results, rejects)
             }
+
             Kind::Repeat(constants) => repeat(&rows, constants),
             Kind::Unnest {
                 columns,
                 keeps_null_arrays,
             } => {
-                let rows_for_null = usize::from(*keeps_null_arrays);
+                let rows_for_null = if *keeps_null_arrays { 1 } else { 0 };
                 unnest(&rows, columns, rows_for_null)
             }
         }

@@ -180,7 +180,8 @@ impl Lowering<'_> {
     fn term(&self, expr: &Expr, scope: &Scope) -> PlanResult<Term> {
         Ok(match expr {
             Expr::Column(column) => {
-                Term::Column(scope.positions[scope.schema.index_of_column(column)?])
+                let index = scope.schema.index_of_column(column)?;
+                Term::Column(scope.positions[index])
             }
             Expr::Literal(value, _) => Term::Literal(Literal::new(value)?),
             Expr::BinaryExpr(binary) => match Term::binary(binary.op) {
@@ -192,6 +193,7 @@ impl Lowering<'_> {
                     );
                 }
             },
+
             Expr::Not(_) => Term::Unary(Unary::Not),
             Expr::Negative(_) => Term::Unary(Unary::Negative),
             Expr::IsNull(_) | Expr::IsUnknown(_) => Term::Unary(Unary::IsNull),
@@ -200,6 +202,7 @@ impl Lowering<'_> {
             Expr::IsNotTrue(_) => Term::Unary(Unary::IsNotTrue),
             Expr::IsFalse(_) => Term::Unary(Unary::IsFalse),
             Expr::IsNotFalse(_) => Term::Unary(Unary::IsNotFalse),
+
             Expr::Like(like) | Expr::SimilarTo(like) => like_term(expr, like),
             Expr::Between(between) => Term::Between {
                 is_negated: between.negated,
@@ -216,8 +219,13 @@ impl Lowering<'_> {
             Expr::Cast(cast) => Term::Cast(ColumnType(cast.field.data_type().clone())),
             Expr::TryCast(cast) => Term::TryCast(ColumnType(cast.field.data_type().clone())),
             Expr::ScalarFunction(call) => self.call_term(call)?,
+
             Expr::ScalarSubquery(subquery) => {
-                match scope.subqueries.iter().find(|(known, _)| known == subquery) {
+                match scope
+                    .subqueries
+                    .iter()
+                    .find(|(joined, _)| joined == subquery)
+                {
                     Some((_, position)) => Term::Column(*position),
                     None => return unconverted_subquery(),
                 }
@@ -228,6 +236,7 @@ impl Lowering<'_> {
             | Expr::OuterReferenceColumn(..) => {
                 return unconverted_subquery();
             }
+
             other => {
                 return unsupported(
                     &format!("the expression {other}"),
