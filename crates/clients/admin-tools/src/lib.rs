@@ -4,6 +4,7 @@
 mod acl_roles;
 mod health;
 mod mirror_json;
+pub mod offset_reset;
 pub mod plan;
 mod replicas;
 mod topic_limits;

@@ -7,95 +7,97 @@ use crate::caller::Caller;
 use crate::query::JsonBody;
 use crate::response::{self, HandlerResult, HttpError, ok_json_response};
 use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext};
+use admin_tools::offset_reset::{
+    GroupKind, GroupStatus, OffsetResetTarget, PartitionOffsets, committed_offsets, group_status,
+    set_offsets,
+};
 use axum::extract::Path;
-use client::{CommittedOffset, Isolation, TopicPartition};
+use client::{Isolation, TopicPartition};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use types::{CollectMap, ErrorCode};
+use types::ErrorCode;
 
-/// The target of an offset reset.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum OffsetResetTarget {
-    Earliest,
-    Latest,
-    Offset(i64),
-    /// The first record at or after this time, in ms since the Unix epoch.
-    Time(i64),
-    /// Moves the committed offset by this many offsets. A negative value moves it backward.
-    Shift(i64),
-    /// Another group's committed offsets.
-    Group(String),
-}
-
-impl OffsetResetTarget {
-    fn from_json(to: &Value) -> Result<OffsetResetTarget, HttpError> {
-        let invalid = || {
-            let forms = "\"earliest\", \"latest\", {\"offset\": N}, {\"time\": MS}, {\"shift\": N} or {\"group\": \"..\"}";
-            HttpError::bad_request(format!("`to` must be {forms}, not {to}"))
-        };
-        let number = |name: &str| to[name].as_i64();
-        Ok(match to.as_str() {
-            Some("earliest") => OffsetResetTarget::Earliest,
-            Some("latest") => OffsetResetTarget::Latest,
-            Some(_) => return Err(invalid()),
-            None => match (
-                number("offset"),
-                number("time"),
-                number("shift"),
-                to["group"].as_str(),
-            ) {
-                (Some(offset @ 0..), None, None, None) => OffsetResetTarget::Offset(offset),
-                (None, Some(time @ 0..), None, None) => OffsetResetTarget::Time(time),
-                (None, None, Some(shift), None) => OffsetResetTarget::Shift(shift),
-                (None, None, None, Some(group)) => OffsetResetTarget::Group(group.to_owned()),
-                _ => return Err(invalid()),
-            },
-        })
-    }
-}
-
-/// A partition's log start and end offsets, the group's committed offset, and the offset looked up for the target.
-#[derive(Clone, Copy, Debug)]
-struct PartitionOffsets {
-    start: i64,
-    end: i64,
-    committed: Option<i64>,
-    /// For a reset to a time, the offset at that time. For a reset to another group's offsets, that group's committed
-    /// offset.
-    target_offset: Option<i64>,
-}
-
-impl OffsetResetTarget {
-    /// Returns the offset to reset the partition to, clamped to the log's start and end offsets. Returns `None` if the
-    /// reset depends on a committed offset that does not exist.
-    fn offset(&self, at: &PartitionOffsets) -> Option<i64> {
-        let target = match self {
-            OffsetResetTarget::Earliest => at.start,
-            OffsetResetTarget::Latest => at.end,
-            OffsetResetTarget::Offset(offset) => *offset,
-            // If the partition has no record at or after the target time, reset to the log end offset.
-            OffsetResetTarget::Time(_) => at
-                .target_offset
-                .filter(|offset| *offset >= 0)
-                .unwrap_or(at.end),
-            OffsetResetTarget::Shift(by) => at.committed?.saturating_add(*by),
-            OffsetResetTarget::Group(_) => at.target_offset?,
-        };
-        // The end can precede the start, if the topic was recreated between the two lookups.
-        Some(target.max(at.start).min(at.end))
-    }
-}
-
+/// Returns the offsets that a reset would set, and the reason that it cannot be executed now, if any.
 pub(crate) async fn plan_reset(
     Caller { ctx, .. }: Caller,
     Path(group): Path<String>,
     JsonBody(body): JsonBody,
 ) -> HandlerResult {
-    let target = OffsetResetTarget::from_json(&body["to"])?;
-    let (is_share, blocked_reason) = check_group_resettable(&ctx, &group).await?;
-    let committed = committed_offsets(&ctx, &group, is_share).await?;
+    let target = parse_target(&body["to"])?;
+    let status = group_status(&ctx.admin, &group).await?;
+    let committed = committed_offsets(&ctx.admin, &group, status.kind).await?;
     let partitions = selected_partitions(&ctx, &body["topics"], &committed).await?;
-    let requested: Vec<(&str, i32)> = partitions.iter().map(|tp| (tp.0.as_str(), tp.1)).collect();
+
+    let mut moves = Vec::new();
+    for (topic_partition, offsets) in
+        look_up_offsets(&ctx, &partitions, &committed, &target).await?
+    {
+        let (topic, partition) = topic_partition;
+        moves.push(json!({
+            "topic": topic,
+            "partition": partition,
+            "from": offsets.committed.map(response::json_integer),
+            "to": target.offset(&offsets).map(response::json_integer),
+            "start": response::json_integer(offsets.start),
+            "end": response::json_integer(offsets.end),
+        }));
+    }
+
+    let plan = json!({"moves": moves, "error_message": blocked_reason(&group, status)});
+    Ok(ok_json_response(&plan))
+}
+
+/// Parses the `to` field of a request: a keyword, or an object with exactly one kind of target.
+fn parse_target(to: &Value) -> Result<OffsetResetTarget, HttpError> {
+    let invalid = || {
+        let forms = "\"earliest\", \"latest\", {\"offset\": N}, {\"time\": MS}, {\"shift\": N} or {\"group\": \"..\"}";
+        HttpError::bad_request(format!("`to` must be {forms}, not {to}"))
+    };
+
+    if let Some(keyword) = to.as_str() {
+        return match keyword {
+            "earliest" => Ok(OffsetResetTarget::Earliest),
+            "latest" => Ok(OffsetResetTarget::Latest),
+            _ => Err(invalid()),
+        };
+    }
+
+    let offset = to["offset"].as_i64();
+    let time = to["time"].as_i64();
+    let shift = to["shift"].as_i64();
+    let group = to["group"].as_str();
+    match (offset, time, shift, group) {
+        (Some(offset @ 0..), None, None, None) => Ok(OffsetResetTarget::Offset(offset)),
+        (None, Some(time @ 0..), None, None) => Ok(OffsetResetTarget::Time(time)),
+        (None, None, Some(shift), None) => Ok(OffsetResetTarget::Shift(shift)),
+        (None, None, None, Some(group)) => Ok(OffsetResetTarget::Group(group.to_owned())),
+        _ => Err(invalid()),
+    }
+}
+
+/// Returns the reason that the group's offsets cannot be reset now, if any.
+fn blocked_reason(group: &str, status: GroupStatus) -> Option<String> {
+    let members = status.member_count;
+    if members == 0 {
+        return None;
+    }
+
+    Some(format!(
+        "{group} has {members} members: stop them first, or their commits would undo the offset reset"
+    ))
+}
+
+/// Looks up the offsets that are needed to resolve `target` in each partition.
+async fn look_up_offsets<'p>(
+    ctx: &UserContext,
+    partitions: &'p BTreeSet<TopicPartition>,
+    committed: &BTreeMap<TopicPartition, i64>,
+    target: &OffsetResetTarget,
+) -> Result<Vec<(&'p TopicPartition, PartitionOffsets)>, HttpError> {
+    let requested: Vec<(&str, i32)> = partitions
+        .iter()
+        .map(|(topic, partition)| (topic.as_str(), *partition))
+        .collect();
     let isolation = Isolation::ReadUncommitted;
     let starts = ctx
         .client
@@ -105,74 +107,38 @@ pub(crate) async fn plan_reset(
         .client
         .list_offsets(&requested, LATEST_TIMESTAMP, isolation)
         .await?;
-    let times = match target {
+
+    let offsets_at_time = match target {
         OffsetResetTarget::Time(time) => {
-            ctx.client.list_offsets(&requested, time, isolation).await?
+            ctx.client
+                .list_offsets(&requested, *time, isolation)
+                .await?
         }
         _ => BTreeMap::new(),
     };
-    let others = match &target {
-        OffsetResetTarget::Group(other) => {
-            let (is_share, _) = check_group_resettable(&ctx, other).await?;
-            self::committed_offsets(&ctx, other, is_share).await?
+    let other_group_offsets = match target {
+        OffsetResetTarget::Group(other_group) => {
+            let status = group_status(&ctx.admin, other_group).await?;
+            committed_offsets(&ctx.admin, other_group, status.kind).await?
         }
         _ => BTreeMap::new(),
     };
-    let row = |tp: &TopicPartition| {
-        let key = (tp.0.as_str(), tp.1);
-        let target_offset = times.get(&key).or_else(|| others.get(tp)).copied();
-        let at = PartitionOffsets {
-            start: starts[&key],
-            end: ends[&key],
-            committed: committed.get(tp).copied(),
-            target_offset,
+
+    let mut partition_offsets = Vec::new();
+    for (topic_partition, key) in partitions.iter().zip(&requested) {
+        let target_offset = match target {
+            OffsetResetTarget::Time(_) => offsets_at_time.get(key),
+            _ => other_group_offsets.get(topic_partition),
         };
-        json!({
-            "topic": tp.0, "partition": tp.1, "from": at.committed.map(response::json_integer),
-            "to": target.offset(&at).map(response::json_integer), "start": response::json_integer(at.start), "end": response::json_integer(at.end),
-        })
-    };
-    Ok(ok_json_response(
-        &json!({"moves": partitions.iter().map(row).collect::<Vec<_>>(), "error_message": blocked_reason}),
-    ))
-}
-
-/// Returns whether the group is a share group, and the reason that its offsets cannot be reset now, if any.
-async fn check_group_resettable(
-    ctx: &UserContext,
-    group: &str,
-) -> Result<(bool, Option<String>), HttpError> {
-    match ctx.admin.describe_group(group, false).await {
-        Ok(found) => {
-            let members = found.members.len();
-            let blocked_reason = (members > 0).then(|| {
-                format!("{group} has {members} members: stop them first, or their commits would undo the offset reset")
-            });
-            Ok((found.group_type == "share", blocked_reason))
-        }
-        // A group that does not exist can be reset. The reset creates the group with the given offsets.
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok((false, None)),
-        Err(error) => Err(error.into()),
+        let offsets = PartitionOffsets {
+            start: starts[key],
+            end: ends[key],
+            committed: committed.get(topic_partition).copied(),
+            target_offset: target_offset.copied(),
+        };
+        partition_offsets.push((topic_partition, offsets));
     }
-}
-
-async fn committed_offsets(
-    ctx: &UserContext,
-    group: &str,
-    is_share: bool,
-) -> Result<BTreeMap<TopicPartition, i64>, HttpError> {
-    if is_share {
-        let offsets = ctx.admin.share_offsets(group).await?.into_iter();
-        return Ok(offsets
-            .filter_map(|(tp, offset)| Some((tp, offset.start?)))
-            .collect_map());
-    }
-    let offsets = ctx
-        .admin
-        .group_offsets(group, Isolation::ReadUncommitted)
-        .await?
-        .into_iter();
-    Ok(offsets.map(|(tp, one)| (tp, one.offset)).collect_map())
+    Ok(partition_offsets)
 }
 
 /// Returns all partitions of the topics listed in `topics`. If no list is given, uses the topics for which the group
@@ -182,30 +148,32 @@ async fn selected_partitions(
     topics: &Value,
     committed: &BTreeMap<TopicPartition, i64>,
 ) -> Result<BTreeSet<TopicPartition>, HttpError> {
-    let named: BTreeSet<&str> = match topics.as_array() {
+    let names: BTreeSet<&str> = match topics.as_array() {
         Some(topics) => topics.iter().filter_map(Value::as_str).collect(),
-        None => committed.keys().map(|tp| tp.0.as_str()).collect(),
+        None => committed.keys().map(|(topic, _)| topic.as_str()).collect(),
     };
-    if named.is_empty() {
+    if names.is_empty() {
         return Err(HttpError::new(
             422,
             "the group has no committed offsets: specify `topics`",
         ));
     }
+
     let mut partitions = BTreeSet::new();
-    for name in named {
-        match ctx.admin.describe_topic(name).await {
-            Ok(topic) => partitions.extend(
-                topic
-                    .partitions
-                    .iter()
-                    .map(|one| (name.to_owned(), one.partition)),
-            ),
+    for name in names {
+        let topic = match ctx.admin.describe_topic(name).await {
+            Ok(topic) => topic,
             // Skip deleted topics. A group's committed offsets can remain for a while after their topic is deleted.
             Err(error)
-                if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && topics.is_null() => {
+                if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && topics.is_null() =>
+            {
+                continue;
             }
             Err(error) => return Err(error.into()),
+        };
+
+        for partition in &topic.partitions {
+            partitions.insert((name.to_owned(), partition.partition));
         }
     }
     Ok(partitions)
@@ -217,62 +185,65 @@ pub(crate) async fn execute_reset(
     Path(group): Path<String>,
     JsonBody(body): JsonBody,
 ) -> HandlerResult {
+    let OffsetChanges { to_set, to_delete } = parse_offset_changes(&body["offsets"])?;
+    let change_count = to_set.len() + to_delete.len();
+
+    let status = group_status(&ctx.admin, &group).await?;
+    if let Some(reason) = blocked_reason(&group, status) {
+        return Err(HttpError::new(409, reason));
+    }
+
+    match status.kind {
+        GroupKind::Share => {
+            set_offsets(&ctx.admin, &group, GroupKind::Share, &to_set).await?;
+            if !to_delete.is_empty() {
+                delete_share_offsets(&ctx, &group, &to_delete.into_iter().collect()).await?;
+            }
+        }
+        GroupKind::Consumer => {
+            if !to_set.is_empty() {
+                set_offsets(&ctx.admin, &group, GroupKind::Consumer, &to_set).await?;
+            }
+            if !to_delete.is_empty() {
+                ctx.admin.delete_group_offsets(&group, &to_delete).await?;
+            }
+        }
+    }
+
+    Ok(ok_json_response(&json!({"moved": change_count})))
+}
+
+/// The changes that a request makes to a group's offsets.
+#[derive(Default)]
+struct OffsetChanges {
+    to_set: BTreeMap<TopicPartition, i64>,
+    to_delete: Vec<TopicPartition>,
+}
+
+/// Parses the `offsets` field of a request. An entry whose `to` is null deletes the committed offset.
+fn parse_offset_changes(entries: &Value) -> Result<OffsetChanges, HttpError> {
     let invalid = || {
         HttpError::bad_request(
             "`offsets` must be a list of {\"topic\": .., \"partition\": .., \"to\": ..}",
         )
     };
-    let (mut set, mut removed) = (BTreeMap::new(), Vec::new());
-    for one in body["offsets"].as_array().ok_or_else(invalid)? {
-        let partition = one["partition"]
-            .as_i64()
-            .and_then(|number| i32::try_from(number).ok())
-            .ok_or_else(invalid)?;
-        let tp = (
-            one["topic"].as_str().ok_or_else(invalid)?.to_owned(),
-            partition,
-        );
-        match &one["to"] {
-            Value::Null => removed.push(tp),
-            to => drop(
-                set.insert(
-                    tp,
-                    to.as_i64()
-                        .filter(|offset| *offset >= 0)
-                        .ok_or_else(invalid)?,
-                ),
-            ),
+
+    let mut changes = OffsetChanges::default();
+    for entry in entries.as_array().ok_or_else(invalid)? {
+        let topic = entry["topic"].as_str().ok_or_else(invalid)?;
+        let partition = entry["partition"].as_i64().ok_or_else(invalid)?;
+        let partition = i32::try_from(partition).map_err(|_| invalid())?;
+        let topic_partition = (topic.to_owned(), partition);
+
+        if entry["to"].is_null() {
+            changes.to_delete.push(topic_partition);
+        } else if let Some(offset @ 0..) = entry["to"].as_i64() {
+            changes.to_set.insert(topic_partition, offset);
+        } else {
+            return Err(invalid());
         }
     }
-    let (is_share, blocked_reason) = check_group_resettable(&ctx, &group).await?;
-    if let Some(blocked_reason) = blocked_reason {
-        return Err(HttpError::new(409, blocked_reason));
-    }
-    let count = set.len() + removed.len();
-    if is_share {
-        ctx.admin.alter_share_offsets(&group, &set).await?;
-        if !removed.is_empty() {
-            delete_share_offsets(&ctx, &group, &removed.into_iter().collect()).await?;
-        }
-        return Ok(ok_json_response(&json!({"moved": count})));
-    }
-    if !set.is_empty() {
-        let commit = |offset| CommittedOffset {
-            offset,
-            leader_epoch: -1,
-            metadata: String::new(),
-        };
-        let offsets = set
-            .into_iter()
-            .map(|(tp, offset)| (tp, commit(offset)))
-            .collect_map();
-        // If a member has joined the group since its state was checked, the coordinator rejects this commit.
-        ctx.admin.commit_group_offsets(&group, &offsets).await?;
-    }
-    if !removed.is_empty() {
-        ctx.admin.delete_group_offsets(&group, &removed).await?;
-    }
-    Ok(ok_json_response(&json!({"moved": count})))
+    Ok(changes)
 }
 
 /// Deletes a share group's offsets in the `removed` partitions. Kafka can only delete those of whole topics, so the
@@ -282,13 +253,18 @@ async fn delete_share_offsets(
     group: &str,
     removed: &BTreeSet<TopicPartition>,
 ) -> Result<(), HttpError> {
-    let topics: BTreeSet<String> = removed.iter().map(|tp| tp.0.clone()).collect();
-    let mut kept = committed_offsets(ctx, group, true).await?;
-    kept.retain(|tp, _| topics.contains(&tp.0) && !removed.contains(tp));
+    let topics: BTreeSet<String> = removed.iter().map(|(topic, _)| topic.clone()).collect();
+    let mut kept = committed_offsets(&ctx.admin, group, GroupKind::Share).await?;
+    kept.retain(|topic_partition, _| {
+        let (topic, _) = topic_partition;
+        topics.contains(topic) && !removed.contains(topic_partition)
+    });
+
     ctx.admin.delete_share_offsets(group, &topics).await?;
     if kept.is_empty() {
         return Ok(());
     }
+
     ctx.admin
         .alter_share_offsets(group, &kept)
         .await
@@ -302,7 +278,7 @@ async fn delete_share_offsets(
 
 #[cfg(test)]
 mod tests {
-    use super::{OffsetResetTarget, PartitionOffsets};
+    use super::{OffsetResetTarget, PartitionOffsets, parse_target};
     use serde_json::json;
 
     #[test]
@@ -314,7 +290,7 @@ mod tests {
             target_offset: Some(70),
         };
         let to = |target| {
-            OffsetResetTarget::from_json(&target)
+            parse_target(&target)
                 .expect("the target should parse")
                 .offset(&at)
         };
@@ -371,7 +347,7 @@ mod tests {
             json!({"offset": 1, "shift": 1}),
             json!(5),
         ] {
-            assert!(OffsetResetTarget::from_json(&to).is_err(), "{to}");
+            assert!(parse_target(&to).is_err(), "{to}");
         }
     }
 }

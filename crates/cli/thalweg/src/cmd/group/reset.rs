@@ -4,11 +4,12 @@ use super::{explain_group_error, lag};
 use crate::cmd::topic::select_partitions;
 use crate::names;
 use crate::position::{OffsetPosition, parse_position};
+use admin_tools::offset_reset::{self, GroupKind, OffsetResetTarget, PartitionOffsets};
 use clap::Args;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use cli_common::time::{now_ms, parse_duration_millis, parse_millis};
-use client::{Admin, CommittedOffset, DescribeGroupOptions, Isolation, TopicPartition};
+use client::{Admin, DescribeGroupOptions, Isolation, TopicPartition};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{CollectMap, ErrorCode};
@@ -61,6 +62,25 @@ struct ResetTarget {
     by_duration: Option<i64>,
 }
 
+impl ResetTarget {
+    /// Returns the target that the options other than `--to` select. Clap allows only one of them.
+    fn to_target(&self) -> OffsetResetTarget {
+        if self.to_earliest {
+            OffsetResetTarget::Earliest
+        } else if let Some(offset) = self.to_offset {
+            OffsetResetTarget::Offset(offset)
+        } else if let Some(shift) = self.shift_by {
+            OffsetResetTarget::Shift(shift)
+        } else if let Some(time_ms) = self.to_datetime {
+            OffsetResetTarget::Time(time_ms)
+        } else if let Some(duration_ms) = self.by_duration {
+            OffsetResetTarget::Time(now_ms().saturating_sub(duration_ms))
+        } else {
+            OffsetResetTarget::Latest
+        }
+    }
+}
+
 /// A topic and selected partitions. An empty list means all partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TopicSelection {
@@ -77,32 +97,37 @@ impl TopicSelection {
 
 /// Returns whether a share group with this name exists.
 pub(super) async fn is_share(admin: &Admin, group: &str) -> Result<bool, Failure> {
-    match admin.describe_group(group, false).await {
-        Ok(found) => Ok(found.group_type == "share"),
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(false),
-        Err(error) => Err(error.into()),
-    }
+    let status = offset_reset::group_status(admin, group).await?;
+    Ok(status.kind == GroupKind::Share)
 }
 
+/// Parses `TOPIC` or `TOPIC:P,P..`.
 pub(super) fn parse_topic_selection(text: &str) -> Result<TopicSelection, String> {
-    let (name, partitions) = text.split_once(':').unwrap_or((text, ""));
-    let number = |word: &str| {
-        word.trim()
-            .parse::<i32>()
-            .ok()
-            .filter(|number| *number >= 0)
+    let invalid = || format!("expected TOPIC or TOPIC:P,P.., got `{text}`");
+
+    let (name, partitions) = match text.split_once(':') {
+        Some((name, list)) => (name, parse_partition_list(list).ok_or_else(invalid)?),
+        None => (text, Vec::new()),
     };
-    let read: Option<Vec<i32>> = match text.contains(':') {
-        true => partitions.split(',').map(number).collect(),
-        false => Some(Vec::new()),
-    };
-    match read {
-        Some(partitions) if !name.is_empty() => Ok(TopicSelection {
-            name: name.to_owned(),
-            partitions,
-        }),
-        _ => Err(format!("expected TOPIC or TOPIC:P,P.., got `{text}`")),
+    if name.is_empty() {
+        return Err(invalid());
     }
+
+    Ok(TopicSelection {
+        name: name.to_owned(),
+        partitions,
+    })
+}
+
+fn parse_partition_list(list: &str) -> Option<Vec<i32>> {
+    let mut partitions = Vec::new();
+    for word in list.split(',') {
+        match word.trim().parse() {
+            Ok(partition @ 0..) => partitions.push(partition),
+            _ => return None,
+        }
+    }
+    Some(partitions)
 }
 
 fn parse_time_arg(text: &str) -> Result<i64, String> {
@@ -124,6 +149,7 @@ struct PartitionOffsetReset {
     clamped_from: Option<i64>,
 }
 
+/// Prints the new offset of each selected partition. With `--execute`, stores the offsets first.
 pub(super) async fn run(
     admin: &Admin,
     reset: &ResetOffsetsArgs,
@@ -131,81 +157,61 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let group = &reset.group;
     require_empty_group(admin, group).await?;
-    let is_share = is_share(admin, group).await?;
-    let committed = if is_share {
-        let offsets = admin.share_offsets(group).await?.into_iter();
-        offsets
-            .filter_map(|(tp, offset)| Some((tp, offset.start?)))
-            .collect_map()
-    } else {
-        let offsets = admin
-            .group_offsets(group, Isolation::ReadUncommitted)
-            .await?
-            .into_iter();
-        offsets
-            .map(|(tp, committed)| (tp, committed.offset))
-            .collect_map()
-    };
+    let kind = offset_reset::group_status(admin, group).await?.kind;
+    let committed = offset_reset::committed_offsets(admin, group, kind).await?;
+
     let selected = selected_partitions(admin, reset, &committed).await?;
     if selected.is_empty() {
         return Err(Failure::msg(format_args!(
             "group {group} has no committed offsets: specify topics with --topic"
         )));
     }
-    let mut moved = Vec::new();
-    for tp in selected {
-        let from = committed.get(&tp).copied();
-        moved.push(plan_partition_reset(admin, &reset.to, tp, from).await?);
+
+    let mut resets = Vec::new();
+    for topic_partition in selected {
+        let old_offset = committed.get(&topic_partition).copied();
+        resets.push(plan_partition_reset(admin, &reset.to, topic_partition, old_offset).await?);
     }
-    if reset.execute && is_share {
-        let offsets = moved
+
+    if reset.execute {
+        let new_offsets = resets
             .iter()
-            .map(|one| (one.topic_partition.clone(), one.new_offset))
+            .map(|planned| (planned.topic_partition.clone(), planned.new_offset))
             .collect_map();
-        admin
-            .alter_share_offsets(group, &offsets)
-            .await
-            .map_err(|error| explain_group_error(group, error))?;
-    } else if reset.execute {
-        let offsets = moved.iter().map(|one| {
-            let committed = CommittedOffset {
-                offset: one.new_offset,
-                leader_epoch: -1,
-                metadata: String::new(),
-            };
-            (one.topic_partition.clone(), committed)
-        });
-        // If a member has joined the group since it was found to be empty, the coordinator rejects this commit.
-        admin
-            .commit_group_offsets(group, &offsets.collect())
+        offset_reset::set_offsets(admin, group, kind, &new_offsets)
             .await
             .map_err(|error| explain_group_error(group, error))?;
     }
-    print_offset_resets(&moved, reset.execute, format)
+
+    print_offset_resets(&resets, reset.execute, format)
 }
 
+/// Fails unless the group is empty or does not exist. Prints a note if some of its topics are hidden from the user.
 async fn require_empty_group(admin: &Admin, group: &str) -> Result<(), Failure> {
     let extras = DescribeGroupOptions {
         rebalance_history: false,
         lag: Some(String::new()),
     };
-    match admin.describe_group_with(group, &extras).await {
-        Ok(found) if found.state == "Empty" => {
-            if let Some(note) = lag::hidden_topics_note(&found)? {
-                eprintln!("thalweg: {}", output::sanitize_for_terminal(&note));
-            }
-            Ok(())
-        }
-        Ok(found) => Err(Failure::msg(format_args!(
-            "group {group} is in state {} with {}: stop all members first, or their commits would undo the reset",
-            found.state,
-            output::format_count(found.members.len(), "member")
-        ))),
+    let description = match admin.describe_group_with(group, &extras).await {
+        Ok(description) => description,
         // It is not an error if the group does not exist yet. When the group is first used, it starts at the offsets
         // set by this command.
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(()),
-        Err(error) => Err(error.into()),
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => return Ok(()),
+        Err(error) => return Err(error.into()),
+    };
+
+    if description.state != "Empty" {
+        return Err(Failure::msg(format_args!(
+            "group {group} is in state {} with {}: stop all members first, or their commits would undo the reset",
+            description.state,
+            output::format_count(description.members.len(), "member")
+        )));
     }
+
+    if let Some(note) = lag::hidden_topics_note(&description)? {
+        eprintln!("thalweg: {}", output::sanitize_for_terminal(&note));
+    }
+    Ok(())
 }
 
 async fn selected_partitions(
@@ -227,24 +233,26 @@ pub(super) async fn resolve_partitions(
     let mut selected = BTreeSet::new();
     for TopicSelection { name, partitions } in topics {
         let described = names::find_topic(admin, name).await?;
-        selected.extend(
-            select_partitions(&described, partitions)?
-                .into_iter()
-                .map(|partition| (name.clone(), partition)),
-        );
+        for partition in select_partitions(&described, partitions)? {
+            selected.insert((name.clone(), partition));
+        }
     }
     Ok(selected)
 }
 
+/// Resolves the target to an offset within the log of one partition.
 async fn plan_partition_reset(
     admin: &Admin,
-    new_offset: &ResetTarget,
+    options: &ResetTarget,
     topic_partition: TopicPartition,
     old_offset: Option<i64>,
 ) -> Result<PartitionOffsetReset, Failure> {
-    let (topic, partition) = (topic_partition.0.as_str(), topic_partition.1);
-    if let Some(new_offset) = new_offset.to {
-        let new_offset = new_offset.offset(admin.client(), topic, partition).await?;
+    let client = admin.client();
+    let (topic, partition) = &topic_partition;
+
+    if let Some(position) = options.to {
+        // `OffsetPosition::offset` clamps the offset and prints its own warning.
+        let new_offset = position.offset(client, topic, *partition).await?;
         return Ok(PartitionOffsetReset {
             topic_partition,
             old_offset,
@@ -252,88 +260,86 @@ async fn plan_partition_reset(
             clamped_from: None,
         });
     }
+
     let isolation = Isolation::ReadUncommitted;
-    let (start, end) = admin
-        .client()
-        .offset_range(topic, partition, isolation)
-        .await?;
-    let requested = if new_offset.to_earliest {
-        start
-    } else if let Some(offset) = new_offset.to_offset {
-        offset
-    } else if let Some(by) = new_offset.shift_by {
-        let Some(old_offset) = old_offset else {
-            return Err(Failure::msg(format_args!(
-                "cannot shift the offset: nothing is committed for {topic}-{partition}"
-            )));
-        };
-        old_offset.saturating_add(by)
-    } else if let Some(millis) = new_offset
-        .to_datetime
-        .or_else(|| Some(now_ms().saturating_sub(new_offset.by_duration?)))
-    {
-        // A partition with no record at or after that time is reset to its end offset.
-        match admin
-            .client()
-            .list_offset(topic, partition, millis, isolation)
-            .await?
-            .0
-        {
-            -1 => end,
-            found => found,
-        }
-    } else {
-        end
+    let (start, end) = client.offset_range(topic, *partition, isolation).await?;
+    let mut offsets = PartitionOffsets {
+        start,
+        end,
+        committed: old_offset,
+        target_offset: None,
     };
-    let bounded = requested.clamp(start, end);
+
+    let target = options.to_target();
+    if let OffsetResetTarget::Time(time_ms) = target {
+        let (offset, _) = client
+            .list_offset(topic, *partition, time_ms, isolation)
+            .await?;
+        offsets.target_offset = Some(offset);
+    }
+
+    let Some(requested) = target.requested_offset(&offsets) else {
+        return Err(Failure::msg(format_args!(
+            "cannot shift the offset: nothing is committed for {topic}-{partition}"
+        )));
+    };
+    let new_offset = offsets.clamp_to_log(requested);
+
     Ok(PartitionOffsetReset {
         topic_partition,
         old_offset,
-        new_offset: bounded,
-        clamped_from: (bounded != requested).then_some(requested),
+        new_offset,
+        clamped_from: (new_offset != requested).then_some(requested),
     })
 }
 
 fn print_offset_resets(
-    moved: &[PartitionOffsetReset],
+    resets: &[PartitionOffsetReset],
     executed: bool,
     format: OutputFormat,
 ) -> Result<(), Failure> {
     if format == OutputFormat::Json {
-        return moved.iter().try_for_each(|one| {
+        for reset in resets {
+            let (topic, partition) = &reset.topic_partition;
             output::print_json_line(&json!({
-                "topic": one.topic_partition.0, "partition": one.topic_partition.1, "from": one.old_offset, "to": one.new_offset, "executed": executed,
-            }))
-        });
+                "topic": topic, "partition": partition, "from": reset.old_offset, "to": reset.new_offset,
+                "executed": executed,
+            }))?;
+        }
+        return Ok(());
     }
-    let row = |one: &PartitionOffsetReset| {
-        let from = one
-            .old_offset
-            .map_or("-".to_owned(), |from| from.to_string());
-        vec![
-            one.topic_partition.0.clone(),
-            one.topic_partition.1.to_string(),
-            from,
-            one.new_offset.to_string(),
-        ]
-    };
-    output::print_table(
-        &["TOPIC", "PARTITION", "FROM", "TO"],
-        &moved.iter().map(row).collect::<Vec<_>>(),
-    )?;
-    for one in moved {
-        if let Some(requested) = one.clamped_from {
-            let (topic, partition) = &one.topic_partition;
+
+    let rows: Vec<Vec<String>> = resets.iter().map(reset_row).collect();
+    output::print_table(&["TOPIC", "PARTITION", "FROM", "TO"], &rows)?;
+
+    for reset in resets {
+        if let Some(requested) = reset.clamped_from {
+            let (topic, partition) = &reset.topic_partition;
             eprintln!(
                 "thalweg: offset {requested} is out of range for {topic}-{partition}; using the nearest offset, {}",
-                one.new_offset
+                reset.new_offset
             );
         }
     }
+
     if !executed {
         eprintln!("thalweg: nothing was changed; use --execute to apply the reset");
     }
     Ok(())
+}
+
+fn reset_row(reset: &PartitionOffsetReset) -> Vec<String> {
+    let (topic, partition) = &reset.topic_partition;
+    let old_offset = match reset.old_offset {
+        Some(offset) => offset.to_string(),
+        None => "-".to_owned(),
+    };
+    vec![
+        topic.clone(),
+        partition.to_string(),
+        old_offset,
+        reset.new_offset.to_string(),
+    ]
 }
 
 #[cfg(test)]
