@@ -115,37 +115,67 @@ pub(crate) struct ResourceArgs {
     whole_cluster: bool,
 }
 
-/// An ACL resource pattern: resource type, name and pattern type.
-type AclResourcePattern = (ResourceType, Box<str>, PatternType);
+/// The resources that an ACL applies to.
+#[derive(Clone)]
+struct AclResourcePattern {
+    resource_type: ResourceType,
+    name: Box<str>,
+    pattern: PatternType,
+}
+
+impl AclResourcePattern {
+    /// Parses a resource name. A trailing `*` marks a prefix, but `*` alone is the literal wildcard.
+    fn parse(resource_type: ResourceType, text: &str) -> AclResourcePattern {
+        let (name, pattern) = match text.strip_suffix('*') {
+            Some(prefix) if !prefix.is_empty() => (prefix, PatternType::Prefixed),
+            _ => (text, PatternType::Literal),
+        };
+        AclResourcePattern {
+            resource_type,
+            name: name.into(),
+            pattern,
+        }
+    }
+
+    /// Returns whether `acl list` shows `acl` for this resource.
+    fn selects(&self, acl: &Acl) -> bool {
+        // Include every ACL that applies to this name, including matching prefix and wildcard patterns.
+        let pattern = if self.pattern == PatternType::Literal {
+            PatternFilter::Match
+        } else {
+            PatternFilter::Any
+        };
+        let filter = AclFilter {
+            resource_type: Some(self.resource_type),
+            name: Some(self.name.clone()),
+            pattern,
+            ..AclFilter::MATCH_ALL
+        };
+        filter.matches(acl)
+    }
+}
 
 impl ResourceArgs {
     fn resources(&self) -> Vec<AclResourcePattern> {
-        let named = |kind: ResourceType, name: &String| match name.strip_suffix('*') {
-            Some(prefix) if !prefix.is_empty() => (kind, Box::from(prefix), PatternType::Prefixed),
-            _ => (kind, Box::from(name.as_str()), PatternType::Literal),
-        };
-        let topics = self
-            .topic
-            .iter()
-            .map(|name| named(ResourceType::Topic, name));
-        let groups = self
-            .group
-            .iter()
-            .map(|name| named(ResourceType::Group, name));
-        let ids = self
-            .transactional_id
-            .iter()
-            .map(|name| named(ResourceType::TransactionalId, name));
-        let cluster = (
-            ResourceType::Cluster,
-            Box::from("kafka-cluster"),
-            PatternType::Literal,
-        );
-        topics
-            .chain(groups)
-            .chain(ids)
-            .chain(self.whole_cluster.then_some(cluster))
-            .collect()
+        let names_by_type = [
+            (ResourceType::Topic, &self.topic),
+            (ResourceType::Group, &self.group),
+            (ResourceType::TransactionalId, &self.transactional_id),
+        ];
+
+        let mut resources = Vec::new();
+        for (resource_type, names) in names_by_type {
+            for name in names {
+                resources.push(AclResourcePattern::parse(resource_type, name));
+            }
+        }
+        if self.whole_cluster {
+            resources.push(AclResourcePattern::parse(
+                ResourceType::Cluster,
+                "kafka-cluster",
+            ));
+        }
+        resources
     }
 }
 
@@ -167,54 +197,40 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), Failure> {
     if let AclCommand::Roles { .. } = command {
         return roles::print_roles(format);
     }
+
     let admin = Admin::new(command.connection().connect().await?);
     match command {
         AclCommand::List {
             user, resources, ..
         } => {
             let acls = admin.acls(&AclFilter::MATCH_ALL).await?;
-            print_acls(
-                acls,
-                user.as_deref().map(to_principal).as_deref(),
-                &resources.resources(),
-                format,
-            )
+            let principal = user.as_deref().map(to_principal);
+            print_acls(acls, principal.as_deref(), &resources.resources(), format)
         }
         AclCommand::Allow(change) => add_acls(&admin, change, Permission::Allow).await,
         AclCommand::Deny(change) => add_acls(&admin, change, Permission::Deny).await,
         AclCommand::Remove {
             user,
-            operations: permission_args,
+            operations,
             resources,
             confirm,
             ..
         } => {
-            remove_acls(
-                &admin,
-                &to_principal(&user),
-                &permission_args,
-                &resources.resources(),
-                confirm,
-                format,
-            )
-            .await
+            let principal = to_principal(&user);
+            let resources = resources.resources();
+            remove_acls(&admin, &principal, &operations, &resources, confirm, format).await
         }
         AclCommand::Why {
             user,
-            operation: permission_args,
+            operation,
             resources,
             host,
             ..
         } => {
-            explain::explain_authorization(
-                &admin,
-                &to_principal(&user),
-                permission_args,
-                &resources.resources(),
-                host,
-                format,
-            )
-            .await
+            let principal = to_principal(&user);
+            let resources = resources.resources();
+            explain::explain_authorization(&admin, &principal, operation, &resources, host, format)
+                .await
         }
         AclCommand::Roles { .. } => Ok(()),
     }
@@ -229,36 +245,24 @@ fn to_principal(user: &str) -> String {
     }
 }
 
+/// Creates one ACL for each resource and each of the given operations that applies to it.
 async fn add_acls(
     admin: &Admin,
     change: AclChangeArgs,
     permission: Permission,
 ) -> Result<(), Failure> {
-    let AclChangeArgs {
-        user,
-        operations: permission_args,
-        resources,
-        host,
-        connection,
-    } = change;
-    let principal = to_principal(&user);
+    let principal = to_principal(&change.user);
+    let host = change.host.as_str();
+
     let mut acls = BTreeSet::new();
-    for (resource_type, name, pattern) in require_resources(resources.resources())? {
-        for operation in permission_args
-            .iter()
-            .flat_map(|permission_arg| permission_arg.operations_for(resource_type))
-        {
-            let (name, principal, host) = (
-                name.clone(),
-                principal.as_str().into(),
-                host.as_str().into(),
-            );
+    for resource in require_resources(change.resources.resources())? {
+        for operation in expand_operations(&change.operations, resource.resource_type) {
             acls.insert(Acl {
-                resource_type,
-                name,
-                pattern,
-                principal,
-                host,
+                resource_type: resource.resource_type,
+                name: resource.name.clone(),
+                pattern: resource.pattern,
+                principal: principal.as_str().into(),
+                host: host.into(),
                 operation,
                 permission,
             });
@@ -269,6 +273,7 @@ async fn add_acls(
             "none of these operations apply to these resources; see `thalweg acl roles`",
         ));
     }
+
     let acls: Vec<Acl> = acls.into_iter().collect();
     admin.create_acls(&acls).await?;
     if acls.iter().any(Acl::has_unmatchable_host) {
@@ -276,10 +281,22 @@ async fn add_acls(
             "thalweg: {host} is not an IP address: brokers do not resolve host names, so this ACL matches no client"
         );
     }
-    match connection.output {
+
+    match change.connection.output {
         OutputFormat::Json => output::print_json_line(&json!({ "added": acls.len() })),
         OutputFormat::Text => acls.iter().try_for_each(output::print_line),
     }
+}
+
+/// Returns the operations that the given operations and roles stand for on resources of one type.
+fn expand_operations(
+    permission_args: &[PermissionArg],
+    resource_type: ResourceType,
+) -> Vec<Operation> {
+    permission_args
+        .iter()
+        .flat_map(|permission_arg| permission_arg.operations_for(resource_type))
+        .collect()
 }
 
 fn require_resources(
@@ -293,6 +310,8 @@ fn require_resources(
     Ok(resources)
 }
 
+/// Removes a principal's ACLs for the given operations and resources. An empty list selects all of them. Asks for
+/// confirmation if no resource is given.
 async fn remove_acls(
     admin: &Admin,
     principal: &str,
@@ -301,59 +320,87 @@ async fn remove_acls(
     confirm: ConfirmArgs,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let of_user = AclFilter {
+    let principal_filter = AclFilter {
         principal: Some(principal.into()),
         ..AclFilter::MATCH_ALL
     };
-    let mut filters = Vec::new();
-    let on = |(kind, name, pattern): &AclResourcePattern| AclFilter {
-        resource_type: Some(*kind),
-        name: Some(name.clone()),
-        pattern: PatternFilter::Exact(*pattern),
-        ..of_user.clone()
-    };
-    match (resources, permission_args) {
-        ([], []) => filters.push(of_user.clone()),
-        (resources, []) => filters.extend(resources.iter().map(on)),
-        (resources, permission_args) => {
-            let all = ResourceType::ALL.iter().map(|kind| AclFilter {
-                resource_type: Some(*kind),
-                ..of_user.clone()
-            });
-            let on: Vec<AclFilter> = if resources.is_empty() {
-                all.collect()
-            } else {
-                resources.iter().map(on).collect()
-            };
-            for filter in on {
-                let kind = filter
-                    .resource_type
-                    .expect("every filter should have a resource type");
-                let operations = permission_args
-                    .iter()
-                    .flat_map(|permission_arg| permission_arg.operations_for(kind));
-                filters.extend(operations.map(|operation| AclFilter {
-                    operation: Some(operation),
-                    ..filter.clone()
-                }));
-            }
-        }
-    }
+    let mut filters = removal_filters(&principal_filter, permission_args, resources);
+
     if resources.is_empty() {
-        let mut matching = admin.acls(&of_user).await?;
+        let mut matching = admin.acls(&principal_filter).await?;
         matching.retain(|acl| filters.iter().any(|filter| filter.matches(acl)));
-        confirm.ask(
-            "remove",
-            "ACL",
-            &matching.iter().map(Acl::to_string).collect::<Vec<_>>(),
-        )?;
+        let descriptions: Vec<String> = matching.iter().map(Acl::to_string).collect();
+        confirm.ask("remove", "ACL", &descriptions)?;
+
         // Remove only the ACLs that were confirmed, and none that were added in the meantime.
         filters = matching.into_iter().map(exact_filter).collect();
     }
+
     let mut removed = Vec::new();
     for filter in filters {
         removed.extend(admin.delete_acls(&filter).await?);
     }
+    print_removed_acls(&removed, format)
+}
+
+/// Narrows `principal_filter` to each combination of the given operations and resources.
+fn removal_filters(
+    principal_filter: &AclFilter,
+    permission_args: &[PermissionArg],
+    resources: &[AclResourcePattern],
+) -> Vec<AclFilter> {
+    if resources.is_empty() && permission_args.is_empty() {
+        return vec![principal_filter.clone()];
+    }
+
+    let mut filters = Vec::new();
+    if resources.is_empty() {
+        // A role stands for different operations on each resource type.
+        for &resource_type in ResourceType::ALL.iter() {
+            let filter = AclFilter {
+                resource_type: Some(resource_type),
+                ..principal_filter.clone()
+            };
+            filters.extend(operation_filters(&filter, permission_args, resource_type));
+        }
+    }
+
+    for resource in resources {
+        let filter = AclFilter {
+            resource_type: Some(resource.resource_type),
+            name: Some(resource.name.clone()),
+            pattern: PatternFilter::Exact(resource.pattern),
+            ..principal_filter.clone()
+        };
+        if permission_args.is_empty() {
+            filters.push(filter);
+        } else {
+            filters.extend(operation_filters(
+                &filter,
+                permission_args,
+                resource.resource_type,
+            ));
+        }
+    }
+    filters
+}
+
+/// Returns a copy of `filter` for each of the given operations that applies to `resource_type`.
+fn operation_filters(
+    filter: &AclFilter,
+    permission_args: &[PermissionArg],
+    resource_type: ResourceType,
+) -> Vec<AclFilter> {
+    expand_operations(permission_args, resource_type)
+        .into_iter()
+        .map(|operation| AclFilter {
+            operation: Some(operation),
+            ..filter.clone()
+        })
+        .collect()
+}
+
+fn print_removed_acls(removed: &[Acl], format: OutputFormat) -> Result<(), Failure> {
     match format {
         OutputFormat::Json => output::print_json_line(&json!({ "removed": removed.len() })),
         OutputFormat::Text if removed.is_empty() => {
@@ -381,86 +428,83 @@ fn exact_filter(acl: Acl) -> AclFilter {
     }
 }
 
+/// The fields of an ACL except for its operation, in the order in which the rows are sorted.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct AclRowKey {
+    principal: Box<str>,
+    resource_type: ResourceType,
+    name: Box<str>,
+    pattern: PatternType,
+    permission: Permission,
+    host: Box<str>,
+}
+
 /// Prints ACLs, merging those that differ only in their operation into one row.
 fn print_acls(
     acls: Vec<Acl>,
-    user: Option<&str>,
+    principal: Option<&str>,
     resources: &[AclResourcePattern],
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let matches_filter = |acl: &Acl| {
-        user.is_none_or(|user| *acl.principal == *user)
-            && (resources.is_empty()
-                || resources.iter().any(|(resource_type, name, pattern)| {
-                    // Include every ACL that applies to this name, including matching prefix and wildcard patterns.
-                    let pattern = if *pattern == PatternType::Literal {
-                        PatternFilter::Match
-                    } else {
-                        PatternFilter::Any
-                    };
-                    AclFilter {
-                        resource_type: Some(*resource_type),
-                        name: Some(name.clone()),
-                        pattern,
-                        ..AclFilter::MATCH_ALL
-                    }
-                    .matches(acl)
-                }))
-    };
-    let mut rows: BTreeMap<_, BTreeSet<Operation>> = BTreeMap::new();
-    for acl in acls.into_iter().filter(matches_filter) {
-        let Acl {
-            resource_type,
-            name,
-            pattern,
-            principal,
-            host,
-            operation,
-            permission,
-        } = acl;
-        rows.entry((principal, resource_type, name, pattern, permission, host))
-            .or_default()
-            .insert(operation);
+    let mut merged: BTreeMap<AclRowKey, BTreeSet<Operation>> = BTreeMap::new();
+    for acl in acls {
+        let matches_principal = principal.is_none_or(|principal| *acl.principal == *principal);
+        let matches_resource =
+            resources.is_empty() || resources.iter().any(|resource| resource.selects(&acl));
+        if !matches_principal || !matches_resource {
+            continue;
+        }
+
+        let key = AclRowKey {
+            principal: acl.principal,
+            resource_type: acl.resource_type,
+            name: acl.name,
+            pattern: acl.pattern,
+            permission: acl.permission,
+            host: acl.host,
+        };
+        merged.entry(key).or_default().insert(acl.operation);
     }
-    if rows.is_empty() {
+
+    if merged.is_empty() {
         output::print_empty_notice(format, "no matching ACLs");
         return Ok(());
     }
-    let formatted = rows.into_iter().map(
-        |((principal, resource_type, name, pattern, permission, host), operations)| {
-            let name = if pattern == PatternType::Prefixed {
-                format!("{name}*")
-            } else {
-                name.into_string()
-            };
-            (
-                principal,
-                permission,
-                roles::format_operations(resource_type, &operations),
-                format!("{resource_type}:{name}"),
-                host,
-            )
-        },
-    );
-    if format == OutputFormat::Json {
-        return formatted.into_iter().try_for_each(|(principal, permission, ops, resource, host)| {
-            output::print_json_line(&json!({
-                "principal": principal, "permission": permission.name(), "operations": ops, "resource": resource,
-                "host": host,
-            }))
-        });
-    }
-    let rows: Vec<Vec<String>> = formatted
-        .map(|(principal, permission, ops, resource, host)| {
-            vec![
-                principal.into(),
-                permission.to_string(),
-                ops,
+    print_acl_rows(merged, format)
+}
+
+fn print_acl_rows(
+    merged: BTreeMap<AclRowKey, BTreeSet<Operation>>,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let mut rows = Vec::new();
+    for (key, operations) in merged {
+        let operations = roles::format_operations(key.resource_type, &operations);
+        let suffix = if key.pattern == PatternType::Prefixed {
+            "*"
+        } else {
+            ""
+        };
+        let resource = format!("{}:{}{suffix}", key.resource_type, key.name);
+
+        match format {
+            OutputFormat::Json => output::print_json_line(&json!({
+                "principal": key.principal, "permission": key.permission.name(), "operations": operations,
+                "resource": resource, "host": key.host,
+            }))?,
+            OutputFormat::Text => rows.push(vec![
+                key.principal.into(),
+                key.permission.to_string(),
+                operations,
                 resource,
-                host.into(),
-            ]
-        })
-        .collect();
+                key.host.into(),
+            ]),
+        }
+    }
+
+    if format == OutputFormat::Json {
+        return Ok(());
+    }
     output::print_table(
         &["PRINCIPAL", "PERMISSION", "OPERATIONS", "RESOURCE", "HOST"],
         &rows,

@@ -9,7 +9,6 @@ use cli_common::units::{annotate_config_value, parse_config};
 use client::{Admin, ConfigResource};
 use serde_json::json;
 use std::collections::BTreeMap;
-use types::CollectMap;
 
 #[derive(Subcommand)]
 pub(crate) enum ConfigCommand {
@@ -116,6 +115,7 @@ impl ConfigCommand {
 pub(crate) async fn run(command: ConfigCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     let admin = Admin::new(command.connection().connect().await?);
+
     match command {
         ConfigCommand::Get {
             resource,
@@ -130,36 +130,54 @@ pub(crate) async fn run(command: ConfigCommand) -> Result<(), Failure> {
             ..
         } => {
             let resource = resource.to_config_resource()?;
-            // Brokers accept log levels only in uppercase.
-            let capitals = matches!(resource, ConfigResource::BrokerLoggers(_));
-            let value = |value: String| {
-                if capitals {
-                    value.to_ascii_uppercase()
-                } else {
-                    value
-                }
-            };
-            let mut changes: BTreeMap<String, Option<String>> = set
-                .into_iter()
-                .map(|(name, set)| (name, Some(value(set))))
-                .collect_map();
-            changes.extend(unset.into_iter().map(|name| (name, None)));
-            if changes.is_empty() {
-                return Err(Failure::msg(
-                    "nothing to change: specify NAME=VALUE or --unset NAME",
-                ));
-            }
-            alter_configs(&admin, &resource, &changes).await?;
-            match format {
-                OutputFormat::Json => output::print_json_line(
-                    &json!({"resource": resource.to_string(), "changed": changes.len()}),
-                ),
-                OutputFormat::Text => output::print_line(format_args!(
-                    "changed {} of {resource}",
-                    output::format_count(changes.len(), "config")
-                )),
-            }
+            set_configs(&admin, &resource, config_changes(set, unset), format).await
         }
+    }
+}
+
+/// Merges the configs to set and to unset into one map, in which `None` unsets a config. Unsetting takes precedence.
+pub(super) fn config_changes<V>(
+    set: Vec<(String, V)>,
+    unset: Vec<String>,
+) -> BTreeMap<String, Option<V>> {
+    let mut changes = BTreeMap::new();
+    for (name, value) in set {
+        changes.insert(name, Some(value));
+    }
+    for name in unset {
+        changes.insert(name, None);
+    }
+    changes
+}
+
+async fn set_configs(
+    admin: &Admin,
+    resource: &ConfigResource,
+    mut changes: BTreeMap<String, Option<String>>,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    if changes.is_empty() {
+        return Err(Failure::msg(
+            "nothing to change: specify NAME=VALUE or --unset NAME",
+        ));
+    }
+
+    // Brokers accept log levels only in uppercase.
+    if matches!(resource, ConfigResource::BrokerLoggers(_)) {
+        for level in changes.values_mut().flatten() {
+            level.make_ascii_uppercase();
+        }
+    }
+    alter_configs(admin, resource, &changes).await?;
+
+    match format {
+        OutputFormat::Json => output::print_json_line(
+            &json!({"resource": resource.to_string(), "changed": changes.len()}),
+        ),
+        OutputFormat::Text => output::print_line(format_args!(
+            "changed {} of {resource}",
+            output::format_count(changes.len(), "config")
+        )),
     }
 }
 
@@ -176,25 +194,27 @@ pub(crate) async fn alter_configs(
     unimplemented_configs::warn_if_unimplemented(admin, resource, set).await
 }
 
+/// Prints the named configs. With no names, prints those that differ from the built-in default, or all of them.
 async fn print_configs(
     admin: &Admin,
     resource: &ConfigResource,
     names: &[String],
-    all: bool,
+    include_defaults: bool,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let entries = admin.describe_configs(resource).await?;
-    if let Some(unknown) = names
-        .iter()
-        .find(|name| !entries.iter().any(|entry| entry.name == **name))
-    {
-        return Err(Failure::msg(format!("{resource} has no config {unknown}")));
+    let mut entries = admin.describe_configs(resource).await?;
+    for name in names {
+        if !entries.iter().any(|entry| entry.name == *name) {
+            return Err(Failure::msg(format!("{resource} has no config {name}")));
+        }
     }
-    let is_selected = |entry: &&client::ConfigEntry| match names.is_empty() {
-        true => all || !entry.source.is_default(),
-        false => names.contains(&entry.name),
-    };
-    let entries: Vec<_> = entries.iter().filter(is_selected).collect();
+
+    if !names.is_empty() {
+        entries.retain(|entry| names.contains(&entry.name));
+    } else if !include_defaults {
+        entries.retain(|entry| !entry.source.is_default());
+    }
+
     if format == OutputFormat::Json {
         for entry in entries {
             output::print_json_line(&json!({
@@ -204,6 +224,7 @@ async fn print_configs(
         }
         return Ok(());
     }
+
     if entries.is_empty() {
         output::print_empty_notice(
             format,
@@ -211,20 +232,19 @@ async fn print_configs(
         );
         return Ok(());
     }
-    let rows: Vec<Vec<String>> = entries
-        .iter()
-        .map(|entry| {
-            let value = if entry.sensitive {
-                "(hidden)"
-            } else {
-                entry.value.as_deref().unwrap_or("(not set)")
-            };
-            vec![
-                entry.name.clone(),
-                annotate_config_value(&entry.name, value),
-                entry.source.name().to_owned(),
-            ]
-        })
-        .collect();
+    let rows: Vec<Vec<String>> = entries.iter().map(config_row).collect();
     output::print_table(&["NAME", "VALUE", "SOURCE"], &rows)
+}
+
+fn config_row(entry: &client::ConfigEntry) -> Vec<String> {
+    let value = if entry.sensitive {
+        "(hidden)"
+    } else {
+        entry.value.as_deref().unwrap_or("(not set)")
+    };
+    vec![
+        entry.name.clone(),
+        annotate_config_value(&entry.name, value),
+        entry.source.name().to_owned(),
+    ]
 }

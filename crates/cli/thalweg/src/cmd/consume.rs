@@ -16,6 +16,7 @@ use consume_loop::ConsumeLoop;
 use print::{Layout, RecordPrinter};
 use record_filter::filter::RecordFilter;
 use std::sync::Arc;
+use tokio::time::Duration;
 use until::{Until, parse_until};
 
 /// Number of output bytes buffered before writing.
@@ -106,10 +107,10 @@ fn parse_filter(text: &str) -> Result<Arc<RecordFilter>, String> {
 
 /// Parses a record count. Zero is rejected, because it means no limit in rpk.
 fn parse_count(text: &str) -> Result<u64, String> {
-    let count = text.parse().ok().filter(|count| *count > 0);
-    count.ok_or_else(|| {
-        "expected a number of at least 1; omit the option to read all records".to_owned()
-    })
+    match text.parse() {
+        Ok(count @ 1..) => Ok(count),
+        _ => Err("expected a number of at least 1; omit the option to read all records".to_owned()),
+    }
 }
 
 impl ConsumeArgs {
@@ -120,39 +121,59 @@ impl ConsumeArgs {
         }
     }
 
+    /// Returns how long to wait for records. With `--follow`, there is no limit unless `--timeout` is given.
+    fn idle_timeout(&self) -> Option<Duration> {
+        if self.follow {
+            self.connection.explicit_timeout()
+        } else {
+            Some(self.connection.timeout())
+        }
+    }
+
+    /// Returns the layout that the output options select. Fails if they conflict, or if `--format` is invalid.
     fn layout(&self) -> Result<Layout, Failure> {
         let separator = self.key_separator.as_deref();
         let has_text_option =
             self.format.is_some() || self.print_key || self.print_headers || separator.is_some();
-        match (self.connection.output, &self.format) {
-            (OutputFormat::Json, _) if has_text_option => Err(Failure::msg(
-                "--output json always prints keys and headers: omit --format, --print-key, --print-headers and \
+
+        if self.connection.output == OutputFormat::Json {
+            if has_text_option {
+                return Err(Failure::msg(
+                    "--output json always prints keys and headers: omit --format, --print-key, --print-headers and \
                  --key-separator",
-            )),
-            (OutputFormat::Json, _) => Ok(Layout::Json {
-                nests_values: !self.decoding.raw,
-            }),
-            (OutputFormat::Text, Some(format)) => Layout::from_format(format).map_err(Failure::msg),
-            (OutputFormat::Text, None) => {
-                let has_key = self.print_key || (separator.is_some() && !self.print_headers);
-                Ok(Layout::for_lines(
-                    self.print_headers,
-                    has_key,
-                    separator.unwrap_or("\t"),
-                ))
+                ));
             }
+            return Ok(Layout::Json {
+                nests_values: !self.decoding.raw,
+            });
         }
+
+        if let Some(format) = &self.format {
+            return Layout::from_format(format);
+        }
+
+        let has_key = self.print_key || (separator.is_some() && !self.print_headers);
+        Ok(Layout::for_lines(
+            self.print_headers,
+            has_key,
+            separator.unwrap_or("\t"),
+        ))
     }
 }
 
 pub(crate) async fn run(mut command: ConsumeArgs) -> Result<(), Failure> {
-    if command.share.is_some() && (command.filter.is_some() || command.until.is_some()) {
+    let skips_records = command.filter.is_some() || command.until.is_some();
+    if command.share.is_some() && skips_records {
         return Err(Failure::msg(
             "--filter and --until cannot be used with --share: a share group delivers each record to one member, so \
              the records that this member skips would be lost",
         ));
     }
-    command.follow |= matches!(command.until, Some(Until::MillisFromNow(_)));
+
+    if matches!(command.until, Some(Until::MillisFromNow(_))) {
+        command.follow = true;
+    }
+
     let layout = command.layout()?;
     let client = command.connection.connect().await?;
     let mut printer = RecordPrinter {
@@ -163,13 +184,12 @@ pub(crate) async fn run(mut command: ConsumeArgs) -> Result<(), Failure> {
         filter: command.filter.clone(),
         requires_registry: command.filter.is_some() && command.group.is_some(),
     };
+
     match &command.share {
         Some(group) => share_group::run(&client, &command, group, &mut printer).await,
         None => {
-            ConsumeLoop::start(&client, &command)
-                .await?
-                .run(&mut printer)
-                .await
+            let consume_loop = ConsumeLoop::start(&client, &command).await?;
+            consume_loop.run(&mut printer).await
         }
     }
 }

@@ -15,6 +15,7 @@ use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use client::Admin;
 use serde_json::json;
+use std::collections::BTreeSet;
 use types::ErrorCode;
 
 const NO_GROUPS_MESSAGE: &str =
@@ -115,12 +116,13 @@ const GROUP_TYPES: [&str; 4] = ["classic", "consumer", "share", "streams"];
 
 /// Returns the name in `known` that matches `text`, ignoring case.
 pub(crate) fn parse_one_of(known: &[&str], text: &str) -> Result<String, String> {
-    let found = known
+    match known
         .iter()
-        .find(|name| name.eq_ignore_ascii_case(text.trim()));
-    found
-        .map(|name| (*name).to_owned())
-        .ok_or_else(|| format!("expected one of {}", known.join(", ")))
+        .find(|name| name.eq_ignore_ascii_case(text.trim()))
+    {
+        Some(name) => Ok((*name).to_owned()),
+        None => Err(format!("expected one of {}", known.join(", "))),
+    }
 }
 
 fn parse_group_state(text: &str) -> Result<String, String> {
@@ -147,40 +149,26 @@ impl GroupCommand {
 pub(crate) async fn run(command: GroupCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     let admin = Admin::new(command.connection().connect().await?);
+
     match command {
         GroupCommand::List {
             state,
             types,
             names: true,
             ..
-        } => admin
-            .list_groups(&state, &types)
-            .await?
-            .iter()
-            .try_for_each(|group| {
-                output::print_result(
-                    format,
-                    json!({"group": group.id}),
-                    output::sanitize_for_terminal(&group.id),
-                )
-            }),
+        } => list_group_names(&admin, &state, &types, format).await,
         GroupCommand::List {
             state,
             types,
             connection,
             ..
         } => {
-            list::run(
-                &BrokerQueries::new(admin.client(), connection.explicit_timeout()),
-                &state,
-                &types,
-                format,
-            )
-            .await
+            let queries = BrokerQueries::new(admin.client(), connection.explicit_timeout());
+            list::run(&queries, &state, &types, format).await
         }
-        GroupCommand::Describe {
-            group, why: reason, ..
-        } => describe::run(&admin, &group, reason, format).await,
+        GroupCommand::Describe { group, why, .. } => {
+            describe::run(&admin, &group, why, format).await
+        }
         GroupCommand::Lag(args) => lag::run(&admin, &args, format).await,
         GroupCommand::ResetOffsets(reset) => reset::run(&admin, &reset, format).await,
         GroupCommand::DeleteOffsets { group, topic, .. } => {
@@ -203,33 +191,51 @@ pub(crate) async fn run(command: GroupCommand) -> Result<(), Failure> {
     }
 }
 
+async fn list_group_names(
+    admin: &Admin,
+    states: &[String],
+    types: &[String],
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    for group in admin.list_groups(states, types).await? {
+        let name = output::sanitize_for_terminal(&group.id);
+        output::print_result(format, json!({"group": group.id}), name)?;
+    }
+    Ok(())
+}
+
 /// Returns the sorted names of the groups that match any of `patterns`. A pattern that matches no group is an error
-/// unless `lenient` is true.
+/// unless `if_exists` is true.
 async fn groups_matching(
     admin: &Admin,
     patterns: &[String],
-    lenient: bool,
+    if_exists: bool,
 ) -> Result<Vec<String>, Failure> {
-    let all = admin.list_groups(&[], &[]).await?;
-    let mut found = std::collections::BTreeSet::new();
-    for word in patterns {
-        let shown = word.escape_debug();
-        let pattern = names::parse_pattern(word);
-        let pattern = pattern
-            .map_err(|_| Failure::msg(format!("`{shown}` is not a valid regular expression")))?;
-        let mut matching = all
-            .iter()
-            .map(|group| &group.id)
-            .filter(|id| pattern.is_match(id))
-            .peekable();
-        if matching.peek().is_none() && !lenient {
+    let groups = admin.list_groups(&[], &[]).await?;
+
+    let mut matching_ids = BTreeSet::new();
+    for pattern in patterns {
+        let escaped = pattern.escape_debug();
+        let Ok(regex) = names::parse_pattern(pattern) else {
             return Err(Failure::msg(format!(
-                "no group matches the regular expression `{shown}`"
+                "`{escaped}` is not a valid regular expression"
+            )));
+        };
+
+        let ids: Vec<String> = groups
+            .iter()
+            .filter(|group| regex.is_match(&group.id))
+            .map(|group| group.id.clone())
+            .collect();
+        if ids.is_empty() && !if_exists {
+            return Err(Failure::msg(format!(
+                "no group matches the regular expression `{escaped}`"
             )));
         }
-        found.extend(matching.cloned());
+        matching_ids.extend(ids);
     }
-    Ok(found.into_iter().collect())
+
+    Ok(matching_ids.into_iter().collect())
 }
 
 async fn delete_offsets(
@@ -241,16 +247,19 @@ async fn delete_offsets(
     if reset::is_share(admin, group).await? {
         return delete_share_offsets(admin, group, topics, format).await;
     }
-    let partitions: Vec<client::TopicPartition> = reset::resolve_partitions(admin, topics)
-        .await?
-        .into_iter()
-        .collect();
-    admin.delete_group_offsets(group, &partitions).await.map_err(|error| match error.code() {
-        Some(ErrorCode::GroupSubscribedToTopic) => Failure::msg(format_args!(
-            "group {group} has members subscribed to the topic: stop them first, or wait for their sessions to expire"
-        )),
-        _ => explain_group_error(group, error),
-    })?;
+
+    let partitions = Vec::from_iter(reset::resolve_partitions(admin, topics).await?);
+    match admin.delete_group_offsets(group, &partitions).await {
+        Ok(()) => {}
+        Err(error) if error.code() == Some(ErrorCode::GroupSubscribedToTopic) => {
+            return Err(Failure::msg(format_args!(
+                "group {group} has members subscribed to the topic: stop them first, or wait for their sessions to \
+                 expire"
+            )));
+        }
+        Err(error) => return Err(explain_group_error(group, error)),
+    }
+
     match format {
         OutputFormat::Json => {
             output::print_json_line(&json!({"group": group, "deleted_offsets": partitions.len()}))
@@ -269,19 +278,21 @@ async fn delete_share_offsets(
     topics: &[reset::TopicSelection],
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let Some(names) = topics
-        .iter()
-        .map(reset::TopicSelection::name_if_all_partitions)
-        .collect::<Option<std::collections::BTreeSet<String>>>()
-    else {
-        return Err(Failure::msg(format_args!(
-            "{group} is a share group: offsets can only be deleted for whole topics, not partitions"
-        )));
-    };
+    let mut names = BTreeSet::new();
+    for topic in topics {
+        let Some(name) = topic.name_if_all_partitions() else {
+            return Err(Failure::msg(format_args!(
+                "{group} is a share group: offsets can only be deleted for whole topics, not partitions"
+            )));
+        };
+        names.insert(name);
+    }
+
     admin
         .delete_share_offsets(group, &names)
         .await
         .map_err(|error| explain_group_error(group, error))?;
+
     match format {
         OutputFormat::Json => {
             output::print_json_line(&json!({"group": group, "deleted_topics": names.len()}))
@@ -296,26 +307,27 @@ async fn delete_share_offsets(
 async fn delete_groups(
     admin: &Admin,
     groups: &[String],
-    lenient: bool,
+    if_exists: bool,
     format: OutputFormat,
 ) -> Result<(), Failure> {
     for group in groups {
         let deleted = match admin.delete_group(group).await {
             Ok(()) => true,
-            Err(error) if lenient && error.code() == Some(ErrorCode::GroupIdNotFound) => false,
+            Err(error) if if_exists && error.code() == Some(ErrorCode::GroupIdNotFound) => false,
             Err(error) => return Err(explain_group_error(group, error)),
         };
-        let shown = output::sanitize_for_terminal(group);
-        match (format, deleted) {
-            (OutputFormat::Json, _) => {
+
+        let name = output::sanitize_for_terminal(group);
+        let text = if deleted {
+            format!("deleted group {name}")
+        } else {
+            format!("group {name} does not exist")
+        };
+        match format {
+            OutputFormat::Json => {
                 output::print_json_line(&json!({"group": group, "deleted": deleted}))?
             }
-            (OutputFormat::Text, true) => {
-                output::print_line(format_args!("deleted group {shown}"))?
-            }
-            (OutputFormat::Text, false) => {
-                output::print_line(format_args!("group {shown} does not exist"))?
-            }
+            OutputFormat::Text => output::print_line(text)?,
         }
     }
     Ok(())

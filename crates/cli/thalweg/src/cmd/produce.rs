@@ -6,7 +6,7 @@
 mod json;
 mod producer_options;
 
-use crate::cmd::schema::records::{EncodeArgs, Field, RecordEncoder};
+use crate::cmd::schema::records::{EncodeArgs, Field, FieldInput, RecordEncoder};
 use clap::{Args, ValueEnum};
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
@@ -18,6 +18,7 @@ pub(crate) use json::is_hex_object;
 pub(crate) use producer_options::ProducerArgs;
 use record::Header;
 use serde_json::json;
+use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::PathBuf;
@@ -110,12 +111,17 @@ fn parse_target_partition(text: &str) -> Result<TargetPartition, String> {
 /// Parses a header as kcat (`NAME=VALUE`) or rpk (`NAME:VALUE`) writes it. Rejects text that they split differently,
 /// unless `=` comes first.
 fn parse_header(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=').or_else(|| text.split_once(':')) {
-        Some((name, _)) if name.contains(':') => {
-            Err("the header name is ambiguous: write NAME=VALUE, or use --input json for a name with `:`".to_owned())
-        }
-        Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().to_owned(), value.to_owned())),
-        _ => Err("expected NAME=VALUE".to_owned()),
+    let Some((name, value)) = text.split_once('=').or_else(|| text.split_once(':')) else {
+        return Err("expected NAME=VALUE".to_owned());
+    };
+    if name.contains(':') {
+        let reason = "the header name is ambiguous: write NAME=VALUE, or use --input json for a name with `:`";
+        return Err(reason.to_owned());
+    }
+
+    match name.trim() {
+        "" => Err("expected NAME=VALUE".to_owned()),
+        name => Ok((name.to_owned(), value.to_owned())),
     }
 }
 
@@ -123,34 +129,58 @@ impl ProduceArgs {
     /// Rejects options that have no meaning for the input format.
     fn check_input_options(&self) -> Result<(), Failure> {
         let has_text_option = self.key_separator.is_some() || self.key.is_some() || self.tombstones;
-        let reason = match self.input {
-            InputFormat::Json if has_text_option => {
+        if self.input == InputFormat::Json && has_text_option {
+            return Err(Failure::msg(
                 "--key, --key-separator and --tombstones cannot be used with --input json, where each record has its \
-                 own key and value"
-            }
-            InputFormat::Whole if self.key_separator.is_some() => {
-                "--key-separator cannot be used with --input whole: use --key"
-            }
-            InputFormat::Text | InputFormat::Whole
-                if self.partition == Some(TargetPartition::FromInput) =>
-            {
-                "keeping each record's original partition requires --input json"
-            }
-            _ if self.key_separator.as_ref().is_some_and(String::is_empty) => {
-                "the key separator is empty"
-            }
-            _ => return Ok(()),
-        };
-        Err(Failure::msg(reason))
+                 own key and value",
+            ));
+        }
+
+        if self.input == InputFormat::Whole && self.key_separator.is_some() {
+            return Err(Failure::msg(
+                "--key-separator cannot be used with --input whole: use --key",
+            ));
+        }
+
+        let keeps_partitions = self.partition == Some(TargetPartition::FromInput);
+        if keeps_partitions && self.input != InputFormat::Json {
+            return Err(Failure::msg(
+                "keeping each record's original partition requires --input json",
+            ));
+        }
+
+        if self.key_separator.as_deref() == Some("") {
+            return Err(Failure::msg("the key separator is empty"));
+        }
+        Ok(())
+    }
+
+    /// Returns the partition to send a record to, or `None` to select it by key.
+    fn target_partition(&self, input_partition: Option<i32>) -> Option<i32> {
+        match self.partition? {
+            TargetPartition::Fixed(partition) => Some(partition),
+            TargetPartition::FromInput => input_partition,
+        }
+    }
+
+    /// Returns the headers that are added to every record.
+    fn headers(&self) -> Vec<Header<'_>> {
+        self.header
+            .iter()
+            .map(|(key, value)| Header {
+                key,
+                value: Some(value.as_bytes()),
+            })
+            .collect()
     }
 }
 
 pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
     command.check_input_options()?;
-    let separator = command.key_separator.as_deref().map(unescape);
     let options = command
         .producer_args
         .producer_options(BATCH_BYTES, command.connection.timeout())?;
+
     let client = command.connection.connect().await?;
     let options = ProducerOptions {
         transactional: command.transaction.then(unique_transaction_options),
@@ -162,31 +192,26 @@ pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
         .build_encoder(&command.connection, &client, &command.topic)
         .await?;
     let producer = Producer::new(client, options).await?;
-    let interactive = command.file.as_os_str() == "-" && io::stdin().is_terminal();
-    let mut progress = ProgressReporter::new("sent", !interactive);
-    let headers = command
-        .header
-        .iter()
-        .map(|(key, value)| Header {
-            key,
-            value: Some(value.as_bytes()),
-        })
-        .collect();
-    let separator = separator.as_deref();
-    let mut lines = LineSender {
+
+    let is_interactive = command.file.as_os_str() == "-" && io::stdin().is_terminal();
+    let mut progress = ProgressReporter::new("sent", !is_interactive);
+    let separator = command.key_separator.as_deref().map(unescape);
+    let mut sender = LineSender {
         command: &command,
         encoder,
-        separator,
-        headers,
+        separator: separator.as_deref(),
+        headers: command.headers(),
         line_number: 0,
     };
-    let sending = lines.send_all(&producer, &mut progress);
+
+    let sending = sender.send_all(&producer, &mut progress);
     if command.transaction {
         run_in_transaction(&producer, sending).await?;
     } else {
         sending.await?;
     }
     progress.finish();
+
     if command.connection.output == OutputFormat::Json {
         output::print_json_line(
             &json!({"topic": command.topic, "records": progress.records, "bytes": progress.bytes}),
@@ -203,25 +228,28 @@ async fn run_in_transaction(
     producer: &Producer,
     sending: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
-    let mut endings = ShutdownSignals::new()?;
+    let mut signals = ShutdownSignals::new()?;
     producer.begin_transaction()?;
+
     let sent = tokio::select! {
         sent = sending => sent,
-        () = endings.next() => Err(Failure::msg("interrupted by a signal; the transaction was not committed")),
+        () = signals.next() => Err(Failure::msg("interrupted by a signal; the transaction was not committed")),
     };
     let committed = match &sent {
         Ok(()) => producer.commit().await.map_err(Failure::from),
         Err(_) => sent,
     };
+
     if committed.is_err() {
         let aborted = tokio::select! {
             aborted = producer.abort() => aborted.map_err(|error| error.to_string()),
-            () = endings.next() => Err("interrupted by another signal".to_owned()),
+            () = signals.next() => Err("interrupted by another signal".to_owned()),
         };
         if let Err(error) = aborted {
             tracing::warn!(%error, "failed to abort the transaction; it may stay open until it times out");
         }
     }
+
     committed
 }
 
@@ -253,6 +281,7 @@ impl LineSender<'_> {
     ) -> Result<(), Failure> {
         let file = &self.command.file;
         let mut blocks = spawn_reader(file, self.command.input)?;
+
         while let Some(block) = blocks.recv().await {
             let block = block.map_err(|error| {
                 Failure::msg(format!("cannot read {}: {error}", file.display()))
@@ -266,67 +295,63 @@ impl LineSender<'_> {
                 InputFormat::Json => self.send_json(producer, lines).await,
                 InputFormat::Whole => self.send_text(producer, std::iter::once(&block[..])).await,
             };
+
             match records {
                 Ok(records) => progress.add(records, block.len() as u64),
                 Err(SendError::Producer(error)) => return Err(error.into()),
                 Err(SendError::InvalidLine(reason)) => {
                     // Wait for the earlier lines, so that the user knows where to resume.
                     producer.flush().await?;
-                    let earlier = match (self.line_number, self.command.transaction) {
-                        (1, _) => "",
-                        (_, true) => " (the transaction is aborted)",
-                        (_, false) => " (the lines before it were)",
-                    };
-                    return Err(Failure::msg(format!(
-                        "line {} was not sent{earlier}: {reason}",
-                        self.line_number
-                    )));
+                    return Err(self.invalid_line_failure(&reason));
                 }
             }
         }
+
         Ok(producer.flush().await?)
     }
 
+    /// Describes why the current line was not sent, and what became of the lines before it.
+    fn invalid_line_failure(&self, reason: &str) -> Failure {
+        let line_number = self.line_number;
+        let earlier = if line_number == 1 {
+            ""
+        } else if self.command.transaction {
+            " (the transaction is aborted)"
+        } else {
+            " (the lines before it were)"
+        };
+        Failure::msg(format!(
+            "line {line_number} was not sent{earlier}: {reason}"
+        ))
+    }
+
+    /// Sends each line as a value, or as a key and a value. Returns the number of records sent.
     async fn send_text<'b>(
         &mut self,
         producer: &Producer,
         lines: impl Iterator<Item = &'b [u8]>,
     ) -> Result<u64, SendError> {
         let now = now_ms();
-        let partition = match self.command.partition {
-            Some(TargetPartition::Fixed(partition)) => Some(partition),
-            Some(TargetPartition::FromInput) | None => None,
-        };
-        let default_key = self.command.key.as_deref().map(str::as_bytes);
-        let is_present = |text: &&[u8]| !(self.command.tombstones && text.is_empty());
+        let partition = self.command.target_partition(None);
+
         let mut records = 0;
         for line in lines {
             self.line_number += 1;
-            let (key, value) = match self.separator.map(|separator| split_once(line, separator)) {
-                Some(Some((key, value))) => (Some(key), value),
-                Some(None) if line.is_empty() => continue,
-                Some(None) if default_key.is_none() => {
-                    let separator = self.command.key_separator.as_deref().unwrap_or_default();
-                    let fix = "add it, or pass --key to give such lines a key";
-                    return Err(SendError::InvalidLine(format!(
-                        "it has no key separator `{separator}`; {fix}"
-                    )));
-                }
-                Some(None) | None => (default_key, line),
+            if line.is_empty() && self.separator.is_some() {
+                continue;
+            }
+
+            let (key, value) = self.split_key_and_value(line)?;
+            let key = match key {
+                Some(key) => self.encode_text(Field::Key, key)?,
+                None => None,
             };
-            let key = key
-                .filter(is_present)
-                .map(|key| self.encoder.encode_text(Field::Key, key));
-            let value = Some(value)
-                .filter(is_present)
-                .map(|value| self.encoder.encode_text(Field::Value, value));
-            let key = key.transpose().map_err(SendError::InvalidLine)?;
-            let value = value.transpose().map_err(SendError::InvalidLine)?;
-            let (key, value) = (key.as_deref(), value.as_deref());
+            let value = self.encode_text(Field::Value, value)?;
+
             let record = ProducerRecord {
                 partition,
-                key,
-                value,
+                key: key.as_deref(),
+                value: value.as_deref(),
                 headers: &self.headers,
                 timestamp_ms: Some(now),
             };
@@ -339,6 +364,45 @@ impl LineSender<'_> {
         Ok(records)
     }
 
+    /// Splits a line at the key separator. A line that is not split gets the key from `--key`, which is required if a
+    /// separator was given.
+    fn split_key_and_value<'l>(
+        &'l self,
+        line: &'l [u8],
+    ) -> Result<(Option<&'l [u8]>, &'l [u8]), SendError> {
+        let default_key = self.command.key.as_deref().map(str::as_bytes);
+        let Some(separator) = self.separator else {
+            return Ok((default_key, line));
+        };
+
+        match split_once(line, separator) {
+            Some((key, value)) => Ok((Some(key), value)),
+            None if default_key.is_some() => Ok((default_key, line)),
+            None => {
+                let separator = self.command.key_separator.as_deref().unwrap_or_default();
+                let fix = "add it, or pass --key to give such lines a key";
+                Err(SendError::InvalidLine(format!(
+                    "it has no key separator `{separator}`; {fix}"
+                )))
+            }
+        }
+    }
+
+    /// Encodes a key or a value. With `--tombstones`, empty text becomes null.
+    fn encode_text<'t>(
+        &self,
+        field: Field,
+        text: &'t [u8],
+    ) -> Result<Option<Cow<'t, [u8]>>, SendError> {
+        if self.command.tombstones && text.is_empty() {
+            return Ok(None);
+        }
+
+        let encoded = self.encoder.encode_text(field, text);
+        encoded.map(Some).map_err(SendError::InvalidLine)
+    }
+
+    /// Sends the record that each line describes, skipping blank lines. Returns the number of records sent.
     async fn send_json<'b>(
         &mut self,
         producer: &Producer,
@@ -350,8 +414,10 @@ impl LineSender<'_> {
             if line.trim_ascii().is_empty() {
                 continue;
             }
-            let read = json::parse_json_record(line).map_err(SendError::InvalidLine)?;
-            let mut headers: Vec<Header<'_>> = read
+
+            let input = json::parse_json_record(line)
+                .map_err(|error| SendError::InvalidLine(error.to_string()))?;
+            let mut headers: Vec<Header<'_>> = input
                 .headers
                 .iter()
                 .map(|(key, value)| Header {
@@ -359,29 +425,20 @@ impl LineSender<'_> {
                     value: value.as_deref(),
                 })
                 .collect();
-            let mut encoded = [None, None];
-            for (field, input) in [(Field::Key, read.key), (Field::Value, read.value)] {
-                let name = field.schema_header();
-                let original = headers
-                    .iter()
-                    .find(|header| header.key == name)
-                    .and_then(|header| header.value);
-                let mut kept = original;
-                let bytes = self.encoder.encode_input(field, input, &mut kept).await;
-                encoded[field as usize] = bytes.map_err(SendError::InvalidLine)?;
-                headers.retain(|header| header.key != name || kept == original);
-            }
+            let key = self
+                .encode_json_field(Field::Key, input.key, &mut headers)
+                .await?;
+            let value = self
+                .encode_json_field(Field::Value, input.value, &mut headers)
+                .await?;
             headers.extend(&self.headers);
+
             let record = ProducerRecord {
-                partition: match self.command.partition {
-                    Some(TargetPartition::Fixed(partition)) => Some(partition),
-                    Some(TargetPartition::FromInput) => read.partition,
-                    None => None,
-                },
-                key: encoded[Field::Key as usize].as_deref(),
-                value: encoded[Field::Value as usize].as_deref(),
+                partition: self.command.target_partition(input.partition),
+                key: key.as_deref(),
+                value: value.as_deref(),
                 headers: &headers,
-                timestamp_ms: read.timestamp_ms,
+                timestamp_ms: input.timestamp_ms,
             };
             producer
                 .send(&self.command.topic, &record)
@@ -390,6 +447,32 @@ impl LineSender<'_> {
             records += 1;
         }
         Ok(records)
+    }
+
+    /// Encodes the key or the value of a JSON record. Removes the field's schema header if the encoder discards it.
+    async fn encode_json_field(
+        &mut self,
+        field: Field,
+        input: FieldInput<'_>,
+        headers: &mut Vec<Header<'_>>,
+    ) -> Result<Option<Vec<u8>>, SendError> {
+        let name = field.schema_header();
+        let original = headers
+            .iter()
+            .find(|header| header.key == name)
+            .and_then(|header| header.value);
+
+        let mut schema_header = original;
+        let encoded = self
+            .encoder
+            .encode_input(field, input, &mut schema_header)
+            .await
+            .map_err(SendError::InvalidLine)?;
+
+        if schema_header != original {
+            headers.retain(|header| header.key != name);
+        }
+        Ok(encoded)
     }
 }
 
@@ -400,20 +483,17 @@ enum SendError {
 }
 
 fn split_once<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
-    let at = line
+    let start = line
         .windows(separator.len())
         .position(|window| window == separator)?;
-    Some((&line[..at], &line[at + separator.len()..]))
+    Some((&line[..start], &line[start + separator.len()..]))
 }
 
 /// Expands `\t`, `\n`, `\r`, `\0`, `\xNN` and `\\`, since these characters are hard to type in a shell.
 pub(crate) fn unescape(text: &str) -> Vec<u8> {
-    let hex = |digit: u8| {
-        char::from(digit)
-            .to_digit(16)
-            .and_then(|digit| u8::try_from(digit).ok())
-    };
-    let (mut out, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
+    let mut out = Vec::with_capacity(text.len());
+    let mut rest = text.as_bytes();
+
     loop {
         let (byte, length) = match *rest {
             [] => return out,
@@ -421,9 +501,10 @@ pub(crate) fn unescape(text: &str) -> Vec<u8> {
             [b'\\', b'n', ..] => (b'\n', 2),
             [b'\\', b'r', ..] => (b'\r', 2),
             [b'\\', b'0', ..] => (0, 2),
-            [b'\\', b'x', high, low, ..] => hex(high)
-                .zip(hex(low))
-                .map_or((b'x', 2), |(high, low)| (high << 4 | low, 4)),
+            [b'\\', b'x', high, low, ..] => match json::hex_byte(high, low) {
+                Some(byte) => (byte, 4),
+                None => (b'x', 2),
+            },
             [b'\\', other, ..] => (other, 2),
             [other, ..] => (other, 1),
         };
@@ -439,14 +520,14 @@ fn spawn_reader(
     file: &PathBuf,
     format: InputFormat,
 ) -> Result<mpsc::Receiver<LineBlockResult>, Failure> {
-    let input: Box<dyn Read + Send> =
-        if file.as_os_str() == "-" {
-            Box::new(io::stdin())
-        } else {
-            Box::new(File::open(file).map_err(|error| {
-                Failure::msg(format!("cannot open {}: {error}", file.display()))
-            })?)
-        };
+    let input: Box<dyn Read + Send> = if file.as_os_str() == "-" {
+        Box::new(io::stdin())
+    } else {
+        let opened = File::open(file)
+            .map_err(|error| Failure::msg(format!("cannot open {}: {error}", file.display())))?;
+        Box::new(opened)
+    };
+
     let (sender, receiver) = mpsc::channel(MAX_QUEUED_LINE_BLOCKS);
     let send = move |block| sender.blocking_send(block).is_ok();
     std::thread::Builder::new()
@@ -457,53 +538,60 @@ fn spawn_reader(
             InputFormat::Whole => _ = send(read_whole(input)),
         })
         .map_err(|error| Failure::msg(format!("cannot start a thread: {error}")))?;
+
     Ok(receiver)
 }
 
 fn read_whole(input: impl Read) -> LineBlockResult {
     let mut bytes = Vec::new();
-    match input
+    input
         .take(MAX_LINE_BYTES as u64 + 1)
-        .read_to_end(&mut bytes)?
-    {
-        ..=MAX_LINE_BYTES => Ok(bytes),
-        _ => Err(io::Error::other(format!(
+        .read_to_end(&mut bytes)?;
+    if bytes.len() > MAX_LINE_BYTES {
+        return Err(io::Error::other(format!(
             "the input is longer than {MAX_LINE_BYTES} bytes"
-        ))),
+        )));
     }
+    Ok(bytes)
 }
 
-/// Splits the input into blocks at line ends. The last block may lack a trailing newline.
+/// Splits the input into blocks at line ends. The last block may lack a trailing newline. Stops after an error, or when
+/// `send` returns false.
 fn read_line_blocks(mut input: impl Read, mut send: impl FnMut(LineBlockResult) -> bool) {
     let mut buffer: Vec<u8> = Vec::with_capacity(BLOCK_BYTES);
     let mut chunk = vec![0; BLOCK_BYTES];
+
     loop {
-        let read = match input.read(&mut chunk) {
+        let bytes = match input.read(&mut chunk) {
             Ok(0) => break,
-            Ok(read) => read,
+            Ok(length) => &chunk[..length],
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => {
                 send(Err(error));
                 return;
             }
         };
-        match chunk[..read].iter().rposition(|byte| *byte == b'\n') {
-            Some(end) => {
-                buffer.extend_from_slice(&chunk[..=end]);
-                let rest = chunk[end + 1..read].to_vec();
-                if !send(Ok(std::mem::replace(&mut buffer, rest))) {
+
+        match bytes.iter().rposition(|byte| *byte == b'\n') {
+            Some(last_newline) => {
+                let (lines, partial_line) = bytes.split_at(last_newline + 1);
+                buffer.extend_from_slice(lines);
+                let block = std::mem::replace(&mut buffer, partial_line.to_vec());
+                let is_sent = send(Ok(block));
+                if !is_sent {
                     return;
                 }
             }
-            None if buffer.len() + read > MAX_LINE_BYTES => {
+            None if buffer.len() + bytes.len() > MAX_LINE_BYTES => {
                 send(Err(io::Error::other(format!(
                     "a line is longer than {MAX_LINE_BYTES} bytes"
                 ))));
                 return;
             }
-            None => buffer.extend_from_slice(&chunk[..read]),
+            None => buffer.extend_from_slice(bytes),
         }
     }
+
     if !buffer.is_empty() {
         send(Ok(buffer));
     }

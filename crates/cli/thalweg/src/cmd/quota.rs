@@ -65,12 +65,16 @@ impl QuotaEntityArgs {
             ("client-id", self.client_id),
             ("ip", self.ip),
         ];
-        let named = parts
-            .into_iter()
-            .filter_map(|(kind, name)| Some((kind.to_owned(), name?)));
-        named
-            .map(|(kind, name)| (kind, Some(name).filter(|name| name != DEFAULT_ENTITY_NAME)))
-            .collect()
+
+        let mut entity = Vec::new();
+        for (kind, name) in parts {
+            match name {
+                Some(name) if name == DEFAULT_ENTITY_NAME => entity.push((kind.to_owned(), None)),
+                Some(name) => entity.push((kind.to_owned(), Some(name))),
+                None => {}
+            }
+        }
+        entity
     }
 }
 
@@ -94,34 +98,39 @@ impl QuotaCommand {
 pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     let admin = Admin::new(command.connection().connect().await?);
+
     match command {
         QuotaCommand::List { .. } => list_quotas(&admin, format).await,
         QuotaCommand::Set {
-            entity: entity_spec,
-            set,
-            unset,
-            ..
+            entity, set, unset, ..
         } => {
-            let set = set.into_iter().map(|(name, value)| (name, Some(value)));
-            let changes: BTreeMap<String, Option<f64>> = set
-                .chain(unset.into_iter().map(|name| (name, None)))
-                .collect();
-            if changes.is_empty() {
-                return Err(Failure::msg(
-                    "nothing to change: specify NAME=VALUE or --unset NAME",
-                ));
-            }
-            let entity = entity_spec.entity();
-            admin.alter_quotas(&entity, &changes).await?;
-            match format {
-                OutputFormat::Json => output::print_json_line(&json!({ "changed": changes.len() })),
-                OutputFormat::Text => output::print_line(format_args!(
-                    "changed {} quotas for {}",
-                    changes.len(),
-                    format_entity(&entity)
-                )),
-            }
+            let changes = super::config::config_changes(set, unset);
+            set_quotas(&admin, &entity.entity(), &changes, format).await
         }
+    }
+}
+
+async fn set_quotas(
+    admin: &Admin,
+    entity: &QuotaEntity,
+    changes: &BTreeMap<String, Option<f64>>,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    if changes.is_empty() {
+        return Err(Failure::msg(
+            "nothing to change: specify NAME=VALUE or --unset NAME",
+        ));
+    }
+
+    admin.alter_quotas(entity, changes).await?;
+
+    match format {
+        OutputFormat::Json => output::print_json_line(&json!({ "changed": changes.len() })),
+        OutputFormat::Text => output::print_line(format_args!(
+            "changed {} quotas for {}",
+            changes.len(),
+            format_entity(entity)
+        )),
     }
 }
 
@@ -134,30 +143,29 @@ pub(super) fn format_entity(entity: &QuotaEntity) -> String {
 
 async fn list_quotas(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
     let quotas = admin.quotas().await?;
+
     if format == OutputFormat::Json {
-        return quotas.iter().try_for_each(|(entity, values)| {
+        for (entity, values) in &quotas {
             let entity_json: Map<String, Value> = entity
                 .iter()
                 .map(|(kind, name)| (kind.clone(), json!(name)))
                 .collect();
-            output::print_json_line(&json!({ "entity": entity_json, "quotas": values }))
-        });
+            output::print_json_line(&json!({ "entity": entity_json, "quotas": values }))?;
+        }
+        return Ok(());
     }
+
     if quotas.is_empty() {
         output::print_empty_notice(format, "no quotas are set");
         return Ok(());
     }
-    let rows = quotas.iter().flat_map(|(entity, values)| {
-        values.iter().map(|(name, value)| {
-            vec![
-                format_entity(entity),
-                name.clone(),
-                annotate_config_value(name, &value.to_string()),
-            ]
-        })
-    });
-    output::print_table(
-        &["ENTITY", "QUOTA", "PER SECOND"],
-        &rows.collect::<Vec<_>>(),
-    )
+
+    let mut rows = Vec::new();
+    for (entity, values) in &quotas {
+        for (name, value) in values {
+            let value = annotate_config_value(name, &value.to_string());
+            rows.push(vec![format_entity(entity), name.clone(), value]);
+        }
+    }
+    output::print_table(&["ENTITY", "QUOTA", "PER SECOND"], &rows)
 }

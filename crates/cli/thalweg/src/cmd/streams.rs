@@ -39,15 +39,18 @@ pub(crate) async fn run(command: StreamsCommand) -> Result<(), Failure> {
         connection,
     } = command;
     let admin = Admin::new(connection.connect().await?);
+
     let topics = admin.streams_internal_topics(&application).await?;
     if execute {
         admin.reset_streams_application(&application).await?;
     }
+
     if connection.output == OutputFormat::Json {
         return output::print_json_line(
             &json!({ "application": application, "topics": topics, "executed": execute }),
         );
     }
+
     let status = if execute {
         "deleted"
     } else {
@@ -57,7 +60,8 @@ pub(crate) async fn run(command: StreamsCommand) -> Result<(), Failure> {
         "the offsets of {application} and {} topics {status}",
         topics.len()
     ))?;
-    topics
-        .iter()
-        .try_for_each(|topic| output::print_line(format_args!("  {topic}")))
+    for topic in &topics {
+        output::print_line(format_args!("  {topic}"))?;
+    }
+    Ok(())
 }

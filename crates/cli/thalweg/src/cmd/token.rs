@@ -80,65 +80,63 @@ impl TokenCommand {
 pub(crate) async fn run(command: TokenCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     let admin = Admin::new(command.connection().connect().await?);
+
     match command {
         TokenCommand::Create {
             owner,
             renewer,
             lifetime,
             ..
-        } => print_created_token(
-            &admin
+        } => {
+            let token = admin
                 .create_token(owner.as_deref(), &renewer, lifetime)
-                .await?,
-            format,
-        ),
-        TokenCommand::List { owner, .. } => list_tokens(&admin, &owner, format).await,
-        TokenCommand::Renew { id, period, .. } => {
-            let until = format_millis(
-                admin
-                    .renew_token(&find_token(&admin, &id).await?.hmac, period)
-                    .await?,
-            );
-            match format {
-                OutputFormat::Json => {
-                    output::print_json_line(&json!({ "id": id, "expires": until }))
-                }
-                OutputFormat::Text => {
-                    output::print_line(format_args!("token {id} is valid until {until}"))
-                }
-            }
-        }
-        TokenCommand::Expire { id, .. } => {
-            admin
-                .end_token(&find_token(&admin, &id).await?.hmac)
                 .await?;
-            match format {
-                OutputFormat::Json => output::print_json_line(&json!({ "ended": id })),
-                OutputFormat::Text => output::print_line(format_args!("token {id} is now expired")),
-            }
+            print_created_token(&token, format)
         }
+        TokenCommand::List { owner, .. } => list_tokens(&admin, &owner, format).await,
+        TokenCommand::Renew { id, period, .. } => renew_token(&admin, &id, period, format).await,
+        TokenCommand::Expire { id, .. } => expire_token(&admin, &id, format).await,
+    }
+}
+
+async fn renew_token(
+    admin: &Admin,
+    id: &str,
+    period_ms: Option<i64>,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let token = find_token(admin, id).await?;
+    let expiry_ms = admin.renew_token(&token.hmac, period_ms).await?;
+
+    let until = format_millis(expiry_ms);
+    match format {
+        OutputFormat::Json => output::print_json_line(&json!({ "id": id, "expires": until })),
+        OutputFormat::Text => output::print_line(format_args!("token {id} is valid until {until}")),
+    }
+}
+
+async fn expire_token(admin: &Admin, id: &str, format: OutputFormat) -> Result<(), Failure> {
+    let token = find_token(admin, id).await?;
+    admin.end_token(&token.hmac).await?;
+
+    match format {
+        OutputFormat::Json => output::print_json_line(&json!({ "ended": id })),
+        OutputFormat::Text => output::print_line(format_args!("token {id} is now expired")),
     }
 }
 
 /// Prints a new token as properties that can be appended to a client config.
 fn print_created_token(token: &DelegationToken, format: OutputFormat) -> Result<(), Failure> {
-    let DelegationToken {
-        id,
-        owner,
-        expiry_timestamp_ms,
-        max_timestamp_ms,
-        ..
-    } = token;
     let secret = STANDARD.encode(&token.hmac);
     if format == OutputFormat::Json {
         let mut json = token_to_json(token);
         json["hmac"] = Value::String(secret);
         return output::print_json_line(&json);
     }
-    let (expires, ends) = (
-        format_millis(*expiry_timestamp_ms),
-        format_millis(*max_timestamp_ms),
-    );
+
+    let DelegationToken { id, owner, .. } = token;
+    let expires = format_millis(token.expiry_timestamp_ms);
+    let ends = format_millis(token.max_timestamp_ms);
     output::print_line(format_args!(
         "# token {id} for {owner}: expires at {expires}, renewable until \
          {ends}\nsasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule \
@@ -163,14 +161,19 @@ async fn list_tokens(
     owners: &[String],
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let tokens = admin
-        .tokens(Some(owners).filter(|owners| !owners.is_empty()))
-        .await?;
+    let owner_filter = if owners.is_empty() {
+        None
+    } else {
+        Some(owners)
+    };
+    let tokens = admin.tokens(owner_filter).await?;
+
     if format == OutputFormat::Json {
         return tokens
             .iter()
             .try_for_each(|token| output::print_json_line(&token_to_json(token)));
     }
+
     if tokens.is_empty() {
         output::print_empty_notice(
             format,
@@ -178,25 +181,8 @@ async fn list_tokens(
         );
         return Ok(());
     }
-    let row = |token: &DelegationToken| {
-        let renewers = if token.renewers.is_empty() {
-            "-".to_owned()
-        } else {
-            token.renewers.join(",")
-        };
-        let times = [token.expiry_timestamp_ms, token.max_timestamp_ms].map(format_millis);
-        [
-            &[
-                token.id.clone(),
-                token.owner.clone(),
-                token.requester.clone(),
-                renewers,
-            ][..],
-            &times,
-        ]
-        .concat()
-    };
-    let rows: Vec<Vec<String>> = tokens.iter().map(row).collect();
+
+    let rows: Vec<Vec<String>> = tokens.iter().map(token_row).collect();
     output::print_table(
         &[
             "ID",
@@ -210,13 +196,26 @@ async fn list_tokens(
     )
 }
 
+fn token_row(token: &DelegationToken) -> Vec<String> {
+    let renewers = if token.renewers.is_empty() {
+        "-".to_owned()
+    } else {
+        token.renewers.join(",")
+    };
+    vec![
+        token.id.clone(),
+        token.owner.clone(),
+        token.requester.clone(),
+        renewers,
+        format_millis(token.expiry_timestamp_ms),
+        format_millis(token.max_timestamp_ms),
+    ]
+}
+
 async fn find_token(admin: &Admin, id: &str) -> Result<DelegationToken, Failure> {
-    let found = admin
-        .tokens(None)
-        .await?
-        .into_iter()
-        .find(|token| token.id == id);
-    found.ok_or_else(|| {
+    let tokens = admin.tokens(None).await?;
+    let token = tokens.into_iter().find(|token| token.id == id);
+    token.ok_or_else(|| {
         Failure::msg(format!(
             "token {id} does not exist, or you are not authorized to describe it; see `thalweg token list`"
         ))

@@ -21,7 +21,7 @@ use cli_common::units::parse_config;
 use client::{Admin, ConfigResource, NewTopic};
 use serde_json::json;
 use std::collections::BTreeMap;
-use types::{CollectMap, ErrorCode};
+use types::ErrorCode;
 
 const NO_TOPICS_HINT: &str = "no topics yet; create one with `thalweg topic create NAME`";
 
@@ -199,16 +199,18 @@ pub(crate) enum TopicCommand {
 #[derive(Clone)]
 pub(crate) struct ReplicaAssignmentArg(BTreeMap<i32, Vec<i32>>);
 
+/// Parses `1:2,2:3`: commas separate the partitions, and colons separate the replicas of a partition.
 fn parse_assignment(text: &str) -> Result<ReplicaAssignmentArg, String> {
-    let brokers = |partition: &str| {
-        partition
-            .split(':')
-            .map(|id| id.trim().parse().ok())
-            .collect::<Option<Vec<i32>>>()
-    };
-    let partitions: Option<Vec<_>> = text.split(',').map(brokers).collect();
-    let partitions = partitions.ok_or_else(|| "expected broker IDs such as 1:2,2:3".to_owned())?;
-    Ok(ReplicaAssignmentArg((0..).zip(partitions).collect()))
+    let mut assignment = BTreeMap::new();
+    for (partition, replicas) in (0..).zip(text.split(',')) {
+        let broker_ids: Result<Vec<i32>, _> =
+            replicas.split(':').map(|id| id.trim().parse()).collect();
+        let Ok(broker_ids) = broker_ids else {
+            return Err("expected broker IDs such as 1:2,2:3".to_owned());
+        };
+        assignment.insert(partition, broker_ids);
+    }
+    Ok(ReplicaAssignmentArg(assignment))
 }
 
 impl TopicCommand {
@@ -230,6 +232,7 @@ impl TopicCommand {
 pub(crate) async fn run(command: TopicCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     let admin = Admin::new(command.connection().connect().await?);
+
     match command {
         TopicCommand::Create {
             topic,
@@ -243,16 +246,15 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), Failure> {
         } => {
             let configs: BTreeMap<String, String> = config.into_iter().collect();
             let assignments = replica_assignment
-                .map(|assignment| assignment.0)
+                .map(|ReplicaAssignmentArg(assignments)| assignments)
                 .unwrap_or_default();
             for name in topic {
-                let (assignments, configs) = (assignments.clone(), configs.clone());
                 let new = NewTopic {
                     name,
                     partitions,
                     replication_factor,
-                    assignments,
-                    configs,
+                    assignments: assignments.clone(),
+                    configs: configs.clone(),
                 };
                 create_topic(&admin, &new, if_not_exists, validate_only, format).await?;
             }
@@ -286,11 +288,7 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), Failure> {
             unset,
             ..
         } => {
-            let mut changes: BTreeMap<String, Option<String>> = config
-                .into_iter()
-                .map(|(name, value)| (name, Some(value)))
-                .collect_map();
-            changes.extend(unset.into_iter().map(|name| (name, None)));
+            let changes = super::config::config_changes(config, unset);
             for topic in names::resolve_topic_args(&admin, &topic).await? {
                 alter_topic(&admin, &topic.name, partitions, &changes, format).await?;
             }
@@ -310,11 +308,12 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), Failure> {
             confirm,
             ..
         } => {
-            let found = names::topics_to_delete(&admin, &topic, if_exists).await?;
-            if !topic.iter().all(|word| names::is_name(word)) {
-                confirm.ask("delete", "topic", &found)?;
+            let resolved = names::topics_to_delete(&admin, &topic, if_exists).await?;
+            let has_pattern = topic.iter().any(|word| !names::is_name(word));
+            if has_pattern {
+                confirm.ask("delete", "topic", &resolved)?;
             }
-            delete_topics(&admin, &found, if_exists, format).await
+            delete_topics(&admin, &resolved, if_exists, format).await
         }
         TopicCommand::Undelete { topic, id, .. } => undelete::run(&admin, &topic, id, format).await,
     }
@@ -325,15 +324,13 @@ async fn resolve_topics(
     admin: &Admin,
     names: &[String],
 ) -> Result<Vec<client::TopicMetadata>, Failure> {
-    match names.is_empty() {
-        true => Ok(admin
-            .list_topics()
-            .await?
-            .into_iter()
-            .filter(|topic| !topic.internal)
-            .collect()),
-        false => names::resolve_topic_args(admin, names).await,
+    if !names.is_empty() {
+        return names::resolve_topic_args(admin, names).await;
     }
+
+    let mut topics = admin.list_topics().await?;
+    topics.retain(|topic| !topic.internal);
+    Ok(topics)
 }
 
 /// Returns the selected partitions of a topic, or all of them if `partitions` is empty. Fails if one does not exist.
@@ -341,32 +338,37 @@ pub(crate) fn select_partitions(
     topic: &client::TopicMetadata,
     partitions: &[i32],
 ) -> Result<Vec<i32>, Failure> {
-    let all: Vec<i32> = topic
+    let existing: Vec<i32> = topic
         .partitions
         .iter()
         .map(|partition| partition.partition)
         .collect();
-    match partitions.iter().find(|partition| !all.contains(partition)) {
-        Some(unknown) => Err(Failure::msg(format!(
-            "topic {} has {} partitions; partition {unknown} does not exist",
-            topic.name,
-            all.len()
-        ))),
-        None if partitions.is_empty() => Ok(all),
-        None => Ok(partitions.to_vec()),
+    if partitions.is_empty() {
+        return Ok(existing);
     }
+
+    for partition in partitions {
+        if !existing.contains(partition) {
+            return Err(Failure::msg(format!(
+                "topic {} has {} partitions; partition {partition} does not exist",
+                topic.name,
+                existing.len()
+            )));
+        }
+    }
+    Ok(partitions.to_vec())
 }
 
 async fn create_topic(
     admin: &Admin,
     new: &NewTopic,
-    lenient: bool,
+    if_not_exists: bool,
     validate_only: bool,
     format: OutputFormat,
 ) -> Result<(), Failure> {
     let created = match admin.create_topic(new, validate_only).await {
         Ok(created) => created,
-        Err(error) if lenient && error.code() == Some(ErrorCode::TopicAlreadyExists) => {
+        Err(error) if if_not_exists && error.code() == Some(ErrorCode::TopicAlreadyExists) => {
             return print_result(
                 format,
                 json!({"topic": new.name, "created": false}),
@@ -375,15 +377,16 @@ async fn create_topic(
         }
         Err(error) => return Err(error.into()),
     };
+
     if !validate_only {
         let resource = ConfigResource::Topic(new.name.clone());
-        unimplemented_configs::warn_if_unimplemented(
-            admin,
-            &resource,
-            new.configs.iter().map(|(name, value)| (&**name, &**value)),
-        )
-        .await?;
+        let configs = new
+            .configs
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
+        unimplemented_configs::warn_if_unimplemented(admin, &resource, configs).await?;
     }
+
     let value = json!({
         "topic": new.name, "created": !validate_only, "id": created.id.to_string(),
         "partitions": created.partitions, "replication_factor": created.replication_factor,
@@ -393,43 +396,44 @@ async fn create_topic(
     } else {
         "created"
     };
-    let shape = match created.partitions {
-        0.. => format!(
+    let mut text = format!("{verb} topic {}", new.name);
+    if created.partitions >= 0 {
+        text += &format!(
             " with {}, replication factor {}",
             output::format_count(created.partitions, "partition"),
             created.replication_factor
-        ),
-        _ => String::new(),
-    };
-    print_result(format, value, format!("{verb} topic {}{shape}", new.name))
+        );
+    }
+
+    print_result(format, value, text)
 }
 
 async fn list_topics(
     admin: &Admin,
     names: &[String],
-    internal: bool,
+    include_internal: bool,
     only_names: bool,
     connection: &ConnectionArgs,
 ) -> Result<(), Failure> {
     let format = connection.output;
-    let topics = match internal && names.is_empty() {
-        true => admin.list_topics().await?,
-        false => resolve_topics(admin, names).await?,
+    let topics = if include_internal && names.is_empty() {
+        admin.list_topics().await?
+    } else {
+        resolve_topics(admin, names).await?
     };
     if topics.is_empty() {
         output::print_empty_notice(format, NO_TOPICS_HINT);
     }
+
     if only_names {
-        return topics
-            .iter()
-            .try_for_each(|topic| print_result(format, json!({"topic": topic.name}), &topic.name));
+        for topic in &topics {
+            print_result(format, json!({"topic": topic.name}), &topic.name)?;
+        }
+        return Ok(());
     }
-    list::print_topics(
-        &BrokerQueries::new(admin.client(), connection.explicit_timeout()),
-        &topics,
-        format,
-    )
-    .await
+
+    let queries = BrokerQueries::new(admin.client(), connection.explicit_timeout());
+    list::print_topics(&queries, &topics, format).await
 }
 
 async fn alter_topic(
@@ -444,13 +448,15 @@ async fn alter_topic(
             "nothing to change: specify --partitions, --config or --unset",
         ));
     }
+
     if !changes.is_empty() {
-        super::config::alter_configs(admin, &ConfigResource::Topic(topic.to_owned()), changes)
-            .await?;
+        let resource = ConfigResource::Topic(topic.to_owned());
+        super::config::alter_configs(admin, &resource, changes).await?;
     }
     if let Some(count) = partitions {
         admin.create_partitions(topic, count, false).await?;
     }
+
     print_result(
         format,
         json!({"topic": topic, "altered": true}),
@@ -461,25 +467,24 @@ async fn alter_topic(
 async fn delete_topics(
     admin: &Admin,
     topics: &[String],
-    lenient: bool,
+    if_exists: bool,
     format: OutputFormat,
 ) -> Result<(), Failure> {
     for topic in topics {
-        match admin.delete_topic(topic).await {
-            Ok(()) => print_result(
-                format,
-                json!({"topic": topic, "deleted": true}),
-                format!("deleted topic {topic}"),
-            )?,
-            Err(error) if lenient && error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-                print_result(
-                    format,
-                    json!({"topic": topic, "deleted": false}),
-                    format!("topic {topic} does not exist"),
-                )?;
+        let deleted = match admin.delete_topic(topic).await {
+            Ok(()) => true,
+            Err(error) if if_exists && error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                false
             }
             Err(error) => return Err(names::explain_unknown_topic(topic, error)),
-        }
+        };
+
+        let text = if deleted {
+            format!("deleted topic {topic}")
+        } else {
+            format!("topic {topic} does not exist")
+        };
+        print_result(format, json!({"topic": topic, "deleted": deleted}), text)?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use cli_common::time::{format_millis, now_ms, parse_duration_millis};
-use client::{Admin, HangingTransaction, ProducerDescription};
+use client::{Admin, HangingTransaction, ProducerDescription, TransactionDescription};
 use serde_json::{Value, json};
 use types::ErrorCode;
 
@@ -104,6 +104,7 @@ impl TransactionCommand {
 pub(crate) async fn run(command: TransactionCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     let admin = Admin::new(command.connection().connect().await?);
+
     match command {
         TransactionCommand::List { state, .. } => list_transactions(&admin, &state, format).await,
         TransactionCommand::Describe { id, .. } => print_transaction(&admin, &id, format).await,
@@ -127,30 +128,35 @@ async fn list_transactions(
     states: &[String],
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let listed = admin.list_transactions(states).await?;
+    let transactions = admin.list_transactions(states).await?;
+
     if format == OutputFormat::Json {
-        return listed.iter().try_for_each(|one| {
+        for transaction in &transactions {
             output::print_json_line(&json!({
-                "transactional_id": one.id, "state": one.state, "producer_id": one.producer_id,
-                "coordinator": one.coordinator,
-            }))
-        });
+                "transactional_id": transaction.id, "state": transaction.state,
+                "producer_id": transaction.producer_id, "coordinator": transaction.coordinator,
+            }))?;
+        }
+        return Ok(());
     }
-    if listed.is_empty() {
+
+    if transactions.is_empty() {
         output::print_empty_notice(format, "no matching transactional IDs");
         return Ok(());
     }
-    let row = |one: &client::ListedTransaction| {
-        vec![
-            one.id.clone(),
-            one.state.clone(),
-            one.producer_id.to_string(),
-            one.coordinator.to_string(),
-        ]
-    };
+
+    let mut rows = Vec::new();
+    for transaction in transactions {
+        rows.push(vec![
+            transaction.id,
+            transaction.state,
+            transaction.producer_id.to_string(),
+            transaction.coordinator.to_string(),
+        ]);
+    }
     output::print_table(
         &["TRANSACTIONAL ID", "STATE", "PRODUCER", "COORDINATOR"],
-        &listed.iter().map(row).collect::<Vec<_>>(),
+        &rows,
     )
 }
 
@@ -164,47 +170,63 @@ fn transaction_failure(id: &str, error: client::Error) -> Failure {
 }
 
 async fn print_transaction(admin: &Admin, id: &str, format: OutputFormat) -> Result<(), Failure> {
-    let known = admin
+    let transaction = admin
         .describe_transaction(id)
         .await
         .map_err(|error| transaction_failure(id, error))?;
-    let started_ms = (known.started_ms >= 0).then_some(known.started_ms);
-    if format == OutputFormat::Json {
-        let partition =
-            |(topic, partition): &(String, i32)| json!({"topic": topic, "partition": partition});
-        return output::print_json_line(&json!({
-            "transactional_id": id, "state": known.state, "producer_id": known.producer_id,
-            "producer_epoch": known.producer_epoch, "coordinator": known.coordinator, "timeout_ms": known.timeout_ms,
-            "started_ms": started_ms, "partitions": known.partitions.iter().map(partition).collect::<Vec<Value>>(),
-        }));
+    match format {
+        OutputFormat::Json => output::print_json_line(&transaction_to_json(id, &transaction)),
+        OutputFormat::Text => print_transaction_text(id, &transaction),
     }
+}
+
+fn transaction_to_json(id: &str, transaction: &TransactionDescription) -> Value {
+    let started_ms = (transaction.started_ms >= 0).then_some(transaction.started_ms);
+    let partitions: Vec<Value> = transaction
+        .partitions
+        .iter()
+        .map(|(topic, partition)| json!({"topic": topic, "partition": partition}))
+        .collect();
+
+    json!({
+        "transactional_id": id, "state": transaction.state, "producer_id": transaction.producer_id,
+        "producer_epoch": transaction.producer_epoch, "coordinator": transaction.coordinator,
+        "timeout_ms": transaction.timeout_ms, "started_ms": started_ms, "partitions": partitions,
+    })
+}
+
+fn print_transaction_text(id: &str, transaction: &TransactionDescription) -> Result<(), Failure> {
     output::print_line(format_args!(
         "transactional id  {}",
         output::sanitize_for_terminal(id)
     ))?;
-    output::print_line(format_args!("state             {}", known.state))?;
+    output::print_line(format_args!("state             {}", transaction.state))?;
     output::print_line(format_args!(
         "producer          {} with epoch {}",
-        known.producer_id, known.producer_epoch
+        transaction.producer_id, transaction.producer_epoch
     ))?;
-    output::print_line(format_args!("coordinator       node {}", known.coordinator))?;
-    output::print_line(format_args!("timeout           {} ms", known.timeout_ms))?;
-    if let Some(started_ms) = started_ms {
-        output::print_line(format_args!(
-            "started           {}",
-            format_millis(started_ms)
-        ))?;
+    output::print_line(format_args!(
+        "coordinator       node {}",
+        transaction.coordinator
+    ))?;
+    output::print_line(format_args!(
+        "timeout           {} ms",
+        transaction.timeout_ms
+    ))?;
+    if transaction.started_ms >= 0 {
+        let started = format_millis(transaction.started_ms);
+        output::print_line(format_args!("started           {started}"))?;
     }
-    let rows: Vec<_> = known
+
+    if transaction.partitions.is_empty() {
+        return Ok(());
+    }
+    let rows: Vec<_> = transaction
         .partitions
         .iter()
-        .map(|(topic, one)| vec![topic.clone(), one.to_string()])
+        .map(|(topic, partition)| vec![topic.clone(), partition.to_string()])
         .collect();
-    if rows.is_empty() {
-        Ok(())
-    } else {
-        output::print_table(&["TOPIC", "PARTITION"], &rows)
-    }
+    output::print_table(&["TOPIC", "PARTITION"], &rows)
 }
 
 async fn force_terminate_transaction(
@@ -216,6 +238,7 @@ async fn force_terminate_transaction(
         .terminate_transaction(id)
         .await
         .map_err(|error| transaction_failure(id, error))?;
+
     match format {
         OutputFormat::Json => {
             output::print_json_line(&json!({"transactional_id": id, "terminated": true}))
@@ -234,15 +257,14 @@ async fn print_producers(
     format: OutputFormat,
 ) -> Result<(), Failure> {
     let producers = admin.describe_producers(topic, partition).await?;
+
     if format == OutputFormat::Json {
-        return producers.iter().try_for_each(|one| {
-            output::print_json_line(&json!({
-                "producer_id": one.producer_id, "producer_epoch": one.producer_epoch, "last_sequence": one.last_sequence,
-                "last_write_ms": one.last_timestamp_ms, "coordinator_epoch": one.coordinator_epoch,
-                "open_transaction": (one.transaction_start_offset >= 0).then_some(one.transaction_start_offset),
-            }))
-        });
+        for producer in &producers {
+            output::print_json_line(&producer_to_json(producer))?;
+        }
+        return Ok(());
     }
+
     if producers.is_empty() {
         output::print_empty_notice(
             format,
@@ -250,20 +272,7 @@ async fn print_producers(
         );
         return Ok(());
     }
-    let row = |one: &ProducerDescription| {
-        let open = one.transaction_start_offset;
-        vec![
-            one.producer_id.to_string(),
-            one.producer_epoch.to_string(),
-            one.last_sequence.to_string(),
-            format_millis(one.last_timestamp_ms),
-            if open < 0 {
-                "-".to_owned()
-            } else {
-                open.to_string()
-            },
-        ]
-    };
+
     let headings = [
         "PRODUCER",
         "EPOCH",
@@ -271,57 +280,78 @@ async fn print_producers(
         "LAST WRITE",
         "TRANSACTION START OFFSET",
     ];
-    output::print_table(&headings, &producers.iter().map(row).collect::<Vec<_>>())
+    let rows: Vec<Vec<String>> = producers.iter().map(producer_row).collect();
+    output::print_table(&headings, &rows)
 }
 
+fn producer_to_json(producer: &ProducerDescription) -> Value {
+    json!({
+        "producer_id": producer.producer_id, "producer_epoch": producer.producer_epoch,
+        "last_sequence": producer.last_sequence, "last_write_ms": producer.last_timestamp_ms,
+        "coordinator_epoch": producer.coordinator_epoch, "open_transaction": open_transaction_offset(producer),
+    })
+}
+
+fn producer_row(producer: &ProducerDescription) -> Vec<String> {
+    let transaction_start = match open_transaction_offset(producer) {
+        Some(offset) => offset.to_string(),
+        None => "-".to_owned(),
+    };
+    vec![
+        producer.producer_id.to_string(),
+        producer.producer_epoch.to_string(),
+        producer.last_sequence.to_string(),
+        format_millis(producer.last_timestamp_ms),
+        transaction_start,
+    ]
+}
+
+/// Returns the first offset of the producer's open transaction, if it has one.
+fn open_transaction_offset(producer: &ProducerDescription) -> Option<i64> {
+    let offset = producer.transaction_start_offset;
+    (offset >= 0).then_some(offset)
+}
+
+/// Prints the hanging transactions that have had no write for `idle_ms`. With `abort`, aborts them first.
 async fn find_hanging_transactions(
     admin: &Admin,
     topic: Option<&str>,
-    older_ms: i64,
+    idle_ms: i64,
     abort: bool,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let metadata = admin.client().refresh_all().await?;
-    if let Some(topic) = topic.filter(|topic| !metadata.topics.contains_key(*topic)) {
-        return Err(Failure::msg(format_args!("topic {topic} does not exist")));
-    }
-    let topics = metadata
-        .topics
-        .iter()
-        .filter(|(name, _)| topic.is_none_or(|topic| topic == *name));
-    let partitions = topics.flat_map(|(name, topic)| {
-        topic
-            .partitions
-            .iter()
-            .map(|partition| (name.clone(), partition.partition))
-            .collect::<Vec<_>>()
-    });
-    let partitions: Vec<(String, i32)> = partitions.collect();
-    let found = admin
-        .find_hanging_transactions(&partitions, now_ms() - older_ms)
+    let partitions = partitions_to_search(admin, topic).await?;
+    let transactions = admin
+        .find_hanging_transactions(&partitions, now_ms() - idle_ms)
         .await?;
-    for one in found.iter().filter(|_| abort) {
-        admin.abort_in_partition(one).await?;
+
+    if abort {
+        for transaction in &transactions {
+            admin.abort_in_partition(transaction).await?;
+        }
     }
+
     if format == OutputFormat::Json {
-        return found
-            .iter()
-            .try_for_each(|one| output::print_json_line(&hanging_to_json(one, abort)));
+        for transaction in &transactions {
+            output::print_json_line(&hanging_to_json(transaction, abort))?;
+        }
+        return Ok(());
     }
-    if found.is_empty() {
+
+    if transactions.is_empty() {
         return output::print_line("no hanging transactions found");
     }
-    output::print_table(
-        &[
-            "TOPIC",
-            "PARTITION",
-            "PRODUCER",
-            "EPOCH",
-            "FIRST OFFSET",
-            "LAST WRITE",
-        ],
-        &found.iter().map(hanging_row).collect::<Vec<_>>(),
-    )?;
+
+    let headings = [
+        "TOPIC",
+        "PARTITION",
+        "PRODUCER",
+        "EPOCH",
+        "FIRST OFFSET",
+        "LAST WRITE",
+    ];
+    let rows: Vec<Vec<String>> = transactions.iter().map(hanging_row).collect();
+    output::print_table(&headings, &rows)?;
     if abort {
         output::print_line("aborted")
     } else {
@@ -329,25 +359,44 @@ async fn find_hanging_transactions(
     }
 }
 
-fn hanging_to_json(one: &HangingTransaction, aborted: bool) -> Value {
-    let ProducerDescription {
-        producer_id,
-        producer_epoch,
-        last_timestamp_ms,
-        transaction_start_offset,
-        ..
-    } = &one.producer;
+/// Returns the partitions of `only_topic`, or of all topics if it is `None`.
+async fn partitions_to_search(
+    admin: &Admin,
+    only_topic: Option<&str>,
+) -> Result<Vec<(String, i32)>, Failure> {
+    let metadata = admin.client().refresh_all().await?;
+    if let Some(topic) = only_topic
+        && !metadata.topics.contains_key(topic)
+    {
+        return Err(Failure::msg(format_args!("topic {topic} does not exist")));
+    }
+
+    let mut partitions = Vec::new();
+    for (name, topic) in &metadata.topics {
+        let is_selected = only_topic.is_none_or(|only_topic| only_topic == name);
+        if is_selected {
+            for partition in &topic.partitions {
+                partitions.push((name.clone(), partition.partition));
+            }
+        }
+    }
+    Ok(partitions)
+}
+
+fn hanging_to_json(transaction: &HangingTransaction, aborted: bool) -> Value {
+    let producer = &transaction.producer;
     json!({
-        "topic": one.topic, "partition": one.partition, "producer_id": producer_id, "producer_epoch": producer_epoch,
-        "first_offset": transaction_start_offset, "last_write_ms": last_timestamp_ms, "aborted": aborted,
+        "topic": transaction.topic, "partition": transaction.partition, "producer_id": producer.producer_id,
+        "producer_epoch": producer.producer_epoch, "first_offset": producer.transaction_start_offset,
+        "last_write_ms": producer.last_timestamp_ms, "aborted": aborted,
     })
 }
 
-fn hanging_row(one: &HangingTransaction) -> Vec<String> {
-    let producer = &one.producer;
+fn hanging_row(transaction: &HangingTransaction) -> Vec<String> {
+    let producer = &transaction.producer;
     vec![
-        one.topic.clone(),
-        one.partition.to_string(),
+        transaction.topic.clone(),
+        transaction.partition.to_string(),
         producer.producer_id.to_string(),
         producer.producer_epoch.to_string(),
         producer.transaction_start_offset.to_string(),

@@ -74,10 +74,10 @@ fn parse_name(text: &str) -> Result<String, String> {
 }
 
 fn parse_mechanism(text: &str) -> Result<ScramHash, String> {
-    let found = ALL_HASHES
+    ALL_HASHES
         .into_iter()
-        .find(|hash| mechanism_name(*hash).eq_ignore_ascii_case(text));
-    found.ok_or_else(|| "expected SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())
+        .find(|hash| mechanism_name(*hash).eq_ignore_ascii_case(text))
+        .ok_or_else(|| "expected SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())
 }
 
 fn mechanism_name(hash: ScramHash) -> &'static str {
@@ -96,6 +96,7 @@ impl UserCommand {
 pub(crate) async fn run(command: UserCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     let admin = Admin::new(command.connection().connect().await?);
+
     match &command {
         UserCommand::Create(args) => {
             let name = &args.name;
@@ -107,7 +108,8 @@ pub(crate) async fn run(command: UserCommand) -> Result<(), Failure> {
             set_password(&admin, args, &[]).await
         }
         UserCommand::SetPassword(args) => {
-            set_password(&admin, args, &existing_hashes(&admin, &args.name).await?).await
+            let previous = existing_hashes(&admin, &args.name).await?;
+            set_password(&admin, args, &previous).await
         }
         UserCommand::List { .. } => list(&admin, format).await,
         UserCommand::Delete { name, .. } => delete(&admin, name, format).await,
@@ -131,40 +133,52 @@ async fn set_password(
     previous: &[ScramHash],
 ) -> Result<(), Failure> {
     let name = &args.name;
-    let default = if previous.is_empty() {
-        &ALL_HASHES[..]
-    } else {
-        previous
+    let is_new_user = previous.is_empty();
+    let hashes = match args.mechanism {
+        Some(hash) => vec![hash],
+        None if is_new_user => ALL_HASHES.to_vec(),
+        None => previous.to_vec(),
     };
-    let hashes = args
-        .mechanism
-        .map_or_else(|| default.to_vec(), |hash| vec![hash]);
     let password = args.password.read(name, args.client_files.is_some())?;
+
     // Write the files first, so that a full disk cannot lose a generated password.
     if let Some(dir) = &args.client_files {
         write_client_files(args, dir, &password, &hashes)?;
     }
+
     if let Err(error) = admin
         .replace_scram_password(name, &password, &hashes, previous)
         .await
     {
-        let files = args
-            .client_files
-            .as_ref()
-            .map(|dir| format!("; delete {} before you retry", dir.display()));
-        return Err(Failure::msg(format!(
-            "{error}{}",
-            files.unwrap_or_default()
-        )));
+        return Err(match &args.client_files {
+            Some(dir) => Failure::msg(format!(
+                "{error}; delete {} before you retry",
+                dir.display()
+            )),
+            None => Failure::msg(error),
+        });
     }
-    let mechanisms: Vec<&str> = hashes.into_iter().map(mechanism_name).collect();
-    let verb = if previous.is_empty() {
+
+    let verb = if is_new_user {
         "created"
     } else {
         "changed the password of"
     };
+    print_credential(args, verb, &hashes, &password)
+}
+
+/// Prints what was done to a user's credential. Prints the password only if it was generated and is in no file.
+fn print_credential(
+    args: &CredentialArgs,
+    verb: &str,
+    hashes: &[ScramHash],
+    password: &str,
+) -> Result<(), Failure> {
+    let name = &args.name;
+    let mechanisms: Vec<&str> = hashes.iter().copied().map(mechanism_name).collect();
     let mut text = format!("{verb} user {name} ({})", mechanisms.join(", "));
     let mut value = json!({ "user": name, "mechanisms": mechanisms });
+
     if let Some(dir) = &args.client_files {
         text += &format!(
             "\nclient files: {}\npassword: in {}",
@@ -177,6 +191,7 @@ async fn set_password(
             &format!("\npassword: {password}\nStore the password now. It cannot be shown again.");
         value["password"] = json!(password);
     }
+
     output::print_result(args.connection.output, value, text)
 }
 
@@ -186,28 +201,31 @@ fn write_client_files(
     password: &str,
     hashes: &[ScramHash],
 ) -> Result<(), Failure> {
-    if std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
+    let has_entries = std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
+    if has_entries {
         return Err(Failure::msg(format!(
             "{} is not empty, and client files are never overwritten: specify a new directory",
             dir.display()
         )));
     }
-    let (config, bootstrap) = (
-        args.connection.load_client_config()?,
-        args.connection.bootstrap_servers()?,
-    );
-    ClientSettings::from_client_config(&config, bootstrap)?.write(dir, &args.name, password, hashes)
+
+    let config = args.connection.load_client_config()?;
+    let bootstrap = args.connection.bootstrap_servers()?;
+    let settings = ClientSettings::from_client_config(&config, bootstrap)?;
+    settings.write(dir, &args.name, password, hashes)
 }
 
 async fn list(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
     let mut users = admin.scram_users().await?;
     users.sort();
+
     if format == OutputFormat::Json {
-        let mut values = users
-            .iter()
-            .map(|(user, mechanisms)| json!({ "user": user, "mechanisms": mechanisms }));
-        return values.try_for_each(|value| output::print_json_line(&value));
+        for (user, mechanisms) in &users {
+            output::print_json_line(&json!({ "user": user, "mechanisms": mechanisms }))?;
+        }
+        return Ok(());
     }
+
     if users.is_empty() {
         output::print_empty_notice(
             format,
@@ -215,6 +233,7 @@ async fn list(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
         );
         return Ok(());
     }
+
     let rows: Vec<Vec<String>> = users
         .into_iter()
         .map(|(user, mechanisms)| vec![user, mechanisms.join(",")])
@@ -222,40 +241,41 @@ async fn list(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
     output::print_table(&["USER", "MECHANISMS"], &rows)
 }
 
+/// Deletes all of a user's credentials, and prints the user's ACLs and quotas, which remain.
 async fn delete(admin: &Admin, name: &str, format: OutputFormat) -> Result<(), Failure> {
     let hashes = existing_hashes(admin, name).await?;
+
     // Look these up first, because users who delete themselves cannot open another connection.
-    let (acls, quotas) = (
-        remaining_acls(admin, name).await,
-        remaining_quotas(admin, name).await,
-    );
+    let acls = remaining_acls(admin, name).await;
+    let quotas = remaining_quotas(admin, name).await;
+
     for hash in hashes {
         admin.delete_scram_credential(name, hash).await?;
     }
+
     let mut lines = vec![format!(
         "deleted user {name}; open connections stay authenticated until they close"
     )];
-    let mut value = json!({ "deleted": name });
-    for (key, title, command, found) in [
-        ("acls", "ACLs", "thalweg acl remove", acls),
-        ("quotas", "quotas", "thalweg quota set --unset", quotas),
+    let value =
+        json!({ "deleted": name, "acls": acls.as_ref().ok(), "quotas": quotas.as_ref().ok() });
+    for (title, command, remaining) in [
+        ("ACLs", "thalweg acl remove", acls),
+        ("quotas", "thalweg quota set --unset", quotas),
     ] {
-        value[key] = json!(found.as_ref().ok());
-        match found {
+        match remaining {
             Ok(items) if items.is_empty() => {}
             Ok(items) => {
                 lines.push(format!(
                     "These {title} remain and would apply to a new user {name}; see `{command}`:"
                 ));
-                lines.extend(
-                    items
-                        .iter()
-                        .map(|item| format!("  {}", sanitize_for_terminal(item))),
-                );
+                for item in &items {
+                    lines.push(format!("  {}", sanitize_for_terminal(item)));
+                }
             }
             Err(error) => output::print_warning(format!("{title} of {name} may remain: {error}")),
         }
     }
+
     output::print_result(format, value, lines.join("\n"))
 }
 
@@ -271,19 +291,19 @@ async fn remaining_acls(admin: &Admin, name: &str) -> Result<Vec<String>, client
 }
 
 async fn remaining_quotas(admin: &Admin, name: &str) -> Result<Vec<String>, client::Error> {
-    let mut quotas = admin.quotas().await?;
-    quotas.retain(|(entity, _)| {
-        entity
+    let mut lines = Vec::new();
+    for (entity, values) in admin.quotas().await? {
+        let names_user = entity
             .iter()
-            .any(|(kind, user)| kind == "user" && user.as_deref() == Some(name))
-    });
-    let lines = quotas.iter().flat_map(|(entity, values)| {
-        values.iter().map(|(quota, value)| {
-            format!(
-                "{}: {quota}={value}",
-                crate::cmd::quota::format_entity(entity)
-            )
-        })
-    });
-    Ok(lines.collect())
+            .any(|(kind, user)| kind == "user" && user.as_deref() == Some(name));
+        if !names_user {
+            continue;
+        }
+
+        let entity = crate::cmd::quota::format_entity(&entity);
+        for (quota, value) in values {
+            lines.push(format!("{entity}: {quota}={value}"));
+        }
+    }
+    Ok(lines)
 }

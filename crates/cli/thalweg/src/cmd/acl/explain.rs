@@ -2,13 +2,14 @@
 
 use super::roles::PermissionArg;
 use super::{AclResourcePattern, require_resources};
-use authorizer::{Action, AuthorizationReason, Principal, Resource};
+use authorizer::{Action, AuthorizationReason, AuthorizationResult, Principal, Resource};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use client::Admin;
 use serde_json::json;
 use std::net::{IpAddr, Ipv4Addr};
 
+/// Prints whether the principal may perform each operation on each resource, and the reason.
 pub(super) async fn explain_authorization(
     admin: &Admin,
     principal: &str,
@@ -23,13 +24,16 @@ pub(super) async fn explain_authorization(
             "thalweg: this broker does not expose super.users; if the user is a super user, everything is allowed"
         );
     }
+
     let principal = Principal::parse(principal)
         .ok_or_else(|| Failure::msg("the user name is missing or invalid"))?;
     let host = host.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-    for (resource_type, name, _) in require_resources(resources.to_vec())? {
+
+    for pattern in require_resources(resources.to_vec())? {
+        let resource_type = pattern.resource_type;
         let resource = Resource {
             resource_type,
-            name: &name,
+            name: &pattern.name,
         };
         let authorizer = admin.with_topic_origins(&authorizer, resource).await?;
 
@@ -40,27 +44,43 @@ pub(super) async fn explain_authorization(
                 operation,
                 resource,
             };
-            let decision = authorizer.authorize(&action);
-            if format == OutputFormat::Json {
-                output::print_json_line(&json!({
-                    "principal": principal.to_string(), "operation": operation.name(), "resource": action.resource.to_string(),
-                    "allowed": decision.is_allowed, "reason": decision.reason.to_string(),
-                }))?;
-                continue;
-            }
-            let may = if decision.is_allowed {
-                "may"
-            } else {
-                "may not"
-            };
-            output::print_line(format_args!(
-                "{principal} {may} {operation} {}: {}",
-                action.resource, decision.reason
-            ))?;
-            if !decision.is_allowed && !matches!(decision.reason, AuthorizationReason::Acl(_)) {
-                output::print_line("  use `thalweg acl allow` to grant access")?;
-            }
+            print_decision(&action, &authorizer.authorize(&action), format)?;
         }
+    }
+    Ok(())
+}
+
+fn print_decision(
+    action: &Action<'_>,
+    decision: &AuthorizationResult<'_>,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let Action {
+        principal,
+        operation,
+        resource,
+        ..
+    } = action;
+    if format == OutputFormat::Json {
+        return output::print_json_line(&json!({
+            "principal": principal.to_string(), "operation": operation.name(), "resource": resource.to_string(),
+            "allowed": decision.is_allowed, "reason": decision.reason.to_string(),
+        }));
+    }
+
+    let may = if decision.is_allowed {
+        "may"
+    } else {
+        "may not"
+    };
+    output::print_line(format_args!(
+        "{principal} {may} {operation} {resource}: {}",
+        decision.reason
+    ))?;
+
+    let is_decided_by_acl = matches!(decision.reason, AuthorizationReason::Acl(_));
+    if !decision.is_allowed && !is_decided_by_acl {
+        output::print_line("  use `thalweg acl allow` to grant access")?;
     }
     Ok(())
 }

@@ -21,20 +21,22 @@ impl FromStr for PermissionArg {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let name = text.replace('-', "_");
+
         let operation = Operation::ALL
             .iter()
             .find(|operation| operation.name().eq_ignore_ascii_case(&name));
+        if let Some(operation) = operation {
+            return Ok(PermissionArg::Operation(*operation));
+        }
+
         let role = ACL_ROLES
             .iter()
             .find(|role| role.name.eq_ignore_ascii_case(&name));
-        match (operation, role) {
-            (Some(operation), _) => Ok(PermissionArg::Operation(*operation)),
-            (None, Some(role)) => Ok(PermissionArg::Role(role.name)),
-            (None, None) => {
-                Err("expected an operation, such as read, write or describe, or a role from `thalweg acl roles`"
-                    .to_owned())
-            }
+        if let Some(role) = role {
+            return Ok(PermissionArg::Role(role.name));
         }
+
+        Err("expected an operation, such as read, write or describe, or a role from `thalweg acl roles`".to_owned())
     }
 }
 
@@ -43,61 +45,48 @@ impl PermissionArg {
     pub(super) fn operations_for(self, kind: ResourceType) -> Vec<Operation> {
         match self {
             PermissionArg::Operation(operation) => {
-                let is_known =
-                    operation == Operation::All || kind.operations().contains(&operation);
-                if is_known {
-                    vec![operation]
-                } else {
-                    Vec::new()
-                }
+                let applies = operation == Operation::All || kind.operations().contains(&operation);
+                if applies { vec![operation] } else { Vec::new() }
             }
-            PermissionArg::Role(role) => {
-                let role = ACL_ROLES.iter().find(|one| one.name == role);
-                let permissions = role.into_iter().flat_map(|role| role.permissions);
-                permissions
-                    .filter(|(entry_kind, _)| *entry_kind == kind)
-                    .flat_map(|(_, operations)| operations.iter().copied())
-                    .collect()
-            }
+            PermissionArg::Role(name) => match ACL_ROLES.iter().find(|role| role.name == name) {
+                Some(role) => role_operations(role, kind),
+                None => Vec::new(),
+            },
         }
     }
 }
 
+/// Returns the operations that a role allows on resources of type `kind`.
+fn role_operations(role: &AclRole, kind: ResourceType) -> Vec<Operation> {
+    role.permissions
+        .iter()
+        .filter(|(entry_kind, _)| *entry_kind == kind)
+        .flat_map(|(_, operations)| operations.iter().copied())
+        .collect()
+}
+
 /// Formats operations as a role name if they match a role exactly, and otherwise as a list.
 pub(super) fn format_operations(kind: ResourceType, operations: &BTreeSet<Operation>) -> String {
-    let is_role = |role: &&AclRole| {
-        let ops: BTreeSet<Operation> = PermissionArg::Role(role.name)
-            .operations_for(kind)
-            .into_iter()
-            .collect();
-        ops.len() > 1 && ops == *operations
-    };
-    match ACL_ROLES.iter().find(is_role) {
-        Some(role) => role.name.to_owned(),
-        None => operations
-            .iter()
-            .map(|operation| operation.name().to_lowercase())
-            .collect::<Vec<_>>()
-            .join(","),
+    for role in ACL_ROLES.iter() {
+        let allowed = BTreeSet::from_iter(role_operations(role, kind));
+        if allowed.len() > 1 && allowed == *operations {
+            return role.name.to_owned();
+        }
     }
+
+    join_operation_names(operations)
+}
+
+fn join_operation_names<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> String {
+    let names: Vec<String> = operations
+        .into_iter()
+        .map(|operation| operation.name().to_lowercase())
+        .collect();
+    names.join(",")
 }
 
 /// Prints the operations of each role.
 pub(super) fn print_roles(format: OutputFormat) -> Result<(), Failure> {
-    let format_permissions = |role: &AclRole| {
-        let format_entry = |(kind, operations): &(ResourceType, &[Operation])| {
-            let names: Vec<String> = operations
-                .iter()
-                .map(|operation| operation.name().to_lowercase())
-                .collect();
-            format!("{kind}:{}", names.join(","))
-        };
-        role.permissions
-            .iter()
-            .map(format_entry)
-            .collect::<Vec<_>>()
-            .join(" ")
-    };
     if format == OutputFormat::Json {
         return ACL_ROLES.iter().try_for_each(|role| {
             output::print_json_line(
@@ -105,6 +94,7 @@ pub(super) fn print_roles(format: OutputFormat) -> Result<(), Failure> {
             )
         });
     }
+
     let rows: Vec<Vec<String>> = ACL_ROLES
         .iter()
         .map(|role| {
@@ -116,6 +106,14 @@ pub(super) fn print_roles(format: OutputFormat) -> Result<(), Failure> {
         })
         .collect();
     output::print_table(&["ROLE", "PURPOSE", "PERMISSIONS"], &rows)
+}
+
+fn format_permissions(role: &AclRole) -> String {
+    let mut entries = Vec::new();
+    for &(kind, operations) in role.permissions {
+        entries.push(format!("{kind}:{}", join_operation_names(operations)));
+    }
+    entries.join(" ")
 }
 
 #[cfg(test)]

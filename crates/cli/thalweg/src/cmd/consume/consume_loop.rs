@@ -1,7 +1,7 @@
 //! The main loop of `thalweg consume`. It selects the partitions and their start and end offsets, and then reads them,
 //! either without a consumer group or as a group member.
 
-use super::print::RecordPrinter;
+use super::print::{RecordPrinter, key_and_value_bytes};
 use super::until::StopPosition;
 use super::{ConsumeArgs, OUTPUT_BUFFER_BYTES};
 use crate::cmd::topic::select_partitions;
@@ -62,44 +62,18 @@ impl<'a> ConsumeLoop<'a> {
         command: &'a ConsumeArgs,
     ) -> Result<ConsumeLoop<'a>, Failure> {
         let topics = names::resolve_topic_args(&Admin::new(client.clone()), &command.topic).await?;
-        let isolation = command.isolation();
-        let offset_reset =
-            offset_reset_policy(command.from, command.follow || command.group.is_some());
-        let options = ConsumerOptions {
-            isolation,
-            offset_reset,
-            ..ConsumerOptions::default()
-        };
-        let source = match &command.group {
-            None => RecordSource::Standalone(Box::new(Consumer::new(client.clone(), options))),
-            Some(group) => {
-                let Some(start) = command.from.to_absolute_start() else {
-                    let reason = "a group cannot start at the last N records: pass a time or an offset to --from";
-                    return Err(Failure::msg(reason));
-                };
-                let topics = topics.iter().map(|topic| topic.name.clone()).collect();
-                let (group, consumer) = (group.clone(), options);
-                let options = GroupConsumerOptions {
-                    group,
-                    topics,
-                    // Joining must not convert the group of an application to another protocol.
-                    protocol: GroupProtocol::ClassicEager,
-                    start,
-                    consumer,
-                    ..GroupConsumerOptions::default()
-                };
-                RecordSource::Member(Box::new(GroupConsumer::new(client.clone(), options)))
-            }
-        };
+        let source = RecordSource::new(client, command, &topics)?;
+
         let stop = StopPosition::new(command.until, command.follow);
         let future_stop_ms = match stop {
             StopPosition::Timestamp(millis) if command.follow && millis > now_ms() => Some(millis),
             _ => None,
         };
-        let mut reading = ConsumeLoop {
+
+        let mut consume_loop = ConsumeLoop {
             client,
             command,
-            isolation,
+            isolation: command.isolation(),
             is_joining: command.group.is_some(),
             source,
             stop,
@@ -111,15 +85,18 @@ impl<'a> ConsumeLoop<'a> {
             progress_bar: ProgressReporter::new("read", !io::stdout().is_terminal()),
             output_buffer: Vec::with_capacity(2 * OUTPUT_BUFFER_BYTES),
         };
+
         if command.group.is_none() {
-            reading.assign(&topics).await?;
+            consume_loop.assign(&topics).await?;
         }
-        Ok(reading)
+        Ok(consume_loop)
     }
 
     /// Assigns partitions to the consumer manually. Used when it is not in a consumer group.
     async fn assign(&mut self, topics: &[client::TopicMetadata]) -> Result<(), Failure> {
-        let (mut all, mut beyond) = (0, 0);
+        let mut partition_count = 0;
+        let mut beyond_end_count = 0;
+
         for topic in topics {
             for partition in select_partitions(topic, &self.command.partition)? {
                 let name = &topic.name;
@@ -131,10 +108,14 @@ impl<'a> ConsumeLoop<'a> {
                 if let Some(reason) = out_of_range {
                     eprintln!("thalweg: {name}-{partition} {reason}");
                 }
-                all += 1;
-                beyond += usize::from(
-                    matches!(self.command.from, OffsetPosition::At(Start::Offset(offset)) if offset > end),
-                );
+
+                partition_count += 1;
+                if let OffsetPosition::At(Start::Offset(offset)) = self.command.from
+                    && offset > end
+                {
+                    beyond_end_count += 1;
+                }
+
                 let RecordSource::Standalone(consumer) = &mut self.source else {
                     continue;
                 };
@@ -142,7 +123,8 @@ impl<'a> ConsumeLoop<'a> {
                 self.set_range((name.clone(), partition), position, end);
             }
         }
-        if beyond > 0 && beyond == all {
+
+        if beyond_end_count > 0 && beyond_end_count == partition_count {
             return Err(Failure::msg(format!(
                 "the offset is beyond the end of {}: use an earlier offset, or --from latest with --follow",
                 self.command.topic.join(", ")
@@ -152,112 +134,107 @@ impl<'a> ConsumeLoop<'a> {
     }
 
     /// Marks a partition that currently ends at `end` to be read from `position` up to the stop position.
-    fn set_range(&mut self, tp: TopicPartition, position: i64, end: i64) {
-        let is_past =
+    fn set_range(&mut self, topic_partition: TopicPartition, position: i64, end: i64) {
+        let has_stop_time_passed =
             matches!(self.stop, StopPosition::Timestamp(_)) && self.future_stop_ms.is_none();
-        let stop = self.stop.end_offset(end, self.command.follow && !is_past);
+        let waits_for_records = self.command.follow && !has_stop_time_passed;
+        let stop = self.stop.end_offset(end, waits_for_records);
+
         if position < stop {
-            self.ranges.insert(tp, position..stop);
+            self.ranges.insert(topic_partition, position..stop);
         } else {
-            self.stop_partition(&tp);
+            self.stop_partition(&topic_partition);
         }
+    }
+
+    async fn end_offset(&self, (topic, partition): &TopicPartition) -> Result<i64, Failure> {
+        let (_, end) = self
+            .client
+            .offset_range(topic, *partition, self.isolation)
+            .await?;
+        Ok(end)
     }
 
     /// Limits each partition to its current end, now that the time of `--until` has come. Otherwise a partition that
     /// receives no later record would be read forever.
     async fn on_stop_time(&mut self) -> Result<(), Failure> {
         self.future_stop_ms = None;
-        for (tp, range) in self.ranges.clone() {
-            let end = self
-                .client
-                .offset_range(&tp.0, tp.1, self.isolation)
-                .await?
-                .1;
-            self.set_range(tp, range.start, end);
+        for (topic_partition, range) in self.ranges.clone() {
+            let end = self.end_offset(&topic_partition).await?;
+            self.set_range(topic_partition, range.start, end);
         }
         Ok(())
     }
 
-    fn stop_partition(&mut self, tp: &TopicPartition) {
-        self.ranges.remove(tp);
+    fn stop_partition(&mut self, topic_partition: &TopicPartition) {
+        self.ranges.remove(topic_partition);
+
+        let (topic, partition) = topic_partition;
         match &mut self.source {
-            RecordSource::Standalone(consumer) => consumer.unassign(&tp.0, tp.1),
-            RecordSource::Member(member) => member.pause(&tp.0, tp.1),
+            RecordSource::Standalone(consumer) => consumer.unassign(topic, *partition),
+            RecordSource::Member(member) => member.pause(topic, *partition),
         }
     }
 
     fn is_done(&self) -> bool {
-        let waits =
-            self.is_joining || (self.stop == StopPosition::Never && self.command.group.is_some());
-        self.remaining_records == 0 || (self.ranges.is_empty() && !waits)
+        let follows_group = self.stop == StopPosition::Never && self.command.group.is_some();
+        let may_get_partitions = self.is_joining || follows_group;
+        self.remaining_records == 0 || (self.ranges.is_empty() && !may_get_partitions)
     }
 
     /// Prints records until a stop condition is reached.
     pub(super) async fn run(mut self, printer: &mut RecordPrinter) -> Result<(), Failure> {
-        let read = self.poll_and_print(printer).await;
+        let mut result = self.poll_and_print(printer).await;
         // Commit only if reading and printing succeeded. Otherwise leave the offsets uncommitted, so that another
         // member reads those records again.
-        let read = match read {
-            Ok(()) => self.commit().await,
-            failed => failed,
-        };
-        self.progress_bar.finish();
-        if read.is_ok()
-            && self.remaining_records == self.command.count.unwrap_or(u64::MAX)
-            && !self.command.follow
-        {
-            let notice = match (self.progress_bar.records, self.command.until) {
-                (0, None) => "no records to read; use --follow to wait for new records".to_owned(),
-                (0, Some(_)) => "no records between the start position and --until".to_owned(),
-                (read, _) => format!(
-                    "no record matches the filter ({} read)",
-                    output::format_thousands(read)
-                ),
-            };
-            output::print_empty_notice(self.command.connection.output, &notice);
+        if result.is_ok() {
+            result = self.commit().await;
         }
+        self.progress_bar.finish();
+
+        let printed_nothing = self.remaining_records == self.command.count.unwrap_or(u64::MAX);
+        if result.is_ok() && printed_nothing && !self.command.follow {
+            output::print_empty_notice(self.command.connection.output, &self.empty_notice());
+        }
+
         if let RecordSource::Member(member) = self.source
             && let Err(error) = member.leave().await
         {
             tracing::warn!(%error, "failed to leave the group; the coordinator will remove this member when its session expires");
         }
-        read
+        result
     }
 
-    async fn poll_and_print(&mut self, printer: &mut RecordPrinter) -> Result<(), Failure> {
-        let (follow, is_member) = (self.command.follow, self.command.group.is_some());
-        let mut stdout_done = pin!(async move {
-            if follow {
-                wait_until_stdout_closed().await
-            } else {
-                std::future::pending().await
-            }
-        });
-        let mut shutdown = pin!(async move {
-            if is_member {
-                shutdown_signal().await
-            } else {
-                std::future::pending().await
-            }
-        });
-        // With --follow, wait forever unless --timeout is given.
-        let timeout = &self.command.connection;
-        let silence_max = if follow {
-            timeout.explicit_timeout()
+    /// Returns the reason that no record was printed.
+    fn empty_notice(&self) -> String {
+        let records_read = self.progress_bar.records;
+        if records_read > 0 {
+            format!(
+                "no record matches the filter ({} read)",
+                output::format_thousands(records_read)
+            )
+        } else if self.command.until.is_some() {
+            "no records between the start position and --until".to_owned()
         } else {
-            Some(timeout.timeout())
-        };
+            "no records to read; use --follow to wait for new records".to_owned()
+        }
+    }
+
+    /// Polls and prints until all ranges are read, the idle timeout expires, or the command is interrupted.
+    async fn poll_and_print(&mut self, printer: &mut RecordPrinter) -> Result<(), Failure> {
+        let follow = self.command.follow;
+        let is_member = self.command.group.is_some();
+        let mut stdout_closed = pin!(wait_if(follow, wait_until_stdout_closed()));
+        let mut shutdown = pin!(wait_if(is_member, shutdown_signal()));
+
         let mut last_activity = Instant::now();
         while !self.is_done() {
-            let idle_deadline = silence_max
-                .filter(|_| !self.is_joining)
-                .map(|max| last_activity + max);
-            let commit_at = (!self.uncommitted_offsets.is_empty())
-                .then(|| self.last_commit_at + COMMIT_INTERVAL);
+            let idle_deadline = self.idle_deadline(last_activity);
+            let commit_at = self.next_commit_at();
             let stop_at = self.future_stop_ms.and_then(to_instant);
-            let polled = tokio::select! {
+            let event = tokio::select! {
                 polled = self.source.poll() => polled?,
-                () = &mut stdout_done => return Err(Failure::BrokenPipe),
+                () = &mut stdout_closed => return Err(Failure::BrokenPipe),
                 ended = &mut shutdown => return ended,
                 () = sleep_until_or_forever(commit_at) => {
                     self.commit().await?;
@@ -272,37 +249,74 @@ impl<'a> ConsumeLoop<'a> {
                         break;
                     }
                     self.flush_output()?;
-                    let (topics, seconds) = (self.command.topic.join(", "), self.command.connection.timeout().as_secs());
-                    return Err(Failure::msg(format!("timed out before the end of {topics}: no records received for {seconds} s")));
+                    return Err(self.idle_timeout_failure());
                 }
             };
-            let (before, was_joining) = (self.progress_bar.records, self.is_joining);
-            match polled {
-                GroupConsumerEvent::Records(polled) => {
-                    for records in &polled {
-                        self.print_fetch(records, printer).await?;
-                    }
-                }
-                GroupConsumerEvent::Assigned(partitions) => {
-                    self.on_partitions_assigned(partitions).await?
-                }
-                GroupConsumerEvent::Revoked(_) | GroupConsumerEvent::Lost(_) => {
-                    self.commit().await?;
-                    self.ranges.clear();
-                    self.is_joining = true;
-                }
-            }
+
+            let records_before = self.progress_bar.records;
+            let was_joining = self.is_joining;
+            self.handle_event(event, printer).await?;
+
             // With `--follow`, a poll that returns no records (for example, one that only reports a new end offset)
             // does not reset the idle timeout.
-            if !follow || was_joining || self.progress_bar.records > before {
+            let has_read_records = self.progress_bar.records > records_before;
+            if !follow || was_joining || has_read_records {
                 last_activity = Instant::now();
             }
+
             // With --follow, print each record as it arrives.
             if follow {
                 self.flush_output()?;
             }
         }
+
         self.flush_output()
+    }
+
+    /// Returns when the idle timeout expires. It does not apply while the member waits for its assignment.
+    fn idle_deadline(&self, last_activity: Instant) -> Option<Instant> {
+        if self.is_joining {
+            return None;
+        }
+        Some(last_activity + self.command.idle_timeout()?)
+    }
+
+    fn next_commit_at(&self) -> Option<Instant> {
+        if self.uncommitted_offsets.is_empty() {
+            return None;
+        }
+        Some(self.last_commit_at + COMMIT_INTERVAL)
+    }
+
+    fn idle_timeout_failure(&self) -> Failure {
+        let topics = self.command.topic.join(", ");
+        let seconds = self.command.connection.timeout().as_secs();
+        Failure::msg(format!(
+            "timed out before the end of {topics}: no records received for {seconds} s"
+        ))
+    }
+
+    async fn handle_event(
+        &mut self,
+        event: GroupConsumerEvent,
+        printer: &mut RecordPrinter,
+    ) -> Result<(), Failure> {
+        match event {
+            GroupConsumerEvent::Records(polled) => {
+                for records in &polled {
+                    self.print_fetch(records, printer).await?;
+                }
+            }
+            GroupConsumerEvent::Assigned(partitions) => {
+                self.on_partitions_assigned(partitions).await?
+            }
+            GroupConsumerEvent::Revoked(_) | GroupConsumerEvent::Lost(_) => {
+                self.commit().await?;
+                self.ranges.clear();
+                self.is_joining = true;
+            }
+        }
+        Ok(())
     }
 
     /// Handles a new partition assignment from the group.
@@ -314,13 +328,10 @@ impl<'a> ConsumeLoop<'a> {
         if partitions.is_empty() {
             eprintln!("thalweg: all partitions are assigned to other members of the group");
         }
-        for (tp, position) in partitions {
-            let end = self
-                .client
-                .offset_range(&tp.0, tp.1, self.isolation)
-                .await?
-                .1;
-            self.set_range(tp, position, end);
+
+        for (topic_partition, position) in partitions {
+            let end = self.end_offset(&topic_partition).await?;
+            self.set_range(topic_partition, position, end);
         }
         Ok(())
     }
@@ -330,6 +341,7 @@ impl<'a> ConsumeLoop<'a> {
     async fn commit(&mut self) -> Result<(), Failure> {
         self.flush_output()?;
         self.last_commit_at = Instant::now();
+
         let printed = std::mem::take(&mut self.uncommitted_offsets);
         let RecordSource::Member(member) = &self.source else {
             return Ok(());
@@ -337,6 +349,7 @@ impl<'a> ConsumeLoop<'a> {
         if printed.is_empty() {
             return Ok(());
         }
+
         match member.commit(&printed).await {
             Err(error) if error.is_assignment_lost() => {
                 eprintln!(
@@ -356,15 +369,18 @@ impl<'a> ConsumeLoop<'a> {
         printer: &mut RecordPrinter,
     ) -> Result<(), Failure> {
         printer.start_fetch();
-        if let Some(offset) = self.print_records(records, printer, None)? {
-            records.for_each(&mut |record| {
-                printer.request_schemas(record);
-                ControlFlow::Continue(())
-            })?;
-            self.flush_output()?;
-            printer.load_schemas().await?;
-            self.print_records(records, printer, Some(offset))?;
-        }
+        let Some(interrupted_at) = self.print_records(records, printer, None)? else {
+            return Ok(());
+        };
+
+        records.for_each(&mut |record| {
+            printer.request_schemas(record);
+            ControlFlow::Continue(())
+        })?;
+        self.flush_output()?;
+        printer.load_schemas().await?;
+
+        self.print_records(records, printer, Some(interrupted_at))?;
         Ok(())
     }
 
@@ -376,57 +392,71 @@ impl<'a> ConsumeLoop<'a> {
         printer: &mut RecordPrinter,
         resume_at: Option<i64>,
     ) -> Result<Option<i64>, Failure> {
-        let tp = (records.topic.to_string(), records.partition);
-        let Some(range) = self
-            .ranges
-            .get_mut(&tp)
-            .filter(|_| self.remaining_records > 0)
-        else {
+        if self.remaining_records == 0 {
+            return Ok(None);
+        }
+        let topic_partition = (records.topic.to_string(), records.partition);
+        let Some(range) = self.ranges.get_mut(&topic_partition) else {
             return Ok(None);
         };
-        let (mut count, mut bytes, mut next) = (0, 0, records.next_offset());
-        let (mut failed, mut interrupted_at) = (None, None);
-        let (out, left, stop) = (
-            &mut self.output_buffer,
-            &mut self.remaining_records,
-            self.stop,
-        );
+
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut next_offset = records.next_offset();
+        let mut interrupted_at = None;
+        let mut flushed = Ok(());
         records.for_each(&mut |record| {
-            if resume_at.is_some_and(|first| record.offset.0 < first) {
+            let offset = record.offset.0;
+            if resume_at.is_some_and(|first| offset < first) {
                 return ControlFlow::Continue(());
             }
-            if stop.is_reached_by(record.timestamp.0) {
-                range.end = range.end.min(record.offset.0);
+
+            if self.stop.is_reached_by(record.timestamp.0) {
+                range.end = range.end.min(offset);
             }
-            let is_done = record.offset.0 >= range.end || *left == 0;
-            if !is_done && resume_at.is_none() && printer.request_schemas(record) {
-                interrupted_at = Some(record.offset.0);
-            }
-            if is_done || interrupted_at.is_some() {
-                next = record.offset.0;
+            if offset >= range.end || self.remaining_records == 0 {
+                next_offset = offset;
                 return ControlFlow::Break(());
             }
+
+            if resume_at.is_none() {
+                let needs_lookup = printer.request_schemas(record);
+                if needs_lookup {
+                    interrupted_at = Some(offset);
+                    next_offset = offset;
+                    return ControlFlow::Break(());
+                }
+            }
+
             count += 1;
-            bytes +=
-                (record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len)) as u64;
-            *left -= u64::from(printer.print((&tp.0, tp.1), record, out));
-            if out.len() >= OUTPUT_BUFFER_BYTES
-                && let Err(error) = flush_to_stdout(out)
-            {
-                failed = Some(error);
-                return ControlFlow::Break(());
+            bytes += key_and_value_bytes(record);
+            let out = &mut self.output_buffer;
+            let is_printed = printer.print((&records.topic, records.partition), record, out);
+            if is_printed {
+                self.remaining_records -= 1;
+            }
+
+            if out.len() >= OUTPUT_BUFFER_BYTES {
+                flushed = flush_to_stdout(out);
+                if flushed.is_err() {
+                    return ControlFlow::Break(());
+                }
             }
             ControlFlow::Continue(())
         })?;
+
         self.progress_bar.add(count, bytes);
-        range.start = next;
+        range.start = next_offset;
         if range.is_empty() {
-            self.stop_partition(&tp);
+            self.stop_partition(&topic_partition);
         }
         if self.command.group.is_some() {
-            self.uncommitted_offsets.insert(tp, next);
+            self.uncommitted_offsets
+                .insert(topic_partition, next_offset);
         }
-        failed.map_or(Ok(interrupted_at), |error| Err(error.into()))
+
+        flushed?;
+        Ok(interrupted_at)
     }
 
     fn flush_output(&mut self) -> Result<(), Failure> {
@@ -435,6 +465,43 @@ impl<'a> ConsumeLoop<'a> {
 }
 
 impl RecordSource {
+    /// Creates a group member if `--group` is given, and otherwise a consumer that has no partitions yet.
+    fn new(
+        client: &Client,
+        command: &ConsumeArgs,
+        topics: &[client::TopicMetadata],
+    ) -> Result<RecordSource, Failure> {
+        let offset_reset =
+            offset_reset_policy(command.from, command.follow || command.group.is_some());
+        let consumer_options = ConsumerOptions {
+            isolation: command.isolation(),
+            offset_reset,
+            ..ConsumerOptions::default()
+        };
+
+        let Some(group) = &command.group else {
+            let consumer = Consumer::new(client.clone(), consumer_options);
+            return Ok(RecordSource::Standalone(Box::new(consumer)));
+        };
+
+        let Some(start) = command.from.to_absolute_start() else {
+            let reason =
+                "a group cannot start at the last N records: pass a time or an offset to --from";
+            return Err(Failure::msg(reason));
+        };
+        let options = GroupConsumerOptions {
+            group: group.clone(),
+            topics: topics.iter().map(|topic| topic.name.clone()).collect(),
+            // Joining must not convert the group of an application to another protocol.
+            protocol: GroupProtocol::ClassicEager,
+            start,
+            consumer: consumer_options,
+            ..GroupConsumerOptions::default()
+        };
+        let member = GroupConsumer::new(client.clone(), options);
+        Ok(RecordSource::Member(Box::new(member)))
+    }
+
     async fn poll(&mut self) -> Result<GroupConsumerEvent, Failure> {
         Ok(match self {
             RecordSource::Standalone(consumer) => {
@@ -447,9 +514,8 @@ impl RecordSource {
 
 /// Converts milliseconds since the Unix epoch to an instant. Returns `None` if the time is too far in the future.
 fn to_instant(millis: i64) -> Option<Instant> {
-    Instant::now().checked_add(Duration::from_millis(
-        millis.saturating_sub(now_ms()).max(0).unsigned_abs(),
-    ))
+    let wait_ms = millis.saturating_sub(now_ms()).max(0);
+    Instant::now().checked_add(Duration::from_millis(wait_ms.unsigned_abs()))
 }
 
 /// Waits until `moment`, or forever if it is `None`.
@@ -460,12 +526,22 @@ async fn sleep_until_or_forever(moment: Option<Instant>) {
     }
 }
 
+/// Waits for `future` if `is_enabled`. Otherwise waits forever, and never polls it.
+pub(super) async fn wait_if<T>(is_enabled: bool, future: impl Future<Output = T>) -> T {
+    if is_enabled {
+        future.await
+    } else {
+        std::future::pending().await
+    }
+}
+
 /// Waits for SIGINT or SIGTERM, so that a group member can commit and leave before exiting.
 pub(super) async fn shutdown_signal() -> Result<(), Failure> {
-    let cannot =
+    let to_failure =
         |error: io::Error| Failure::msg(format!("failed to install signal handlers: {error}"));
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(cannot)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(cannot)?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(to_failure)?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(to_failure)?;
+
     tokio::select! {
         _ = interrupt.recv() => Ok(()),
         _ = terminate.recv() => Ok(()),
@@ -485,6 +561,7 @@ pub(super) async fn wait_until_stdout_closed() {
         // A regular file cannot be polled, and has no reader that could close it.
         return std::future::pending().await;
     };
+
     if let Err(error) = watched.ready(Interest::ERROR).await {
         tracing::debug!(%error, "failed to watch standard output");
         std::future::pending().await

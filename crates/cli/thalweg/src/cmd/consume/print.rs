@@ -61,51 +61,59 @@ impl Layout {
     }
 
     /// Parses a format such as `%k %s\n`. The specifiers are those of kcat, and those of rpk that do not conflict.
-    pub(super) fn from_format(format: &str) -> Result<Layout, String> {
-        let (mut parts, mut rest) = (Vec::new(), format);
+    pub(super) fn from_format(format: &str) -> Result<Layout, Failure> {
+        let mut parts = Vec::new();
+        let mut rest = format;
         while let Some((literal, after)) = rest.split_once('%') {
             let mut chars = after.chars();
             let specifier = chars.next();
             rest = chars.as_str();
-            let part = match specifier {
-                Some('%') => FormatPart::Literal(b"%".to_vec()),
-                Some(_)
-                    if rest
-                        .strip_prefix('{')
-                        .is_some_and(|rest| !rest.starts_with('"')) =>
-                {
-                    return Err(
-                        "--format does not support modifiers such as %v{hex}: use --output json"
-                            .to_owned(),
-                    );
-                }
-                Some('t') => FormatPart::Topic,
-                Some('p') => FormatPart::Partition,
-                Some('o') => FormatPart::Offset,
-                Some('k') => FormatPart::Field(Field::Key),
-                Some('s' | 'v') => FormatPart::Field(Field::Value),
-                Some('K') => FormatPart::Size(Field::Key),
-                Some('S' | 'V') => FormatPart::Size(Field::Value),
-                Some('T' | 'd') => FormatPart::Timestamp,
-                Some('h') => FormatPart::Headers,
-                other => {
-                    let specifier = other.map(String::from).unwrap_or_default();
-                    return Err(format!(
-                        "unknown format specifier %{specifier}: see `thalweg consume --help`"
-                    ));
-                }
-            };
-            parts.extend([FormatPart::Literal(unescape(literal)), part]);
+
+            parts.push(FormatPart::Literal(unescape(literal)));
+            parts.push(parse_specifier(specifier, rest)?);
         }
+
         if parts.is_empty() {
-            return Err(format!(
+            return Err(Failure::msg(format!(
                 "the format `{format}` prints no part of a record: use a format such as '%k %s\\n', --output json for \
                  JSON, or --from for the start position"
-            ));
+            )));
         }
+
         parts.push(FormatPart::Literal(unescape(rest)));
         Ok(Layout::Text(parts))
     }
+}
+
+/// Parses the character after a `%`, which is `None` at the end of the format. `rest` is the text that follows it.
+fn parse_specifier(specifier: Option<char>, rest: &str) -> Result<FormatPart, Failure> {
+    // `{"` starts a JSON object in the literal text.
+    let has_modifier = rest.starts_with('{') && !rest.starts_with("{\"");
+
+    let part = match specifier {
+        Some('%') => FormatPart::Literal(b"%".to_vec()),
+        Some(_) if has_modifier => {
+            return Err(Failure::msg(
+                "--format does not support modifiers such as %v{hex}: use --output json",
+            ));
+        }
+        Some('t') => FormatPart::Topic,
+        Some('p') => FormatPart::Partition,
+        Some('o') => FormatPart::Offset,
+        Some('k') => FormatPart::Field(Field::Key),
+        Some('s' | 'v') => FormatPart::Field(Field::Value),
+        Some('K') => FormatPart::Size(Field::Key),
+        Some('S' | 'V') => FormatPart::Size(Field::Value),
+        Some('T' | 'd') => FormatPart::Timestamp,
+        Some('h') => FormatPart::Headers,
+        other => {
+            let specifier = other.map(String::from).unwrap_or_default();
+            return Err(Failure::msg(format!(
+                "unknown format specifier %{specifier}: see `thalweg consume --help`"
+            )));
+        }
+    };
+    Ok(part)
 }
 
 impl RecordPrinter {
@@ -118,15 +126,17 @@ impl RecordPrinter {
 
     /// Queues the schemas that the record needs, and returns whether `load_schemas` must be called before printing it.
     pub(super) fn request_schemas(&mut self, record: &RecordView<'_>) -> bool {
-        self.decoder
-            .as_mut()
-            .is_some_and(|decoder| decoder.request_schemas(record))
+        match &mut self.decoder {
+            Some(decoder) => decoder.request_schemas(record),
+            None => false,
+        }
     }
 
     pub(super) async fn load_schemas(&mut self) -> Result<(), Failure> {
         let Some(decoder) = &mut self.decoder else {
             return Ok(());
         };
+
         match decoder.load_schemas().await {
             Ok(()) => {}
             Err(reason) if self.requires_registry => {
@@ -143,29 +153,43 @@ impl RecordPrinter {
     /// Appends the record to `out` if it matches the filter, and returns whether it does.
     pub(super) fn print(
         &mut self,
-        tp: (&str, i32),
+        topic_partition: (&str, i32),
         record: &RecordView<'_>,
         out: &mut Vec<u8>,
     ) -> bool {
         let fields = match &mut self.decoder {
-            Some(decoder) => Field::BOTH.map(|field| decoder.decode(tp, record, field)),
+            Some(decoder) => {
+                Field::BOTH.map(|field| decoder.decode(topic_partition, record, field))
+            }
             None => [record.key, record.value].map(DecodedField::unchanged),
         };
-        if self
-            .filter
-            .as_ref()
-            .is_some_and(|filter| !matches_filter(filter, tp.1, record, &fields))
+
+        let (_, partition) = topic_partition;
+        if let Some(filter) = &self.filter
+            && !matches_filter(filter, partition, record, &fields)
         {
             return false;
         }
+
         match &self.layout {
-            Layout::Text(parts) => parts
-                .iter()
-                .for_each(|part| write_part(part, tp, record, &fields, out)),
-            Layout::Json { nests_values } => write_json(tp, record, &fields, *nests_values, out),
+            Layout::Text(parts) => {
+                for part in parts {
+                    write_part(part, topic_partition, record, &fields, out);
+                }
+            }
+            Layout::Json { nests_values } => {
+                write_json(topic_partition, record, &fields, *nests_values, out)
+            }
         }
         true
     }
+}
+
+/// Returns the stored size of a record's key and value.
+pub(super) fn key_and_value_bytes(record: &RecordView<'_>) -> u64 {
+    let key = record.key.unwrap_or_default();
+    let value = record.value.unwrap_or_default();
+    (key.len() + value.len()) as u64
 }
 
 /// The key and the value, indexed by [`Field`].
@@ -195,15 +219,15 @@ fn matches_filter(
 
 fn write_part(
     part: &FormatPart,
-    tp: (&str, i32),
+    (topic, partition): (&str, i32),
     record: &RecordView<'_>,
     fields: &Fields<'_>,
     out: &mut Vec<u8>,
 ) {
     match part {
         FormatPart::Literal(text) => out.extend_from_slice(text),
-        FormatPart::Topic => out.extend_from_slice(tp.0.as_bytes()),
-        FormatPart::Partition => write_text(tp.1, out),
+        FormatPart::Topic => out.extend_from_slice(topic.as_bytes()),
+        FormatPart::Partition => write_text(partition, out),
         FormatPart::Offset => write_text(record.offset, out),
         FormatPart::Field(field) => {
             out.extend_from_slice(fields[*field as usize].bytes().unwrap_or_default())
@@ -233,23 +257,26 @@ fn write_headers(record: &RecordView<'_>, out: &mut Vec<u8>) {
 }
 
 fn write_json(
-    tp: (&str, i32),
+    (topic, partition): (&str, i32),
     record: &RecordView<'_>,
     fields: &Fields<'_>,
     nests_values: bool,
     out: &mut Vec<u8>,
 ) {
-    let (topic, partition, offset, timestamp) =
-        (json!(tp.0), tp.1, record.offset.0, record.timestamp.0);
+    let topic = json!(topic);
+    let offset = record.offset.0;
+    let timestamp = record.timestamp.0;
     write_text(
         format_args!(
             r#"{{"topic":{topic},"partition":{partition},"offset":{offset},"timestamp":{timestamp}"#
         ),
         out,
     );
+
     for field in Field::BOTH {
         write_json_field(field, &fields[field as usize], nests_values, out);
     }
+
     let headers: Value = record
         .headers()
         .map(|(key, value)| json!({"key": key, "value": bytes_to_json(value)}))
@@ -262,9 +289,11 @@ fn write_json(
 fn write_json_field(field: Field, data: &DecodedField<'_>, nests_values: bool, out: &mut Vec<u8>) {
     let name = field.name();
     write_text(format_args!(",\"{name}\":"), out);
+
     let Some(stored) = data.stored else {
         return out.extend_from_slice(b"null");
     };
+
     let is_lossy = match &data.json {
         Some(json) => {
             out.extend_from_slice(json);
@@ -279,6 +308,7 @@ fn write_json_field(field: Field, data: &DecodedField<'_>, nests_values: bool, o
         None if stored.starts_with(&[0]) => return write_text(bytes_to_hex_json(stored), out),
         None => return write_text(bytes_to_json(Some(stored)), out),
     };
+
     match data.schema_id() {
         Some(SchemaId::Prefix(id)) => write_text(format_args!(",\"{name}_schema_id\":{id}"), out),
         Some(SchemaId::Header(guid)) => {
@@ -286,6 +316,7 @@ fn write_json_field(field: Field, data: &DecodedField<'_>, nests_values: bool, o
         }
         None => {}
     }
+
     if is_lossy {
         write_text(
             format_args!(",\"{name}_hex\":{}", bytes_to_hex_json(stored)["hex"]),

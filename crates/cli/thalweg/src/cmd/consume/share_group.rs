@@ -1,7 +1,7 @@
 //! Consumes as a member of a share group. Each record is acknowledged once it is printed.
 
-use super::consume_loop::{flush_to_stdout, shutdown_signal, wait_until_stdout_closed};
-use super::print::RecordPrinter;
+use super::consume_loop::{flush_to_stdout, shutdown_signal, wait_if, wait_until_stdout_closed};
+use super::print::{RecordPrinter, key_and_value_bytes};
 use super::{ConsumeArgs, OUTPUT_BUFFER_BYTES};
 use crate::names;
 use cli_common::output::{self, Failure, ProgressReporter};
@@ -15,6 +15,8 @@ use tokio::time::{Duration, Instant, timeout_at};
 const FETCH_MAX_WAIT: Duration = Duration::from_secs(2);
 /// Maximum number of records acquired per poll.
 const RECORDS_MAX: i32 = 500;
+/// The idle timeout when there is none: one year.
+const NO_IDLE_TIMEOUT: Duration = Duration::from_secs(86_400 * 365);
 
 /// Reads until no records are available to acquire, or indefinitely with `--follow`.
 pub(super) async fn run(
@@ -32,18 +34,22 @@ pub(super) async fn run(
         ..ShareConsumerOptions::default()
     };
     let mut member = ShareConsumer::new(client.clone(), options);
+
     let mut progress = ProgressReporter::new("read", !io::stdout().is_terminal());
     let read = poll_and_print(&mut member, command, printer, &mut progress).await;
     progress.finish();
+
     if read.is_ok() && progress.records == 0 && !command.follow {
         let reason = "no records to read: a new group starts at the end unless its share.auto.offset.reset is \
             earliest; use --follow to wait for new records";
         output::print_empty_notice(command.connection.output, reason);
     }
+
     let left = member.leave().await;
     read.and(left.map_err(Failure::from))
 }
 
+/// Prints and acknowledges records until `--count` is reached, the group has no more, or the command is interrupted.
 async fn poll_and_print(
     member: &mut ShareConsumer,
     command: &ConsumeArgs,
@@ -51,33 +57,26 @@ async fn poll_and_print(
     progress: &mut ProgressReporter,
 ) -> Result<(), Failure> {
     let follow = command.follow;
-    let mut stdout_done = pin!(async move {
-        if follow {
-            wait_until_stdout_closed().await
-        } else {
-            std::future::pending().await
-        }
-    });
+    let mut stdout_closed = pin!(wait_if(follow, wait_until_stdout_closed()));
     let mut shutdown = pin!(shutdown_signal());
-    let mut left = command.count.unwrap_or(u64::MAX);
-    let (mut out, mut last_activity) =
-        (Vec::with_capacity(2 * OUTPUT_BUFFER_BYTES), Instant::now());
-    while left > 0 {
-        member.set_max_records(i32::try_from(left).unwrap_or(RECORDS_MAX).min(RECORDS_MAX));
-        let silence_max = if follow {
-            command.connection.explicit_timeout()
-        } else {
-            Some(command.connection.timeout())
-        };
-        let idle_deadline =
-            last_activity + silence_max.unwrap_or(Duration::from_secs(86_400 * 365));
+    let idle_timeout = command.idle_timeout().unwrap_or(NO_IDLE_TIMEOUT);
+
+    let mut remaining = command.count.unwrap_or(u64::MAX);
+    let mut out = Vec::with_capacity(2 * OUTPUT_BUFFER_BYTES);
+    let mut last_activity = Instant::now();
+    while remaining > 0 {
+        member.set_max_records(
+            i32::try_from(remaining)
+                .unwrap_or(RECORDS_MAX)
+                .min(RECORDS_MAX),
+        );
         let polled = tokio::select! {
-            polled = timeout_at(idle_deadline, member.poll()) => polled,
-            () = &mut stdout_done => return Err(Failure::BrokenPipe),
+            polled = timeout_at(last_activity + idle_timeout, member.poll()) => polled,
+            () = &mut stdout_closed => return Err(Failure::BrokenPipe),
             ended = &mut shutdown => return ended,
         };
-        let records = match polled {
-            Ok(records) => records?,
+        let fetched = match polled {
+            Ok(fetched) => fetched?,
             Err(_) if follow => return Ok(()),
             Err(_) => {
                 let seconds = command.connection.timeout().as_secs();
@@ -86,23 +85,17 @@ async fn poll_and_print(
                 )));
             }
         };
-        if records.is_empty() && !follow {
+
+        if !fetched.is_empty() {
+            last_activity = Instant::now();
+        } else if !follow {
             return Ok(());
         }
-        if !records.is_empty() {
-            last_activity = Instant::now();
-        }
-        printer.start_fetch();
-        for records in &records {
-            records.for_each(&mut |record, _| {
-                printer.request_schemas(record);
-                ControlFlow::Continue(())
-            })?;
-        }
-        printer.load_schemas().await?;
-        for records in &records {
+
+        load_schemas(&fetched, printer).await?;
+        for records in &fetched {
             let (count, bytes) =
-                print_and_acknowledge(records, member, printer, &mut left, &mut out)?;
+                print_and_acknowledge(records, member, printer, &mut remaining, &mut out)?;
             progress.add(count, bytes);
         }
         member.commit().await?;
@@ -110,35 +103,55 @@ async fn poll_and_print(
     Ok(())
 }
 
-/// Prints records, and acknowledges them once the output is flushed.
+/// Looks up the schemas of all fetched records together.
+async fn load_schemas(
+    fetched: &[ShareRecords],
+    printer: &mut RecordPrinter,
+) -> Result<(), Failure> {
+    printer.start_fetch();
+    for records in fetched {
+        records.for_each(&mut |record, _| {
+            printer.request_schemas(record);
+            ControlFlow::Continue(())
+        })?;
+    }
+    printer.load_schemas().await
+}
+
+/// Prints up to `remaining` records, and acknowledges them once the output is flushed. Returns their count and bytes.
 fn print_and_acknowledge(
     records: &ShareRecords,
     member: &mut ShareConsumer,
     printer: &mut RecordPrinter,
-    left: &mut u64,
+    remaining: &mut u64,
     out: &mut Vec<u8>,
 ) -> Result<(u64, u64), Failure> {
-    let (mut printed, mut bytes, mut is_complete) = (Vec::new(), 0, true);
+    let mut printed_offsets = Vec::new();
+    let mut bytes = 0;
+    let mut is_complete = true;
     records.for_each(&mut |record, _| {
-        if *left == 0 {
+        if *remaining == 0 {
             is_complete = false;
             return ControlFlow::Break(());
         }
-        *left -= 1;
-        bytes += (record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len)) as u64;
+
+        *remaining -= 1;
+        bytes += key_and_value_bytes(record);
         printer.print((&records.topic, records.partition), record, out);
-        printed.push(record.offset.0);
+        printed_offsets.push(record.offset.0);
         ControlFlow::Continue(())
     })?;
     flush_to_stdout(out)?;
+
     if is_complete {
         member.acknowledge(records, AcknowledgeType::Accepted);
     } else {
         // Accept only the records that were printed. The broker releases the unprinted records when this member leaves
         // the group.
-        printed
-            .iter()
-            .for_each(|offset| member.acknowledge_one(records, *offset, AcknowledgeType::Accepted));
+        for &offset in &printed_offsets {
+            member.acknowledge_one(records, offset, AcknowledgeType::Accepted);
+        }
     }
-    Ok((printed.len() as u64, bytes))
+
+    Ok((printed_offsets.len() as u64, bytes))
 }

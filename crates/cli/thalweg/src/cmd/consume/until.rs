@@ -12,13 +12,14 @@ pub(super) enum Until {
 }
 
 pub(super) fn parse_until(text: &str) -> Result<Until, String> {
-    let until = match text.strip_prefix('+') {
-        Some(duration) => parse_duration_millis(duration).map(Until::MillisFromNow),
-        None => return parse_position(text).map(Until::Position),
+    let Some(duration) = text.strip_prefix('+') else {
+        return parse_position(text).map(Until::Position);
     };
-    until.ok_or_else(|| {
-        format!("expected a duration from now such as +30s, or one of: {POSITION_FORMATS}")
-    })
+    parse_duration_millis(duration)
+        .map(Until::MillisFromNow)
+        .ok_or_else(|| {
+            format!("expected a duration from now such as +30s, or one of: {POSITION_FORMATS}")
+        })
 }
 
 /// The first position that is not printed.

@@ -29,65 +29,70 @@ struct PartitionLagRow {
     member: Option<String>,
 }
 
+/// Describes the given groups, or all groups if `group_ids` is empty.
 pub(super) async fn run(
     admin: &Admin,
-    groups: &[String],
-    reason: bool,
+    group_ids: &[String],
+    with_history: bool,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let all = match groups.is_empty() {
-        true => admin
-            .list_groups(&[], &[])
-            .await?
-            .into_iter()
-            .map(|group| group.id)
-            .collect(),
-        false => Vec::new(),
+    let group_ids = if group_ids.is_empty() {
+        let groups = admin.list_groups(&[], &[]).await?;
+        groups.into_iter().map(|group| group.id).collect()
+    } else {
+        group_ids.to_vec()
     };
-    if groups.is_empty() && all.is_empty() {
+    if group_ids.is_empty() {
         output::print_empty_notice(format, super::NO_GROUPS_MESSAGE);
     }
-    let groups = if groups.is_empty() { &all } else { groups };
-    for (number, id) in groups.iter().enumerate() {
-        let extras = DescribeGroupOptions {
-            rebalance_history: reason,
-            lag: Some(String::new()),
-        };
+
+    let extras = DescribeGroupOptions {
+        rebalance_history: with_history,
+        lag: Some(String::new()),
+    };
+    for (index, id) in group_ids.iter().enumerate() {
         let group = admin
             .describe_group_with(id, &extras)
             .await
             .map_err(|error| explain_group_error(id, error))?;
-        let mut rows = match group.group_type {
-            "share" => share_rows(admin, &group).await?,
-            _ => {
-                build_lag_rows(
-                    admin,
-                    &group,
-                    admin.group_offsets(id, Isolation::ReadUncommitted).await?,
-                )
-                .await?
-            }
-        };
-        if let Some(report) = lag::parse_lag_report(&group)? {
-            apply_lag_report(&mut rows, &report);
+        let rows = lag_rows(admin, id, &group).await?;
+
+        if format == OutputFormat::Json {
+            output::print_json_line(&group_to_json(&group, &rows, with_history)?)?;
+            continue;
         }
-        match format {
-            OutputFormat::Json => output::print_json_line(&group_to_json(&group, &rows, reason)?)?,
-            OutputFormat::Text => {
-                if number > 0 {
-                    output::print_line("")?;
-                }
-                print_group(&group, &rows)?;
-                if let Some(note) = lag::hidden_topics_note(&group)? {
-                    output::print_line(output::sanitize_for_terminal(&note))?;
-                }
-                if reason {
-                    rebalance_history::print_history(&group)?;
-                }
-            }
+
+        if index > 0 {
+            output::print_line("")?;
+        }
+        print_group(&group, &rows)?;
+        if let Some(note) = lag::hidden_topics_note(&group)? {
+            output::print_line(output::sanitize_for_terminal(&note))?;
+        }
+        if with_history {
+            rebalance_history::print_history(&group)?;
         }
     }
     Ok(())
+}
+
+/// Returns one row for each partition of the group, using the coordinator's lag report if there is one.
+async fn lag_rows(
+    admin: &Admin,
+    id: &str,
+    group: &GroupDescription,
+) -> Result<Vec<PartitionLagRow>, Failure> {
+    let mut rows = if group.group_type == "share" {
+        share_rows(admin, group).await?
+    } else {
+        let committed = admin.group_offsets(id, Isolation::ReadUncommitted).await?;
+        build_lag_rows(admin, group, committed).await?
+    };
+
+    if let Some(report) = lag::parse_lag_report(group)? {
+        apply_lag_report(&mut rows, &report);
+    }
+    Ok(rows)
 }
 
 /// Returns one output row for each partition of a share group. The offset shown is the share-partition start offset, so
@@ -96,23 +101,28 @@ async fn share_rows(
     admin: &Admin,
     group: &GroupDescription,
 ) -> Result<Vec<PartitionLagRow>, Failure> {
-    let offsets = admin.share_offsets(&group.id).await?;
-    let started = offsets.iter().filter_map(|(tp, offset)| {
-        let committed = CommittedOffset {
-            offset: offset.start?,
-            leader_epoch: -1,
-            metadata: String::new(),
-        };
-        Some((tp.clone(), committed))
-    });
-    let mut rows = build_lag_rows(admin, group, started.collect()).await?;
+    let mut start_offsets = BTreeMap::new();
+    for (topic_partition, share_offset) in admin.share_offsets(&group.id).await? {
+        if let Some(offset) = share_offset.start {
+            let committed = CommittedOffset {
+                offset,
+                leader_epoch: -1,
+                metadata: String::new(),
+            };
+            start_offsets.insert(topic_partition, committed);
+        }
+    }
+    let mut rows = build_lag_rows(admin, group, start_offsets).await?;
+
     // Read the lag again after the end offsets, so that a lag of zero covers every record before them.
     let offsets = admin.share_offsets(&group.id).await?;
     for row in &mut rows {
-        row.records = offsets
-            .get(&row.topic_partition)
-            .and_then(|offset| offset.lag)
-            .or(row.records);
+        if let Some(share_offset) = offsets.get(&row.topic_partition)
+            && let Some(lag) = share_offset.lag
+        {
+            row.records = Some(lag);
+        }
+
         // The stored start offset advances only with the next write, so it may still point at a record that was
         // acknowledged. If no records are left to read, the group's position is the end of the log.
         if row.records == Some(0) {
@@ -120,12 +130,14 @@ async fn share_rows(
             row.lag.committed = row.lag.committed.map(|start| start.max(row.lag.log_end));
             row.lag.next = NextRecord::CaughtUp;
         }
+
         // Show no owner, because several members of a share group may read the same partition.
         row.member = None;
     }
     Ok(rows)
 }
 
+/// Returns a row for each partition that has a committed offset, is in the coordinator's lag report, or is assigned.
 async fn build_lag_rows(
     admin: &Admin,
     group: &GroupDescription,
@@ -135,18 +147,15 @@ async fn build_lag_rows(
         .iter()
         .map(|(topic_partition, committed)| (topic_partition.clone(), Some(committed.offset)))
         .collect_map();
+
     // Also add the partitions from the coordinator's lag report. That report includes partitions that the group has
     // never consumed, which Kafka's tool omits.
-    let report = lag::parse_lag_report(group)?;
-    for topic_partition in report
-        .iter()
-        .flat_map(|report| report["partitions"].as_array())
-        .flatten()
-    {
-        requested
-            .entry(lag::topic_partition(topic_partition))
-            .or_default();
+    if let Some(report) = lag::parse_lag_report(group)? {
+        for entry in report["partitions"].as_array().into_iter().flatten() {
+            requested.entry(lag::topic_partition(entry)).or_default();
+        }
     }
+
     let mut owners: BTreeMap<TopicPartition, String> = BTreeMap::new();
     for member in &group.members {
         for (topic, partitions) in member.assignment.iter().flatten() {
@@ -157,53 +166,62 @@ async fn build_lag_rows(
             }
         }
     }
+
     let lags = admin.group_lag(&requested).await?;
     let now = now_ms();
-    let row = |(topic_partition, lag): (TopicPartition, GroupLag)| PartitionLagRow {
-        seconds: next_record_age_seconds(&lag, now),
-        records: lag.records(),
-        is_upper_bound: false,
-        open_txn_offsets: 0,
-        metadata: committed
-            .remove(&topic_partition)
-            .map(|committed| committed.metadata)
-            .unwrap_or_default(),
-        member: owners.remove(&topic_partition),
-        topic_partition,
-        lag,
-    };
-    Ok(lags.into_iter().map(row).collect())
+
+    let mut rows = Vec::new();
+    for (topic_partition, lag) in lags {
+        let commit = committed.remove(&topic_partition);
+        let member = owners.remove(&topic_partition);
+        rows.push(PartitionLagRow {
+            seconds: next_record_age_seconds(&lag, now),
+            records: lag.records(),
+            is_upper_bound: false,
+            open_txn_offsets: 0,
+            metadata: commit.map(|commit| commit.metadata).unwrap_or_default(),
+            member,
+            topic_partition,
+            lag,
+        });
+    }
+    Ok(rows)
 }
 
 /// Replaces the lag in `rows` with the values that the group coordinator reports. The coordinator counts actual
 /// records, whereas `rows` initially holds differences between offsets.
 fn apply_lag_report(rows: &mut [PartitionLagRow], report: &Value) {
-    let partitions = report["partitions"].as_array().into_iter().flatten();
-    let counted: BTreeMap<TopicPartition, &Value> = partitions
-        .map(|one| (lag::topic_partition(one), one))
+    let entries = report["partitions"].as_array().into_iter().flatten();
+    let entries: BTreeMap<TopicPartition, &Value> = entries
+        .map(|entry| (lag::topic_partition(entry), entry))
         .collect_map();
+
     for row in rows {
-        let Some(counted) = counted
-            .get(&row.topic_partition)
-            .filter(|counted| !counted["records"].is_null())
-        else {
+        let Some(reported) = entries.get(&row.topic_partition) else {
             continue;
         };
-        row.records = counted["records"].as_i64();
-        row.is_upper_bound = counted["is_upper_bound"] == true;
-        row.open_txn_offsets = counted["in_transactions"].as_i64().unwrap_or(0);
+        if reported["records"].is_null() {
+            continue;
+        }
+
+        row.records = reported["records"].as_i64();
+        row.is_upper_bound = reported["is_upper_bound"] == true;
+        row.open_txn_offsets = reported["in_transactions"].as_i64().unwrap_or(0);
+
         // Keep the time lag that was computed by fetching the next record, because it is more precise than the
         // coordinator's. Use the coordinator's value only in two cases: the computed time lag is unknown, or no records
         // are left to read. In the second case, the fetched record may be a transaction marker.
         if row.seconds.is_none() || row.records == Some(0) {
-            row.seconds = counted["seconds"].as_f64();
+            row.seconds = reported["seconds"].as_f64();
         }
     }
 }
 
 /// Returns the age of the next record in seconds. Negative if the producer's clock is ahead of the local clock.
 fn next_record_age_seconds(lag: &GroupLag, now: i64) -> Option<f64> {
+    // The time lag is unknown if the lag in records is.
     lag.records()?;
+
     match lag.next {
         NextRecord::CaughtUp => Some(0.0),
         NextRecord::Available { timestamp_ms, .. } => {
@@ -214,24 +232,8 @@ fn next_record_age_seconds(lag: &GroupLag, now: i64) -> Option<f64> {
 }
 
 fn print_group(group: &GroupDescription, rows: &[PartitionLagRow]) -> Result<(), Failure> {
-    let assignor = if group.assignor.is_empty() {
-        String::new()
-    } else {
-        format!(", assignor {}", group.assignor)
-    };
-    let epoch = group
-        .epoch
-        .map(|epoch| format!(", epoch {epoch}"))
-        .unwrap_or_default();
-    output::print_line(format_args!(
-        "group {}, {}, {}{}{epoch}, {}, coordinator {}",
-        output::sanitize_for_terminal(&group.id),
-        group.group_type,
-        output::sanitize_for_terminal(&group.state),
-        output::sanitize_for_terminal(&assignor),
-        output::format_count(group.members.len(), "member"),
-        group.coordinator
-    ))?;
+    output::print_line(group_heading(group))?;
+
     if !group.members.is_empty() {
         output::print_line("")?;
         let members: Vec<Vec<String>> = group.members.iter().map(member_row).collect();
@@ -240,6 +242,7 @@ fn print_group(group: &GroupDescription, rows: &[PartitionLagRow]) -> Result<(),
             &members,
         )?;
     }
+
     if rows.is_empty() {
         return output::print_line("\nno committed offsets");
     }
@@ -257,6 +260,7 @@ fn print_group(group: &GroupDescription, rows: &[PartitionLagRow]) -> Result<(),
         ],
         &cells,
     )?;
+
     for row in rows {
         if let Some(note) = row_note(row) {
             output::print_line(note)?;
@@ -265,20 +269,43 @@ fn print_group(group: &GroupDescription, rows: &[PartitionLagRow]) -> Result<(),
     Ok(())
 }
 
+fn group_heading(group: &GroupDescription) -> String {
+    let assignor = if group.assignor.is_empty() {
+        String::new()
+    } else {
+        format!(", assignor {}", group.assignor)
+    };
+    let epoch = group
+        .epoch
+        .map(|epoch| format!(", epoch {epoch}"))
+        .unwrap_or_default();
+
+    format!(
+        "group {}, {}, {}{}{epoch}, {}, coordinator {}",
+        output::sanitize_for_terminal(&group.id),
+        group.group_type,
+        output::sanitize_for_terminal(&group.state),
+        output::sanitize_for_terminal(&assignor),
+        output::format_count(group.members.len(), "member"),
+        group.coordinator
+    )
+}
+
 fn member_row(member: &GroupMember) -> Vec<String> {
     let partitions = match &member.assignment {
         None => "cannot be read".to_owned(),
-        Some(none) if none.is_empty() => "-".to_owned(),
-        Some(topics) => topics
-            .iter()
-            .map(|(topic, partition_ids)| {
-                format!("{topic}:{}", output::format_ranges(partition_ids))
-            })
-            .collect::<Vec<_>>()
-            .join(" "),
+        Some(topics) if topics.is_empty() => "-".to_owned(),
+        Some(topics) => {
+            let mut assignments = Vec::new();
+            for (topic, partitions) in topics {
+                assignments.push(format!("{topic}:{}", output::format_ranges(partitions)));
+            }
+            assignments.join(" ")
+        }
     };
     let host = member.client_host.trim_start_matches('/').to_owned();
     let instance = member.instance_id.clone().unwrap_or_else(|| "-".to_owned());
+
     vec![
         member.id.clone(),
         instance,
@@ -289,20 +316,34 @@ fn member_row(member: &GroupMember) -> Vec<String> {
 }
 
 fn offset_row(row: &PartitionLagRow) -> Vec<String> {
-    let number = |number: Option<i64>| number.map_or("-".to_owned(), |number| number.to_string());
+    let (topic, partition) = &row.topic_partition;
+    let committed = match row.lag.committed {
+        Some(offset) => offset.to_string(),
+        None => "-".to_owned(),
+    };
+    let log_end = if row.lag.log_end >= 0 {
+        row.lag.log_end.to_string()
+    } else {
+        "-".to_owned()
+    };
+
+    let records = match row.records {
+        Some(records) if row.is_upper_bound => format!("<={records}"),
+        Some(records) => records.to_string(),
+        None => "-".to_owned(),
+    };
     let seconds = match (row.seconds, row.lag.next) {
         (Some(seconds), _) => format!("{seconds:.3}"),
         (None, NextRecord::Deleted { .. }) => "deleted".to_owned(),
         (None, _) => "-".to_owned(),
     };
+
     vec![
-        row.topic_partition.0.clone(),
-        row.topic_partition.1.to_string(),
-        number(row.lag.committed),
-        number((row.lag.log_end >= 0).then_some(row.lag.log_end)),
-        row.records.map_or("-".to_owned(), |records| {
-            format!("{}{records}", if row.is_upper_bound { "<=" } else { "" })
-        }),
+        topic.clone(),
+        partition.to_string(),
+        committed,
+        log_end,
+        records,
         seconds,
         row.member.clone().unwrap_or_else(|| "-".to_owned()),
     ]
@@ -310,7 +351,9 @@ fn offset_row(row: &PartitionLagRow) -> Vec<String> {
 
 /// Returns a note that explains a partition's lag, if the numbers alone could mislead.
 fn row_note(row: &PartitionLagRow) -> Option<String> {
-    let ((topic, partition), lag) = (&row.topic_partition, &row.lag);
+    let (topic, partition) = &row.topic_partition;
+    let lag = &row.lag;
+
     if lag.next == NextRecord::Unreachable {
         return Some(format!(
             "{topic}-{partition}: the partition has no leader, so the group's lag is unknown"
@@ -326,18 +369,23 @@ fn row_note(row: &PartitionLagRow) -> Option<String> {
             "{topic}-{partition}: the time lag is unknown without Read on the topic"
         ));
     }
+
     if row.open_txn_offsets > 0 {
-        let behind = row.open_txn_offsets;
+        let blocked = row.open_txn_offsets;
         return Some(format!(
-            "{topic}-{partition}: {behind} more offsets are blocked by an open transaction"
+            "{topic}-{partition}: {blocked} more offsets are blocked by an open transaction"
         ));
     }
+
     let Some(committed) = lag.committed else {
-        let nothing = format!(
-            "{topic}-{partition}: nothing is committed, so all records in the log count as lag"
-        );
-        return row.records.filter(|records| *records > 0).map(|_| nothing);
+        return match row.records {
+            Some(1..) => Some(format!(
+                "{topic}-{partition}: nothing is committed, so all records in the log count as lag"
+            )),
+            _ => None,
+        };
     };
+
     if lag.log_end < 0 {
         return Some(format!(
             "{topic}-{partition}: the partition no longer exists"
@@ -350,54 +398,61 @@ fn row_note(row: &PartitionLagRow) -> Option<String> {
              unknown; the log start offset is {log_start_offset}"
         ));
     }
-    (committed > lag.log_end).then(|| {
-        format!(
+    if committed > lag.log_end {
+        return Some(format!(
             "{topic}-{partition}: committed offset {committed} is beyond the log end offset {}",
             lag.log_end
-        )
-    })
+        ));
+    }
+
+    None
 }
 
 fn group_to_json(
     group: &GroupDescription,
     rows: &[PartitionLagRow],
-    reason: bool,
+    with_history: bool,
 ) -> Result<Value, Failure> {
-    let member = |member: &GroupMember| {
-        json!({
-            "member": member.id, "instance": member.instance_id, "client": member.client_id, "host": member.client_host,
-            "epoch": member.epoch, "partitions": member.assignment,
-        })
-    };
-    let offset = |row: &PartitionLagRow| {
-        let next = match row.lag.next {
-            NextRecord::Available {
-                offset,
-                timestamp_ms,
-            } => json!({"offset": offset, "timestamp_ms": timestamp_ms}),
-            NextRecord::CaughtUp
-            | NextRecord::Deleted { .. }
-            | NextRecord::Unreachable
-            | NextRecord::Unauthorized => Value::Null,
-        };
-        json!({
-            "topic": row.topic_partition.0, "partition": row.topic_partition.1, "committed": row.lag.committed, "metadata": row.metadata,
-            "log_start": row.lag.log_start, "log_end": row.lag.log_end, "lag": row.records,
-            "lag_seconds": row.seconds, "next": next, "deleted_unread": deleted_unread_count(&row.lag),
-            "has_leader": row.lag.next != NextRecord::Unreachable, "member": row.member,
-            "is_upper_bound": row.is_upper_bound, "in_transactions": row.open_txn_offsets,
-        })
-    };
+    let members: Vec<Value> = group.members.iter().map(member_to_json).collect();
+    let offsets: Vec<Value> = rows.iter().map(row_to_json).collect();
     let mut value = json!({
         "group": group.id, "type": group.group_type, "state": group.state, "assignor": group.assignor,
-        "epoch": group.epoch, "coordinator": group.coordinator,
-        "members": group.members.iter().map(member).collect::<Vec<_>>(),
-        "offsets": rows.iter().map(offset).collect::<Vec<_>>(),
+        "epoch": group.epoch, "coordinator": group.coordinator, "members": members, "offsets": offsets,
     });
-    if reason {
+
+    if with_history {
         value["rebalances"] = rebalance_history::history_json(group)?;
     }
     Ok(value)
+}
+
+fn member_to_json(member: &GroupMember) -> Value {
+    json!({
+        "member": member.id, "instance": member.instance_id, "client": member.client_id, "host": member.client_host,
+        "epoch": member.epoch, "partitions": member.assignment,
+    })
+}
+
+fn row_to_json(row: &PartitionLagRow) -> Value {
+    let (topic, partition) = &row.topic_partition;
+    let next = match row.lag.next {
+        NextRecord::Available {
+            offset,
+            timestamp_ms,
+        } => json!({"offset": offset, "timestamp_ms": timestamp_ms}),
+        NextRecord::CaughtUp
+        | NextRecord::Deleted { .. }
+        | NextRecord::Unreachable
+        | NextRecord::Unauthorized => Value::Null,
+    };
+
+    json!({
+        "topic": topic, "partition": partition, "committed": row.lag.committed, "metadata": row.metadata,
+        "log_start": row.lag.log_start, "log_end": row.lag.log_end, "lag": row.records,
+        "lag_seconds": row.seconds, "next": next, "deleted_unread": deleted_unread_count(&row.lag),
+        "has_leader": row.lag.next != NextRecord::Unreachable, "member": row.member,
+        "is_upper_bound": row.is_upper_bound, "in_transactions": row.open_txn_offsets,
+    })
 }
 
 /// Returns the number of records that were deleted before the group read them.

@@ -13,6 +13,8 @@ use std::collections::BTreeMap;
 const HISTORY_ROW_COUNT: i64 = 24;
 /// Width of the longest bar in characters.
 const MAX_BAR_WIDTH: f64 = 40.0;
+/// The history's sampling interval if the report does not specify one.
+const DEFAULT_STEP_MS: i64 = 60_000;
 
 #[derive(Args)]
 pub(crate) struct LagArgs {
@@ -40,12 +42,14 @@ pub(super) fn parse_lag_report(group: &GroupDescription) -> Result<Option<Value>
     let Some(json) = &group.lag else {
         return Ok(None);
     };
+
     let unreadable = |reason: &dyn std::fmt::Display| {
         Failure::msg(format_args!(
             "the lag report from broker {} cannot be read: {reason}",
             group.coordinator
         ))
     };
+
     let report: Value = serde_json::from_str(json).map_err(|error| unreadable(&error))?;
     match report["error"].as_str() {
         Some(error) => Err(unreadable(&error)),
@@ -55,24 +59,26 @@ pub(super) fn parse_lag_report(group: &GroupDescription) -> Result<Option<Value>
 
 /// Returns a note for the user if the group's lag report omits topics that the user is not authorized to describe.
 pub(super) fn hidden_topics_note(group: &GroupDescription) -> Result<Option<String>, Failure> {
-    let count = parse_lag_report(group)?.and_then(|report| report["hidden_topics"].as_u64());
-    Ok(count.map(|count| {
-        format!(
-            "{count} more topics of group {} are hidden: you need Describe permission on them",
-            group.id
-        )
-    }))
+    let Some(report) = parse_lag_report(group)? else {
+        return Ok(None);
+    };
+    let Some(count) = report["hidden_topics"].as_u64() else {
+        return Ok(None);
+    };
+
+    Ok(Some(format!(
+        "{count} more topics of group {} are hidden: you need Describe permission on them",
+        group.id
+    )))
 }
 
 /// Returns the topic and partition of an entry in the coordinator's JSON lag report.
-pub(super) fn topic_partition(part: &Value) -> TopicPartition {
-    let partition = part["partition"]
+pub(super) fn topic_partition(entry: &Value) -> TopicPartition {
+    let topic = entry["topic"].as_str().unwrap_or_default();
+    let partition = entry["partition"]
         .as_i64()
         .and_then(|partition| i32::try_from(partition).ok());
-    (
-        part["topic"].as_str().unwrap_or_default().to_owned(),
-        partition.unwrap_or(-1),
-    )
+    (topic.to_owned(), partition.unwrap_or(-1))
 }
 
 pub(super) async fn run(
@@ -87,6 +93,7 @@ pub(super) async fn run(
     };
     let group = admin.describe_group_with(&args.group, &extras).await;
     let group = group.map_err(|error| explain_group_error(&args.group, error))?;
+
     let Some(mut report) = parse_lag_report(&group)? else {
         return Err(Failure::msg(format_args!(
             "the group coordinator (broker {}) keeps no lag history; Apache Kafka brokers do not have this feature. \
@@ -97,14 +104,21 @@ pub(super) async fn run(
     if let Some(topic) = &args.topic {
         filter_by_topic(&mut report, topic);
     }
+
     if format == OutputFormat::Json {
         report["group"] = json!(group.id);
         return output::print_json_line(&report);
     }
-    summary_lines(&group.id, &report)
-        .into_iter()
-        .try_for_each(output::print_line)?;
-    let rows = topic_rows(&report);
+    print_report(&group.id, &report, args.since)
+}
+
+/// Prints the summary, the current lag of each topic, and the history of the last `since_ms` as text.
+fn print_report(group: &str, report: &Value, since_ms: i64) -> Result<(), Failure> {
+    for line in summary_lines(group, report) {
+        output::print_line(line)?;
+    }
+
+    let rows = topic_rows(report);
     if !rows.is_empty() {
         output::print_line("")?;
         output::print_table(
@@ -112,7 +126,8 @@ pub(super) async fn run(
             &rows,
         )?;
     }
-    let rows = history_rows(&report, args.since);
+
+    let rows = history_rows(report, since_ms);
     if rows.is_empty() {
         return output::print_line("\nno history yet: the coordinator samples lag once a minute");
     }
@@ -121,26 +136,15 @@ pub(super) async fn run(
 }
 
 fn filter_by_topic(report: &mut Value, topic: &str) {
-    for part in ["partitions", "history"] {
-        if let Some(all) = report[part].as_array_mut() {
-            all.retain(|one| one["topic"] == topic);
+    for section in ["partitions", "history"] {
+        if let Some(entries) = report[section].as_array_mut() {
+            entries.retain(|entry| entry["topic"] == topic);
         }
     }
 }
 
 /// Formats the summary lines for a group.
 fn summary_lines(group: &str, report: &Value) -> Vec<String> {
-    let format_lag = |value: &Value| {
-        let records = value["records"].as_u64().unwrap_or(0);
-        let waits = value["seconds"].as_f64().filter(|_| records > 0);
-        let waits = waits
-            .map(|seconds| format!(", time lag {seconds:.1} s"))
-            .unwrap_or_default();
-        format!(
-            "{} records behind{waits}",
-            output::format_thousands(records)
-        )
-    };
     let at_most = if report["is_upper_bound"] == true {
         "at most "
     } else {
@@ -152,134 +156,166 @@ fn summary_lines(group: &str, report: &Value) -> Vec<String> {
         output::sanitize_for_terminal(group),
         format_lag(report)
     )];
+
     let most_lagging = &report["most_lagging"];
     if let Some(topic) = most_lagging["topic"].as_str() {
-        let by = most_lagging["member"]
-            .as_str()
-            .map_or("unassigned".to_owned(), |member| {
-                format!("consumer {member}")
-            });
-        lines.push(
-            output::sanitize_for_terminal(&format!(
-                "most lag in partition {topic}-{} ({by}): {}",
-                most_lagging["partition"],
-                format_lag(most_lagging)
-            ))
-            .into_owned(),
+        let owner = match most_lagging["member"].as_str() {
+            Some(member) => format!("consumer {member}"),
+            None => "unassigned".to_owned(),
+        };
+        let line = format!(
+            "most lag in partition {topic}-{} ({owner}): {}",
+            most_lagging["partition"],
+            format_lag(most_lagging)
         );
+        lines.push(output::sanitize_for_terminal(&line).into_owned());
     }
+
     lines
+}
+
+/// Formats the lag of a group or a partition in records, and in seconds if there is any.
+fn format_lag(lag: &Value) -> String {
+    let records = lag["records"].as_u64().unwrap_or(0);
+    let count = output::format_thousands(records);
+    match lag["seconds"].as_f64() {
+        Some(seconds) if records > 0 => format!("{count} records behind, time lag {seconds:.1} s"),
+        _ => format!("{count} records behind"),
+    }
+}
+
+/// The current lag of all partitions of a topic.
+#[derive(Default)]
+struct TopicLag {
+    records: u64,
+    is_upper_bound: bool,
+    /// The highest time lag of a partition.
+    seconds: Option<f64>,
+    lost: u64,
+    in_transactions: u64,
 }
 
 /// Returns one row per topic with its current lag.
 fn topic_rows(report: &Value) -> Vec<Vec<String>> {
-    #[derive(Default)]
-    struct LagTotals {
-        records: u64,
-        is_upper_bound: bool,
-        seconds: Option<f64>,
-        lost_and_in_txn_counts: [u64; 2],
+    let mut lags: BTreeMap<&str, TopicLag> = BTreeMap::new();
+    for partition in report["partitions"].as_array().into_iter().flatten() {
+        let topic = partition["topic"].as_str().unwrap_or_default();
+        let lag = lags.entry(topic).or_default();
+        lag.records += partition["records"].as_u64().unwrap_or(0);
+        lag.is_upper_bound |= partition["is_upper_bound"] == true;
+        lag.seconds = max_seconds(partition["seconds"].as_f64(), lag.seconds);
+        lag.lost += partition["lost"].as_u64().unwrap_or(0);
+        lag.in_transactions += partition["in_transactions"].as_u64().unwrap_or(0);
     }
-    let mut topics: BTreeMap<&str, LagTotals> = BTreeMap::new();
-    for one in report["partitions"].as_array().into_iter().flatten() {
-        let sum = topics
-            .entry(one["topic"].as_str().unwrap_or_default())
-            .or_default();
-        sum.records += one["records"].as_u64().unwrap_or(0);
-        sum.is_upper_bound |= one["is_upper_bound"] == true;
-        sum.seconds = one["seconds"]
-            .as_f64()
-            .into_iter()
-            .chain(sum.seconds)
-            .reduce(f64::max);
-        for (sum, name) in sum
-            .lost_and_in_txn_counts
-            .iter_mut()
-            .zip(["lost", "in_transactions"])
-        {
-            *sum += one[name].as_u64().unwrap_or(0);
-        }
-    }
-    let row = |(topic, sum): (&str, LagTotals)| {
-        let [lost, in_transactions] = sum.lost_and_in_txn_counts.map(|count| {
-            if count == 0 {
-                "-".to_owned()
-            } else {
-                output::format_thousands(count)
-            }
-        });
-        let records = format!(
-            "{}{}",
-            if sum.is_upper_bound { "<=" } else { "" },
-            output::format_thousands(sum.records)
-        );
-        vec![
+
+    let mut rows = Vec::new();
+    for (topic, lag) in lags {
+        let bound = if lag.is_upper_bound { "<=" } else { "" };
+        rows.push(vec![
             topic.to_owned(),
-            records,
-            format_seconds(sum.seconds),
-            lost,
-            in_transactions,
-        ]
-    };
-    topics.into_iter().map(row).collect()
+            format!("{bound}{}", output::format_thousands(lag.records)),
+            format_seconds(lag.seconds),
+            format_nonzero(lag.lost),
+            format_nonzero(lag.in_transactions),
+        ]);
+    }
+    rows
+}
+
+/// Returns the higher of two time lags, ignoring one that is unknown.
+fn max_seconds(left: Option<f64>, right: Option<f64>) -> Option<f64> {
+    match (left, right) {
+        (Some(left), Some(right)) => Some(left.max(right)),
+        (seconds, None) | (None, seconds) => seconds,
+    }
+}
+
+fn format_nonzero(count: u64) -> String {
+    if count == 0 {
+        "-".to_owned()
+    } else {
+        output::format_thousands(count)
+    }
 }
 
 fn format_seconds(seconds: Option<f64>) -> String {
     seconds.map_or("-".to_owned(), |seconds| format!("{seconds:.1}"))
 }
 
+#[derive(Default)]
+struct LagSample {
+    records: u64,
+    seconds: Option<f64>,
+}
+
+/// The lag history of a group, summed over its topics.
+struct LagHistory {
+    /// The sampling interval, at least 1.
+    step_ms: i64,
+    /// The samples by time, in milliseconds since the Unix epoch.
+    samples: BTreeMap<i64, LagSample>,
+}
+
 /// Returns the lag history summed over all topics: one row per time bucket, with the peak lag in that bucket.
 fn history_rows(report: &Value, since_ms: i64) -> Vec<Vec<String>> {
-    let topic_totals = report["history"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter(|one| one["partition"].is_null());
-    let mut steps: BTreeMap<i64, (u64, Option<f64>)> = BTreeMap::new();
-    let mut step_ms = 60_000;
-    for series in topic_totals {
+    let LagHistory { step_ms, samples } = sum_topic_histories(report);
+
+    // Each output row covers one time bucket. Round the bucket length down to a multiple of the history's sampling
+    // interval.
+    let bucket_ms = (since_ms / HISTORY_ROW_COUNT / step_ms).max(1) * step_ms;
+    let mut peaks: BTreeMap<i64, LagSample> = BTreeMap::new();
+    for (time_ms, sample) in samples {
+        let bucket_start_ms = time_ms.div_euclid(bucket_ms) * bucket_ms;
+        let peak = peaks.entry(bucket_start_ms).or_default();
+        peak.records = peak.records.max(sample.records);
+        peak.seconds = max_seconds(sample.seconds, peak.seconds);
+    }
+
+    let highest_records = peaks.values().map(|peak| peak.records).max().unwrap_or(0);
+    let full_bar_records = highest_records.max(1) as f64;
+
+    let mut rows = Vec::new();
+    for (bucket_start_ms, peak) in peaks {
+        // Drop the seconds from the time, because the history has a resolution of one minute.
+        let minute = format_millis(bucket_start_ms)[.."YYYY-MM-DDTHH:MM".len()].to_owned() + "Z";
+        let bar_width = (peak.records as f64 / full_bar_records * MAX_BAR_WIDTH).ceil() as usize;
+        rows.push(vec![
+            minute,
+            output::format_thousands(peak.records),
+            format_seconds(peak.seconds),
+            "#".repeat(bar_width),
+        ]);
+    }
+    rows
+}
+
+/// Merges the histories of all topics in a lag report. Each sample has their total records and their highest time lag.
+fn sum_topic_histories(report: &Value) -> LagHistory {
+    let mut samples: BTreeMap<i64, LagSample> = BTreeMap::new();
+    let mut step_ms = DEFAULT_STEP_MS;
+
+    for series in report["history"].as_array().into_iter().flatten() {
+        let is_topic_total = series["partition"].is_null();
+        if !is_topic_total {
+            continue;
+        }
+
         step_ms = series["step_ms"].as_i64().unwrap_or(step_ms).max(1);
-        let numbers = |name: &str| series[name].as_array().cloned().unwrap_or_default();
-        for (at, (records, seconds)) in
-            (0..).zip(numbers("records").iter().zip(numbers("seconds").iter()))
-        {
+        let from_ms = series["from_ms"].as_i64().unwrap_or(0);
+        let record_lags = series["records"].as_array().into_iter().flatten();
+        let time_lags = series["seconds"].as_array().into_iter().flatten();
+
+        for (step, (records, seconds)) in (0..).zip(record_lags.zip(time_lags)) {
             let Some(records) = records.as_u64() else {
                 continue;
             };
-            let step = steps
-                .entry(series["from_ms"].as_i64().unwrap_or(0) + at * step_ms)
-                .or_default();
-            step.0 += records;
-            step.1 = seconds.as_f64().into_iter().chain(step.1).reduce(f64::max);
+            let sample = samples.entry(from_ms + step * step_ms).or_default();
+            sample.records += records;
+            sample.seconds = max_seconds(seconds.as_f64(), sample.seconds);
         }
     }
-    // Each output row covers one time bucket. Round the bucket length down to a multiple of the history's sampling
-    // interval.
-    let part_ms = (since_ms / HISTORY_ROW_COUNT / step_ms).max(1) * step_ms;
-    let mut parts: BTreeMap<i64, (u64, Option<f64>)> = BTreeMap::new();
-    for (at, (records, seconds)) in steps {
-        let part = parts.entry(at.div_euclid(part_ms) * part_ms).or_default();
-        part.0 = part.0.max(records);
-        part.1 = seconds.into_iter().chain(part.1).reduce(f64::max);
-    }
-    let highest = parts
-        .values()
-        .map(|(records, _)| *records)
-        .max()
-        .unwrap_or(0)
-        .max(1);
-    let row = |(at, (records, seconds)): (i64, (u64, Option<f64>))| {
-        let bar = "#".repeat((records as f64 / highest as f64 * MAX_BAR_WIDTH).ceil() as usize);
-        // Drop the seconds from the time, because the history has a resolution of one minute.
-        let time = format_millis(at)[..16].to_owned() + "Z";
-        vec![
-            time,
-            output::format_thousands(records),
-            format_seconds(seconds),
-            bar,
-        ]
-    };
-    parts.into_iter().map(row).collect()
+
+    LagHistory { step_ms, samples }
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequ
 use protocol::wire::UnknownTags;
 use serde_json::{Value, json};
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use types::CollectMap;
 
@@ -44,6 +44,7 @@ struct GroupSummary {
     is_upper_bound: bool,
 }
 
+/// Prints the groups in the given states and of the given types. Fails afterward if a broker did not list its groups.
 pub(super) async fn run(
     queries: &BrokerQueries<'_>,
     states: &[String],
@@ -55,6 +56,7 @@ pub(super) async fn run(
     let listed = queries
         .on_each("groups", metadata.brokers.keys().copied(), list)
         .await;
+
     let describe = async |broker: i32, channel: &Channel| {
         describe_groups(queries, channel, &listed[&broker]).await
     };
@@ -63,6 +65,7 @@ pub(super) async fn run(
         .await;
     let mut summaries: BTreeMap<String, GroupSummary> = described.into_values().flatten().collect();
     compute_missing_lags(queries, &listed, &mut summaries).await;
+
     let groups: BTreeMap<&str, &ListedGroup> = listed
         .values()
         .flatten()
@@ -70,21 +73,21 @@ pub(super) async fn run(
         .collect_map();
     print_groups(groups.into_values(), &summaries, format)?;
     queries.print_warnings();
+
     if listed.len() < metadata.brokers.len() {
         return Err(Failure::msg(
             "the list is incomplete, because not every broker listed its groups",
         ));
     }
+
     if listed.values().all(Vec::is_empty) {
         let is_filtered = !states.is_empty() || !types.is_empty();
-        output::print_empty_notice(
-            format,
-            if is_filtered {
-                "no matching groups"
-            } else {
-                super::NO_GROUPS_MESSAGE
-            },
-        );
+        let notice = if is_filtered {
+            "no matching groups"
+        } else {
+            super::NO_GROUPS_MESSAGE
+        };
+        output::print_empty_notice(format, notice);
     }
     Ok(())
 }
@@ -94,19 +97,13 @@ fn print_groups<'g>(
     summaries: &BTreeMap<String, GroupSummary>,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let or_dash = |text: &str| {
-        if text.is_empty() {
-            "-".to_owned()
-        } else {
-            text.to_owned()
-        }
-    };
     let mut rows = Vec::new();
     for group in groups {
         let summary = summaries.get(&group.id);
         let members = summary.map(|summary| summary.members);
         let lag = summary.and_then(|summary| summary.lag).unwrap_or_default();
         let is_upper_bound = summary.is_some_and(|summary| summary.is_upper_bound);
+
         match format {
             OutputFormat::Json => output::print_json_line(&json!({
                 "group": group.id, "type": group.group_type, "protocol": group.protocol_type, "state": group.state,
@@ -114,21 +111,37 @@ fn print_groups<'g>(
             }))?,
             OutputFormat::Text => rows.push(vec![
                 group.id.clone(),
-                or_dash(&group.group_type),
-                or_dash(&group.state),
+                dash_if_empty(&group.group_type),
+                dash_if_empty(&group.state),
                 members.map_or("-".to_owned(), |members| members.to_string()),
-                match (is_upper_bound, lag.complete()) {
-                    (true, Some(lag)) => format!("<={}", format_thousands(lag)),
-                    (true, None) => "-".to_owned(),
-                    (false, _) => lag.format(format_thousands),
+                if is_upper_bound {
+                    format_upper_bound(lag)
+                } else {
+                    lag.format(format_thousands)
                 },
             ]),
         }
     }
+
     if rows.is_empty() {
-        Ok(())
+        return Ok(());
+    }
+    output::print_table(&["GROUP", "TYPE", "STATE", "MEMBERS", "LAG"], &rows)
+}
+
+fn dash_if_empty(text: &str) -> String {
+    if text.is_empty() {
+        "-".to_owned()
     } else {
-        output::print_table(&["GROUP", "TYPE", "STATE", "MEMBERS", "LAG"], &rows)
+        text.to_owned()
+    }
+}
+
+/// Formats a lag that was estimated from above. If a part of it is unknown, the rest is not a bound.
+fn format_upper_bound(lag: PartialSum) -> String {
+    match lag.complete() {
+        Some(lag) => format!("<={}", format_thousands(lag)),
+        None => "-".to_owned(),
     }
 }
 
@@ -137,21 +150,24 @@ async fn list_groups(
     states: &[String],
     types: &[String],
 ) -> Result<Vec<ListedGroup>, Error> {
-    let names = |all: &[String]| all.iter().cloned().map(Cow::Owned).collect();
     let request = ListGroupsRequest {
-        states_filter: names(states),
-        types_filter: names(types),
+        states_filter: states.iter().cloned().map(Cow::Owned).collect(),
+        types_filter: types.iter().cloned().map(Cow::Owned).collect(),
         ..Default::default()
     };
-    let oldest = match (states.is_empty(), types.is_empty()) {
-        (_, false) => TYPE_FILTER_MIN_VERSION,
-        (false, true) => STATE_FILTER_MIN_VERSION,
-        (true, true) => 0,
+    let min_version = if !types.is_empty() {
+        TYPE_FILTER_MIN_VERSION
+    } else if !states.is_empty() {
+        STATE_FILTER_MIN_VERSION
+    } else {
+        0
     };
-    let version = channel.negotiate_version::<ListGroupsRequest<'_>>(oldest..=i16::MAX)?;
+
+    let version = channel.negotiate_version::<ListGroupsRequest<'_>>(min_version..=i16::MAX)?;
     let frame = channel.send(&request, version).await?;
     let response = frame.decode()?;
     check_code("cannot list groups", response.error_code)?;
+
     let groups = response.groups.into_iter().map(|group| ListedGroup {
         id: group.group_id.into_owned(),
         group_type: group.group_type.into_owned(),
@@ -162,12 +178,14 @@ async fn list_groups(
     Ok(groups.collect())
 }
 
+/// Returns the summaries of the groups that one broker coordinates, using one request for each group type.
 async fn describe_groups(
     queries: &BrokerQueries<'_>,
     channel: &Channel,
     groups: &[ListedGroup],
 ) -> Result<Vec<(String, GroupSummary)>, Error> {
     let mut summaries = Vec::new();
+
     // The four describe APIs have unrelated message types with the same fields.
     macro_rules! describe {
         ($request:ident, $ids:ident, $types:pat, $first_tagged_version:expr) => {
@@ -178,11 +196,13 @@ async fn describe_groups(
                 $ids: of_type.map(|group| Cow::from(&group.id)).collect(),
                 ..Default::default()
             };
+
             if !request.$ids.is_empty() {
                 let version = channel.negotiate_version::<$request<'_>>(0..=i16::MAX)?;
                 if version >= $first_tagged_version {
                     request.unknown_tags = UnknownTags::single(GROUP_LAG, Vec::new());
                 }
+
                 let frame = channel.send(&request, version).await?;
                 for group in frame.decode()?.groups {
                     if queries.is_ok("members and lags", &group.group_id, group.error_code) {
@@ -193,6 +213,7 @@ async fn describe_groups(
             }
         };
     }
+
     describe!(
         DescribeGroupsRequest,
         groups,
@@ -202,6 +223,7 @@ async fn describe_groups(
     describe!(ConsumerGroupDescribeRequest, group_ids, "consumer", 0);
     describe!(ShareGroupDescribeRequest, group_ids, "share", 0);
     describe!(StreamsGroupDescribeRequest, group_ids, "streams", 0);
+
     Ok(summaries)
 }
 
@@ -211,9 +233,10 @@ fn summarize(members: usize, tags: &UnknownTags) -> GroupSummary {
         .get(GROUP_LAG)
         .and_then(|json| serde_json::from_slice(json).ok())
         .unwrap_or_default();
-    let has_unknown = ["unreachable", "hidden_topics"]
-        .iter()
-        .any(|name| report[name].as_u64().unwrap_or(0) > 0);
+    let unreachable_count = report["unreachable"].as_u64().unwrap_or(0);
+    let hidden_topic_count = report["hidden_topics"].as_u64().unwrap_or(0);
+    let has_unknown = unreachable_count > 0 || hidden_topic_count > 0;
+
     let lag = report["records"].as_u64().map(|records| PartialSum {
         known: Some(records),
         has_unknown,
@@ -231,57 +254,72 @@ async fn compute_missing_lags(
     listed: &GroupsByBroker,
     summaries: &mut BTreeMap<String, GroupSummary>,
 ) {
-    let missing = |is_share: bool| {
-        let mut by_broker: BTreeMap<i32, Vec<&str>> = BTreeMap::new();
-        for (broker, groups) in listed {
-            let of_type = groups
-                .iter()
-                .filter(|group| group.group_type.eq_ignore_ascii_case("share") == is_share);
-            for group in of_type.filter(|group| {
-                summaries
-                    .get(&group.id)
-                    .is_some_and(|known| known.lag.is_none())
-            }) {
-                by_broker.entry(*broker).or_default().push(&group.id);
+    let mut share_groups: BTreeMap<i32, Vec<&str>> = BTreeMap::new();
+    let mut consumer_groups: BTreeMap<i32, Vec<&str>> = BTreeMap::new();
+    for (&broker, groups) in listed {
+        for group in groups {
+            let is_lag_missing = summaries
+                .get(&group.id)
+                .is_some_and(|summary| summary.lag.is_none());
+            if !is_lag_missing {
+                continue;
+            }
+
+            if group.group_type.eq_ignore_ascii_case("share") {
+                share_groups.entry(broker).or_default().push(&group.id);
+            } else {
+                consumer_groups.entry(broker).or_default().push(&group.id);
             }
         }
-        by_broker
-    };
-    let (share, others) = (missing(true), missing(false));
-    let query =
-        async |broker: i32, channel: &Channel| share_lags(queries, channel, &share[&broker]).await;
-    let share_lags = queries
-        .on_each("lags", share.keys().copied(), query)
-        .await
-        .into_values()
-        .flatten();
+    }
+
     let query = async |broker: i32, channel: &Channel| {
-        committed_offsets(queries, channel, &others[&broker]).await
+        share_lags(queries, channel, &share_groups[&broker]).await
     };
-    let committed: Vec<_> = queries
-        .on_each("lags", others.keys().copied(), query)
-        .await
-        .into_values()
-        .flatten()
-        .collect();
-    let partitions = committed
-        .iter()
-        .flat_map(|(_, offsets)| offsets.keys().cloned())
-        .collect();
-    let ranges = queries.offset_ranges(&partitions).await;
-    let lags = committed.into_iter().map(|(group, offsets)| {
-        let lags = offsets
-            .iter()
-            .map(|(one, offset)| ranges.get(one).map(|(start, end)| end - offset.max(start)));
-        (group, PartialSum::of(lags))
-    });
-    for (group, lag) in lags.chain(share_lags) {
-        summaries
-            .entry(group)
-            .and_modify(|summary| summary.lag = Some(lag));
+    let share_lags_by_broker = queries
+        .on_each("lags", share_groups.keys().copied(), query)
+        .await;
+    let mut lags = consumer_lags(queries, &consumer_groups).await;
+    lags.extend(share_lags_by_broker.into_values().flatten());
+
+    for (group, lag) in lags {
+        if let Some(summary) = summaries.get_mut(&group) {
+            summary.lag = Some(lag);
+        }
     }
 }
 
+/// Computes the lag of groups from their committed offsets and the offset ranges of their partitions.
+async fn consumer_lags(
+    queries: &BrokerQueries<'_>,
+    groups_by_broker: &BTreeMap<i32, Vec<&str>>,
+) -> Vec<(String, PartialSum)> {
+    let query = async |broker: i32, channel: &Channel| {
+        committed_offsets(queries, channel, &groups_by_broker[&broker]).await
+    };
+    let offsets_by_broker = queries
+        .on_each("lags", groups_by_broker.keys().copied(), query)
+        .await;
+    let offsets_by_group: Vec<_> = offsets_by_broker.into_values().flatten().collect();
+
+    let mut partitions = BTreeSet::new();
+    for (_, offsets) in &offsets_by_group {
+        partitions.extend(offsets.keys().cloned());
+    }
+    let ranges = queries.offset_ranges(&partitions).await;
+
+    let mut lags = Vec::new();
+    for (group, offsets) in offsets_by_group {
+        let partition_lags = offsets.iter().map(|(topic_partition, committed)| {
+            let (start, end) = ranges.get(topic_partition)?;
+            Some(end - committed.max(start))
+        });
+        lags.push((group, PartialSum::of(partition_lags)));
+    }
+    lags
+}
+
+/// Fetches the committed offsets of groups from their coordinator. A group with an error is omitted, with a warning.
 async fn committed_offsets(
     queries: &BrokerQueries<'_>,
     channel: &Channel,
@@ -296,34 +334,33 @@ async fn committed_offsets(
         groups: groups.collect(),
         ..Default::default()
     };
+
     let version =
         channel.negotiate_version::<OffsetFetchRequest<'_>>(BATCHED_OFFSET_FETCH_VERSIONS)?;
     let frame = channel.send(&request, version).await?;
-    let mut found = Vec::new();
-    for group in frame
-        .decode()?
-        .groups
-        .iter()
-        .filter(|one| queries.is_ok("lags", &one.group_id, one.error_code))
-    {
+    let response = frame.decode()?;
+
+    let mut offsets_by_group = Vec::new();
+    for group in &response.groups {
+        if !queries.is_ok("lags", &group.group_id, group.error_code) {
+            continue;
+        }
+
         let mut offsets = BTreeMap::new();
         for topic in &group.topics {
-            let committed = topic
-                .partitions
-                .iter()
-                .filter(|one| one.committed_offset >= 0);
-            offsets.extend(committed.map(|one| {
-                (
-                    (topic.name.to_string(), one.partition_index),
-                    one.committed_offset,
-                )
-            }));
+            for partition in &topic.partitions {
+                if partition.committed_offset >= 0 {
+                    let topic_partition = (topic.name.to_string(), partition.partition_index);
+                    offsets.insert(topic_partition, partition.committed_offset);
+                }
+            }
         }
-        found.push((group.group_id.to_string(), offsets));
+        offsets_by_group.push((group.group_id.to_string(), offsets));
     }
-    Ok(found)
+    Ok(offsets_by_group)
 }
 
+/// Fetches the lags of share groups from their coordinator. A group with an error is omitted, with a warning.
 async fn share_lags(
     queries: &BrokerQueries<'_>,
     channel: &Channel,
@@ -340,17 +377,22 @@ async fn share_lags(
         groups: groups.collect(),
         ..Default::default()
     };
+
     let frame = queries.client.send(channel, &request).await?;
-    let mut found = Vec::new();
-    for group in frame
-        .decode()?
-        .groups
-        .iter()
-        .filter(|one| queries.is_ok("lags", &one.group_id, one.error_code))
-    {
+    let response = frame.decode()?;
+
+    let mut lags = Vec::new();
+    for group in &response.groups {
+        if !queries.is_ok("lags", &group.group_id, group.error_code) {
+            continue;
+        }
+
         let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
-        let lags = partitions.map(|one| (one.error_code == 0 && one.lag >= 0).then_some(one.lag));
-        found.push((group.group_id.to_string(), PartialSum::of(lags)));
+        let partition_lags = partitions.map(|partition| {
+            let is_known = partition.error_code == 0 && partition.lag >= 0;
+            is_known.then_some(partition.lag)
+        });
+        lags.push((group.group_id.to_string(), PartialSum::of(partition_lags)));
     }
-    Ok(found)
+    Ok(lags)
 }

@@ -11,12 +11,14 @@ pub(super) fn history_json(group: &GroupDescription) -> Result<Value, Failure> {
     let Some(json) = &group.rebalance_history else {
         return Ok(Value::Null);
     };
+
     let mut history: Value = serde_json::from_str(json).map_err(|error| {
         Failure::msg(format_args!(
             "the rebalance history from broker {} cannot be read: {error}",
             group.coordinator
         ))
     })?;
+
     if let Some(rebalances) = history.as_array_mut() {
         rebalances.reverse();
     }
@@ -31,92 +33,96 @@ pub(super) fn print_history(group: &GroupDescription) -> Result<(), Failure> {
 }
 
 fn history_lines(group: &GroupDescription) -> Result<Vec<String>, Failure> {
-    let value = history_json(group)?;
+    let history = history_json(group)?;
     let coordinator = group.coordinator;
-    Ok(match value.as_array().map(Vec::as_slice) {
-        None => vec![
-            String::new(),
-            format!(
-                "the group coordinator (broker {coordinator}) keeps no rebalance history; Apache Kafka brokers do not have this feature"
-            ),
-        ],
-        Some([]) => {
-            vec![
-                String::new(),
-                format!("no rebalance since broker {coordinator} became the group's coordinator"),
-            ]
-        }
-        Some(rebalances) => rebalances.iter().flat_map(rebalance_lines).collect(),
-    })
+
+    let Some(rebalances) = history.as_array() else {
+        let notice = format!(
+            "the group coordinator (broker {coordinator}) keeps no rebalance history; Apache Kafka brokers do not have \
+             this feature"
+        );
+        return Ok(vec![String::new(), notice]);
+    };
+    if rebalances.is_empty() {
+        let notice =
+            format!("no rebalance since broker {coordinator} became the group's coordinator");
+        return Ok(vec![String::new(), notice]);
+    }
+
+    Ok(rebalances.iter().flat_map(rebalance_lines).collect())
 }
 
+/// Formats one rebalance: an empty line, a heading, its events, and the partitions that moved.
 fn rebalance_lines(rebalance: &Value) -> Vec<String> {
-    let number = |name: &str| rebalance[name].as_i64().unwrap_or(0);
-    let started = format_millis(number("started_ms"));
-    let mut lines = vec![String::new()];
-    lines.push(match rebalance["took_ms"].as_u64() {
-        Some(_) if rebalance["is_rebalance"] == false => {
-            format!(
-                "{started}  no rebalance, generation {} continues with {}",
-                number("generation"),
-                output::format_count(number("members"), "member")
-            )
-        }
-        Some(duration_ms) => format!(
-            "{started}  rebalance to generation {} with {}, took {duration_ms} ms",
-            number("generation"),
-            output::format_count(number("members"), "member")
-        ),
-        None => format!("{started}  rebalance in progress"),
-    });
+    let mut lines = vec![String::new(), rebalance_heading(rebalance)];
+
     for event in rebalance["events"].as_array().into_iter().flatten() {
-        let at = format_millis(event["at_ms"].as_i64().unwrap_or(0));
-        let clock = at.split_once('T').map_or("", |(_, clock)| clock);
-        lines.push(format!(
-            "  {clock}  {}",
-            output::sanitize_for_terminal(event["description"].as_str().unwrap_or_default())
-        ));
+        let timestamp = format_millis(event["at_ms"].as_i64().unwrap_or(0));
+        let (_date, time_of_day) = timestamp.split_once('T').unwrap_or_default();
+        let description = event["description"].as_str().unwrap_or_default();
+        let description = output::sanitize_for_terminal(description);
+        lines.push(format!("  {time_of_day}  {description}"));
     }
-    push_omitted_count(&mut lines, number("events_dropped"), "events");
-    for (topic, from, to, partitions) in moves_by_topic_and_owners(rebalance) {
+    push_omitted_count(&mut lines, &rebalance["events_dropped"], "events");
+
+    for (route, partitions) in moves_by_route(rebalance) {
+        let topic = output::sanitize_for_terminal(route.topic);
+        let from = output::sanitize_for_terminal(route.from);
+        let to = output::sanitize_for_terminal(route.to);
         let partitions = output::format_ranges(&partitions);
-        let (topic, from, to) = (
-            output::sanitize_for_terminal(topic),
-            output::sanitize_for_terminal(from),
-            output::sanitize_for_terminal(to),
-        );
         lines.push(format!("  {topic} {partitions}: {from} -> {to}"));
     }
-    push_omitted_count(&mut lines, number("moves_dropped"), "moves");
+    push_omitted_count(&mut lines, &rebalance["moves_dropped"], "moves");
+
     lines
 }
 
+fn rebalance_heading(rebalance: &Value) -> String {
+    let started = format_millis(rebalance["started_ms"].as_i64().unwrap_or(0));
+    let Some(duration_ms) = rebalance["took_ms"].as_u64() else {
+        return format!("{started}  rebalance in progress");
+    };
+
+    let generation = rebalance["generation"].as_i64().unwrap_or(0);
+    let members = output::format_count(rebalance["members"].as_i64().unwrap_or(0), "member");
+    if rebalance["is_rebalance"] == false {
+        format!("{started}  no rebalance, generation {generation} continues with {members}")
+    } else {
+        format!(
+            "{started}  rebalance to generation {generation} with {members}, took {duration_ms} ms"
+        )
+    }
+}
+
+/// The topic of a moved partition, with its previous and its new owner.
+#[derive(PartialEq)]
+struct MoveRoute<'a> {
+    topic: &'a str,
+    from: &'a str,
+    to: &'a str,
+}
+
 /// Groups moved partitions by topic, previous owner and new owner, in order of first appearance.
-fn moves_by_topic_and_owners(rebalance: &Value) -> Vec<(&str, &str, &str, Vec<i32>)> {
-    let mut moves: Vec<(&str, &str, &str, Vec<i32>)> = Vec::new();
-    for one in rebalance["moves"].as_array().into_iter().flatten() {
-        let owner = |name: &str| one[name].as_str().unwrap_or("nobody");
-        let (topic, from, to) = (
-            one["topic"].as_str().unwrap_or_default(),
-            owner("from"),
-            owner("to"),
-        );
-        let partition = one["partition"]
-            .as_i64()
-            .and_then(|partition| i32::try_from(partition).ok())
-            .unwrap_or(-1);
-        match moves
-            .iter_mut()
-            .find(|known| (known.0, known.1, known.2) == (topic, from, to))
-        {
-            Some(known) => known.3.push(partition),
-            None => moves.push((topic, from, to, vec![partition])),
+fn moves_by_route(rebalance: &Value) -> Vec<(MoveRoute<'_>, Vec<i32>)> {
+    let mut moves: Vec<(MoveRoute<'_>, Vec<i32>)> = Vec::new();
+    for entry in rebalance["moves"].as_array().into_iter().flatten() {
+        let (_, partition) = super::lag::topic_partition(entry);
+        let route = MoveRoute {
+            topic: entry["topic"].as_str().unwrap_or_default(),
+            from: entry["from"].as_str().unwrap_or("nobody"),
+            to: entry["to"].as_str().unwrap_or("nobody"),
+        };
+
+        match moves.iter_mut().find(|(existing, _)| *existing == route) {
+            Some((_, partitions)) => partitions.push(partition),
+            None => moves.push((route, vec![partition])),
         }
     }
     moves
 }
 
-fn push_omitted_count(lines: &mut Vec<String>, count: i64, label: &str) {
+fn push_omitted_count(lines: &mut Vec<String>, count: &Value, label: &str) {
+    let count = count.as_i64().unwrap_or(0);
     if count > 0 {
         lines.push(format!("  and {count} more {label}"));
     }

@@ -8,6 +8,7 @@ use record_filter::json::object_fields;
 use schema_formats::registry::Guid;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::fmt;
 
 const KNOWN_FIELDS: &str = "topic, partition, offset, timestamp, key, key_schema_id, key_hex, value, value_schema_id, value_hex, headers";
 
@@ -21,38 +22,86 @@ pub(super) struct JsonRecord<'a> {
     pub(super) headers: Headers,
 }
 
-/// Parses one line. Unknown fields are rejected, because a misspelled name would silently drop data.
-pub(super) fn parse_json_record(line: &[u8]) -> Result<JsonRecord<'_>, String> {
-    let mut fields = object_fields(line)?;
-    if !fields.contains_key("value") {
-        return Err("missing `value` field; use null for a tombstone".to_owned());
+/// The reason that a line is not a valid record.
+#[derive(Debug)]
+pub(super) enum JsonRecordError {
+    /// The line is not a JSON object with distinct field names.
+    InvalidObject(String),
+    InvalidJson(serde_json::Error),
+    MissingValue,
+    UnknownField(String),
+    NotAnInteger {
+        name: String,
+        value: Value,
+    },
+    /// The `key_hex` or `value_hex` field is invalid. Holds `key` or `value`.
+    InvalidHexField(&'static str),
+    InvalidHexObject {
+        name: &'static str,
+        value: Value,
+    },
+    InvalidHeaders(Value),
+}
+
+impl fmt::Display for JsonRecordError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::InvalidObject(reason) => f.write_str(reason),
+            Self::InvalidJson(error) => write!(f, "invalid JSON: {error}"),
+            Self::MissingValue => f.write_str("missing `value` field; use null for a tombstone"),
+            Self::UnknownField(name) => write!(
+                f,
+                "unknown field `{}`; valid fields are {KNOWN_FIELDS}",
+                name.escape_debug()
+            ),
+            Self::NotAnInteger { name, value } => {
+                write!(f, "`{name}` must be an integer, got {value}")
+            }
+            Self::InvalidHexField(name) => write!(
+                f,
+                "`{name}_hex` must be a string of hexadecimal digits, two for each byte"
+            ),
+            Self::InvalidHexObject { name, value } => write!(
+                f,
+                "{name}: expected bytes as {{\"hex\": \"00ff\"}}, got {value}"
+            ),
+            Self::InvalidHeaders(value) => write!(
+                f,
+                "`headers` must be a list of {{\"key\": .., \"value\": ..}}, got {value}"
+            ),
+        }
     }
-    let (key, value) = (
-        take_input(&mut fields, Field::Key)?,
-        take_input(&mut fields, Field::Value)?,
-    );
-    let mut read = JsonRecord {
+}
+
+impl std::error::Error for JsonRecordError {}
+
+/// Parses one line. Unknown fields are rejected, because a misspelled name would silently drop data.
+pub(super) fn parse_json_record(line: &[u8]) -> Result<JsonRecord<'_>, JsonRecordError> {
+    let mut fields = object_fields(line).map_err(JsonRecordError::InvalidObject)?;
+    if !fields.contains_key("value") {
+        return Err(JsonRecordError::MissingValue);
+    }
+
+    let key = take_input(&mut fields, Field::Key)?;
+    let value = take_input(&mut fields, Field::Value)?;
+    let mut record = JsonRecord {
         key,
         value,
         ..JsonRecord::default()
     };
+
     for (name, text) in fields {
         match name.as_str() {
             // Ignore the topic and offset that the record was consumed from, because it gets a new topic and offset
             // when it is produced.
             "topic" | "offset" => {}
-            "partition" => read.partition = Some(parse_number(&name, &parse_value(text)?)?),
-            "timestamp" => read.timestamp_ms = Some(parse_number(&name, &parse_value(text)?)?),
-            "headers" => read.headers = parse_headers(&parse_value(text)?)?,
-            _ => {
-                return Err(format!(
-                    "unknown field `{}`; valid fields are {KNOWN_FIELDS}",
-                    name.escape_debug()
-                ));
-            }
+            "partition" => record.partition = Some(parse_number(&name, &parse_value(text)?)?),
+            "timestamp" => record.timestamp_ms = Some(parse_number(&name, &parse_value(text)?)?),
+            "headers" => record.headers = parse_headers(&parse_value(text)?)?,
+            _ => return Err(JsonRecordError::UnknownField(name)),
         }
     }
-    Ok(read)
+    Ok(record)
 }
 
 /// Returns whether JSON text is an object whose only field is `hex`. Such an object stands for bytes.
@@ -65,76 +114,105 @@ pub(crate) fn is_hex_object(text: &[u8]) -> bool {
 fn take_input<'a>(
     fields: &mut BTreeMap<String, &'a [u8]>,
     field: Field,
-) -> Result<FieldInput<'a>, String> {
+) -> Result<FieldInput<'a>, JsonRecordError> {
     let name = field.name();
     let json = fields.remove(name).unwrap_or(b"null");
-    let mut take = |suffix: &str| {
-        fields
-            .remove(&format!("{name}_{suffix}"))
-            .map(parse_value)
-            .transpose()
+
+    let id_name = format!("{name}_schema_id");
+    let id = match fields.remove(&id_name) {
+        Some(text) => Some(parse_schema_id(&id_name, &parse_value(text)?)?),
+        None => None,
     };
-    let parse_id = |id: Value| match id.as_str().and_then(Guid::parse) {
-        Some(guid) => Ok(SchemaId::Header(guid)),
-        None => parse_number(&format!("{name}_schema_id"), &id).map(SchemaId::Prefix),
+    let stored = match fields.remove(&format!("{name}_hex")) {
+        Some(text) => {
+            let digits = parse_value(text)?;
+            Some(parse_hex(&digits).ok_or(JsonRecordError::InvalidHexField(name))?)
+        }
+        None => None,
     };
-    let invalid_hex =
-        || format!("`{name}_hex` must be a string of hexadecimal digits, two for each byte");
-    let id = take("schema_id")?.map(parse_id).transpose()?;
-    let stored = take("hex")?
-        .map(|digits| parse_hex(&digits).ok_or_else(invalid_hex))
-        .transpose()?;
-    Ok(match json {
-        _ if id.is_some() || stored.is_some() => FieldInput::Decoded { json, id, stored },
-        b"null" => FieldInput::Null,
-        _ if is_hex_object(json) => FieldInput::Bytes(parse_hex_object(name, &parse_value(json)?)?),
+    if id.is_some() || stored.is_some() {
+        return Ok(FieldInput::Decoded { json, id, stored });
+    }
+
+    if json == b"null" {
+        return Ok(FieldInput::Null);
+    }
+    if is_hex_object(json) {
+        let bytes = parse_hex_object(name, &parse_value(json)?)?;
+        return Ok(FieldInput::Bytes(bytes));
+    }
+    if json.starts_with(b"\"") {
         // Parse a string once, to reject an escape sequence that is not valid Unicode.
-        [b'"', ..] => parse_value(json).map(|_| FieldInput::Json(json))?,
-        _ => FieldInput::Json(json),
+        parse_value(json)?;
+    }
+    Ok(FieldInput::Json(json))
+}
+
+/// Parses a schema GUID, which is stored in a header, or a numeric ID, which is stored as a prefix.
+fn parse_schema_id(name: &str, id: &Value) -> Result<SchemaId, JsonRecordError> {
+    match id.as_str().and_then(Guid::parse) {
+        Some(guid) => Ok(SchemaId::Header(guid)),
+        None => parse_number(name, id).map(SchemaId::Prefix),
+    }
+}
+
+fn parse_value(text: &[u8]) -> Result<Value, JsonRecordError> {
+    serde_json::from_slice(text).map_err(JsonRecordError::InvalidJson)
+}
+
+fn parse_number<T: TryFrom<i64>>(name: &str, value: &Value) -> Result<T, JsonRecordError> {
+    let number = value.as_i64().and_then(|number| T::try_from(number).ok());
+    number.ok_or_else(|| JsonRecordError::NotAnInteger {
+        name: name.to_owned(),
+        value: value.clone(),
     })
 }
 
-fn parse_value(text: &[u8]) -> Result<Value, String> {
-    serde_json::from_slice(text).map_err(|error| format!("invalid JSON: {error}"))
-}
-
-fn parse_number<T: TryFrom<i64>>(name: &str, value: &Value) -> Result<T, String> {
-    let number = value.as_i64().and_then(|number| T::try_from(number).ok());
-    number.ok_or_else(|| format!("`{name}` must be an integer, got {value}"))
-}
-
 fn parse_hex(digits: &Value) -> Option<Vec<u8>> {
-    let digit = |c: char| c.to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-    let digits: Vec<u8> = digits.as_str()?.chars().map(digit).collect::<Option<_>>()?;
-    digits
-        .chunks(2)
-        .map(|pair| Some(pair[0] << 4 | pair.get(1)?))
-        .collect()
+    let digits = digits.as_str()?.as_bytes();
+    let mut bytes = Vec::with_capacity(digits.len() / 2);
+    for pair in digits.chunks(2) {
+        let &[high, low] = pair else {
+            return None;
+        };
+        bytes.push(hex_byte(high, low)?);
+    }
+    Some(bytes)
 }
 
-fn parse_hex_object(name: &str, value: &Value) -> Result<Vec<u8>, String> {
-    let digits = value
-        .as_object()
-        .filter(|fields| fields.len() == 1)
-        .and_then(|fields| fields.get("hex"));
-    digits
-        .and_then(parse_hex)
-        .ok_or_else(|| format!("{name}: expected bytes as {{\"hex\": \"00ff\"}}, got {value}"))
+/// Returns the byte that two ASCII hexadecimal digits stand for.
+pub(super) fn hex_byte(high: u8, low: u8) -> Option<u8> {
+    let high = char::from(high).to_digit(16)?;
+    let low = char::from(low).to_digit(16)?;
+    u8::try_from(high << 4 | low).ok()
 }
 
-fn parse_headers(value: &Value) -> Result<Headers, String> {
-    let invalid_error =
-        || format!("`headers` must be a list of {{\"key\": .., \"value\": ..}}, got {value}");
-    let header = |header: &Value| {
-        let fields = header
-            .as_object()
-            .filter(|fields| fields.len() == 2)
-            .ok_or_else(invalid_error)?;
-        let key = fields
-            .get("key")
-            .and_then(Value::as_str)
-            .ok_or_else(invalid_error)?;
-        let bytes = match fields.get("value").ok_or_else(invalid_error)? {
+fn parse_hex_object(name: &'static str, value: &Value) -> Result<Vec<u8>, JsonRecordError> {
+    if let Some(fields) = value.as_object()
+        && fields.len() == 1
+        && let Some(bytes) = parse_hex(&value["hex"])
+    {
+        return Ok(bytes);
+    }
+    Err(JsonRecordError::InvalidHexObject {
+        name,
+        value: value.clone(),
+    })
+}
+
+/// Parses a list of objects that have exactly the fields `key` and `value`.
+fn parse_headers(list: &Value) -> Result<Headers, JsonRecordError> {
+    let invalid = || JsonRecordError::InvalidHeaders(list.clone());
+
+    let mut headers = Vec::new();
+    for header in list.as_array().ok_or_else(invalid)? {
+        let fields = header.as_object().ok_or_else(invalid)?;
+        if fields.len() != 2 {
+            return Err(invalid());
+        }
+
+        let key = header["key"].as_str().ok_or_else(invalid)?;
+        let bytes = match fields.get("value").ok_or_else(invalid)? {
             Value::Null => None,
             Value::String(text) => Some(text.clone().into_bytes()),
             other => Some(parse_hex_object(
@@ -142,14 +220,9 @@ fn parse_headers(value: &Value) -> Result<Headers, String> {
                 other,
             )?),
         };
-        Ok((key.to_owned(), bytes))
-    };
-    value
-        .as_array()
-        .ok_or_else(invalid_error)?
-        .iter()
-        .map(header)
-        .collect()
+        headers.push((key.to_owned(), bytes));
+    }
+    Ok(headers)
 }
 
 #[cfg(test)]
@@ -193,7 +266,7 @@ mod tests {
             ),
         ] {
             let error = parse_json_record(line.as_bytes()).expect_err(line);
-            assert!(error.contains(reason), "{line}: {error}");
+            assert!(error.to_string().contains(reason), "{line}: {error}");
         }
     }
 }

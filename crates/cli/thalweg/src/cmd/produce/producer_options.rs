@@ -7,6 +7,9 @@ use client::{Acks, ProducerOptions};
 use record::{Codec, Compression};
 use tokio::time::Duration;
 
+/// The largest value of `--max-request-size`.
+const REQUEST_BYTES_MAX: usize = 256 * 1024 * 1024;
+
 #[derive(Args, Clone)]
 pub(crate) struct ProducerArgs {
     /// Compression codec
@@ -48,8 +51,10 @@ fn parse_codec(name: &str) -> Result<Codec, String> {
 }
 
 fn parse_request_size(text: &str) -> Result<usize, String> {
-    let size = Some(parse_size(text)?).filter(|size| (1..=256 << 20).contains(size));
-    size.ok_or_else(|| "expected a size from 1 byte to 256MiB".to_owned())
+    match parse_size(text)? {
+        size @ 1..=REQUEST_BYTES_MAX => Ok(size),
+        _ => Err("expected a size from 1 byte to 256MiB".to_owned()),
+    }
 }
 
 impl ProducerArgs {
@@ -64,6 +69,7 @@ impl ProducerArgs {
             level: self.compression_level,
         };
         check_level(compression)?;
+
         Ok(ProducerOptions {
             acks: match self.acks {
                 AcksArg::None => Acks::None,
@@ -85,6 +91,7 @@ fn check_level(compression: Compression) -> Result<(), Failure> {
     let Some(level) = compression.level else {
         return Ok(());
     };
+
     let name = compression.codec.name();
     let row = config::topic_row(&format!("compression.{name}.level"));
     let row = row.ok_or_else(|| {

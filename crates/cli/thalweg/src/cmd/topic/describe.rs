@@ -6,7 +6,10 @@ use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes, format_thousands};
 use cli_common::time::now_ms;
 use cli_common::units::annotate_config_value;
-use client::{Admin, ConfigEntry, ConfigResource, Isolation, PartitionMetadata, TopicMetadata};
+use client::{
+    Admin, ConfigEntry, ConfigResource, ConfigSource, Isolation, LogDirDescription,
+    PartitionMetadata, TopicMetadata,
+};
 use protocol::mirror::MIRROR_NAME_CONFIG;
 use schema_formats::registry::{RegistryState, SchemaVersion, VersionSelector};
 use serde_json::{Value, json};
@@ -22,6 +25,8 @@ const LATEST_TIMESTAMP: i64 = -1;
 
 /// The config that enables tiered storage for a topic.
 const REMOTE_STORAGE_ENABLE_CONFIG: &str = "remote.storage.enable";
+/// The source of a config that is set on the topic itself.
+const DYNAMIC_TOPIC_CONFIG: ConfigSource = ConfigSource(1);
 
 /// Topic and partition.
 type TopicPartition<'t> = (&'t str, i32);
@@ -38,11 +43,10 @@ pub(crate) struct StoragePrices {
 }
 
 fn parse_price(text: &str) -> Result<f64, String> {
-    let price = text
-        .parse()
-        .ok()
-        .filter(|price: &f64| price.is_finite() && *price >= 0.0);
-    price.ok_or_else(|| "expected a price such as 0.023".to_owned())
+    match text.parse::<f64>() {
+        Ok(price) if price.is_finite() && price >= 0.0 => Ok(price),
+        _ => Err("expected a price such as 0.023".to_owned()),
+    }
 }
 
 impl StoragePrices {
@@ -101,16 +105,18 @@ impl<'t> TopicStatistics<'t> {
         admin: &Admin,
         topics: &'t [TopicMetadata],
     ) -> Result<TopicStatistics<'t>, Failure> {
-        let topic_partitions = topics.iter().flat_map(|topic| {
-            // Offsets are available only for partitions that have a leader.
-            let led = topic
-                .partitions
-                .iter()
-                .filter(|partition| partition.leader >= 0);
-            led.map(|partition| (topic.name.as_str(), partition.partition))
-        });
-        let topic_partitions: Vec<TopicPartition<'t>> = topic_partitions.collect();
-        let (client, isolation) = (admin.client(), Isolation::ReadUncommitted);
+        // Offsets are available only for partitions that have a leader.
+        let mut topic_partitions: Vec<TopicPartition<'t>> = Vec::new();
+        for topic in topics {
+            for partition in &topic.partitions {
+                if partition.leader >= 0 {
+                    topic_partitions.push((topic.name.as_str(), partition.partition));
+                }
+            }
+        }
+
+        let client = admin.client();
+        let isolation = Isolation::ReadUncommitted;
         let mut stats = TopicStatistics {
             start_offsets: client
                 .list_offsets(&topic_partitions, EARLIEST_TIMESTAMP, isolation)
@@ -123,68 +129,82 @@ impl<'t> TopicStatistics<'t> {
                 .await?,
             ..TopicStatistics::default()
         };
-        let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-        let nodes: BTreeSet<i32> = partitions
-            .flat_map(|partition| partition.replicas.iter().copied())
-            .collect();
-        let alive = client.metadata();
-        for node in nodes
-            .into_iter()
-            .filter(|node| alive.brokers.contains_key(node))
-        {
-            let dirs = match admin.describe_topic_log_dirs(node, topics).await {
+
+        stats.collect_replicas(admin, topics).await?;
+        Ok(stats)
+    }
+
+    /// Adds the size and the log cleaner's state of each replica that is on a live broker.
+    async fn collect_replicas(
+        &mut self,
+        admin: &Admin,
+        topics: &'t [TopicMetadata],
+    ) -> Result<(), Failure> {
+        let mut brokers: BTreeSet<i32> = BTreeSet::new();
+        for partition in topics.iter().flat_map(|topic| &topic.partitions) {
+            brokers.extend(&partition.replicas);
+        }
+        let metadata = admin.client().metadata();
+        brokers.retain(|broker| metadata.brokers.contains_key(broker));
+
+        for broker in brokers {
+            match admin.describe_topic_log_dirs(broker, topics).await {
+                Ok(log_dirs) => self.add_replicas(broker, &log_dirs, topics),
                 Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
                     output::print_warning("sizes are unknown without Describe on the cluster");
-                    stats.are_sizes_denied = true;
+                    self.are_sizes_denied = true;
                     break;
                 }
-                dirs => dirs?,
-            };
-            for replica in dirs
-                .iter()
-                .flat_map(|dir| &dir.replicas)
-                .filter(|replica| !replica.is_future)
-            {
-                let Some(topic) = topics.iter().find(|topic| topic.name == replica.topic) else {
-                    continue;
-                };
-                let tp = (topic.name.as_str(), replica.partition);
-                stats.replica_sizes.insert((tp, node), replica.size_bytes);
-                if replica.is_uncleanable {
-                    stats.uncleanable_replicas.insert((tp, node));
-                }
+                Err(error) => return Err(error.into()),
             }
         }
-        Ok(stats)
+        Ok(())
+    }
+
+    /// Records the replicas of `topics` in one broker's log directories, except for future replicas.
+    fn add_replicas(
+        &mut self,
+        broker: i32,
+        log_dirs: &[LogDirDescription],
+        topics: &'t [TopicMetadata],
+    ) {
+        for replica in log_dirs.iter().flat_map(|dir| &dir.replicas) {
+            if replica.is_future {
+                continue;
+            }
+            let Some(topic) = topics.iter().find(|topic| topic.name == replica.topic) else {
+                continue;
+            };
+
+            let topic_partition = (topic.name.as_str(), replica.partition);
+            self.replica_sizes
+                .insert((topic_partition, broker), replica.size_bytes);
+            if replica.is_uncleanable {
+                self.uncleanable_replicas.insert((topic_partition, broker));
+            }
+        }
     }
 
     /// Adds a topic's sizes in tiered storage, and returns whether they are known. Reading them needs access to an
     /// internal topic, which most users do not have.
     async fn collect_remote(&mut self, admin: &Admin, topic: &'t TopicMetadata) -> bool {
-        match console::remote_partition_sizes(admin.client(), topic).await {
-            Ok(sizes) => {
-                let size = |at: i32| {
-                    (
-                        (topic.name.as_str(), at),
-                        sizes.get(&at).copied().unwrap_or(0),
-                    )
-                };
-                self.remote.extend(
-                    topic
-                        .partitions
-                        .iter()
-                        .map(|partition| size(partition.partition)),
-                );
-                true
-            }
-            Err(failure) => {
-                let (name, reason) = (&topic.name, Failure::from(failure).into_message());
+        let name = topic.name.as_str();
+        let sizes = match console::remote_partition_sizes(admin.client(), topic).await {
+            Ok(sizes) => sizes,
+            Err(error) => {
+                let reason = Failure::from(error).into_message();
                 output::print_warning(format_args!(
                     "the size of {name} in tiered storage is unknown: {reason}"
                 ));
-                false
+                return false;
             }
+        };
+
+        for partition in &topic.partitions {
+            let bytes = sizes.get(&partition.partition).copied().unwrap_or(0);
+            self.remote.insert((name, partition.partition), bytes);
         }
+        true
     }
 
     fn partition_stats(
@@ -192,34 +212,47 @@ impl<'t> TopicStatistics<'t> {
         topic: &'t str,
         partition: &PartitionMetadata,
     ) -> PartitionStatistics {
-        let tp = (topic, partition.partition);
-        let end = self.end_offsets.get(&tp).copied();
-        let recent = self.last_minute_start_offsets.get(&tp).zip(end);
+        let topic_partition = (topic, partition.partition);
+        let leader_replica = (topic_partition, partition.leader);
+        let end = self.end_offsets.get(&topic_partition).copied();
+
+        let last_minute_start = self
+            .last_minute_start_offsets
+            .get(&topic_partition)
+            .copied();
+        let last_minute_records = match (last_minute_start, end) {
+            // No record was written in the last minute.
+            (Some(..0), Some(_)) => Some(0),
+            (Some(start), Some(end)) => Some((end - start).max(0)),
+            _ => None,
+        };
+
         PartitionStatistics {
-            start: self.start_offsets.get(&tp).copied(),
+            start: self.start_offsets.get(&topic_partition).copied(),
             end,
-            bytes: self.replica_sizes.get(&(tp, partition.leader)).copied(),
-            last_minute_records: recent
-                .map(|(first, end)| if *first < 0 { 0 } else { (end - first).max(0) }),
+            bytes: self.replica_sizes.get(&leader_replica).copied(),
+            last_minute_records,
         }
     }
 
     /// Returns two sizes of a topic in bytes: its size in tiered storage, and the total size of all its replicas on
     /// broker disks.
     fn remote_and_local_bytes(&self, topic: &str) -> [u64; 2] {
-        let stored = self
-            .remote
-            .iter()
-            .filter(|((name, _), _)| *name == topic)
-            .map(|(_, bytes)| *bytes);
-        let on_disks = self
-            .replica_sizes
-            .iter()
-            .filter(|(((name, _), _), _)| *name == topic);
-        [
-            stored.sum(),
-            on_disks.map(|(_, bytes)| bytes.unsigned_abs()).sum(),
-        ]
+        let mut remote_bytes = 0;
+        for (&(name, _), bytes) in &self.remote {
+            if name == topic {
+                remote_bytes += bytes;
+            }
+        }
+
+        let mut local_bytes = 0;
+        for (&((name, _), _), bytes) in &self.replica_sizes {
+            if name == topic {
+                local_bytes += bytes.unsigned_abs();
+            }
+        }
+
+        [remote_bytes, local_bytes]
     }
 
     /// Returns the brokers on which a partition cannot be compacted.
@@ -229,6 +262,20 @@ impl<'t> TopicStatistics<'t> {
             .range(((topic, partition), i32::MIN)..=((topic, partition), i32::MAX));
         replicas.map(|(_, node)| *node).collect()
     }
+}
+
+/// The configs, size and costs of one topic. A value is `None` if the user may not see what it depends on.
+struct TopicDetails {
+    /// The configs that are set on the topic itself.
+    overrides: Option<Vec<(String, String)>>,
+    /// The mirror that copies the topic from another cluster, if any.
+    mirror: Option<String>,
+    /// The total size of all replicas on broker disks.
+    local_bytes: Option<u64>,
+    /// The monthly cost of tiered storage, if a price was given.
+    remote_cost: Option<f64>,
+    /// The monthly cost of broker disks, if a price was given.
+    disk_cost: Option<f64>,
 }
 
 pub(super) async fn run(
@@ -241,6 +288,7 @@ pub(super) async fn run(
     if topics.is_empty() {
         output::print_empty_notice(format, super::NO_TOPICS_HINT);
     }
+
     let mut stats = TopicStatistics::collect(admin, &topics).await?;
     let schemas = schema_registry::load_schemas(admin.client())
         .await
@@ -249,74 +297,69 @@ pub(super) async fn run(
             tracing::debug!(%error, "failed to load schemas; omitting them");
             RegistryState::default()
         });
-    for (number, topic) in topics.iter().enumerate() {
-        let configs = describe_configs(admin, &topic.name).await?;
-        let mirror = configs
-            .iter()
-            .flatten()
-            .find(|entry| entry.name == MIRROR_NAME_CONFIG)
-            .and_then(|entry| entry.value.clone());
-        let overrides = configs.map(config_overrides);
-        let set = overrides.as_deref().unwrap_or_default();
-        let is_tiered = set.iter().any(|(name, value)| {
-            name == REMOTE_STORAGE_ENABLE_CONFIG && value.trim().eq_ignore_ascii_case("true")
-        });
-        let knows_remote = if is_tiered {
-            stats.collect_remote(admin, topic).await
-        } else {
-            overrides.is_some()
-        };
-        let [stored, on_disks] = stats.remote_and_local_bytes(&topic.name);
-        let [in_store, for_disks] = prices.monthly_cost(stored, on_disks);
-        let (in_store, for_disks) = (
-            in_store.filter(|_| knows_remote),
-            for_disks.filter(|_| !stats.are_sizes_denied),
-        );
+
+    for (index, topic) in topics.iter().enumerate() {
+        let details = collect_details(admin, topic, prices, &mut stats).await?;
         match format {
             OutputFormat::Json => {
-                let mut json = topic_to_json(topic, overrides.as_deref(), &stats);
-                json["mirror"] = json!(mirror);
-                json["local_bytes"] = json!((!stats.are_sizes_denied).then_some(on_disks));
-                json["monthly_cost"] = json!({"tiered_storage": in_store, "disks": for_disks});
-                let schemas = latest_schemas(&schemas, &topic.name)
-                    .map(|(purpose, version)| (purpose, schema_version_json(version)));
-                json["schemas"] = Value::Object(
-                    schemas
-                        .map(|(purpose, json)| (purpose.to_owned(), json))
-                        .collect(),
-                );
-                output::print_json_line(&json)?;
+                output::print_json_line(&topic_to_json(topic, &details, &stats, &schemas))?
             }
             OutputFormat::Text => {
-                if number > 0 {
+                if index > 0 {
                     output::print_line("")?;
                 }
-                print_topic(topic, set, mirror.as_deref(), &stats)?;
-                for (cost, location) in [
-                    (in_store, "in tiered storage"),
-                    (for_disks, "on the disks of all replicas"),
-                ] {
-                    if let Some(cost) = cost {
-                        output::print_line(format_args!("costs {cost:.2} per month {location}"))?;
-                    }
-                }
-                for (purpose, version) in latest_schemas(&schemas, &topic.name) {
-                    let SchemaVersion {
-                        subject,
-                        version,
-                        id,
-                        kind,
-                        ..
-                    } = &**version;
-                    output::print_line(format_args!(
-                        "{purpose}s are {}: id {id}, version {version} of {subject}",
-                        kind.name()
-                    ))?;
-                }
+                print_overview(topic, &details, &stats)?;
+                print_partitions(topic, &stats)?;
+                print_costs(&details)?;
+                print_schemas(&schemas, &topic.name)?;
             }
         }
     }
     Ok(())
+}
+
+/// Reads a topic's configs and computes its costs. If the topic is tiered, adds its remote sizes to `stats`.
+async fn collect_details<'t>(
+    admin: &Admin,
+    topic: &'t TopicMetadata,
+    prices: StoragePrices,
+    stats: &mut TopicStatistics<'t>,
+) -> Result<TopicDetails, Failure> {
+    let configs = describe_configs(admin, &topic.name).await?;
+    let mirror = configs
+        .iter()
+        .flatten()
+        .find(|entry| entry.name == MIRROR_NAME_CONFIG)
+        .and_then(|entry| entry.value.clone());
+    let overrides = configs.map(config_overrides);
+
+    let is_remote_size_known = match &overrides {
+        Some(overrides) if is_tiered(overrides) => stats.collect_remote(admin, topic).await,
+        // The topic has nothing in tiered storage.
+        Some(_) => true,
+        None => false,
+    };
+    let is_local_size_known = !stats.are_sizes_denied;
+
+    let [remote_bytes, local_bytes] = stats.remote_and_local_bytes(&topic.name);
+    let [remote_cost, disk_cost] = prices.monthly_cost(remote_bytes, local_bytes);
+    Ok(TopicDetails {
+        overrides,
+        mirror,
+        local_bytes: is_local_size_known.then_some(local_bytes),
+        remote_cost: if is_remote_size_known {
+            remote_cost
+        } else {
+            None
+        },
+        disk_cost: if is_local_size_known { disk_cost } else { None },
+    })
+}
+
+fn is_tiered(overrides: &[(String, String)]) -> bool {
+    overrides.iter().any(|(name, value)| {
+        name == REMOTE_STORAGE_ENABLE_CONFIG && value.trim().eq_ignore_ascii_case("true")
+    })
 }
 
 /// Returns the configs of a topic, or `None` with a warning if the user may not see them.
@@ -337,8 +380,10 @@ async fn describe_configs(admin: &Admin, topic: &str) -> Result<Option<Vec<Confi
 
 /// Returns the configs that are set on the topic itself.
 fn config_overrides(configs: Vec<ConfigEntry>) -> Vec<(String, String)> {
-    let set = configs.into_iter().filter(|entry| entry.source.0 == 1);
-    set.map(|entry| (entry.name, entry.value.unwrap_or_default()))
+    configs
+        .into_iter()
+        .filter(|entry| entry.source == DYNAMIC_TOPIC_CONFIG)
+        .map(|entry| (entry.name, entry.value.unwrap_or_default()))
         .collect()
 }
 
@@ -346,19 +391,16 @@ fn config_overrides(configs: Vec<ConfigEntry>) -> Vec<(String, String)> {
 fn latest_schemas<'s>(
     state: &'s RegistryState,
     topic: &str,
-) -> impl Iterator<Item = (&'static str, &'s Arc<SchemaVersion>)> {
-    let newest = |purpose| {
+) -> Vec<(&'static str, &'s Arc<SchemaVersion>)> {
+    let mut schemas = Vec::new();
+    for purpose in ["key", "value"] {
+        let subject = state.subject_for_topic(topic, purpose);
         // Discard the error, which can only mean that the topic has no such schema.
-        let found = state
-            .find_version(
-                &state.subject_for_topic(topic, purpose),
-                VersionSelector::Latest,
-                false,
-            )
-            .ok();
-        found.map(|version| (purpose, version))
-    };
-    ["key", "value"].map(newest).into_iter().flatten()
+        if let Ok(version) = state.find_version(&subject, VersionSelector::Latest, false) {
+            schemas.push((purpose, version));
+        }
+    }
+    schemas
 }
 
 fn schema_version_json(version: &SchemaVersion) -> Value {
@@ -367,78 +409,108 @@ fn schema_version_json(version: &SchemaVersion) -> Value {
 
 fn topic_to_json<'t>(
     topic: &'t TopicMetadata,
-    configs: Option<&[(String, String)]>,
+    details: &TopicDetails,
     stats: &TopicStatistics<'t>,
+    registry: &RegistryState,
 ) -> Value {
-    let partition = |partition: &PartitionMetadata| {
-        let numbers = stats.partition_stats(&topic.name, partition);
-        json!({
-            "partition": partition.partition, "leader": partition.leader, "leader_epoch": partition.leader_epoch,
-            "replicas": partition.replicas, "isr": partition.isr, "offline": partition.offline,
-            "start": numbers.start, "end": numbers.end, "bytes": numbers.bytes,
-            "records_per_second": numbers.records_per_second(),
-            "remote_bytes": stats.remote.get(&(topic.name.as_str(), partition.partition)),
-            "not_compacted": stats.uncleanable_brokers(&topic.name, partition.partition),
-        })
-    };
-    let configs = configs.map(|configs| configs.iter().cloned().collect::<BTreeMap<_, _>>());
+    let configs: Option<BTreeMap<String, String>> =
+        details.overrides.clone().map(BTreeMap::from_iter);
+    let partitions: Vec<Value> = topic
+        .partitions
+        .iter()
+        .map(|partition| partition_to_json(&topic.name, partition, stats))
+        .collect();
+
+    let mut schemas = serde_json::Map::new();
+    for (purpose, version) in latest_schemas(registry, &topic.name) {
+        schemas.insert(purpose.to_owned(), schema_version_json(version));
+    }
+
     json!({
         "topic": topic.name, "id": topic.id.to_string(), "internal": topic.internal, "configs": configs,
-        "partitions": topic.partitions.iter().map(partition).collect::<Vec<_>>(),
+        "partitions": partitions, "mirror": details.mirror, "local_bytes": details.local_bytes,
+        "monthly_cost": {"tiered_storage": details.remote_cost, "disks": details.disk_cost},
+        "schemas": schemas,
     })
 }
 
-fn print_topic<'t>(
+fn partition_to_json<'t>(
+    topic: &'t str,
+    partition: &PartitionMetadata,
+    stats: &TopicStatistics<'t>,
+) -> Value {
+    let partition_stats = stats.partition_stats(topic, partition);
+    json!({
+        "partition": partition.partition, "leader": partition.leader, "leader_epoch": partition.leader_epoch,
+        "replicas": partition.replicas, "isr": partition.isr, "offline": partition.offline,
+        "start": partition_stats.start, "end": partition_stats.end, "bytes": partition_stats.bytes,
+        "records_per_second": partition_stats.records_per_second(),
+        "remote_bytes": stats.remote.get(&(topic, partition.partition)),
+        "not_compacted": stats.uncleanable_brokers(topic, partition.partition),
+    })
+}
+
+/// Prints the lines that precede the partition table: the topic's identity, its totals and its configs.
+fn print_overview<'t>(
     topic: &'t TopicMetadata,
-    configs: &[(String, String)],
-    mirror: Option<&str>,
+    details: &TopicDetails,
     stats: &TopicStatistics<'t>,
 ) -> Result<(), Failure> {
-    let numbers: Vec<PartitionStatistics> = topic
-        .partitions
-        .iter()
-        .map(|partition| stats.partition_stats(&topic.name, partition))
-        .collect();
     let replicas = topic
         .partitions
         .first()
         .map_or(0, |partition| partition.replicas.len());
-    let count = topic.partitions.len();
     output::print_line(format_args!(
         "topic {}, id {}, {}, replication factor {replicas}",
         topic.name,
         topic.id,
-        output::format_count(count, "partition")
+        output::format_count(topic.partitions.len(), "partition")
     ))?;
-    if let Some(mirror) = mirror.map(output::sanitize_for_terminal) {
+    if let Some(mirror) = details.mirror.as_deref().map(output::sanitize_for_terminal) {
         output::print_line(format_args!(
             "read-only: mirror {mirror} copies this topic from another cluster"
         ))?;
     }
-    output::print_line(format_summary_line(&numbers))?;
-    let [stored, on_disks] = stats.remote_and_local_bytes(&topic.name);
-    if stats.remote.keys().any(|(name, _)| *name == topic.name) {
-        let on_disks = if stats.are_sizes_denied {
-            "an unknown amount".to_owned()
-        } else {
-            format_bytes(on_disks)
+
+    let partition_stats: Vec<PartitionStatistics> = topic
+        .partitions
+        .iter()
+        .map(|partition| stats.partition_stats(&topic.name, partition))
+        .collect();
+    output::print_line(format_summary_line(&partition_stats))?;
+
+    let has_remote_sizes = stats.remote.keys().any(|(name, _)| *name == topic.name);
+    if has_remote_sizes {
+        let [remote_bytes, _] = stats.remote_and_local_bytes(&topic.name);
+        let remote_size = format_bytes(remote_bytes);
+        let local_size = match details.local_bytes {
+            Some(bytes) => format_bytes(bytes),
+            None => "an unknown amount".to_owned(),
         };
-        let stored = format_bytes(stored);
         output::print_line(format_args!(
-            "{stored} in tiered storage, {on_disks} on the disks of all replicas"
+            "{remote_size} in tiered storage, {local_size} on the disks of all replicas"
         ))?;
     }
-    for (name, value) in configs {
+
+    for (name, value) in details.overrides.iter().flatten() {
         let value = annotate_config_value(name, value);
         output::print_line(format_args!(
             "  {name}={}",
             output::sanitize_for_terminal(&value)
         ))?;
     }
-    let all_online = topic
+    Ok(())
+}
+
+/// Prints the partition table, followed by a line for each replica that cannot be compacted.
+fn print_partitions<'t>(
+    topic: &'t TopicMetadata,
+    stats: &TopicStatistics<'t>,
+) -> Result<(), Failure> {
+    let has_offline_replicas = topic
         .partitions
         .iter()
-        .all(|partition| partition.offline.is_empty());
+        .any(|partition| !partition.offline.is_empty());
     let mut headings = vec![
         "PARTITION",
         "LEADER",
@@ -450,18 +522,20 @@ fn print_topic<'t>(
         "SIZE",
         "RECORDS/S",
     ];
-    headings.extend((!all_online).then_some("OFFLINE"));
-    let rows: Vec<Vec<String>> = topic
-        .partitions
-        .iter()
-        .zip(&numbers)
-        .map(|(partition, numbers)| {
-            let mut row = partition_row(partition, numbers);
-            row.extend((!all_online).then(|| format_broker_ids(&partition.offline)));
-            row
-        })
-        .collect();
+    if has_offline_replicas {
+        headings.push("OFFLINE");
+    }
+
+    let mut rows = Vec::new();
+    for partition in &topic.partitions {
+        let mut row = partition_row(partition, &stats.partition_stats(&topic.name, partition));
+        if has_offline_replicas {
+            row.push(format_broker_ids(&partition.offline));
+        }
+        rows.push(row);
+    }
     output::print_table(&headings, &rows)?;
+
     for partition in &topic.partitions {
         for node in stats.uncleanable_brokers(&topic.name, partition.partition) {
             output::print_line(format_args!(
@@ -474,30 +548,53 @@ fn print_topic<'t>(
     Ok(())
 }
 
+fn print_costs(details: &TopicDetails) -> Result<(), Failure> {
+    if let Some(cost) = details.remote_cost {
+        output::print_line(format_args!("costs {cost:.2} per month in tiered storage"))?;
+    }
+    if let Some(cost) = details.disk_cost {
+        output::print_line(format_args!(
+            "costs {cost:.2} per month on the disks of all replicas"
+        ))?;
+    }
+    Ok(())
+}
+
+fn print_schemas(registry: &RegistryState, topic: &str) -> Result<(), Failure> {
+    for (purpose, schema) in latest_schemas(registry, topic) {
+        output::print_line(format_args!(
+            "{purpose}s are {}: id {}, version {} of {}",
+            schema.kind.name(),
+            schema.id,
+            schema.version,
+            schema.subject
+        ))?;
+    }
+    Ok(())
+}
+
 /// Formats the topic's summary line. The Kafka protocol exposes no byte rate, so it is estimated from the record rate
 /// and the mean record size.
-fn format_summary_line(numbers: &[PartitionStatistics]) -> String {
-    let sum = |field: fn(&PartitionStatistics) -> Option<i64>| {
-        numbers.iter().filter_map(field).sum::<i64>()
-    };
-    let (records, bytes) = (
-        sum(PartitionStatistics::record_count),
-        sum(|numbers| numbers.bytes),
-    );
-    let per_second = numbers
-        .iter()
-        .filter_map(PartitionStatistics::records_per_second)
-        .fold(0.0, |sum, rate| sum + rate);
-    if numbers.iter().all(|numbers| numbers.bytes.is_none()) {
-        let records = format_thousands(records.unsigned_abs());
-        return format!("{records} offsets; {per_second:.1} records/s in the last minute");
+fn format_summary_line(partitions: &[PartitionStatistics]) -> String {
+    let mut records = 0;
+    let mut bytes = 0;
+    let mut records_per_second = 0.0;
+    for partition in partitions {
+        records += partition.record_count().unwrap_or(0);
+        bytes += partition.bytes.unwrap_or(0);
+        records_per_second += partition.records_per_second().unwrap_or(0.0);
     }
-    let mean = bytes as f64 / records.max(1) as f64;
+
+    let offsets = format_thousands(records.unsigned_abs());
+    if partitions.iter().all(|partition| partition.bytes.is_none()) {
+        return format!("{offsets} offsets; {records_per_second:.1} records/s in the last minute");
+    }
+
+    let mean_record_bytes = bytes as f64 / records.max(1) as f64;
     format!(
-        "{} offsets, {}; {per_second:.1} records/s, about {}/s in the last minute",
-        format_thousands(records.unsigned_abs()),
+        "{offsets} offsets, {}; {records_per_second:.1} records/s, about {}/s in the last minute",
         format_bytes(bytes.unsigned_abs()),
-        format_bytes((per_second * mean) as u64)
+        format_bytes((records_per_second * mean_record_bytes) as u64)
     )
 }
 
@@ -505,27 +602,33 @@ fn format_broker_ids(ids: &[i32]) -> String {
     ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
 }
 
-fn partition_row(partition: &PartitionMetadata, numbers: &PartitionStatistics) -> Vec<String> {
-    let number = |number: Option<i64>| number.map_or("-".to_owned(), |number| number.to_string());
+fn partition_row(partition: &PartitionMetadata, stats: &PartitionStatistics) -> Vec<String> {
+    let leader = if partition.leader < 0 {
+        "none".to_owned()
+    } else {
+        partition.leader.to_string()
+    };
+    let size = stats.bytes.map(|bytes| format_bytes(bytes.unsigned_abs()));
+    let rate = stats.records_per_second().map(|rate| format!("{rate:.1}"));
+
     vec![
         partition.partition.to_string(),
-        if partition.leader < 0 {
-            "none".to_owned()
-        } else {
-            partition.leader.to_string()
-        },
+        leader,
         partition.leader_epoch.to_string(),
         format_broker_ids(&partition.replicas),
         format_broker_ids(&partition.isr),
-        number(numbers.start),
-        number(numbers.end),
-        numbers
-            .bytes
-            .map_or("-".to_owned(), |bytes| format_bytes(bytes.unsigned_abs())),
-        numbers
-            .records_per_second()
-            .map_or("-".to_owned(), |rate| format!("{rate:.1}")),
+        dash_if_unknown(stats.start),
+        dash_if_unknown(stats.end),
+        dash_if_unknown(size),
+        dash_if_unknown(rate),
     ]
+}
+
+fn dash_if_unknown(value: Option<impl ToString>) -> String {
+    match value {
+        Some(value) => value.to_string(),
+        None => "-".to_owned(),
+    }
 }
 
 #[cfg(test)]

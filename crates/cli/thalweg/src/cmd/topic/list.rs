@@ -3,71 +3,62 @@
 use crate::broker_queries::{BrokerQueries, PartialSum, check_code};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes, format_thousands};
-use client::{Channel, PartitionMetadata, TopicMetadata, TopicPartition};
+use client::{Channel, Error, TopicMetadata, TopicPartition};
 use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
-use types::CollectMap;
+
+/// The totals of a topic's partitions.
+struct TopicSummary {
+    replication_factor: usize,
+    records: PartialSum,
+    bytes: PartialSum,
+    offline_partitions: usize,
+    under_replicated_partitions: usize,
+}
 
 pub(super) async fn print_topics(
     queries: &BrokerQueries<'_>,
     topics: &[TopicMetadata],
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let leaders: BTreeMap<TopicPartition, i32> = topics
-        .iter()
-        .flat_map(|topic| {
-            topic
-                .partitions
-                .iter()
-                .map(|one| ((topic.name.clone(), one.partition), one.leader))
-        })
-        .collect_map();
+    let mut leaders: BTreeMap<TopicPartition, i32> = BTreeMap::new();
+    for topic in topics {
+        for partition in &topic.partitions {
+            leaders.insert((topic.name.clone(), partition.partition), partition.leader);
+        }
+    }
+
     let ranges = queries
         .offset_ranges(&leaders.keys().cloned().collect())
         .await;
     let sizes = leader_sizes(queries, &leaders).await;
+
     let mut rows = Vec::new();
     for topic in topics {
-        let partitions = || {
-            topic
-                .partitions
-                .iter()
-                .map(|one| (topic.name.clone(), one.partition))
-        };
-        let records = PartialSum::of(
-            partitions().map(|one| ranges.get(&one).map(|(start, end)| end - start)),
-        );
-        let bytes = PartialSum::of(partitions().map(|one| sizes.get(&one).copied()));
-        // A partition has extra replicas while it is being reassigned.
-        let replicas = topic
-            .partitions
-            .iter()
-            .map(|one| one.replicas.len())
-            .min()
-            .unwrap_or(0);
-        let count = |is: fn(&PartitionMetadata) -> bool| {
-            topic.partitions.iter().filter(|one| is(one)).count()
-        };
-        let offline = count(|one| one.leader < 0);
-        let under_replicated = count(|one| one.leader >= 0 && one.isr.len() < one.replicas.len());
+        let summary = summarize(topic, &ranges, &sizes);
         match format {
             OutputFormat::Json => output::print_json_line(&json!({
                 "topic": topic.name, "id": topic.id.to_string(), "internal": topic.internal,
-                "partitions": topic.partitions.len(), "replication_factor": replicas, "records": records.complete(),
-                "bytes": bytes.complete(), "offline_partitions": offline,
-                "under_replicated_partitions": under_replicated,
+                "partitions": topic.partitions.len(), "replication_factor": summary.replication_factor,
+                "records": summary.records.complete(), "bytes": summary.bytes.complete(),
+                "offline_partitions": summary.offline_partitions,
+                "under_replicated_partitions": summary.under_replicated_partitions,
             }))?,
             OutputFormat::Text => rows.push(vec![
                 topic.name.clone(),
                 topic.partitions.len().to_string(),
-                replicas.to_string(),
-                records.format(format_thousands),
-                bytes.format(format_bytes),
-                format_status(offline, under_replicated),
+                summary.replication_factor.to_string(),
+                summary.records.format(format_thousands),
+                summary.bytes.format(format_bytes),
+                format_status(
+                    summary.offline_partitions,
+                    summary.under_replicated_partitions,
+                ),
             ]),
         }
     }
+
     if !rows.is_empty() {
         output::print_table(
             &[
@@ -85,46 +76,90 @@ pub(super) async fn print_topics(
     Ok(())
 }
 
+/// Adds up a topic's partitions. `ranges` holds their log start and end offsets, and `sizes` their sizes in bytes.
+fn summarize(
+    topic: &TopicMetadata,
+    ranges: &BTreeMap<TopicPartition, (i64, i64)>,
+    sizes: &BTreeMap<TopicPartition, i64>,
+) -> TopicSummary {
+    let mut record_counts = Vec::new();
+    let mut byte_counts = Vec::new();
+    let mut offline_partitions = 0;
+    let mut under_replicated_partitions = 0;
+    for partition in &topic.partitions {
+        let topic_partition = (topic.name.clone(), partition.partition);
+        record_counts.push(ranges.get(&topic_partition).map(|(start, end)| end - start));
+        byte_counts.push(sizes.get(&topic_partition).copied());
+
+        if partition.leader < 0 {
+            offline_partitions += 1;
+        } else if partition.isr.len() < partition.replicas.len() {
+            under_replicated_partitions += 1;
+        }
+    }
+
+    // A partition has extra replicas while it is being reassigned.
+    let replica_counts = topic
+        .partitions
+        .iter()
+        .map(|partition| partition.replicas.len());
+    let replication_factor = replica_counts.min().unwrap_or(0);
+
+    TopicSummary {
+        replication_factor,
+        records: PartialSum::of(record_counts.into_iter()),
+        bytes: PartialSum::of(byte_counts.into_iter()),
+        offline_partitions,
+        under_replicated_partitions,
+    }
+}
+
 /// Returns the bytes that each partition occupies on the disk of its leader.
 async fn leader_sizes(
     queries: &BrokerQueries<'_>,
     leaders: &BTreeMap<TopicPartition, i32>,
 ) -> BTreeMap<TopicPartition, i64> {
-    let query = async |broker: i32, channel: &Channel| {
-        let request = DescribeLogDirsRequest {
-            topics: None,
-            ..Default::default()
-        };
-        let frame = queries.client.send(channel, &request).await?;
-        let response = frame.decode()?;
-        check_code(
-            "cannot describe the log directories, which needs Describe on the cluster",
-            response.error_code,
-        )?;
-        let mut sizes = Vec::new();
-        for topic in response.results.iter().flat_map(|dir| &dir.topics) {
-            let current = topic.partitions.iter().filter(|one| !one.is_future_key);
-            sizes.extend(current.map(|one| {
-                (
-                    (topic.name.to_string(), one.partition_index),
-                    one.partition_size,
-                )
-            }));
-        }
-        sizes.retain(|(partition, _)| leaders.get(partition) == Some(&broker));
-        Ok(sizes)
-    };
     let brokers: BTreeSet<i32> = leaders
         .values()
         .copied()
         .filter(|leader| *leader >= 0)
         .collect();
-    queries
-        .on_each("sizes", brokers.into_iter(), query)
-        .await
-        .into_values()
-        .flatten()
-        .collect()
+
+    let query = async |broker: i32, channel: &Channel| {
+        let mut sizes = replica_sizes(queries, channel).await?;
+        sizes.retain(|(partition, _)| leaders.get(partition) == Some(&broker));
+        Ok(sizes)
+    };
+    let sizes_by_broker = queries.on_each("sizes", brokers.into_iter(), query).await;
+    sizes_by_broker.into_values().flatten().collect()
+}
+
+/// Returns the size in bytes of each replica on one broker, except for future replicas.
+async fn replica_sizes(
+    queries: &BrokerQueries<'_>,
+    channel: &Channel,
+) -> Result<Vec<(TopicPartition, i64)>, Error> {
+    let request = DescribeLogDirsRequest {
+        topics: None,
+        ..Default::default()
+    };
+    let frame = queries.client.send(channel, &request).await?;
+    let response = frame.decode()?;
+    check_code(
+        "cannot describe the log directories, which needs Describe on the cluster",
+        response.error_code,
+    )?;
+
+    let mut sizes = Vec::new();
+    for topic in response.results.iter().flat_map(|dir| &dir.topics) {
+        for partition in &topic.partitions {
+            if !partition.is_future_key {
+                let topic_partition = (topic.name.to_string(), partition.partition_index);
+                sizes.push((topic_partition, partition.partition_size));
+            }
+        }
+    }
+    Ok(sizes)
 }
 
 fn format_status(offline: usize, under_replicated: usize) -> String {

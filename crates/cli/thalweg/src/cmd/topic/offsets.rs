@@ -4,7 +4,7 @@ use super::{resolve_topics, select_partitions};
 use crate::position::{OffsetPosition, POSITION_FORMATS, parse_position};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
-use client::{Admin, Isolation, Start};
+use client::{Admin, Client, Isolation, Start};
 use serde_json::json;
 
 /// Special ListOffsets timestamp that selects the record with the largest timestamp (KIP-734).
@@ -33,11 +33,12 @@ pub(super) fn parse_offset_spec(text: &str) -> Result<OffsetSpec, String> {
             OffsetPosition::BeforeEnd(_) => {
                 Err(format!("expected one of: newest-time, {POSITION_FORMATS}"))
             }
-            pos => Ok(OffsetSpec::Position(pos)),
+            position => Ok(OffsetSpec::Position(position)),
         },
     }
 }
 
+/// Prints the offset of each selected partition at the position `at`, or its start and end offsets if none is given.
 pub(super) async fn run(
     admin: &Admin,
     names: &[String],
@@ -45,53 +46,53 @@ pub(super) async fn run(
     at: Option<OffsetSpec>,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let (client, isolation) = (admin.client(), Isolation::ReadUncommitted);
+    let client = admin.client();
     let mut rows = Vec::new();
     for topic in resolve_topics(admin, names).await? {
+        let name = &topic.name;
         for partition in select_partitions(&topic, partitions)? {
-            let name = &topic.name;
-            let offsets = match at {
-                None => {
-                    let (start, end) = client.offset_range(name, partition, isolation).await?;
-                    vec![start, end]
-                }
-                Some(OffsetSpec::Position(position)) => {
-                    vec![position.offset(client, name, partition).await?]
-                }
-                Some(OffsetSpec::MaxTimestamp) => {
-                    vec![
-                        client
-                            .list_offset(name, partition, MAX_TIMESTAMP, isolation)
-                            .await?
-                            .0,
-                    ]
-                }
+            let mut row = vec![name.clone(), partition.to_string()];
+            let value = if let Some(spec) = at {
+                let offset = look_up_offset(client, name, partition, spec).await?;
+                row.push(offset.to_string());
+                json!({"topic": name, "partition": partition, "offset": offset})
+            } else {
+                let (start, end) = client
+                    .offset_range(name, partition, Isolation::ReadUncommitted)
+                    .await?;
+                row.extend([start.to_string(), end.to_string()]);
+                json!({"topic": name, "partition": partition, "start": start, "end": end})
             };
-            match (format, offsets.as_slice()) {
-                (OutputFormat::Json, [start, end]) => {
-                    output::print_json_line(
-                        &json!({"topic": name, "partition": partition, "start": start, "end": end}),
-                    )?;
-                }
-                (OutputFormat::Json, offsets) => {
-                    output::print_json_line(
-                        &json!({"topic": name, "partition": partition, "offset": offsets.first()}),
-                    )?;
-                }
-                (OutputFormat::Text, offsets) => {
-                    let mut row = vec![name.clone(), partition.to_string()];
-                    row.extend(offsets.iter().map(i64::to_string));
-                    rows.push(row);
-                }
+
+            match format {
+                OutputFormat::Json => output::print_json_line(&value)?,
+                OutputFormat::Text => rows.push(row),
             }
         }
     }
-    let headings = ["TOPIC", "PARTITION", "START", "END"];
-    match (format, at) {
-        (OutputFormat::Json, _) => Ok(()),
-        (OutputFormat::Text, None) => output::print_table(&headings, &rows),
-        (OutputFormat::Text, Some(_)) => {
-            output::print_table(&[headings[0], headings[1], "OFFSET"], &rows)
+
+    match format {
+        OutputFormat::Json => Ok(()),
+        OutputFormat::Text if at.is_some() => {
+            output::print_table(&["TOPIC", "PARTITION", "OFFSET"], &rows)
+        }
+        OutputFormat::Text => output::print_table(&["TOPIC", "PARTITION", "START", "END"], &rows),
+    }
+}
+
+async fn look_up_offset(
+    client: &Client,
+    topic: &str,
+    partition: i32,
+    spec: OffsetSpec,
+) -> Result<i64, Failure> {
+    match spec {
+        OffsetSpec::Position(position) => position.offset(client, topic, partition).await,
+        OffsetSpec::MaxTimestamp => {
+            let (offset, _) = client
+                .list_offset(topic, partition, MAX_TIMESTAMP, Isolation::ReadUncommitted)
+                .await?;
+            Ok(offset)
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use cli_common::output::Failure;
 use client::{Client, Isolation, read_to_end};
+use record::RecordView;
 use remote_log::{METADATA_TOPIC, RemoteLog, RemoteSegment, TopicDefinition};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -30,38 +31,47 @@ pub(super) async fn remote_segments_by_topic(
     client: &Client,
 ) -> Result<BTreeMap<Uuid, TopicRemoteSegments>, Failure> {
     let mut topics: BTreeMap<Uuid, TopicRemoteSegments> = BTreeMap::new();
+    let mut apply_record = |record: &RecordView<'_>| {
+        apply_metadata_record(&mut topics, record);
+        ControlFlow::Continue(())
+    };
     for partition in 0..console::remote_metadata_partitions(client).await? {
         read_to_end(
             client,
             (METADATA_TOPIC, partition),
             Isolation::ReadUncommitted,
-            &mut |records| {
-                records.for_each(&mut |record| {
-                    if let Some(Ok((topic_partition, event))) = record.value.map(remote_log::decode)
-                    {
-                        let copies = topics.entry(topic_partition.topic_id).or_default();
-                        copies.topic = topic_partition.topic;
-                        copies
-                            .logs
-                            .entry(topic_partition.partition)
-                            .or_default()
-                            .apply(event);
-                        let definition = record
-                            .headers()
-                            .find(|(name, _)| name == TopicDefinition::HEADER_KEY);
-                        let definition =
-                            definition.and_then(|(_, text)| TopicDefinition::from_json(text?));
-                        copies.definition = definition.or_else(|| copies.definition.take());
-                    }
-                    ControlFlow::Continue(())
-                })
-            },
+            &mut |records| records.for_each(&mut apply_record),
         )
         .await?;
     }
-    for copies in topics.values_mut() {
-        copies.logs.retain(|_, log| !log.is_empty());
+
+    for topic in topics.values_mut() {
+        topic.logs.retain(|_, log| !log.is_empty());
     }
-    topics.retain(|_, copies| !copies.logs.is_empty());
+    topics.retain(|_, topic| !topic.logs.is_empty());
     Ok(topics)
+}
+
+/// Applies a record of the remote log metadata topic. Ignores tombstones and records that cannot be decoded.
+fn apply_metadata_record(
+    topics: &mut BTreeMap<Uuid, TopicRemoteSegments>,
+    record: &RecordView<'_>,
+) {
+    let Some(Ok((topic_partition, event))) = record.value.map(remote_log::decode) else {
+        return;
+    };
+
+    let segments = topics.entry(topic_partition.topic_id).or_default();
+    segments.topic = topic_partition.topic;
+    let log = segments.logs.entry(topic_partition.partition).or_default();
+    log.apply(event);
+
+    let header = record
+        .headers()
+        .find(|(name, _)| name == TopicDefinition::HEADER_KEY);
+    if let Some((_, Some(json))) = header
+        && let Some(definition) = TopicDefinition::from_json(json)
+    {
+        segments.definition = Some(definition);
+    }
 }

@@ -29,16 +29,15 @@ struct DeletedTopic {
 
 impl DeletedTopic {
     fn partition_count(&self) -> i32 {
-        let highest = self
-            .remote_segments
-            .logs
-            .keys()
-            .last()
-            .map_or(0, |highest| highest + 1);
-        self.remote_segments
-            .definition
-            .as_ref()
-            .map_or(highest, |definition| definition.partitions.max(highest))
+        let implied_count = match self.remote_segments.logs.last_key_value() {
+            Some((highest_partition, _)) => highest_partition + 1,
+            None => 0,
+        };
+
+        match &self.remote_segments.definition {
+            Some(definition) => definition.partitions.max(implied_count),
+            None => implied_count,
+        }
     }
 
     fn remote_bytes(&self) -> u64 {
@@ -56,53 +55,43 @@ impl DeletedTopic {
             .remote_segments
             .segments()
             .flat_map(|segment| &segment.epochs);
-        LeaderEpoch(
-            epochs
-                .map(|(epoch, _)| epoch.0)
-                .max()
-                .unwrap_or(0)
-                .saturating_add(1),
-        )
+        let highest_epoch = epochs.map(|(epoch, _)| epoch.0).max().unwrap_or(0);
+        LeaderEpoch(highest_epoch.saturating_add(1))
     }
 }
 
 /// Returns the deleted topics that can still be restored, sorted by name.
 async fn find_restorable_topics(admin: &Admin) -> Result<Vec<DeletedTopic>, Failure> {
-    let existing: BTreeSet<Uuid> = admin
-        .list_topics()
-        .await?
-        .iter()
-        .map(|topic| topic.id)
-        .collect();
+    let existing_topics = admin.list_topics().await?;
+    let existing_ids: BTreeSet<Uuid> = existing_topics.iter().map(|topic| topic.id).collect();
     let retention_ms = deleted_retention_ms(admin).await?;
-    let topics = remote::remote_segments_by_topic(admin.client())
-        .await?
-        .into_iter()
-        .filter(|(id, _)| !existing.contains(id));
+    let segments_by_topic = remote::remote_segments_by_topic(admin.client()).await?;
     let now = now_ms();
-    let mut found: Vec<DeletedTopic> = topics
-        .map(|(id, remote_segments)| {
-            let deleted_at_ms = remote_segments
-                .logs
-                .values()
-                .filter_map(|log| log.topic_deleted_at())
-                .map(|deleted_at_ms| deleted_at_ms.0)
-                .min()
-                .unwrap_or(now);
-            DeletedTopic {
-                id,
-                remote_segments,
-                deleted_at_ms,
-                expires_at_ms: deleted_at_ms.saturating_add(retention_ms),
-            }
-        })
-        .filter(|topic| topic.expires_at_ms > now && topic.remote_bytes() > 0)
-        .collect();
-    found.sort_by(|a, b| {
-        (&a.remote_segments.topic, a.deleted_at_ms)
-            .cmp(&(&b.remote_segments.topic, b.deleted_at_ms))
-    });
-    Ok(found)
+
+    let mut restorable = Vec::new();
+    for (id, remote_segments) in segments_by_topic {
+        if existing_ids.contains(&id) {
+            continue;
+        }
+
+        let deletion_times = remote_segments
+            .logs
+            .values()
+            .filter_map(|log| log.topic_deleted_at());
+        let deleted_at_ms = deletion_times.map(|time| time.0).min().unwrap_or(now);
+        let topic = DeletedTopic {
+            id,
+            remote_segments,
+            deleted_at_ms,
+            expires_at_ms: deleted_at_ms.saturating_add(retention_ms),
+        };
+        if topic.expires_at_ms > now && topic.remote_bytes() > 0 {
+            restorable.push(topic);
+        }
+    }
+
+    restorable.sort_by_key(|topic| (topic.remote_segments.topic.clone(), topic.deleted_at_ms));
+    Ok(restorable)
 }
 
 /// Returns how long brokers retain deleted topics (ms), or 0 for Apache Kafka, which has no such config.
@@ -113,6 +102,7 @@ async fn deleted_retention_ms(admin: &Admin) -> Result<i64, Failure> {
     let configs = admin
         .describe_configs(&ConfigResource::Broker(Some(broker)))
         .await?;
+
     let retention = configs
         .into_iter()
         .find(|config| config.name == DELETED_RETENTION_CONFIG)
@@ -138,6 +128,7 @@ pub(super) async fn list_deleted_topics(
         );
         return Ok(());
     }
+
     if format == OutputFormat::Json {
         return topics.iter().try_for_each(|topic| {
             output::print_json_line(&json!({
@@ -146,22 +137,23 @@ pub(super) async fn list_deleted_topics(
             }))
         });
     }
-    let row = |topic: &DeletedTopic| {
-        let (name, id) = (topic.remote_segments.topic.clone(), topic.id.to_string());
-        vec![
-            name,
-            id,
-            topic.partition_count().to_string(),
-            format_bytes(topic.remote_bytes()),
-            format_millis(topic.deleted_at_ms),
-            format_millis(topic.expires_at_ms),
-        ]
-    };
-    let rows: Vec<Vec<String>> = topics.iter().map(row).collect();
+
+    let rows: Vec<Vec<String>> = topics.iter().map(deleted_topic_row).collect();
     output::print_table(
         &["TOPIC", "ID", "PARTITIONS", "SIZE", "DELETED", "UNTIL"],
         &rows,
     )
+}
+
+fn deleted_topic_row(topic: &DeletedTopic) -> Vec<String> {
+    vec![
+        topic.remote_segments.topic.clone(),
+        topic.id.to_string(),
+        topic.partition_count().to_string(),
+        format_bytes(topic.remote_bytes()),
+        format_millis(topic.deleted_at_ms),
+        format_millis(topic.expires_at_ms),
+    ]
 }
 
 /// Restores a deleted topic. Restores the topic with ID `id` if that is given, and otherwise the most recently deleted
@@ -176,24 +168,21 @@ pub(super) async fn run(
         create_restore_target(admin, name, id).await?;
     }
     wait_until_online(admin, name).await?;
+
     let resource = ConfigResource::Topic(name.to_owned());
+    let unset_restore_source = BTreeMap::from([(RestoreSource::CONFIG_NAME.to_owned(), None)]);
     admin
-        .alter_configs(
-            &resource,
-            &BTreeMap::from([(RestoreSource::CONFIG_NAME.to_owned(), None)]),
-        )
+        .alter_configs(&resource, &unset_restore_source)
         .await?;
-    let back = admin.describe_topic(name).await?;
-    let (partitions, bytes) = (
-        back.partitions.len(),
-        console::remote_partition_sizes(admin.client(), &back)
-            .await?
-            .values()
-            .sum(),
-    );
+
+    let restored = admin.describe_topic(name).await?;
+    let partitions = restored.partitions.len();
+    let sizes = console::remote_partition_sizes(admin.client(), &restored).await?;
+    let bytes = sizes.values().sum();
+
     match format {
         OutputFormat::Json => output::print_json_line(
-            &json!({"topic": name, "id": back.id.to_string(), "partitions": partitions, "bytes": bytes}),
+            &json!({"topic": name, "id": restored.id.to_string(), "partitions": partitions, "bytes": bytes}),
         ),
         OutputFormat::Text => output::print_line(format_args!(
             "restored topic {name} with {}, {}",
@@ -206,24 +195,25 @@ pub(super) async fn run(
 /// Returns whether an earlier, interrupted run of this command has already started restoring the topic. Fails if a
 /// topic with this name exists but was not created by a restore.
 async fn is_restore_in_progress(admin: &Admin, name: &str) -> Result<bool, Failure> {
-    let configs = match admin
-        .describe_configs(&ConfigResource::Topic(name.to_owned()))
-        .await
-    {
-        Err(error) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => {
-            return Ok(false);
-        }
-        configs => configs?,
+    let resource = ConfigResource::Topic(name.to_owned());
+    let configs = match admin.describe_configs(&resource).await {
+        Ok(configs) => configs,
+        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(false),
+        Err(error) => return Err(error.into()),
     };
+
     let origin = configs
         .into_iter()
         .find(|config| config.name == RestoreSource::CONFIG_NAME)
         .and_then(|config| config.value);
-    if origin.is_none_or(|origin| RestoreSource::deleted_topic_id(&origin).is_none()) {
+    let restores_deleted_topic =
+        origin.is_some_and(|origin| RestoreSource::deleted_topic_id(&origin).is_some());
+    if !restores_deleted_topic {
         return Err(Failure::msg(format!(
             "topic {name} already exists: a deleted topic can only be restored under its original name, which must be unused"
         )));
     }
+
     Ok(true)
 }
 
@@ -232,49 +222,67 @@ async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> R
     let is_match = |topic: &DeletedTopic| {
         topic.remote_segments.topic == name && id.is_none_or(|id| topic.id == id)
     };
-    let topic = find_restorable_topics(admin).await?.into_iter().rfind(is_match).ok_or_else(|| {
-        Failure::msg(format!(
+    // Topics with the same name are sorted by deletion time, so the last match is the most recently deleted.
+    let restorable = find_restorable_topics(admin).await?;
+    let Some(topic) = restorable.into_iter().rfind(is_match) else {
+        return Err(Failure::msg(format!(
             "no restorable deleted topic named {name}; run `thalweg topic list --deleted` to see restorable topics"
-        ))
-    })?;
+        )));
+    };
+
+    let broker_count = i16::try_from(admin.client().metadata().brokers.len()).unwrap_or(i16::MAX);
+    let TopicDefinition {
+        replicas,
+        mut configs,
+        ..
+    } = definition_or_default(&topic);
     let origin = RestoreSource {
         origin: RestoreOrigin::DeletedTopic(topic.id),
         leader_epoch: topic.next_epoch(),
     };
-    let brokers = i16::try_from(admin.client().metadata().brokers.len()).unwrap_or(i16::MAX);
-    let TopicDefinition { replicas, mut configs, .. } = topic.remote_segments.definition.clone().unwrap_or_else(|| {
-        tracing::warn!("cannot restore the configs of {name} because its segments were uploaded by Apache Kafka, which does not record them; set the configs manually");
-        TopicDefinition { partitions: 0, replicas: -1, configs: BTreeMap::new() }
-    });
     configs.insert("remote.storage.enable".to_owned(), "true".to_owned());
     configs.insert(RestoreSource::CONFIG_NAME.to_owned(), origin.to_string());
-    let new = NewTopic {
+    let mut new = NewTopic {
         name: name.to_owned(),
         partitions: Some(topic.partition_count()),
         replication_factor: Some(replicas),
         configs,
         ..NewTopic::default()
     };
-    match admin.create_topic(&new, false).await {
-        Err(error)
-            if error.code() == Some(ErrorCode::InvalidReplicationFactor) && brokers < replicas =>
-        {
-            tracing::warn!(
-                "reducing the replication factor of {name} from {replicas} to {brokers}: not enough brokers"
-            );
-            admin
-                .create_topic(
-                    &NewTopic {
-                        replication_factor: Some(brokers),
-                        ..new
-                    },
-                    false,
-                )
-                .await?
-        }
-        result => result?,
+
+    let Err(error) = admin.create_topic(&new, false).await else {
+        return Ok(());
     };
+    let lacks_brokers =
+        error.code() == Some(ErrorCode::InvalidReplicationFactor) && broker_count < replicas;
+    if !lacks_brokers {
+        return Err(error.into());
+    }
+
+    tracing::warn!(
+        "reducing the replication factor of {name} from {replicas} to {broker_count}: not enough brokers"
+    );
+    new.replication_factor = Some(broker_count);
+    admin.create_topic(&new, false).await?;
     Ok(())
+}
+
+/// Returns the recorded definition of a deleted topic. If there is none, warns and returns one that uses the defaults.
+fn definition_or_default(topic: &DeletedTopic) -> TopicDefinition {
+    if let Some(definition) = &topic.remote_segments.definition {
+        return definition.clone();
+    }
+
+    let name = &topic.remote_segments.topic;
+    tracing::warn!(
+        "cannot restore the configs of {name} because its segments were uploaded by Apache Kafka, which does not \
+         record them; set the configs manually"
+    );
+    TopicDefinition {
+        partitions: 0,
+        replicas: -1,
+        configs: BTreeMap::new(),
+    }
 }
 
 /// Waits until every partition of the new topic is online, which means it has adopted the old topic's segments.

@@ -9,18 +9,51 @@ use cli_common::progress::Progress;
 use client::{Admin, ConfigResource, TopicMetadata};
 use serde_json::json;
 
+/// The number of replicas that were compared with their leader, and how many of them differ.
+#[derive(Default)]
+struct ReplicaCounts {
+    compared: u32,
+    different: u32,
+}
+
+/// Compares the replicas of each topic that is not compacted. Fails if a replica differs from its leader.
 pub(super) async fn run(
     admin: &Admin,
     names: &[String],
     format: OutputFormat,
 ) -> Result<(), Failure> {
     let topics = resolve_topics(admin, names).await?;
-    let (mut compared, mut different) = (0, 0);
-    let progress = Progress::bar(
-        "comparing partitions",
-        topics.iter().map(|topic| topic.partitions.len()).sum(),
-    );
-    for topic in &topics {
+    let ReplicaCounts {
+        compared,
+        different,
+    } = compare_topics(admin, &topics, format).await?;
+
+    if different > 0 {
+        return Err(Failure::msg(format!(
+            "{different} of {compared} replicas differ from their leader; run `thalweg storage verify` on each broker \
+             to find the corrupt ones"
+        )));
+    }
+    if compared == 0 {
+        output::print_empty_notice(
+            format,
+            "no partition has more than one replica, so there is nothing to compare",
+        );
+    }
+    Ok(())
+}
+
+/// Compares each follower with its leader and prints the result, while showing a progress bar.
+async fn compare_topics(
+    admin: &Admin,
+    topics: &[TopicMetadata],
+    format: OutputFormat,
+) -> Result<ReplicaCounts, Failure> {
+    let partition_count = topics.iter().map(|topic| topic.partitions.len()).sum();
+    let progress = Progress::bar("comparing partitions", partition_count);
+    let mut counts = ReplicaCounts::default();
+
+    for topic in topics {
         if is_compacted(admin, topic).await? {
             let reason =
                 "is skipped: each broker compacts it independently, so its replicas may differ";
@@ -30,6 +63,7 @@ pub(super) async fn run(
             progress.add(topic.partitions.len() as u64);
             continue;
         }
+
         for partition in &topic.partitions {
             if partition.leader < 0 {
                 return Err(Failure::msg(format!(
@@ -37,10 +71,13 @@ pub(super) async fn run(
                     topic.name, partition.partition
                 )));
             }
-            for (node, comparison) in admin_tools::compare_replicas(admin, topic, partition).await?
-            {
-                compared += 1;
-                different += u32::from(matches!(comparison, ReplicaComparison::DivergesAt(_)));
+
+            let comparisons = admin_tools::compare_replicas(admin, topic, partition).await?;
+            for (node, comparison) in comparisons {
+                counts.compared += 1;
+                if matches!(comparison, ReplicaComparison::DivergesAt(_)) {
+                    counts.different += 1;
+                }
                 progress.suspend(|| {
                     print_comparison(&topic.name, partition.partition, node, comparison, format)
                 })?;
@@ -48,21 +85,8 @@ pub(super) async fn run(
             progress.add(1);
         }
     }
-    drop(progress);
-    match (different, compared) {
-        (0, 0) => {
-            output::print_empty_notice(
-                format,
-                "no partition has more than one replica, so there is nothing to compare",
-            );
-            Ok(())
-        }
-        (0, _) => Ok(()),
-        _ => Err(Failure::msg(format!(
-            "{different} of {compared} replicas differ from their leader; run `thalweg storage verify` on each broker \
-             to find the corrupt ones"
-        ))),
-    }
+
+    Ok(counts)
 }
 
 async fn is_compacted(admin: &Admin, topic: &TopicMetadata) -> Result<bool, Failure> {
@@ -83,16 +107,17 @@ fn print_comparison(
     comparison: ReplicaComparison,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let (state, offset) = match comparison {
-        ReplicaComparison::Identical => ("same", None),
-        ReplicaComparison::Behind(offset) => ("behind", Some(offset)),
-        ReplicaComparison::DivergesAt(offset) => ("differs", Some(offset)),
-    };
     if format == OutputFormat::Json {
+        let (state, offset) = match comparison {
+            ReplicaComparison::Identical => ("same", None),
+            ReplicaComparison::Behind(offset) => ("behind", Some(offset)),
+            ReplicaComparison::DivergesAt(offset) => ("differs", Some(offset)),
+        };
         return output::print_json_line(
             &json!({"topic": topic, "partition": partition, "broker": node, "replica": state, "offset": offset}),
         );
     }
+
     output::print_line(match comparison {
         ReplicaComparison::Identical => {
             format!("{topic}-{partition}: broker {node} matches the leader")

@@ -23,24 +23,24 @@ pub(super) struct PasswordArgs {
 impl PasswordArgs {
     /// Returns the new password. If it `is_stored` in client files, it is generated unless a file was given.
     pub(super) fn read(&self, user: &str, is_stored: bool) -> Result<String, Failure> {
-        if self.generate || is_stored && self.password_file.is_none() {
+        let is_generated = self.generate || (is_stored && self.password_file.is_none());
+        if is_generated {
             return Ok(network::random_hex());
         }
-        let (source, text) = match self
-            .password_file
-            .as_ref()
-            .filter(|path| path.as_os_str() != "-")
-        {
-            Some(path) => (
-                path.display().to_string(),
-                std::fs::File::open(path).and_then(read_limited),
-            ),
-            None if io::stdin().is_terminal() => ("the terminal".to_owned(), prompt_twice(user)),
-            None => ("standard input".to_owned(), read_limited(io::stdin())),
+
+        let (source, text) = match &self.password_file {
+            Some(path) if path.as_os_str() != "-" => {
+                let text = std::fs::File::open(path).and_then(read_limited);
+                (path.display().to_string(), text)
+            }
+            _ if io::stdin().is_terminal() => ("the terminal".to_owned(), prompt_twice(user)),
+            _ => ("standard input".to_owned(), read_limited(io::stdin())),
         };
-        let password = text
-            .map_err(|error| error.to_string())
-            .and_then(|text| single_line(&text));
+
+        let password = match text {
+            Ok(text) => single_line(&text),
+            Err(error) => Err(error.to_string()),
+        };
         password.map_err(|reason| {
             Failure::msg(format!("cannot read a password from {source}: {reason}"))
         })
@@ -67,7 +67,13 @@ fn single_line(text: &str) -> Result<String, String> {
 
 fn prompt_twice(user: &str) -> io::Result<String> {
     let password = prompt(&format!("Password for {user}: "))?;
-    if single_line(&password).is_ok() && prompt("Repeat the password: ")? != password {
+    if single_line(&password).is_err() {
+        // The caller rejects this password, so there is no need to repeat it.
+        return Ok(password);
+    }
+
+    let repeated = prompt("Repeat the password: ")?;
+    if repeated != password {
         return Err(io::Error::other("the two entries differ"));
     }
     Ok(password)
@@ -77,6 +83,7 @@ fn prompt_twice(user: &str) -> io::Result<String> {
 fn prompt(text: &str) -> io::Result<String> {
     let stdin = io::stdin();
     let original = termios::tcgetattr(&stdin)?;
+
     let mut hidden = original.clone();
     // Ctrl-C ends the line instead of the process, so that the echo is always restored.
     hidden
@@ -85,12 +92,15 @@ fn prompt(text: &str) -> io::Result<String> {
     hidden.local_modes.insert(LocalModes::ICANON);
     hidden.special_codes[SpecialCodeIndex::VEOL] = CTRL_C;
     termios::tcsetattr(&stdin, OptionalActions::Flush, &hidden)?;
+
     eprint!("{text}");
     // In canonical mode, one read returns one line of at most 4,096 bytes.
     let mut line = [0; 4096];
     let length = stdin.lock().read(&mut line);
+
     termios::tcsetattr(&stdin, OptionalActions::Now, &original)?;
     eprintln!();
+
     match &line[..length?] {
         [.., CTRL_C] => Err(io::Error::other("canceled")),
         bytes => String::from_utf8(bytes.to_vec()).map_err(|_| io::Error::other("it is not UTF-8")),
