@@ -26,36 +26,52 @@ impl ConfirmArgs {
         if self.yes || names.is_empty() {
             return Ok(());
         }
+
         let action = format!("{verb} {}", format_count(names.len(), noun));
-        let shown = names.iter().map(|name| sanitize_for_terminal(name));
-        if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-            let first = shown
-                .take(MAX_NAMES_IN_ERROR)
-                .collect::<Vec<_>>()
-                .join(", ");
-            let more = if names.len() > MAX_NAMES_IN_ERROR {
-                ", ..."
-            } else {
-                ""
-            };
+        let has_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
+        if !has_terminal {
+            let names = abbreviate(names);
             return Err(Failure::msg(format!(
-                "cannot {action} ({first}{more}) without confirmation, and there is no terminal to ask on; add --yes"
+                "cannot {action} ({names}) without confirmation, and there is no terminal to ask on; add --yes"
             )));
         }
-        shown.for_each(|name| eprintln!("  {name}"));
+
+        for name in names {
+            eprintln!("  {}", sanitize_for_terminal(name));
+        }
         eprint!(
             "{} [y/N] ",
             Style::Warning.stderr(format_args!("{action}?"))
         );
-        let mut answer = String::new();
-        let read = io::stdin()
-            .lock()
-            .take(MAX_ANSWER_BYTES)
-            .read_line(&mut answer);
-        read.map_err(|error| Failure::msg(format!("cannot read the answer: {error}")))?;
+
+        let answer = read_answer()
+            .map_err(|error| Failure::msg(format!("cannot read the answer: {error}")))?;
         match answer.trim().to_ascii_lowercase().as_str() {
             "y" | "yes" => Ok(()),
             _ => Err(Failure::msg("canceled; nothing was changed")),
         }
     }
+}
+
+/// Joins the first [`MAX_NAMES_IN_ERROR`] names, followed by `...` if there are more.
+fn abbreviate(names: &[String]) -> String {
+    let mut shown: Vec<_> = names
+        .iter()
+        .take(MAX_NAMES_IN_ERROR)
+        .map(|name| sanitize_for_terminal(name))
+        .collect();
+    if names.len() > MAX_NAMES_IN_ERROR {
+        shown.push("...".into());
+    }
+
+    shown.join(", ")
+}
+
+fn read_answer() -> io::Result<String> {
+    let mut answer = String::new();
+    io::stdin()
+        .lock()
+        .take(MAX_ANSWER_BYTES)
+        .read_line(&mut answer)?;
+    Ok(answer)
 }

@@ -48,40 +48,35 @@ impl HttpOptions {
     /// Like [`ConnectionArgs::service_access`], but for the cluster at `bootstrap` with the client config `settings`.
     #[must_use]
     pub fn cluster_access(&self, bootstrap: &str, settings: &Properties) -> ClusterAccess {
-        let protocol = settings
-            .get("security.protocol")
-            .unwrap_or_default()
-            .to_ascii_uppercase();
-        let mechanism = settings
-            .get("sasl.mechanism")
-            .and_then(|name| Mechanism::parse(name.trim()).ok());
-        // Like a certificate, a Kerberos ticket identifies only the service itself: its users cannot pass theirs on.
-        let mechanism = mechanism.filter(|mechanism| *mechanism != Mechanism::Gssapi);
-        let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
         let service = KafkaEndpoint {
             bootstrap: bootstrap.to_owned(),
-            properties: settings.iter().map(owned).collect(),
+            properties: settings
+                .iter()
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
         };
-        let logins = mechanism
-            .filter(|_| protocol.starts_with("SASL_"))
-            .map(|mechanism| LoginSettings {
-                endpoint: service.clone(),
-                mechanisms: vec![mechanism.name().to_owned()],
-            });
+
+        let logins = user_login_mechanism(settings).map(|mechanism| LoginSettings {
+            endpoint: service.clone(),
+            mechanisms: vec![mechanism.name().to_owned()],
+        });
         let anonymous = if logins.is_some() {
             AnonymousAccess::Rejected
         } else {
             AnonymousAccess::Trusted
         };
-        let key_store = |path: &PathBuf| {
+
+        let tls = self.tls_key.as_ref().map(|path| {
             [
-                ("ssl.keystore.type", "PEM"),
-                ("ssl.keystore.location", &path.display().to_string()),
+                ("ssl.keystore.type".to_owned(), "PEM".to_owned()),
+                (
+                    "ssl.keystore.location".to_owned(),
+                    path.display().to_string(),
+                ),
             ]
-            .map(owned)
             .into()
-        };
-        let tls = self.tls_key.as_ref().map(key_store);
+        });
+
         ClusterAccess {
             service,
             anonymous,
@@ -104,15 +99,13 @@ impl HttpOptions {
             )));
         }
 
-        let tls = access.tls_server();
+        let tls = access.tls_server().map_err(|error| {
+            let message = error.to_string();
+            Failure::msg(message.replace("ssl.keystore.location", "--tls-key"))
+        })?;
+
         Ok(ListenerOptions {
-            tls: tls.map_err(|error| {
-                Failure::msg(
-                    error
-                        .to_string()
-                        .replace("ssl.keystore.location", "--tls-key"),
-                )
-            })?,
+            tls,
             has_authentication: access.logins.is_some(),
             protocol_protects_passwords: false,
             allow_unauthenticated_remote: self.insecure_listener,
@@ -130,6 +123,20 @@ impl HttpOptions {
             address,
             &self.listener_options(address, access)?,
         )?)
+    }
+}
+
+/// Returns the SASL mechanism of a client config, if the users of a service can log in with it too.
+fn user_login_mechanism(settings: &Properties) -> Option<Mechanism> {
+    let protocol = settings.get("security.protocol")?.to_ascii_uppercase();
+    if !protocol.starts_with("SASL_") {
+        return None;
+    }
+
+    match Mechanism::parse(settings.get("sasl.mechanism")?.trim()) {
+        // Like a certificate, a Kerberos ticket identifies only the service itself: its users cannot pass theirs on.
+        Ok(Mechanism::Gssapi) | Err(_) => None,
+        Ok(mechanism) => Some(mechanism),
     }
 }
 
@@ -187,15 +194,19 @@ impl ConnectionArgs {
     /// If the user gave bootstrap addresses, only `--profile` counts, so that a profile's credentials are never sent to
     /// another cluster by accident.
     pub fn profile_name(&self) -> Result<Option<String>, Failure> {
-        if self.profile.is_some()
-            || self.bootstrap.is_some()
-            || non_empty_env_var("THALWEG_BOOTSTRAP").is_some()
-        {
+        let has_bootstrap =
+            self.bootstrap.is_some() || non_empty_env_var("THALWEG_BOOTSTRAP").is_some();
+        if self.profile.is_some() || has_bootstrap {
             return Ok(self.profile.clone());
         }
-        match (non_empty_env_var("THALWEG_PROFILE"), Profiles::locate()) {
-            (None, Some(profiles)) => profiles.current(),
-            (name, _) => Ok(name),
+
+        if let Some(name) = non_empty_env_var("THALWEG_PROFILE") {
+            return Ok(Some(name));
+        }
+
+        match Profiles::locate() {
+            Some(profiles) => profiles.current(),
+            None => Ok(None),
         }
     }
 
@@ -212,58 +223,60 @@ impl ConnectionArgs {
     /// Loads the client config from `--command-config`, `--profile`, `THALWEG_COMMAND_CONFIG` or the selected profile,
     /// in that order.
     pub fn load_client_config(&self) -> Result<Properties, Failure> {
-        let from_env =
-            || non_empty_env_var("THALWEG_COMMAND_CONFIG").filter(|_| self.profile.is_none());
-        match self
-            .command_config
-            .clone()
-            .or_else(|| from_env().map(PathBuf::from))
+        let file = if let Some(file) = &self.command_config {
+            file.clone()
+        } else if self.profile.is_none()
+            && let Some(file) = non_empty_env_var("THALWEG_COMMAND_CONFIG")
         {
-            Some(file) => {
-                resolve_placeholders(&load_properties(&file)?, &file.display().to_string())
-            }
-            None => self.load_profile(),
-        }
+            PathBuf::from(file)
+        } else {
+            return self.load_profile();
+        };
+
+        resolve_placeholders(&load_properties(&file)?, &file.display().to_string())
     }
 
     /// Loads the client config for the schema registry at `url`. As with bootstrap addresses, only `--profile` applies
     /// a profile to a registry other than its own, so that its credentials are not sent there by accident.
     pub fn load_registry_config(&self, url: Option<&str>) -> Result<Properties, Failure> {
         let settings = self.load_client_config()?;
+
         let is_explicit = self.profile.is_some()
             || self.command_config.is_some()
             || non_empty_env_var("THALWEG_COMMAND_CONFIG").is_some();
-        let urls = url.zip(settings.get("schema.registry.url"));
-        let is_other =
-            urls.is_some_and(|(url, own)| url.trim_end_matches('/') != own.trim_end_matches('/'));
-        Ok(if is_other && !is_explicit {
-            Properties::default()
-        } else {
-            settings
-        })
+        let is_other_registry = match (url, settings.get("schema.registry.url")) {
+            (Some(url), Some(configured)) => {
+                url.trim_end_matches('/') != configured.trim_end_matches('/')
+            }
+            _ => false,
+        };
+        if is_other_registry && !is_explicit {
+            return Ok(Properties::default());
+        }
+
+        Ok(settings)
     }
 
     /// Returns the command-line arguments that make a child process with the same environment connect in the same way.
     #[must_use]
     pub fn to_args(&self) -> Vec<OsString> {
-        let options = [
-            ("--bootstrap", self.bootstrap.clone().map(OsString::from)),
-            ("--profile", self.profile.clone().map(OsString::from)),
-            (
-                "--command-config",
-                self.command_config.clone().map(OsString::from),
-            ),
-            (
-                "--timeout",
-                self.timeout
-                    .map(|timeout| format!("{}ms", timeout.as_millis()).into()),
-            ),
-        ];
-        options
-            .into_iter()
-            .filter_map(|(name, value)| Some([name.into(), value?]))
-            .flatten()
-            .collect()
+        let mut args = Vec::new();
+
+        if let Some(bootstrap) = &self.bootstrap {
+            args.extend(["--bootstrap".into(), bootstrap.into()]);
+        }
+        if let Some(profile) = &self.profile {
+            args.extend(["--profile".into(), profile.into()]);
+        }
+        if let Some(file) = &self.command_config {
+            args.extend(["--command-config".into(), file.into()]);
+        }
+        if let Some(timeout) = self.timeout {
+            let timeout = format!("{}ms", timeout.as_millis());
+            args.extend(["--timeout".into(), timeout.into()]);
+        }
+
+        args
     }
 
     /// Returns the TLS and authentication settings.
@@ -289,30 +302,33 @@ impl ConnectionArgs {
     /// Returns the bootstrap addresses from `--bootstrap`, `--profile`, `--command-config`, `THALWEG_BOOTSTRAP`,
     /// `THALWEG_COMMAND_CONFIG` or the selected profile, in that order.
     pub fn selected_bootstrap_servers(&self) -> Result<Option<String>, Failure> {
-        let addresses = |settings: Properties| settings.get("bootstrap.servers").map(str::to_owned);
         if self.bootstrap.is_some() {
             return Ok(self.bootstrap.clone());
         }
+
         if self.profile.is_none() {
-            let (of_file, of_env) = (
-                addresses(self.load_client_config()?),
-                non_empty_env_var("THALWEG_BOOTSTRAP"),
-            );
-            let found = if self.command_config.is_some() {
-                of_file.or(of_env)
+            let from_config = configured_bootstrap(&self.load_client_config()?);
+            let from_env = non_empty_env_var("THALWEG_BOOTSTRAP");
+            let addresses = if self.command_config.is_some() {
+                from_config.or(from_env)
             } else {
-                of_env.or(of_file)
+                from_env.or(from_config)
             };
-            if found.is_some() {
-                return Ok(found);
+            if addresses.is_some() {
+                return Ok(addresses);
             }
         }
-        match (addresses(self.load_profile()?), self.profile_name()?) {
-            (None, Some(name)) => Err(Failure::msg(format!(
+
+        let from_profile = configured_bootstrap(&self.load_profile()?);
+        if let Some(name) = self.profile_name()?
+            && from_profile.is_none()
+        {
+            return Err(Failure::msg(format!(
                 "profile {name} has no bootstrap.servers; add it, or use -b"
-            ))),
-            (found, _) => Ok(found),
+            )));
         }
+
+        Ok(from_profile)
     }
 
     /// Connects to the cluster that the arguments select.
@@ -348,45 +364,65 @@ impl ConnectionArgs {
     }
 }
 
+fn configured_bootstrap(settings: &Properties) -> Option<String> {
+    settings.get("bootstrap.servers").map(str::to_owned)
+}
+
 /// Reads the timeouts and socket buffer sizes from a client config. A `--timeout` takes precedence over its timeouts.
 fn client_options(
     settings: &Properties,
     explicit_timeout: Option<Duration>,
 ) -> Result<ClientOptions, Failure> {
-    let positive = |name: &str| match settings.get(name).map(str::trim) {
-        None => Ok(None),
-        Some("-1") if name.ends_with(".buffer.bytes") => Ok(None),
-        Some(text) => match text.parse::<u32>() {
-            Ok(number @ 1..) => Ok(Some(number)),
-            _ => Err(Failure::msg(format!(
-                "invalid client configuration: {name} is {text}: expected a positive number"
-            ))),
-        },
-    };
-    let duration = |name: &str| {
-        positive(name).map(|millis| millis.map(|millis| Duration::from_millis(millis.into())))
-    };
-    let bytes = |name: &str| positive(name).map(|bytes| bytes.map(|bytes| bytes as usize));
-    let api_timeout = explicit_timeout
-        .or(duration("default.api.timeout.ms")?)
-        .unwrap_or(DEFAULT_COMMAND_TIMEOUT);
+    let api_timeout = duration_config(settings, "default.api.timeout.ms")?;
+    let connect_timeout = duration_config(settings, "socket.connection.setup.timeout.ms")?;
+    let request_timeout = duration_config(settings, "request.timeout.ms")?;
+
     let defaults = network::ChannelOptions::default();
+    let api_timeout = explicit_timeout
+        .or(api_timeout)
+        .unwrap_or(DEFAULT_COMMAND_TIMEOUT);
+    let connect_timeout = connect_timeout.unwrap_or(defaults.connect_timeout);
+    let request_timeout = explicit_timeout.or(request_timeout).unwrap_or(api_timeout);
+
     let channel = network::ChannelOptions {
         client_id: "thalweg-cli".to_owned(),
-        connect_timeout: duration("socket.connection.setup.timeout.ms")?
-            .unwrap_or(defaults.connect_timeout)
-            .min(api_timeout),
-        request_timeout: explicit_timeout
-            .or(duration("request.timeout.ms")?)
-            .unwrap_or(api_timeout),
-        send_buffer_bytes: bytes("send.buffer.bytes")?,
-        receive_buffer_bytes: bytes("receive.buffer.bytes")?,
+        connect_timeout: connect_timeout.min(api_timeout),
+        request_timeout,
+        send_buffer_bytes: buffer_size_config(settings, "send.buffer.bytes")?,
+        receive_buffer_bytes: buffer_size_config(settings, "receive.buffer.bytes")?,
         ..defaults
     };
     Ok(ClientOptions {
         channel,
         api_timeout,
     })
+}
+
+/// Reads a config that holds a positive number of milliseconds.
+fn duration_config(settings: &Properties, name: &str) -> Result<Option<Duration>, Failure> {
+    let Some(text) = settings.get(name) else {
+        return Ok(None);
+    };
+
+    let millis = parse_positive(name, text.trim())?;
+    Ok(Some(Duration::from_millis(millis.into())))
+}
+
+/// Reads the size of a socket buffer. Returns `None` for -1, which selects the OS default.
+fn buffer_size_config(settings: &Properties, name: &str) -> Result<Option<usize>, Failure> {
+    match settings.get(name).map(str::trim) {
+        None | Some("-1") => Ok(None),
+        Some(text) => Ok(Some(parse_positive(name, text)? as usize)),
+    }
+}
+
+fn parse_positive(name: &str, text: &str) -> Result<u32, Failure> {
+    match text.parse() {
+        Ok(number @ 1..) => Ok(number),
+        _ => Err(Failure::msg(format!(
+            "invalid client configuration: {name} is {text}: expected a positive number"
+        ))),
+    }
 }
 
 /// Returns an environment variable if it is set and non-empty.
@@ -435,10 +471,10 @@ impl LogOptions {
 
 /// Parses a timeout such as `90s` or `5m`. A plain number is in seconds.
 pub fn parse_timeout(text: &str) -> Result<Duration, String> {
-    let timeout = text
-        .parse()
-        .map(Duration::from_secs)
-        .or_else(|_| parse_millis(text).map(Duration::from_millis))?;
+    let timeout = match text.parse() {
+        Ok(seconds) => Duration::from_secs(seconds),
+        Err(_) => Duration::from_millis(parse_millis(text)?),
+    };
     if timeout.is_zero() || timeout > MAX_COMMAND_TIMEOUT {
         return Err("the timeout must be between 1ms and 366d".to_owned());
     }

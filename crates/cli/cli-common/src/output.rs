@@ -47,10 +47,9 @@ impl Failure {
 /// from other sources with [`Failure::msg`] instead.
 impl<E: std::error::Error + 'static> From<E> for Failure {
     fn from(error: E) -> Self {
-        match (&error as &dyn std::error::Error)
-            .downcast_ref::<io::Error>()
-            .map(io::Error::kind)
-        {
+        let io_error = (&error as &dyn std::error::Error).downcast_ref::<io::Error>();
+
+        match io_error.map(io::Error::kind) {
             Some(io::ErrorKind::BrokenPipe) => Failure::BrokenPipe,
             Some(_) => Failure::msg(format!("cannot write the output: {error}")),
             None => Failure::msg(error),
@@ -127,38 +126,44 @@ pub fn bytes_to_hex_json(bytes: &[u8]) -> Value {
 /// Sanitizes untrusted text, such as a client ID, for the terminal by escaping control characters and bidirectional
 /// overrides.
 pub fn sanitize_for_terminal(text: &str) -> Cow<'_, str> {
-    let acts = |c: char| {
-        c.is_control()
-            || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-    };
-    if !text.contains(acts) {
+    if !text.contains(is_terminal_control) {
         return Cow::Borrowed(text);
     }
-    text.chars()
-        .map(|c| {
-            if acts(c) {
-                c.escape_default().to_string()
-            } else {
-                c.to_string()
-            }
-        })
-        .collect()
+
+    let mut sanitized = String::new();
+    for c in text.chars() {
+        if is_terminal_control(c) {
+            sanitized.extend(c.escape_default());
+        } else {
+            sanitized.push(c);
+        }
+    }
+    Cow::Owned(sanitized)
+}
+
+fn is_terminal_control(c: char) -> bool {
+    let is_bidirectional_override =
+        matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    c.is_control() || is_bidirectional_override
 }
 
 /// Prints a table. On a terminal, it is colored and fitted to the width; otherwise each row is one plain line. Cells
 /// are never truncated. They are sanitized, so they may contain untrusted text.
 pub fn print_table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
-    let sanitize = |row: &Vec<String>| {
-        row.iter()
-            .map(|cell| sanitize_for_terminal(cell).into_owned())
-            .collect()
-    };
-    let rows: Vec<Vec<String>> = rows.iter().map(sanitize).collect();
+    let rows: Vec<Vec<String>> = rows.iter().map(|row| sanitize_row(row)).collect();
     let width =
         terminal_size::terminal_size_of(io::stdout()).map(|(width, _)| usize::from(width.0));
-    crate::table::render(headings, &rows, width, stdout_has_color())
-        .into_iter()
-        .try_for_each(print_line)
+
+    for line in crate::table::render(headings, &rows, width, stdout_has_color()) {
+        print_line(line)?;
+    }
+    Ok(())
+}
+
+fn sanitize_row(row: &[String]) -> Vec<String> {
+    row.iter()
+        .map(|cell| sanitize_for_terminal(cell).into_owned())
+        .collect()
 }
 
 /// Shows the progress of a command that processes many records. It is shown only if standard error is a terminal.
@@ -235,12 +240,15 @@ impl ProgressReporter {
 pub fn format_ranges(partitions: &[i32]) -> String {
     let mut sorted = partitions.to_vec();
     sorted.sort_unstable();
-    let ranges = sorted.chunk_by(|a, b| *a + 1 == *b);
-    let range = |range: &[i32]| match range {
-        [first, .., last] => format!("{first}-{last}"),
-        one => one.iter().map(i32::to_string).collect(),
-    };
-    ranges.map(range).collect::<Vec<_>>().join(",")
+
+    let mut ranges = Vec::new();
+    for run in sorted.chunk_by(|previous, next| *previous + 1 == *next) {
+        match run {
+            [first, .., last] => ranges.push(format!("{first}-{last}")),
+            single => ranges.extend(single.iter().map(i32::to_string)),
+        }
+    }
+    ranges.join(",")
 }
 
 /// Formats a count followed by a noun, adding `s` for the plural: `1 broker`, `3 brokers`.
@@ -265,14 +273,14 @@ pub fn format_thousands(number: u64) -> String {
 
 /// Formats a byte count in binary units.
 pub fn format_bytes(bytes: u64) -> String {
-    let mut value = bytes as f64;
-    for unit in ["B", "KiB", "MiB", "GiB"] {
+    if bytes < 1024 {
+        return format!("{bytes} B");
+    }
+
+    let mut value = bytes as f64 / 1024.0;
+    for unit in ["KiB", "MiB", "GiB"] {
         if value < 1024.0 {
-            return if unit == "B" {
-                format!("{bytes} B")
-            } else {
-                format!("{value:.1} {unit}")
-            };
+            return format!("{value:.1} {unit}");
         }
         value /= 1024.0;
     }

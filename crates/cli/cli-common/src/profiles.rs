@@ -24,12 +24,11 @@ impl Profiles {
     /// Locates `$XDG_CONFIG_HOME/thalweg`, or else `~/.config/thalweg`. Returns `None` if neither variable is set.
     #[must_use]
     pub fn locate() -> Option<Profiles> {
-        let set = |name: &str| {
-            std::env::var_os(name)
-                .filter(|value| !value.is_empty())
-                .map(PathBuf::from)
+        let dir = match path_from_env("XDG_CONFIG_HOME") {
+            Some(dir) => dir,
+            None => path_from_env("HOME")?.join(".config"),
         };
-        let dir = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")))?;
+
         Some(Profiles {
             dir: dir.join("thalweg"),
         })
@@ -44,43 +43,48 @@ impl Profiles {
     /// Returns the path of a profile's file, whether or not it exists. Fails if `name` is not a valid name.
     pub fn path(&self, name: &str) -> Result<PathBuf, Failure> {
         let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-        if !name.starts_with(char::is_alphanumeric)
-            || !name.chars().all(is_legal)
-            || name.len() > MAX_NAME_BYTES
-        {
-            // kcat and rpk use `-X NAME=VALUE` for configs. The value is not echoed, because it may be a password.
-            if let Some((config, _)) = name.split_once('=') {
-                return Err(Failure::msg(format!(
-                    "-X takes the name of a profile, not a config; put {} in a file for --command-config, or in a \
-                     profile with `thalweg profile create`",
-                    config.escape_debug()
-                )));
-            }
+        let is_valid = name.starts_with(char::is_alphanumeric)
+            && name.chars().all(is_legal)
+            && name.len() <= MAX_NAME_BYTES;
+        if is_valid {
+            return Ok(self.dir.join("profiles").join(format!("{name}{EXTENSION}")));
+        }
+
+        // kcat and rpk use `-X NAME=VALUE` for configs. The value is not echoed, because it may be a password.
+        if let Some((config, _)) = name.split_once('=') {
             return Err(Failure::msg(format!(
-                "invalid profile name `{}`: use up to {MAX_NAME_BYTES} letters, digits, `.`, `_` and `-`, \
-                 starting with a letter or digit",
-                name.escape_debug()
+                "-X takes the name of a profile, not a config; put {} in a file for --command-config, or in a \
+                     profile with `thalweg profile create`",
+                config.escape_debug()
             )));
         }
-        Ok(self.dir.join("profiles").join(format!("{name}{EXTENSION}")))
+
+        Err(Failure::msg(format!(
+            "invalid profile name `{}`: use up to {MAX_NAME_BYTES} letters, digits, `.`, `_` and `-`, \
+                 starting with a letter or digit",
+            name.escape_debug()
+        )))
     }
 
     /// Returns the names of all profiles, sorted.
     pub fn names(&self) -> Result<Vec<String>, Failure> {
         let dir = self.dir.join("profiles");
+        let Some(entries) = unless_missing(fs::read_dir(&dir)).map_err(file_error("read", &dir))?
+        else {
+            return Ok(Vec::new());
+        };
+
         let mut names = Vec::new();
-        for entry in unless_missing(fs::read_dir(&dir))
-            .map_err(file_error("read", &dir))?
-            .into_iter()
-            .flatten()
-        {
+        for entry in entries {
             let file = entry.map_err(file_error("read", &dir))?.file_name();
             let name = file.to_str().and_then(|file| file.strip_suffix(EXTENSION));
-            names.extend(
-                name.filter(|name| self.path(name).is_ok())
-                    .map(str::to_owned),
-            );
+            if let Some(name) = name
+                && self.path(name).is_ok()
+            {
+                names.push(name.to_owned());
+            }
         }
+
         names.sort();
         Ok(names)
     }
@@ -91,6 +95,7 @@ impl Profiles {
         if path.try_exists().map_err(file_error("read", &path))? {
             return load_properties(&path);
         }
+
         let names = self.names()?;
         let known = if names.is_empty() {
             String::new()
@@ -104,12 +109,16 @@ impl Profiles {
 
     /// Creates or replaces a profile.
     pub fn save(&self, name: &str, settings: &Properties) -> Result<(), Failure> {
-        let line = |(key, value): (&str, &str)| {
-            format!("{}={}\n", escape(key, true), escape(value, false))
-        };
         let path = self.path(name)?;
-        write_private(&path, &settings.iter().map(line).collect::<String>())
-            .map_err(file_error("write", &path))
+
+        let mut text = String::new();
+        for (key, value) in settings.iter() {
+            let key = escape(key, PropertyPart::Key);
+            let value = escape(value, PropertyPart::Value);
+            text.push_str(&format!("{key}={value}\n"));
+        }
+
+        write_private(&path, &text).map_err(file_error("write", &path))
     }
 
     /// Deletes a profile. If it was the current one, no profile is current afterward. Fails if it does not exist.
@@ -118,6 +127,7 @@ impl Profiles {
         if self.current()?.as_deref() == Some(name) {
             self.set_current(None)?;
         }
+
         let path = self.path(name)?;
         fs::remove_file(&path).map_err(file_error("delete", &path))
     }
@@ -129,6 +139,7 @@ impl Profiles {
         if !self.dir.is_dir() {
             return Ok(None);
         }
+
         let text = unless_missing(fs::read_to_string(&path)).map_err(file_error("read", &path))?;
         Ok(text
             .map(|text| text.trim().to_owned())
@@ -143,6 +154,7 @@ impl Profiles {
                 .map(drop)
                 .map_err(file_error("delete", &path));
         };
+
         self.load(name)?;
         write_private(&path, &format!("{name}\n")).map_err(file_error("write", &path))
     }
@@ -150,6 +162,13 @@ impl Profiles {
     fn current_path(&self) -> PathBuf {
         self.dir.join("current-profile")
     }
+}
+
+/// Returns the path in an environment variable, unless the variable is unset or empty.
+fn path_from_env(name: &str) -> Option<PathBuf> {
+    std::env::var_os(name)
+        .filter(|value| !value.is_empty())
+        .map(PathBuf::from)
 }
 
 fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
@@ -170,8 +189,10 @@ fn write_private(path: &Path, text: &str) -> io::Result<()> {
     if let Some(dir) = path.parent() {
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     }
+
     let temporary = path.with_extension(format!("{}.tmp", std::process::id()));
     unless_missing(fs::remove_file(&temporary))?;
+
     let mut file = OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -179,19 +200,32 @@ fn write_private(path: &Path, text: &str) -> io::Result<()> {
         .open(&temporary)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
+
     fs::rename(&temporary, path)
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PropertyPart {
+    Key,
+    Value,
+}
+
 /// Escapes a key or a value for Java's properties format.
-fn escape(text: &str, is_key: bool) -> String {
-    let escaped = |(at, c): (usize, char)| match c {
-        '\\' => "\\\\".to_owned(),
-        '\n' => "\\n".to_owned(),
-        '=' | ':' | '#' | '!' | ' ' if is_key => format!("\\{c}"),
-        _ if c.is_control() || (at == 0 && c.is_whitespace()) => format!("\\u{:04x}", u32::from(c)),
-        _ => c.to_string(),
-    };
-    text.char_indices().map(escaped).collect()
+fn escape(text: &str, part: PropertyPart) -> String {
+    let mut escaped = String::new();
+    for (index, c) in text.char_indices() {
+        let is_leading_space = index == 0 && c.is_whitespace();
+        match c {
+            '\\' => escaped.push_str("\\\\"),
+            '\n' => escaped.push_str("\\n"),
+            '=' | ':' | '#' | '!' | ' ' if part == PropertyPart::Key => escaped.extend(['\\', c]),
+            _ if c.is_control() || is_leading_space => {
+                escaped.push_str(&format!("\\u{:04x}", u32::from(c)))
+            }
+            _ => escaped.push(c),
+        }
+    }
+    escaped
 }
 
 #[cfg(test)]
@@ -211,8 +245,8 @@ mod tests {
         ] {
             let parsed = Properties::parse(&format!(
                 "{}={}\nnext=1\n",
-                escape(text, true),
-                escape(text, false)
+                escape(text, PropertyPart::Key),
+                escape(text, PropertyPart::Value)
             ));
             assert_eq!(
                 (parsed.get(text), parsed.get("next")),

@@ -13,14 +13,14 @@ pub fn load_properties(path: &Path) -> Result<Properties, Failure> {
     let unreadable =
         |error: std::io::Error| Failure::msg(format!("cannot read {}: {error}", path.display()));
     let written = Properties::parse(&std::fs::read_to_string(path).map_err(unreadable)?);
+
     let mut properties = written.clone();
-    for (name, value) in written
-        .iter()
-        .filter(|(_, value)| value.contains(CONFIG_DIR))
-    {
-        let mut dir = std::path::absolute(path).map_err(unreadable)?;
-        dir.pop();
-        properties.set(name, value.replace(CONFIG_DIR, &dir.to_string_lossy()));
+    for (name, value) in written.iter() {
+        if value.contains(CONFIG_DIR) {
+            let mut dir = std::path::absolute(path).map_err(unreadable)?;
+            dir.pop();
+            properties.set(name, value.replace(CONFIG_DIR, &dir.to_string_lossy()));
+        }
     }
     Ok(properties)
 }

@@ -36,8 +36,13 @@ pub fn client_command(
     verbose: u8,
     command: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
-    let level = ["warn", "debug", "trace"][usize::from(verbose.min(2))];
+    let level = match verbose {
+        0 => "warn",
+        1 => "debug",
+        _ => "trace",
+    };
     telemetry::init_logs(LogFormat::Text, &level.parse().map_err(Failure::msg)?);
+
     block_on(command)
 }
 

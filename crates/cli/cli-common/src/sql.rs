@@ -29,17 +29,26 @@ pub fn console_row_limit_warning() -> String {
 
 /// Returns the path of `thalweg-sql`: next to this executable, or else on the `PATH`.
 pub fn executable_path() -> Result<PathBuf, Failure> {
-    let sibling = std::env::current_exe()
-        .ok()
-        .map(|this| this.with_file_name(SQL_EXECUTABLE_NAME));
-    let found = sibling.filter(|path| path.is_file());
-    found.or_else(|| crate::shell_command::find_on_path(SQL_EXECUTABLE_NAME)).ok_or_else(|| {
-        let profile = if cfg!(debug_assertions) { "" } else { " --release" };
-        Failure::msg(format!(
-            "SQL needs the {SQL_EXECUTABLE_NAME} executable, which was not found next to thalweg or on the PATH. \
-             Packages include it. In a source tree, run `cargo build{profile} -p {SQL_EXECUTABLE_NAME}`"
-        ))
-    })
+    if let Ok(current_exe) = std::env::current_exe() {
+        let sibling = current_exe.with_file_name(SQL_EXECUTABLE_NAME);
+        if sibling.is_file() {
+            return Ok(sibling);
+        }
+    }
+
+    if let Some(path) = crate::shell_command::find_on_path(SQL_EXECUTABLE_NAME) {
+        return Ok(path);
+    }
+
+    let profile = if cfg!(debug_assertions) {
+        ""
+    } else {
+        " --release"
+    };
+    Err(Failure::msg(format!(
+        "SQL needs the {SQL_EXECUTABLE_NAME} executable, which was not found next to thalweg or on the PATH. \
+         Packages include it. In a source tree, run `cargo build{profile} -p {SQL_EXECUTABLE_NAME}`"
+    )))
 }
 
 /// Run SQL statements, on the cluster's SQL server if it has one

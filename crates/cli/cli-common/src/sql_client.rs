@@ -52,6 +52,26 @@ impl StatementError {
     }
 }
 
+/// The reason why the result of a statement could not be read to its end.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ResultError {
+    /// The server reported that the statement failed, with this message.
+    #[error("{0}")]
+    StatementFailed(String),
+    /// A line does not have the expected form.
+    #[error("the SQL server sent an invalid response: {0}")]
+    InvalidResponse(String),
+    /// A line is longer than the caller allows.
+    #[error("a row is larger than {} MiB; select fewer columns", .line_bytes_max >> 20)]
+    RowTooLarge {
+        /// The limit that the line exceeded.
+        line_bytes_max: usize,
+    },
+    /// The response ended before its last line.
+    #[error("the connection to the SQL server was lost before the statement finished")]
+    ConnectionLost,
+}
+
 impl SqlServer {
     /// Creates a client for the server at `url`, without connecting to it. For `https://`, the `ssl.*` client configs
     /// apply.
@@ -64,27 +84,22 @@ impl SqlServer {
         config: ConfigLookup<'_>,
         credentials: Option<&Credentials>,
     ) -> Result<SqlServer, Failure> {
-        let is_valid =
-            |uri: &Uri| matches!(uri.scheme_str(), Some("http" | "https")) && uri.host().is_some();
-        let uri = url.parse::<Uri>().ok().filter(|uri| is_valid(uri) && !url.contains('@')).ok_or_else(|| {
-            Failure::msg("invalid SQL server URL: expected http://HOST:PORT or https://HOST:PORT, without credentials")
-        })?;
+        let Some(uri) = parse_server_url(url) else {
+            return Err(Failure::msg(
+                "invalid SQL server URL: expected http://HOST:PORT or https://HOST:PORT, without credentials",
+            ));
+        };
+
         let tls = if uri.scheme_str() == Some("https") {
             Some(tls_client(config)?)
         } else {
             None
         };
-        let authorization = credentials.map(|credentials| match credentials {
-            Credentials::Password { user, password, .. } => Secret::new(format!(
-                "Basic {}",
-                STANDARD.encode(format!("{user}:{}", password.expose_secret()))
-            )),
-            Credentials::Bearer(token) => Secret::new(format!("Bearer {}", token.expose_secret())),
-        });
+
         Ok(SqlServer {
             url: url.trim_end_matches('/').to_owned(),
             tls,
-            authorization,
+            authorization: credentials.map(authorization_header),
             forwarded_for: None,
         })
     }
@@ -117,11 +132,13 @@ impl SqlServer {
         let body = self
             .send(Method::POST, "/statement", request.to_string())
             .await?;
+
         let mut lines = LineReader {
             body,
             buffer: LineBuffer::default(),
             line_bytes_max,
         };
+
         let header = lines.next().await.map_err(StatementError::new)?;
         Ok(StatementResponse {
             header: parse_object(&header).map_err(StatementError::new)?,
@@ -136,15 +153,13 @@ impl SqlServer {
     ///
     /// Fails if the server is unreachable or rejects a statement.
     pub async fn list(&self, statements: &str) -> Result<Value, StatementError> {
+        let request = serde_json::json!({"ksql": statements});
         let body = self
-            .send(
-                Method::POST,
-                "/ksql",
-                serde_json::json!({"ksql": statements}).to_string(),
-            )
+            .send(Method::POST, "/ksql", request.to_string())
             .await?;
-        serde_json::from_str(&self.read_all(body).await?)
-            .map_err(|error| self.error(invalid_response(error)))
+
+        let text = self.read_all(body).await?;
+        serde_json::from_str(&text).map_err(|error| self.error(invalid_response(error)))
     }
 
     /// Returns whether the server has verified this client's credentials. A server that ignores them runs every
@@ -183,8 +198,8 @@ impl SqlServer {
     ) -> Result<Incoming, StatementError> {
         let mut request = Request::builder()
             .method(method)
-            .uri(format!("{}{path}", self.url));
-        request = request.header(CONTENT_TYPE, "application/json");
+            .uri(format!("{}{path}", self.url))
+            .header(CONTENT_TYPE, "application/json");
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization.expose_secret());
         }
@@ -195,13 +210,14 @@ impl SqlServer {
             );
         }
         let request = request.body(body).map_err(|error| self.error(error))?;
-        let response = HttpClient::<String>::new(self.tls.clone())
-            .send(request)
-            .await;
+
+        let http = HttpClient::<String>::new(self.tls.clone());
+        let response = http.send(request).await;
         let response = response.map_err(|error| StatementError {
             is_unreachable: matches!(error, HttpError::Connect(_)),
             ..self.error(error)
         })?;
+
         if response.status() == StatusCode::OK {
             Ok(response.into_body())
         } else {
@@ -215,11 +231,13 @@ impl SqlServer {
             Ok(text) => text,
             Err(error) => return error,
         };
+
         let error: Value = serde_json::from_str(&text).unwrap_or_default();
         let message = error["message"].as_str().unwrap_or(text.trim());
         if error["@type"] != "statement_error" {
             return self.error(format!("status {status}: {message}"));
         }
+
         let offset = error["position"]
             .as_u64()
             .and_then(|offset| usize::try_from(offset).ok());
@@ -242,8 +260,30 @@ impl SqlServer {
     }
 }
 
+/// Parses an `http` or `https` URL that has a host and no credentials.
+fn parse_server_url(url: &str) -> Option<Uri> {
+    let uri: Uri = url.parse().ok()?;
+
+    let is_http = matches!(uri.scheme_str(), Some("http" | "https"));
+    if !is_http || uri.host().is_none() || url.contains('@') {
+        return None;
+    }
+    Some(uri)
+}
+
+fn authorization_header(credentials: &Credentials) -> Secret {
+    match credentials {
+        Credentials::Password { user, password, .. } => Secret::new(format!(
+            "Basic {}",
+            STANDARD.encode(format!("{user}:{}", password.expose_secret()))
+        )),
+        Credentials::Bearer(token) => Secret::new(format!("Bearer {}", token.expose_secret())),
+    }
+}
+
 fn tls_client(config: ConfigLookup<'_>) -> Result<Arc<TlsClient>, Failure> {
     let settings = TlsSettings::from_configs(config).map_err(Failure::msg)?;
+
     // In Kafka, an empty value disables hostname verification.
     let any_host =
         config("ssl.endpoint.identification.algorithm").is_some_and(|name| name.trim().is_empty());
@@ -252,6 +292,7 @@ fn tls_client(config: ConfigLookup<'_>) -> Result<Arc<TlsClient>, Failure> {
     } else {
         settings
     };
+
     Ok(Arc::new(TlsClient::new(settings).map_err(Failure::msg)?))
 }
 
@@ -278,8 +319,8 @@ impl StatementResponse {
     ///
     /// # Errors
     ///
-    /// Returns a message if the statement fails or the connection is lost.
-    pub async fn next_part(&mut self) -> Result<ResultPart, String> {
+    /// Fails if the statement fails or the connection is lost.
+    pub async fn next_part(&mut self) -> Result<ResultPart, ResultError> {
         parse_part(self.lines.next().await?)
     }
 
@@ -306,8 +347,8 @@ pub fn strings(array: &Value) -> Vec<String> {
 ///
 /// # Errors
 ///
-/// Returns a message if the row has another form.
-pub fn text_cells(row: &str) -> Result<Vec<String>, String> {
+/// Fails if the row has another form.
+pub fn text_cells(row: &str) -> Result<Vec<String>, ResultError> {
     let cells: Vec<Option<String>> = serde_json::from_str(row).map_err(invalid_response)?;
     Ok(cells
         .into_iter()
@@ -315,10 +356,11 @@ pub fn text_cells(row: &str) -> Result<Vec<String>, String> {
         .collect())
 }
 
-fn parse_part(line: String) -> Result<ResultPart, String> {
+fn parse_part(line: String) -> Result<ResultPart, ResultError> {
     if line.starts_with('[') {
         return Ok(ResultPart::Row(line));
     }
+
     let object = parse_object(&line)?;
     if let Some(data) = object["data"].as_str() {
         return STANDARD
@@ -326,6 +368,7 @@ fn parse_part(line: String) -> Result<ResultPart, String> {
             .map(ResultPart::Data)
             .map_err(invalid_response);
     }
+
     if object["end"] == true {
         Ok(ResultPart::End(object))
     } else {
@@ -333,17 +376,19 @@ fn parse_part(line: String) -> Result<ResultPart, String> {
     }
 }
 
-/// Parses a line that is not a row. Returns the message if the line reports an error.
-fn parse_object(line: &str) -> Result<Value, String> {
+/// Parses a line that is not a row. Fails if the line reports an error.
+fn parse_object(line: &str) -> Result<Value, ResultError> {
     let object: Value = serde_json::from_str(line).map_err(invalid_response)?;
     match object["message"].as_str() {
-        Some(message) if !object["error_code"].is_null() => Err(message.to_owned()),
+        Some(message) if !object["error_code"].is_null() => {
+            Err(ResultError::StatementFailed(message.to_owned()))
+        }
         _ => Ok(object),
     }
 }
 
-fn invalid_response(reason: impl Display) -> String {
-    format!("the SQL server sent an invalid response: {reason}")
+fn invalid_response(reason: impl Display) -> ResultError {
+    ResultError::InvalidResponse(reason.to_string())
 }
 
 struct LineReader {
@@ -353,22 +398,20 @@ struct LineReader {
 }
 
 impl LineReader {
-    async fn next(&mut self) -> Result<String, String> {
+    async fn next(&mut self) -> Result<String, ResultError> {
         loop {
             if let Some(line) = self.buffer.pop_line() {
                 return Ok(line);
             }
+
             if self.buffer.partial.len() > self.line_bytes_max {
-                return Err(format!(
-                    "a row is larger than {} MiB; select fewer columns",
-                    self.line_bytes_max >> 20
-                ));
+                return Err(ResultError::RowTooLarge {
+                    line_bytes_max: self.line_bytes_max,
+                });
             }
+
             let Some(Ok(frame)) = self.body.frame().await else {
-                return Err(
-                    "the connection to the SQL server was lost before the statement finished"
-                        .to_owned(),
-                );
+                return Err(ResultError::ConnectionLost);
             };
             if let Some(bytes) = frame.data_ref() {
                 self.buffer.push(bytes);
@@ -387,8 +430,13 @@ struct LineBuffer {
 impl LineBuffer {
     fn push(&mut self, bytes: &[u8]) {
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
-            self.partial.extend_from_slice(piece);
-            if self.partial.pop_if(|last| *last == b'\n').is_some() && !self.partial.is_empty() {
+            let Some(line_end) = piece.strip_suffix(b"\n") else {
+                self.partial.extend_from_slice(piece);
+                continue;
+            };
+
+            self.partial.extend_from_slice(line_end);
+            if !self.partial.is_empty() {
                 self.lines
                     .push_back(String::from_utf8_lossy(&self.partial).into_owned());
                 self.partial.clear();
@@ -407,7 +455,7 @@ impl LineBuffer {
 
 #[cfg(test)]
 mod tests {
-    use super::{LineBuffer, ResultPart, SqlServer, parse_part, text_cells};
+    use super::{LineBuffer, ResultError, ResultPart, SqlServer, parse_part, text_cells};
 
     #[test]
     fn lines_are_reassembled_across_chunks() {
@@ -426,7 +474,7 @@ mod tests {
         let parse = |line: &str| parse_part(line.to_owned());
         assert_eq!(
             parse(r#"{"@type":"generic_error","error_code":50000,"message":"no"}"#),
-            Err("no".to_owned())
+            Err(ResultError::StatementFailed("no".to_owned()))
         );
         assert!(matches!(
             parse(r#"{"end":true,"message":"created"}"#),

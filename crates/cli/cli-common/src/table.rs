@@ -2,6 +2,8 @@
 //!
 //! If a table is wider than the terminal, its widest columns are narrowed. A cell that no longer fits is wrapped at
 //! spaces. A word that is wider than its column stays intact, and the row continues on the next line, as in `df`.
+//!
+//! `comfy-table` is not used because it splits a word that is wider than its column, which would break names.
 
 use crate::style::Style;
 use unicode_width::UnicodeWidthStr;
@@ -18,38 +20,39 @@ pub(crate) fn render(
     width: Option<usize>,
     has_color: bool,
 ) -> Vec<String> {
-    let natural = |(column, heading): (usize, &&str)| {
-        rows.iter()
-            .filter_map(|row| row.get(column))
-            .map(|cell| cell.width())
-            .fold(heading.width(), usize::max)
-    };
-    let natural: Vec<usize> = headings.iter().enumerate().map(natural).collect();
-    let layout = width.and_then(|width| Some((narrow(headings, &natural, width)?, width)));
-    let (widths, line_width) = layout.unwrap_or((natural, usize::MAX));
-    let layout = Layout {
-        widths,
-        line_width,
-        has_color,
-    };
-    let mut lines = layout.row(
-        headings
-            .iter()
-            .map(|heading| (*heading, Some(Style::Heading))),
-    );
+    let layout = Layout::new(headings, rows, width, has_color);
+
+    let heading_cells = headings
+        .iter()
+        .map(|heading| (*heading, Some(Style::Heading)));
+    let mut lines = layout.row(heading_cells);
+
     for row in rows {
-        let cells = headings.iter().zip(row);
-        lines.extend(layout.row(
-            cells.map(|(heading, cell)| (cell.as_str(), cell_style(heading, cell, headings, row))),
-        ));
+        let cells = headings.iter().zip(row).map(|(heading, cell)| {
+            let style = cell_style(heading, cell, headings, row);
+            (cell.as_str(), style)
+        });
+        lines.extend(layout.row(cells));
     }
     lines
+}
+
+/// Returns the width of each column's widest cell or heading.
+fn natural_widths(headings: &[&str], rows: &[Vec<String>]) -> Vec<usize> {
+    let mut widths: Vec<usize> = headings.iter().map(|heading| heading.width()).collect();
+    for row in rows {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = cell.width().max(*width);
+        }
+    }
+    widths
 }
 
 /// Returns column widths that fit in `width`, or `None` if there are too many columns for that.
 fn narrow(headings: &[&str], natural: &[usize], width: usize) -> Option<Vec<usize>> {
     let mut widths: Vec<usize> = natural.iter().map(|natural| width.min(*natural)).collect();
     let needed = widths.iter().sum::<usize>() + GAP * widths.len().saturating_sub(1);
+
     for _ in width..needed {
         let can_shrink =
             |column: &usize| widths[*column] > headings[*column].width().max(MIN_COLUMN_WIDTH);
@@ -58,6 +61,7 @@ fn narrow(headings: &[&str], natural: &[usize], width: usize) -> Option<Vec<usiz
             .max_by_key(|column| widths[*column])?;
         widths[widest] -= 1;
     }
+
     Some(widths)
 }
 
@@ -68,104 +72,169 @@ struct Layout {
 }
 
 impl Layout {
+    /// Fits the columns into `terminal_width`. If that is unknown or too small, keeps their natural widths.
+    fn new(
+        headings: &[&str],
+        rows: &[Vec<String>],
+        terminal_width: Option<usize>,
+        has_color: bool,
+    ) -> Layout {
+        let natural = natural_widths(headings, rows);
+
+        if let Some(line_width) = terminal_width
+            && let Some(widths) = narrow(headings, &natural, line_width)
+        {
+            return Layout {
+                widths,
+                line_width,
+                has_color,
+            };
+        }
+
+        Layout {
+            widths: natural,
+            line_width: usize::MAX,
+            has_color,
+        }
+    }
+
+    /// Returns the lines of one row. A cell never starts on an earlier line than the cell to its left.
     fn row<'c>(&self, cells: impl Iterator<Item = (&'c str, Option<Style>)>) -> Vec<String> {
-        // Each line is stored with its visible width, which excludes escape sequences.
-        let mut lines: Vec<(String, usize)> = vec![(String::new(), 0)];
-        let (mut column_start, mut first_line) = (0, 0);
+        let mut lines = vec![Line::default()];
+        let mut column_start = 0;
+        let mut first_line = 0;
+
         for (column, ((cell, style), width)) in cells.zip(&self.widths).enumerate() {
             // The first column identifies the row, so it is not wrapped even if it contains spaces.
-            let pieces = if column == 0 {
+            let mut pieces = if column == 0 {
                 vec![cell]
             } else {
                 wrap(cell, *width)
             };
-            let mut at = first_line;
-            for (number, piece) in pieces
-                .into_iter()
-                .filter(|piece| !piece.is_empty())
-                .enumerate()
-            {
-                let start = self
-                    .line_width
-                    .saturating_sub(piece.width())
-                    .min(column_start);
-                while lines
-                    .get(at)
-                    .is_some_and(|(_, used)| *used > 0 && used + GAP > start)
-                {
-                    at += 1;
-                }
-                lines.resize(lines.len().max(at + 1), (String::new(), 0));
-                let (text, used) = &mut lines[at];
-                text.push_str(&" ".repeat(start - *used));
-                text.push_str(&style.map_or_else(
-                    || piece.to_owned(),
-                    |style| style.paint(piece, self.has_color),
-                ));
-                *used = start + piece.width();
-                if number == 0 {
-                    first_line = at;
+            pieces.retain(|piece| !piece.is_empty());
+
+            let mut line_index = first_line;
+            for (piece_index, piece) in pieces.into_iter().enumerate() {
+                let last_start_that_fits = self.line_width.saturating_sub(piece.width());
+                let start = column_start.min(last_start_that_fits);
+
+                line_index = find_or_add_line(&mut lines, line_index, start);
+                lines[line_index].append(start, piece, style, self.has_color);
+                if piece_index == 0 {
+                    first_line = line_index;
                 }
             }
+
             column_start += width + GAP;
         }
-        lines.into_iter().map(|(text, _)| text).collect()
+
+        lines.into_iter().map(|line| line.text).collect()
     }
+}
+
+/// One line of a row.
+#[derive(Default)]
+struct Line {
+    text: String,
+    /// The width of `text` without its escape sequences.
+    visible_width: usize,
+}
+
+impl Line {
+    fn has_room_at(&self, start: usize) -> bool {
+        self.visible_width == 0 || self.visible_width + GAP <= start
+    }
+
+    /// Pads the line to the position `start`, and appends `piece`.
+    fn append(&mut self, start: usize, piece: &str, style: Option<Style>, has_color: bool) {
+        self.text.push_str(&" ".repeat(start - self.visible_width));
+        match style {
+            Some(style) => self.text.push_str(&style.paint(piece, has_color)),
+            None => self.text.push_str(piece),
+        }
+        self.visible_width = start + piece.width();
+    }
+}
+
+/// Returns the index of the first line, from `first` on, that has room at the position `start`. Adds one if none has.
+fn find_or_add_line(lines: &mut Vec<Line>, first: usize, start: usize) -> usize {
+    if let Some(skipped) = lines[first..]
+        .iter()
+        .position(|line| line.has_room_at(start))
+    {
+        return first + skipped;
+    }
+
+    lines.push(Line::default());
+    lines.len() - 1
 }
 
 /// Splits `text` at spaces into pieces of at most `width` columns. A longer word becomes a piece of its own.
 fn wrap(text: &str, width: usize) -> Vec<&str> {
-    let (mut pieces, mut rest) = (Vec::new(), text);
+    let mut pieces = Vec::new();
+    let mut rest = text;
+
     while rest.width() > width {
-        let spaces = rest.match_indices(' ').map(|(at, _)| at);
-        let fitting = spaces.take_while(|at| rest[..*at].width() <= width).last();
-        let Some(at) = fitting.or_else(|| rest.find(' ')) else {
+        let spaces = rest.match_indices(' ').map(|(index, _)| index);
+        let last_fitting_space = spaces
+            .take_while(|index| rest[..*index].width() <= width)
+            .last();
+        let Some(space) = last_fitting_space.or_else(|| rest.find(' ')) else {
             break;
         };
-        pieces.push(&rest[..at]);
-        rest = &rest[at + 1..];
+
+        pieces.push(&rest[..space]);
+        rest = &rest[space + 1..];
     }
+
     pieces.push(rest);
     pieces
 }
 
 /// Chooses a cell's color from its column and value, so that a state has the same color in every command.
 fn cell_style(heading: &str, cell: &str, headings: &[&str], row: &[String]) -> Option<Style> {
-    let has_any = |words: &[&str]| {
-        words
-            .iter()
-            .any(|word| cell.to_ascii_lowercase().contains(word))
-    };
-    let replicas = || {
-        headings
-            .iter()
-            .zip(row)
-            .find(|(heading, _)| **heading == "REPLICAS")
-            .map(|(_, cell)| cell)
-    };
+    if cell == "-" {
+        return Some(Style::Dim);
+    }
+
     match heading {
-        _ if cell == "-" => Some(Style::Dim),
-        "STATE" | "STATUS" if has_any(&["offline", "fenced", "dead", "error"]) => Some(Style::Bad),
-        "STATE" | "STATUS"
-            if has_any(&[
-                "under-",
-                "rebalance",
-                "assigning",
-                "reconciling",
-                "notready",
-            ]) =>
-        {
-            Some(Style::Warning)
-        }
-        "STATE" | "STATUS" if has_any(&["online", "stable", "healthy"]) => Some(Style::Good),
+        "STATE" | "STATUS" => state_style(cell),
         "LAG" if cell.contains(|c: char| ('1'..='9').contains(&c)) => Some(Style::Warning),
         "LEADER" if cell == "none" => Some(Style::Bad),
         "OFFLINE" => Some(Style::Bad),
-        "ISR" if replicas().is_some_and(|all| all.split(',').count() > cell.split(',').count()) => {
-            Some(Style::Warning)
-        }
-        "PERMISSION" if has_any(&["deny"]) => Some(Style::Bad),
+        "ISR" if is_under_replicated(cell, headings, row) => Some(Style::Warning),
+        "PERMISSION" if cell.to_ascii_lowercase().contains("deny") => Some(Style::Bad),
         _ => None,
+    }
+}
+
+fn state_style(state: &str) -> Option<Style> {
+    let state = state.to_ascii_lowercase();
+    let has_any = |words: &[&str]| words.iter().any(|word| state.contains(word));
+
+    if has_any(&["offline", "fenced", "dead", "error"]) {
+        Some(Style::Bad)
+    } else if has_any(&[
+        "under-",
+        "rebalance",
+        "assigning",
+        "reconciling",
+        "notready",
+    ]) {
+        Some(Style::Warning)
+    } else if has_any(&["online", "stable", "healthy"]) {
+        Some(Style::Good)
+    } else {
+        None
+    }
+}
+
+/// Returns whether the row's `REPLICAS` cell lists more brokers than `isr`.
+fn is_under_replicated(isr: &str, headings: &[&str], row: &[String]) -> bool {
+    let mut cells = headings.iter().zip(row);
+    match cells.find(|(heading, _)| **heading == "REPLICAS") {
+        Some((_, replicas)) => replicas.split(',').count() > isr.split(',').count(),
+        None => false,
     }
 }
 

@@ -23,29 +23,28 @@ pub fn parse_millis(text: &str) -> Option<i64> {
     if let Some(millis) = text.strip_prefix('@') {
         return millis.parse().ok();
     }
+
     // Reject two forms that ISO 8601 allows: a date without dashes (20261124), which could be mistaken for a record
     // offset, and a time zone name in brackets, which would be ignored.
     if text.get(4..5) != Some("-") || text.contains('[') {
         return None;
     }
-    let in_utc = || {
-        Offset::UTC
-            .to_timestamp(text.parse::<DateTime>().ok()?)
-            .ok()
+
+    let timestamp = match text.parse::<Timestamp>() {
+        Ok(timestamp) => timestamp,
+        Err(_) => {
+            let without_offset: DateTime = text.parse().ok()?;
+            Offset::UTC.to_timestamp(without_offset).ok()?
+        }
     };
-    text.parse::<Timestamp>()
-        .ok()
-        .or_else(in_utc)
-        .map(Timestamp::as_millisecond)
+    Some(timestamp.as_millisecond())
 }
 
 /// Parses `90s`, `15m`, `2h`, `7d`, or ISO 8601's `P1DT2H3M4S` as milliseconds.
 pub fn parse_duration_millis(text: &str) -> Option<i64> {
-    let duration = text
-        .parse::<Span>()
-        .ok()?
-        .to_duration(SpanRelativeTo::days_are_24_hours())
-        .ok()?;
+    let span: Span = text.parse().ok()?;
+    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+
     i64::try_from(duration.as_millis())
         .ok()
         .filter(|millis| *millis >= 0)

@@ -37,38 +37,38 @@ pub fn parse_size<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
             "{text} is a duration; expected a size such as 512KiB, 100MiB or 10GiB"
         ));
     }
+
     let invalid = || "expected a size such as 4096, 512KiB, 100MB or 10GiB".to_owned();
     let too_large = || format!("{text} is too large");
-    let (number, unit) = text.split_at(
-        text.find(|c: char| !c.is_ascii_digit() && c != '.')
-            .unwrap_or(text.len()),
-    );
-    let unit = unit.trim().to_ascii_lowercase();
-    let (_, factor) = SIZE_UNITS
-        .iter()
-        .find(|(names, _)| names.contains(&unit.as_str()))
-        .ok_or_else(invalid)?;
+
+    let unit_start = text.find(|c: char| !c.is_ascii_digit() && c != '.');
+    let (number, unit) = text.split_at(unit_start.unwrap_or(text.len()));
+    let unit_bytes = bytes_per_unit(unit).ok_or_else(invalid)?;
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if whole.is_empty() || fraction.contains('.') {
         return Err(invalid());
     }
-    let digits: u128 = format!("{whole}{fraction}")
-        .parse()
-        .map_err(|_| too_large())?;
-    let scaled = digits
-        .checked_mul(u128::from(*factor))
-        .ok_or_else(too_large)?;
-    let divisor = u32::try_from(fraction.len())
-        .ok()
-        .and_then(|places| 10_u128.checked_pow(places));
-    let divisor = divisor.ok_or_else(invalid)?;
+
+    // Compute in integers, so that the result is exact: 1.5 KB is 15 * 1,000 / 10.
+    let digits = format!("{whole}{fraction}");
+    let digits: u128 = digits.parse().map_err(|_| too_large())?;
+    let scaled = digits.checked_mul(unit_bytes).ok_or_else(too_large)?;
+    let decimal_places = u32::try_from(fraction.len()).map_err(|_| invalid())?;
+    let divisor = 10_u128.checked_pow(decimal_places).ok_or_else(invalid)?;
     if !scaled.is_multiple_of(divisor) {
         return Err(format!("{text} is not a whole number of bytes"));
     }
-    u64::try_from(scaled / divisor)
-        .ok()
-        .and_then(|bytes| T::try_from(bytes).ok())
-        .ok_or_else(too_large)
+
+    let bytes = u64::try_from(scaled / divisor).map_err(|_| too_large())?;
+    T::try_from(bytes).map_err(|_| too_large())
+}
+
+fn bytes_per_unit(unit: &str) -> Option<u128> {
+    let unit = unit.trim().to_ascii_lowercase();
+    let (_, bytes) = SIZE_UNITS
+        .iter()
+        .find(|(names, _)| names.contains(&unit.as_str()))?;
+    Some(u128::from(*bytes))
 }
 
 /// Parses a duration such as `250ms`, `90s`, `1h30m` or `7d` as milliseconds. A plain number is in milliseconds.
@@ -78,41 +78,46 @@ pub fn parse_size<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
 pub fn parse_millis<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     let text = text.trim();
     let too_large = || format!("{text} is too large");
-    let millis = text
-        .parse()
-        .ok()
-        .or_else(|| parse_duration_millis(text).map(i64::unsigned_abs));
+
+    let millis = match text.parse::<u64>() {
+        Ok(millis) => Some(millis),
+        Err(_) => parse_duration_millis(text).map(i64::unsigned_abs),
+    };
     if let Some(millis) = millis {
         return T::try_from(millis).map_err(|_| too_large());
     }
+
+    // A number with a valid unit fails to parse only if it is too large.
     let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
-    if unit.len() < text.len()
-        && (unit.is_empty() || parse_duration_millis(&format!("1{unit}")).is_some())
-    {
+    let has_number = unit.len() < text.len();
+    let is_valid_unit = unit.is_empty() || parse_duration_millis(&format!("1{unit}")).is_some();
+    if has_number && is_valid_unit {
         return Err(too_large());
     }
+
     let expected = "expected a duration such as 250ms, 90s, 15m, 1h30m or 7d";
-    Err(match parse_size::<u64>(text) {
-        Ok(_) => format!("{text} is a size; {expected}"),
-        Err(_) => expected.to_owned(),
-    })
+    if parse_size::<u64>(text).is_ok() {
+        return Err(format!("{text} is a size; {expected}"));
+    }
+    Err(expected.to_owned())
 }
 
 /// Formats milliseconds exactly, in the syntax of [`parse_millis`]: `7d`, `1h30m`.
 #[must_use]
 pub fn format_duration(millis: u64) -> String {
-    let (mut text, mut left) = (String::new(), millis);
-    for (unit, length) in DURATION_UNITS {
-        if left >= length {
-            text.push_str(&format!("{}{unit}", left / length));
-            left %= length;
+    if millis == 0 {
+        return "0ms".to_owned();
+    }
+
+    let mut text = String::new();
+    let mut remaining_ms = millis;
+    for (unit, unit_ms) in DURATION_UNITS {
+        if remaining_ms >= unit_ms {
+            text.push_str(&format!("{}{unit}", remaining_ms / unit_ms));
+            remaining_ms %= unit_ms;
         }
     }
-    if text.is_empty() {
-        "0ms".to_owned()
-    } else {
-        text
-    }
+    text
 }
 
 /// The dimension of a config's or quota's value.
@@ -154,9 +159,13 @@ impl Dimension {
 pub fn convert_config_value(name: &str, value: &str) -> Result<String, String> {
     let text = value.trim();
     let has_unit = text.starts_with(|c: char| c.is_ascii_digit()) && text.parse::<f64>().is_err();
-    let Some(dimension) = Dimension::of(name).filter(|_| has_unit) else {
+    if !has_unit {
+        return Ok(value.to_owned());
+    }
+    let Some(dimension) = Dimension::of(name) else {
         return Ok(value.to_owned());
     };
+
     let number: i64 = match dimension {
         Dimension::Bytes => parse_size(text)?,
         Dimension::BytesPerSecond => parse_size(text.strip_suffix("/s").unwrap_or(text))?,
@@ -171,10 +180,8 @@ pub fn convert_config_value(name: &str, value: &str) -> Result<String, String> {
             i64::try_from(millis / unit_ms).map_err(|_| format!("{text} is too large"))?
         }
     };
-    let row = config::topic_row(name)
-        .or_else(|| config::group_row(name))
-        .or_else(|| config::broker_config_def(name));
-    if row.is_some_and(|row| row.config_type == ConfigType::Int) && number > i64::from(i32::MAX) {
+
+    if is_int_config(name) && number > i64::from(i32::MAX) {
         return Err(format!(
             "{text} is too large: {name} can be at most {}",
             i32::MAX
@@ -183,46 +190,54 @@ pub fn convert_config_value(name: &str, value: &str) -> Result<String, String> {
     Ok(number.to_string())
 }
 
+/// Returns whether `name` is a topic, group or broker config with a 32-bit value.
+fn is_int_config(name: &str) -> bool {
+    let row = config::topic_row(name)
+        .or_else(|| config::group_row(name))
+        .or_else(|| config::broker_config_def(name));
+    row.is_some_and(|row| row.config_type == ConfigType::Int)
+}
+
 /// Parses `NAME=VALUE` for a config or quota, and applies [`convert_config_value`].
 ///
 /// # Errors
 /// Fails if `text` has another form, or the conversion fails.
 pub fn parse_config(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text
-        .split_once('=')
-        .map(|(name, value)| (name.trim(), value))
-        .unwrap_or_default();
+    let (name, value) = text.split_once('=').unwrap_or_default();
+    let name = name.trim();
     if name.is_empty() {
         return Err(format!("expected NAME=VALUE, got `{text}`"));
     }
+
     Ok((name.to_owned(), convert_config_value(name, value)?))
 }
 
 /// Returns a config's value followed by its readable form, if it has one: `604800000 (7d)`.
 #[must_use]
 pub fn annotate_config_value(name: &str, value: &str) -> String {
+    match readable_form(name, value) {
+        Some(readable) => format!("{value} ({readable})"),
+        None => value.to_owned(),
+    }
+}
+
+/// Formats a config's value with a unit. Returns `None` if it is less than a second or a KiB.
+fn readable_form(name: &str, value: &str) -> Option<String> {
+    let number: u64 = value.parse().ok()?;
     // Kafka uses the largest value of a type to mean "no limit", which has no useful readable form.
-    let number = value
-        .parse::<u64>()
-        .ok()
-        .filter(|number| *number < i64::MAX.unsigned_abs());
-    let readable =
-        number
-            .zip(Dimension::of(name))
-            .and_then(|(number, dimension)| match dimension {
-                Dimension::Duration(unit_ms) => number
-                    .checked_mul(unit_ms)
-                    .filter(|ms| *ms >= 1_000)
-                    .map(format_duration),
-                Dimension::Bytes => (number >= 1_024).then(|| format_bytes(number)),
-                Dimension::BytesPerSecond => {
-                    (number >= 1_024).then(|| format!("{}/s", format_bytes(number)))
-                }
-            });
-    readable.map_or_else(
-        || value.to_owned(),
-        |readable| format!("{value} ({readable})"),
-    )
+    if number >= i64::MAX.unsigned_abs() {
+        return None;
+    }
+
+    match Dimension::of(name)? {
+        Dimension::Duration(unit_ms) => match number.checked_mul(unit_ms)? {
+            ..1_000 => None,
+            millis => Some(format_duration(millis)),
+        },
+        Dimension::Bytes | Dimension::BytesPerSecond if number < 1_024 => None,
+        Dimension::Bytes => Some(format_bytes(number)),
+        Dimension::BytesPerSecond => Some(format!("{}/s", format_bytes(number))),
+    }
 }
 
 #[cfg(test)]

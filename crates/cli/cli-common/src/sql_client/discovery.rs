@@ -25,6 +25,27 @@ struct BrokerReport {
     url: String,
 }
 
+/// The reason why the SQL server of one broker cannot be used.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum Unusable {
+    #[error("broker {broker_id}: {reason}")]
+    BrokerFailed { broker_id: i32, reason: String },
+    #[error("broker {broker_id} reported {url} without TLS, so the URL cannot be trusted")]
+    UntrustedReport { broker_id: i32, url: String },
+    #[error("broker {broker_host} reported an invalid URL: {reason}")]
+    InvalidUrl { broker_host: String, reason: String },
+    #[error("{url} accepts connections only from {broker_host} itself")]
+    RemoteLoopback { url: String, broker_host: String },
+    #[error("{url} does not use TLS, so your credentials would be sent in cleartext")]
+    Cleartext { url: String },
+    #[error("{0}")]
+    RequestFailed(String),
+    #[error("{url} did not respond within {seconds} s")]
+    TimedOut { url: String, seconds: u64 },
+    #[error("{url} belongs to another cluster")]
+    OtherCluster { url: String },
+}
+
 /// Returns the first SQL server of the cluster that responds and accepts `credentials`, or `None` if the cluster has
 /// neither a SQL server nor a SQL catalog.
 ///
@@ -44,27 +65,30 @@ pub async fn find_server(
     if report.is_none() && !has_catalog {
         return Ok(None);
     }
+
     let cluster_id = metadata.cluster_id.as_deref().unwrap_or_default();
-    let mut attempts = FuturesUnordered::new();
-    for broker in metadata.brokers.values() {
-        attempts.push(async move {
-            match server_url(client, broker).await {
-                Ok(Some(url)) => {
-                    Some(connect(client, (&url, broker), cluster_id, config, credentials).await)
-                }
-                Ok(None) => None,
-                Err(error) => has_catalog.then(|| Err(format!("broker {}: {error}", broker.id))),
-            }
-        });
-    }
+    let search = ServerSearch {
+        client,
+        cluster_id,
+        has_catalog,
+        config,
+        credentials,
+    };
+    let mut attempts: FuturesUnordered<_> = metadata
+        .brokers
+        .values()
+        .map(|broker| search.try_broker(broker))
+        .collect();
+
     let mut reasons = Vec::new();
     while let Some(attempt) = attempts.next().await {
         match attempt {
-            Some(Ok(server)) => return Ok(Some(server)),
-            Some(Err(reason)) => reasons.push(reason),
-            None => {}
+            Ok(Some(server)) => return Ok(Some(server)),
+            Ok(None) => {}
+            Err(reason) => reasons.push(reason.to_string()),
         }
     }
+
     if reasons.is_empty() && !has_catalog {
         return Ok(None);
     }
@@ -86,6 +110,7 @@ async fn request_report(channel: &Channel) -> Result<Option<BrokerReport>, Chann
     let Ok(version) = channel.negotiate_version::<DescribeClusterRequest>(0..=i16::MAX) else {
         return Ok(None);
     };
+
     let unknown_tags = UnknownTags::single(SQL_SERVER_TAG, Vec::new());
     let request = DescribeClusterRequest {
         unknown_tags,
@@ -93,6 +118,7 @@ async fn request_report(channel: &Channel) -> Result<Option<BrokerReport>, Chann
     };
     let frame = channel.send(&request, version).await?;
     let response = frame.decode()?;
+
     let value = response
         .unknown_tags
         .get(SQL_SERVER_TAG)
@@ -111,44 +137,65 @@ async fn server_url(client: &Client, broker: &BrokerNode) -> Result<Option<Strin
         .filter(|url| !url.is_empty()))
 }
 
-/// Checks that the server that `broker` reported responds, and that it belongs to the cluster.
-async fn connect(
-    client: &Client,
-    (reported_url, broker): (&str, &BrokerNode),
-    cluster_id: &str,
-    config: ConfigLookup<'_>,
-    credentials: Option<&Credentials>,
-) -> Result<SqlServer, String> {
-    let is_broker_local = is_local(&broker.host);
-    // Without TLS, anyone on the network can replace the URL. SCRAM would not have revealed the password to them.
-    let uses_tls = client
-        .options()
-        .channel
-        .security
-        .as_ref()
-        .is_some_and(|security| security.uses_tls());
-    if credentials.is_some() && !uses_tls && !is_broker_local {
-        return Err(format!(
-            "broker {} reported {reported_url} without TLS, so the URL cannot be trusted",
-            broker.id
-        ));
+/// The inputs of [`find_server`] that are the same for every broker.
+struct ServerSearch<'a> {
+    client: &'a Client,
+    cluster_id: &'a str,
+    has_catalog: bool,
+    config: ConfigLookup<'a>,
+    credentials: Option<&'a Credentials>,
+}
+
+impl ServerSearch<'_> {
+    /// Returns the SQL server that `broker` reports, if any. A failed broker counts only if the cluster has a catalog.
+    async fn try_broker(&self, broker: &BrokerNode) -> Result<Option<SqlServer>, Unusable> {
+        match server_url(self.client, broker).await {
+            Ok(Some(url)) => self.connect(&url, broker).await.map(Some),
+            Err(error) if self.has_catalog => Err(Unusable::BrokerFailed {
+                broker_id: broker.id,
+                reason: error.to_string(),
+            }),
+            Ok(None) | Err(_) => Ok(None),
+        }
     }
-    let url = usable_url(
-        reported_url,
-        &broker.host,
-        is_broker_local,
-        credentials.is_some(),
-    )?;
-    let server = SqlServer::new(&url, config, credentials).map_err(Failure::into_message)?;
-    let timeout = client.options().api_timeout;
-    let found = tokio::time::timeout(timeout, server.cluster_id()).await;
-    let found =
-        found.map_err(|_| format!("{url} did not respond within {} s", timeout.as_secs()))?;
-    let found = found.map_err(|error| error.message)?;
-    if found.is_empty() || found == cluster_id {
-        Ok(server)
-    } else {
-        Err(format!("{url} belongs to another cluster"))
+
+    /// Checks that the server that `broker` reported responds, and that it belongs to the cluster.
+    async fn connect(
+        &self,
+        reported_url: &str,
+        broker: &BrokerNode,
+    ) -> Result<SqlServer, Unusable> {
+        let options = self.client.options();
+        let has_credentials = self.credentials.is_some();
+        let is_broker_local = is_local(&broker.host);
+
+        // Without TLS, anyone on the network can replace the URL. SCRAM would not have revealed the password to them.
+        let security = options.channel.security.as_ref();
+        let uses_tls = security.is_some_and(|security| security.uses_tls());
+        if has_credentials && !uses_tls && !is_broker_local {
+            return Err(Unusable::UntrustedReport {
+                broker_id: broker.id,
+                url: reported_url.to_owned(),
+            });
+        }
+
+        let url = usable_url(reported_url, &broker.host, is_broker_local, has_credentials)?;
+        let server = SqlServer::new(&url, self.config, self.credentials)
+            .map_err(|failure| Unusable::RequestFailed(failure.into_message()))?;
+
+        let Ok(response) = tokio::time::timeout(options.api_timeout, server.cluster_id()).await
+        else {
+            let seconds = options.api_timeout.as_secs();
+            return Err(Unusable::TimedOut { url, seconds });
+        };
+        let server_cluster_id = response.map_err(|error| Unusable::RequestFailed(error.message))?;
+
+        // A server reports an empty ID until it knows its cluster.
+        if server_cluster_id.is_empty() || server_cluster_id == self.cluster_id {
+            Ok(server)
+        } else {
+            Err(Unusable::OtherCluster { url })
+        }
     }
 }
 
@@ -158,35 +205,36 @@ fn usable_url(
     broker_host: &str,
     is_broker_local: bool,
     has_credentials: bool,
-) -> Result<String, String> {
-    let uri: Uri = reported
-        .parse()
-        .map_err(|error| format!("broker {broker_host} reported an invalid URL: {error}"))?;
-    let (scheme, host) = (
-        uri.scheme_str().unwrap_or_default(),
-        uri.host().unwrap_or_default(),
-    );
-    let url = match parse_ip(host)
-        .filter(IpAddr::is_unspecified)
-        .and(uri.port_u16())
-    {
+) -> Result<String, Unusable> {
+    let uri = reported
+        .parse::<Uri>()
+        .map_err(|error| Unusable::InvalidUrl {
+            broker_host: broker_host.to_owned(),
+            reason: error.to_string(),
+        })?;
+    let scheme = uri.scheme_str().unwrap_or_default();
+    let host = uri.host().unwrap_or_default();
+
+    let listens_on_all_interfaces = parse_ip(host).is_some_and(|ip| ip.is_unspecified());
+    let url = match uri.port_u16() {
+        Some(_) if !listens_on_all_interfaces => reported.to_owned(),
         Some(port) if broker_host.contains(':') => format!("{scheme}://[{broker_host}]:{port}"),
         Some(port) => format!("{scheme}://{broker_host}:{port}"),
         None => reported.to_owned(),
     };
+
     // On the client's machine, any user could be listening at the broker's loopback address.
     if is_loopback(host) && !is_broker_local {
-        return Err(format!(
-            "{url} accepts connections only from {broker_host} itself"
-        ));
+        let broker_host = broker_host.to_owned();
+        return Err(Unusable::RemoteLoopback { url, broker_host });
     }
+
     // A broker that is reached through a tunnel has a local address, but its SQL server does not.
     let is_server_local = is_broker_local && is_local(host);
     if has_credentials && scheme != "https" && !is_server_local {
-        return Err(format!(
-            "{url} does not use TLS, so your credentials would be sent in cleartext"
-        ));
+        return Err(Unusable::Cleartext { url });
     }
+
     Ok(url)
 }
 
