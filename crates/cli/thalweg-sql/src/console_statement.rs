@@ -39,20 +39,12 @@ pub(crate) async fn run() -> Result<(), Failure> {
 }
 
 async fn run_statement(request: ConsoleStatement) -> Result<(), Failure> {
-    let credentials = request
-        .credentials
-        .map(|ConsoleCredentials { user, secret }| match user {
-            Some(user) => Credentials::Password {
-                user,
-                password: Secret::new(secret),
-                is_token: false,
-            },
-            None => Credentials::Bearer(Secret::new(secret)),
-        });
+    let credentials = request.credentials.map(to_credentials);
     let user = console_users(&request.access)?
         .authenticate(credentials.clone(), request.host)
         .await
         .map_err(|error| Failure::msg(error.message))?;
+
     let cluster = request.access.cluster()?;
     let client = match user.client() {
         Some(client) => client.clone(),
@@ -73,12 +65,24 @@ async fn run_statement(request: ConsoleStatement) -> Result<(), Failure> {
         "statement_memory_limit",
         &format!("{}kB", request.memory_bytes_max / 2 / 1024),
     );
+
     let session = Session::new(client, catalog, CONSOLE_QUERY_TIMEOUTS);
     match execute_statement(session, &request.statement).await {
         Err(Error::InvalidStatement(invalid)) => Err(Failure::msg(
             invalid.with_statement_text(&request.statement),
         )),
         outcome => Ok(outcome?),
+    }
+}
+
+fn to_credentials(ConsoleCredentials { user, secret }: ConsoleCredentials) -> Credentials {
+    match user {
+        Some(user) => Credentials::Password {
+            user,
+            password: Secret::new(secret),
+            is_token: false,
+        },
+        None => Credentials::Bearer(Secret::new(secret)),
     }
 }
 
@@ -96,21 +100,13 @@ fn console_users(access: &ClusterAccess) -> Result<AuthenticatedUsers, Failure> 
 /// Runs a statement. The console has checked that it changes nothing.
 async fn execute_statement(mut session: Session, statement: &str) -> Result<(), Error> {
     match session.execute(statement).await? {
-        StatementResult::Rows(query) => {
-            write_json_line(&json!({"topics": query.topics()}))?;
-            let mut rows = JsonRowWriter::new(&query.columns(), query.is_continuous())?;
-            let warnings = match query.run(&mut rows).await {
-                Err(Error::Disconnected) if rows.is_full() => vec![console_row_limit_warning()],
-                result => result?,
-            };
-            warnings
-                .iter()
-                .try_for_each(|warning| write_json_line(&json!({"warning": warning})))
-        }
+        StatementResult::Rows(query) => write_query_result(query).await,
         StatementResult::Listing { columns, rows } => {
             write_json_line(&json!({"columns": columns}))?;
-            rows.iter()
-                .try_for_each(|row| write_json_line(&json!({"row": row})))
+            for row in &rows {
+                write_json_line(&json!({"row": row}))?;
+            }
+            Ok(())
         }
         StatementResult::Local(StatementOutcome::Queries) => write_json_line(
             &json!({"message": "the cluster has no SQL server, so no queries are running"}),
@@ -119,6 +115,22 @@ async fn execute_statement(mut session: Session, statement: &str) -> Result<(), 
             Err(Error::Other(NO_SQL_SERVER.to_owned()))
         }
     }
+}
+
+/// Writes the topics that a query reads, then its rows, then its warnings.
+async fn write_query_result(query: sql_server::Query) -> Result<(), Error> {
+    write_json_line(&json!({"topics": query.topics()}))?;
+
+    let mut rows = JsonRowWriter::new(&query.columns(), query.is_continuous())?;
+    let warnings = match query.run(&mut rows).await {
+        Err(Error::Disconnected) if rows.is_full() => vec![console_row_limit_warning()],
+        result => result?,
+    };
+
+    for warning in &warnings {
+        write_json_line(&json!({"warning": warning}))?;
+    }
+    Ok(())
 }
 
 fn write_json_line(line: &Json) -> Result<(), Error> {
@@ -157,8 +169,10 @@ impl RowSink for JsonRowWriter {
             return Err(Error::Disconnected);
         }
         self.count += 1;
-        let text = |(value, data_type): (&Value, &Type)| {
-            (!matches!(value, Value::Null)).then(|| sql_planner::to_text(value, data_type))
+
+        let text = |(value, data_type): (&Value, &Type)| match value {
+            Value::Null => None,
+            _ => Some(sql_planner::to_text(value, data_type)),
         };
         let texts: Vec<Option<String>> = row.iter().zip(&self.types).map(text).collect();
         write_json_line(&json!({"row": texts}))

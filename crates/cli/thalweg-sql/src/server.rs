@@ -31,18 +31,23 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
         node_link: Arc::clone(&child.node),
         salt_seed: child.launch_config.salt_seed.clone(),
     });
+
     let state_dir = child.launch_config.settings.get("thalweg.sql.state.dir");
     let state_dir =
         state_dir.ok_or_else(|| Failure::msg("the node did not provide a state directory"))?;
-    let authorizer = access
-        .acts_for_users
-        .then(|| Arc::clone(&node) as Arc<dyn Authorizer>);
+
+    let authorizer: Option<Arc<dyn Authorizer>> = if access.acts_for_users {
+        Some(node.clone())
+    } else {
+        None
+    };
     let engine = Engine::start(
         access.cluster()?,
         Path::new(state_dir),
         authorizer,
         &query_options(&child)?,
     )?;
+
     let reserve_bytes = byte_setting(&child, "thalweg.disk.reserve.bytes")?;
     let _reserve = DiskReserveGuard::start(&engine, Path::new(state_dir), reserve_bytes)?;
 
@@ -75,12 +80,12 @@ fn byte_setting(child: &SupervisedProcess, name: &str) -> Result<u64, Failure> {
 
 fn query_options(child: &SupervisedProcess) -> Result<QueryOptions, Failure> {
     let settings = &child.launch_config.settings;
-    let bytes = |name: &str| byte_setting(child, name);
+    let statement_memory_bytes = byte_setting(child, "thalweg.sql.statement.memory.max.bytes")?;
+
     Ok(QueryOptions {
         process_memory_bytes: child.launch_config.memory_bytes_max,
-        statement_memory_bytes: usize::try_from(bytes("thalweg.sql.statement.memory.max.bytes")?)
-            .unwrap_or(usize::MAX),
-        max_spill_bytes: bytes("thalweg.sql.spill.max.bytes")?,
+        statement_memory_bytes: usize::try_from(statement_memory_bytes).unwrap_or(usize::MAX),
+        max_spill_bytes: byte_setting(child, "thalweg.sql.spill.max.bytes")?,
         export_config_file: settings
             .get("thalweg.sql.export.config.file")
             .map(PathBuf::from),
@@ -109,12 +114,14 @@ pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
     };
     let options = args.http.listener_options(&args.listen, &access)?;
     let listener = Listener::open(&args.listen, &options)?;
+
     let engine = Engine::start(
         access.cluster()?,
         &args.state_dir,
         None,
         &QueryOptions::default(),
     )?;
+
     let auth_config = access.auth_config()?;
     let mut services = Vec::new();
     if let Some(address) = &args.postgres {
@@ -185,6 +192,7 @@ impl ParentNodeAuth {
             operation,
             resource,
         };
+
         Principal::parse(&user.principal)
             .is_some_and(|principal| self.node_link.authorize(api, &action(principal)))
     }

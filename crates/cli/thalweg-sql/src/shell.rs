@@ -57,12 +57,14 @@ impl<'a> StatementText<'a> {
 pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {
     let mut shell = Shell::connect(&command).await?;
     let inputs = read_inputs(&command)?;
+
     let is_interactive = inputs.is_empty() && command.postgres.is_none();
     let outcome = if is_interactive {
         shell.run_interactive().await
     } else {
         shell.run_inputs(&inputs).await
     };
+
     let Shell::Local(mut session) = shell else {
         return outcome;
     };
@@ -71,6 +73,7 @@ pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {
         (Ok(()), None) if !is_interactive => session.wait_for_queries().await,
         (outcome, _) => outcome,
     };
+
     let stopped = session.stop_queries().await;
     outcome.and(stopped)
 }
@@ -78,22 +81,23 @@ pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {
 /// Returns the texts to run, in order. Reads them all first, because Ctrl-C cannot interrupt a read later.
 fn read_inputs(command: &ShellArgs) -> Result<Vec<String>, Failure> {
     let mut inputs = Vec::new();
+
     for file in &command.file {
         let text = if file.as_os_str() == "-" {
             read_stdin()
         } else {
             std::fs::read_to_string(file)
         };
-        inputs.push(
-            text.map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))?,
-        );
+        let text =
+            text.map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))?;
+        inputs.push(text);
     }
     inputs.extend(command.execute.iter().cloned());
+
     if inputs.is_empty() && command.postgres.is_none() && !io::stdin().is_terminal() {
-        inputs
-            .push(read_stdin().map_err(|error| {
-                Failure::msg(format!("failed to read standard input: {error}"))
-            })?);
+        let text = read_stdin()
+            .map_err(|error| Failure::msg(format!("failed to read standard input: {error}")))?;
+        inputs.push(text);
     }
     Ok(inputs)
 }
@@ -110,44 +114,63 @@ fn has_change(input: &str) -> bool {
         .any(|(_, statement)| sql_planner::is_change(statement))
 }
 
+/// Returns the error for an `input` that Ctrl-C has interrupted.
+fn cancellation(input: &str) -> Failure {
+    if has_change(input) {
+        Failure::msg(
+            "statement canceled; a change that was already submitted can still take effect",
+        )
+    } else {
+        Failure::msg("statement canceled")
+    }
+}
+
 impl Shell {
     async fn connect(command: &ShellArgs) -> Result<Shell, Failure> {
         let connection = &command.connection;
-        let remote = |server, discovery| {
-            Shell::Remote(Box::new(RemoteSession::new(server, discovery, connection)))
-        };
-        let local = |client| {
-            let session = LocalSession::new(client, connection, command.schema_registry.as_deref());
-            session.map(|session| Shell::Local(Box::new(session)))
-        };
-        if command.local || command.postgres.is_some() || command.schema_registry.is_some() {
-            return local(connection.connect().await?);
+        let needs_local_session =
+            command.local || command.postgres.is_some() || command.schema_registry.is_some();
+        if needs_local_session {
+            return Shell::local(connection.connect().await?, command);
         }
+
         let settings = connection.load_client_config()?;
         let config = move |name: &str| settings.get(name).map(str::to_owned);
         let credentials = match connection.client_security()? {
             Some(security) => security.credentials().await.map_err(Failure::msg)?,
             None => None,
         };
+
         if let Some(url) = &command.server {
-            return SqlServer::new(url, &config, credentials.as_ref())
-                .map(|server| remote(server, None));
+            let server = SqlServer::new(url, &config, credentials.as_ref())?;
+            return Ok(Shell::remote(server, None, command));
         }
+
         let discovery = ServerDiscovery {
             client: connection.connect().await?,
             config: Box::new(config),
             credentials,
         };
-        let found = discovery.find().await;
-        match found {
-            Ok(Some(server)) => Ok(remote(server, Some(discovery))),
-            Ok(None) => local(discovery.client),
+        match discovery.find().await {
+            Ok(Some(server)) => Ok(Shell::remote(server, Some(discovery), command)),
+            Ok(None) => Shell::local(discovery.client, command),
             Err(failure) => Err(Failure::msg(format!(
                 "{}. Pass --server URL to choose a server, or --local to query topics without the cluster's streams \
                  and tables",
                 failure.into_message()
             ))),
         }
+    }
+
+    fn local(client: client::Client, command: &ShellArgs) -> Result<Shell, Failure> {
+        let schema_registry = command.schema_registry.as_deref();
+        let session = LocalSession::new(client, &command.connection, schema_registry)?;
+        Ok(Shell::Local(Box::new(session)))
+    }
+
+    fn remote(server: SqlServer, discovery: Option<ServerDiscovery>, command: &ShellArgs) -> Shell {
+        let session = RemoteSession::new(server, discovery, &command.connection);
+        Shell::Remote(Box::new(session))
     }
 
     async fn run_inputs(&mut self, inputs: &[String]) -> Result<(), Failure> {
@@ -169,12 +192,14 @@ impl Shell {
 
         let mut prompt = Prompt::new()?;
         prompt.set_names(self.names().await);
+
         loop {
             let text = match prompt.read()? {
                 PromptInput::Text(text) => text,
                 PromptInput::Canceled => continue,
                 PromptInput::End => return Ok(()),
             };
+
             match self.run_until_interrupted(&text).await {
                 Err(Failure::Message(sentence)) => eprintln!("{sentence}"),
                 outcome => outcome?,
@@ -204,13 +229,12 @@ impl Shell {
         let mut interrupt = signal(SignalKind::interrupt()).map_err(|error| {
             Failure::msg(format!("failed to install a signal handler: {error}"))
         })?;
+
         let outcome = tokio::select! {
             outcome = self.run_statements(input) => outcome,
-            _ = interrupt.recv() => Err(Failure::msg(match has_change(input) {
-                true => "statement canceled; a change that was already submitted can still take effect",
-                false => "statement canceled",
-            })),
+            _ = interrupt.recv() => Err(cancellation(input)),
         };
+
         // Let the connection of an abandoned statement close before the prompt blocks this thread.
         tokio::task::yield_now().await;
         outcome
@@ -243,6 +267,7 @@ impl Shell {
                     file: None,
                 },
             };
+
             match self {
                 Shell::Remote(session) => session.execute(&statement).await?,
                 Shell::Local(session) => session.execute(&statement).await?,

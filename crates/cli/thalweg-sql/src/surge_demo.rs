@@ -18,7 +18,10 @@ use streams::{App, Json, StreamsOptions};
 use surge::{City, Event, Price};
 use tokio::time::{Duration, Instant};
 
-const TOPICS: [&str; 3] = ["ride-requests", "driver-locations", "prices"];
+const RIDES_TOPIC: &str = "ride-requests";
+const DRIVERS_TOPIC: &str = "driver-locations";
+const PRICES_TOPIC: &str = "prices";
+const MINUTE_MS: i64 = 60_000;
 const PARTITIONS: i32 = 4;
 const DRIVER_COUNT: usize = 2_000;
 /// Number of events produced per `PRODUCE_INTERVAL`.
@@ -46,10 +49,37 @@ pub(crate) struct SurgeDemoArgs {
 /// has been counted.
 pub(crate) async fn run(args: &SurgeDemoArgs) -> Result<(), Failure> {
     supervisor::exit_with_parent().map_err(Failure::msg)?;
-    let (bootstrap, state_dir, in_sql, once) =
-        (&*args.bootstrap, &*args.state_dir, args.sql, args.once);
-    let client = Client::connect(bootstrap, ClientOptions::default()).await?;
-    for name in TOPICS {
+
+    let client = Client::connect(&args.bootstrap, ClientOptions::default()).await?;
+    create_topics(&client).await?;
+
+    let mut outcome = Ok(());
+    let show = async {
+        outcome = if args.once {
+            verify_ride_counts(&client).await
+        } else {
+            tokio::try_join!(produce_events(&client), watch_prices(&client)).map(drop)
+        };
+    };
+
+    if args.sql {
+        let engine = run_queries(&args.bootstrap, &args.state_dir).await?;
+        show.await;
+        drop(engine);
+        return outcome;
+    }
+
+    let options = StreamsOptions {
+        state_dir: args.state_dir.clone(),
+        ..StreamsOptions::with_bootstrap(&args.bootstrap)
+    };
+    let app = App::new("surge", surge::build_topology, options).map_err(Failure::msg)?;
+    app.run_until(show).await.map_err(Failure::msg)?;
+    outcome
+}
+
+async fn create_topics(client: &Client) -> Result<(), Failure> {
+    for name in [RIDES_TOPIC, DRIVERS_TOPIC, PRICES_TOPIC] {
         let topic = NewTopic {
             name: name.to_owned(),
             partitions: Some(PARTITIONS),
@@ -59,36 +89,19 @@ pub(crate) async fn run(args: &SurgeDemoArgs) -> Result<(), Failure> {
             .create_topic(&topic, false)
             .await?;
     }
-    let mut outcome = Ok(());
-    let show = async {
-        outcome = match once {
-            true => verify_ride_counts(&client).await,
-            false => tokio::try_join!(produce_events(&client), watch_prices(&client)).map(drop),
-        };
-    };
-    if in_sql {
-        let engine = run_queries(bootstrap, state_dir).await?;
-        show.await;
-        drop(engine);
-        return outcome;
-    }
-    let options = StreamsOptions {
-        state_dir: state_dir.to_owned(),
-        ..StreamsOptions::with_bootstrap(bootstrap)
-    };
-    let app = App::new("surge", surge::build_topology, options).map_err(Failure::msg)?;
-    app.run_until(show).await.map_err(Failure::msg)?;
-    outcome
+    Ok(())
 }
 
 /// Prints the SQL statements that compute the prices, and starts running them.
 async fn run_queries(bootstrap: &str, dir: &Path) -> Result<Engine, Failure> {
     print_line(surge::TOPOLOGY_SQL)?;
+
     let cluster = ClusterConnectionConfig {
         bootstrap: bootstrap.to_owned(),
         security: None,
     };
     let engine = Engine::start(cluster, dir, None, &QueryOptions::default())?;
+
     let sessions = engine.session_factory("thalweg-sql");
     let mut session = sessions.open(sql_server::User::anonymous()).await?;
     for (_, statement) in sql_planner::split_statements(surge::TOPOLOGY_SQL) {
@@ -106,13 +119,14 @@ async fn produce_event(
     let (topic, key) = match event {
         Event::Ride(key, ride) => {
             Json(ride).encode(&mut value);
-            (TOPICS[0], key)
+            (RIDES_TOPIC, key)
         }
         Event::Driver(key, driver) => {
             Json(driver).encode(&mut value);
-            (TOPICS[1], key)
+            (DRIVERS_TOPIC, key)
         }
     };
+
     let record = ProducerRecord {
         key: Some(key.as_bytes()),
         value: Some(&value),
@@ -140,65 +154,81 @@ async fn produce_events(client: &Client) -> Result<(), Failure> {
 /// counted exactly once.
 async fn verify_ride_counts(client: &Client) -> Result<(), Failure> {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
-    let (mut city, mut rides) = (City::new(1, DRIVER_COUNT), 0);
-    // Track the grid cells in which a ride started, and the last known grid cell of each available driver.
-    let (mut cells, mut free) = (BTreeSet::new(), BTreeMap::new());
-    let minute = now_ms() / 60_000 * 60_000;
+    let mut city = City::new(1, DRIVER_COUNT);
+    let mut expected = ExpectedCounts::default();
+
+    let minute_start_ms = now_ms() / MINUTE_MS * MINUTE_MS;
     for number in 0..ONE_SHOT_EVENT_COUNT {
         let event = city.next_event();
-        match &event {
-            Event::Ride(_, ride) => {
-                rides += 1;
-                cells.insert(surge::grid_cell(ride.lat, ride.lon));
-            }
-            Event::Driver(name, driver) => {
-                free.insert(
-                    name.clone(),
-                    driver
-                        .free
-                        .then(|| surge::grid_cell(driver.lat, driver.lon)),
-                );
-            }
-        }
-        produce_event(
-            &producer,
-            event,
-            minute + (number * 60_000 / ONE_SHOT_EVENT_COUNT) as i64,
-        )
-        .await?;
+        expected.add(&event);
+        let elapsed_ms = number as i64 * MINUTE_MS / ONE_SHOT_EVENT_COUNT as i64;
+        produce_event(&producer, event, minute_start_ms + elapsed_ms).await?;
     }
     producer.flush().await?;
-    let (mut prices, started) = (PriceTable::read(client).await?, Instant::now());
-    let drivers = free
-        .values()
-        .flatten()
-        .filter(|cell| cells.contains(*cell))
-        .count() as i64;
-    while prices.ride_and_driver_totals() != (rides, drivers) {
+
+    let mut prices = PriceTable::read(client).await?;
+    let started = Instant::now();
+    let expected_totals = (expected.rides, expected.free_drivers_near_rides());
+    while prices.ride_and_driver_totals() != expected_totals {
         prices.poll().await?;
     }
+
     for row in prices.format_top_rows() {
         print_line(row)?;
     }
-    let (rides, millis) = (
-        format_thousands(rides.unsigned_abs()),
-        started.elapsed().as_millis(),
-    );
+    let rides = format_thousands(expected.rides.unsigned_abs());
+    let millis = started.elapsed().as_millis();
     print_line(format_args!(
         "\n{rides} rides, each counted exactly once, {millis} ms after the last one was sent"
     ))
 }
 
+/// The counts that the computed prices must show for the events that were produced.
+#[derive(Default)]
+struct ExpectedCounts {
+    rides: i64,
+    /// The grid cells in which a ride started.
+    ride_cells: BTreeSet<String>,
+    /// The last known grid cell of each available driver.
+    free_driver_cells: BTreeMap<String, String>,
+}
+
+impl ExpectedCounts {
+    fn add(&mut self, event: &Event) {
+        match event {
+            Event::Ride(_, ride) => {
+                self.rides += 1;
+                self.ride_cells.insert(surge::grid_cell(ride.lat, ride.lon));
+            }
+            Event::Driver(name, driver) if driver.free => {
+                let cell = surge::grid_cell(driver.lat, driver.lon);
+                self.free_driver_cells.insert(name.clone(), cell);
+            }
+            Event::Driver(name, _) => {
+                self.free_driver_cells.remove(name);
+            }
+        }
+    }
+
+    fn free_drivers_near_rides(&self) -> i64 {
+        let cells = self.free_driver_cells.values();
+        cells.filter(|cell| self.ride_cells.contains(*cell)).count() as i64
+    }
+}
+
 /// Shows the prices as they change.
 async fn watch_prices(client: &Client) -> Result<(), Failure> {
     let mut prices = PriceTable::read(client).await?;
-    let (mut ticks, mut printed_lines) = (tokio::time::interval(REFRESH_INTERVAL), 0);
+    let mut ticks = tokio::time::interval(REFRESH_INTERVAL);
+    let mut printed_lines = 0;
     let is_terminal = io::stdout().is_terminal();
+
     loop {
         tokio::select! {
             polled = prices.poll() => polled?,
             _ = ticks.tick() => {
                 let mut rows = prices.format_top_rows();
+
                 if printed_lines > 0 && is_terminal {
                     // Move the cursor back to the first row and clear everything below it.
                     rows[0].insert_str(0, &format!("\x1b[{printed_lines}A\x1b[J"));
@@ -225,7 +255,7 @@ impl PriceTable {
         let mut consumer = Consumer::new(client.clone(), options);
         for partition in 0..PARTITIONS {
             consumer
-                .assign(TOPICS[2], partition, Start::Earliest)
+                .assign(PRICES_TOPIC, partition, Start::Earliest)
                 .await?;
         }
         Ok(PriceTable {
@@ -258,33 +288,32 @@ impl PriceTable {
     /// Returns the total number of rides and the total number of available drivers, counting only grid cells that have
     /// rides.
     fn ride_and_driver_totals(&self) -> (i64, i64) {
-        let add =
-            |(rides, drivers), price: &Price| (rides + price.requests, drivers + price.drivers);
-        self.price_by_cell.values().fold((0, 0), add)
+        let prices = self.price_by_cell.values();
+        let rides = prices.clone().map(|price| price.requests).sum();
+        let drivers = prices.map(|price| price.drivers).sum();
+        (rides, drivers)
     }
 
     /// Formats the map grid cells with the highest prices as table rows.
     fn format_top_rows(&self) -> Vec<String> {
         let mut cells: Vec<(&String, &Price)> = self.price_by_cell.iter().collect();
-        cells.sort_by(|(_, one), (_, other)| {
-            other
-                .surge
-                .total_cmp(&one.surge)
-                .then_with(|| other.requests.cmp(&one.requests))
+        cells.sort_by(|(_, left), (_, right)| {
+            let by_surge = right.surge.total_cmp(&left.surge);
+            by_surge.then(right.requests.cmp(&left.requests))
         });
+
         let heading = format!(
             "{:<14}{:>10}{:>14}{:>8}",
             "cell", "requests", "free drivers", "price"
         );
-        let row = |(cell, price): (&String, &Price)| {
+        let mut rows = vec![heading];
+        for (cell, price) in cells.into_iter().take(DISPLAYED_ROWS) {
             let bar = "#".repeat((price.surge * 4.0) as usize);
-            format!(
+            rows.push(format!(
                 "{cell:<14}{:>10}{:>14}{:>7}x  {bar}",
                 price.requests, price.drivers, price.surge
-            )
-        };
-        std::iter::once(heading)
-            .chain(cells.into_iter().take(DISPLAYED_ROWS).map(row))
-            .collect()
+            ));
+        }
+        rows
     }
 }

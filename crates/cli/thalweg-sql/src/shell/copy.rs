@@ -18,28 +18,21 @@ impl CopyToFile {
     /// Returns `None` for any other statement. Without a `FORMAT` option, the file's extension selects the format.
     pub(super) fn parse(statement: &str) -> Result<Option<CopyToFile>, Failure> {
         let mut tokens = scan_tokens(statement);
-        if !tokens.next().is_some_and(|first| first.is("COPY")) {
-            return Ok(None);
-        }
-        let mut depth = 0;
-        let to = tokens.find(|token| {
-            depth += i32::from(token.is("(")) - i32::from(token.is(")"));
-            depth == 0 && token.is("TO")
-        });
-        let target = to
-            .and_then(|_| tokens.next())
-            .filter(|target| target.kind == ScriptTokenKind::Text);
-        let Some(target) = target else {
+        let Some(target) = find_target_file(&mut tokens) else {
             return Ok(None);
         };
-        let (name, target_end) = (target.unquoted(), target.pos + target.text.len());
+        let target_end = target.pos + target.text.len();
+
+        let name = target.unquoted();
         if name.contains("${") {
             return Err(Failure::msg(
                 "variables are not substituted in the file name of a COPY statement",
             ));
         }
         let path = PathBuf::from(name);
+
         let options: Vec<ScriptToken<'_>> = tokens.collect();
+        // Insert the format first, because it comes after the target and so does not shift the target's position.
         let mut rewritten = statement.to_owned();
         if !options.iter().any(|token| token.is("FORMAT")) {
             let format = format_of(&path)?;
@@ -49,6 +42,7 @@ impl CopyToFile {
             }
         }
         rewritten.replace_range(target.pos..target_end, " STDOUT ");
+
         Ok(Some(CopyToFile {
             path,
             statement: rewritten,
@@ -56,13 +50,35 @@ impl CopyToFile {
     }
 }
 
+/// Consumes the tokens of `COPY .. TO 'file'`, and returns that of the file name. Returns `None` for other statements.
+fn find_target_file<'a>(
+    tokens: &mut impl Iterator<Item = ScriptToken<'a>>,
+) -> Option<ScriptToken<'a>> {
+    if !tokens.next()?.is("COPY") {
+        return None;
+    }
+
+    let mut depth = 0;
+    loop {
+        let token = tokens.next()?;
+        if token.is("(") {
+            depth += 1;
+        } else if token.is(")") {
+            depth -= 1;
+        } else if depth == 0 && token.is("TO") {
+            break;
+        }
+    }
+
+    tokens
+        .next()
+        .filter(|target| target.kind == ScriptTokenKind::Text)
+}
+
 fn format_of(path: &Path) -> Result<&'static str, Failure> {
-    match path
-        .extension()
-        .and_then(|extension| extension.to_str())
-        .map(str::to_ascii_lowercase)
-        .as_deref()
-    {
+    let extension = path.extension().and_then(|extension| extension.to_str());
+
+    match extension.map(str::to_ascii_lowercase).as_deref() {
         Some("parquet") => Ok("parquet"),
         Some("csv") => Ok("csv"),
         Some("json" | "jsonl" | "ndjson") => Ok("json"),
@@ -108,11 +124,13 @@ impl CopyOutput {
             io::stdout().flush()?;
             return Ok(String::new());
         };
+
         let renamed = partial
             .file
             .sync_all()
             .and_then(|()| std::fs::rename(&partial.path, &partial.target));
         renamed.map_err(|error| write_failure(&partial.target, &error))?;
+
         Ok(format!(
             "wrote {} to {}",
             output::format_count(row_count, "row"),
@@ -124,14 +142,14 @@ impl CopyOutput {
 impl PartialFile {
     fn create(target: &Path) -> io::Result<PartialFile> {
         let existing = std::fs::metadata(target).ok();
-        if existing
-            .as_ref()
-            .is_some_and(|existing| !existing.is_file())
+        if let Some(existing) = &existing
+            && !existing.is_file()
         {
             return Err(io::Error::other(
                 "it is not a regular file; use COPY .. TO STDOUT",
             ));
         }
+
         let target = if target.is_symlink() {
             target.canonicalize()?
         } else {
@@ -143,6 +161,7 @@ impl PartialFile {
             path,
             target,
         };
+
         if let Some(existing) = existing {
             partial.file.set_permissions(existing.permissions())?;
         }

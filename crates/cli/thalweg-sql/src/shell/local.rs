@@ -45,15 +45,18 @@ impl LocalSession {
             stall_timeout: connection.timeout(),
             push_idle_timeout: connection.explicit_timeout(),
         };
+
         let catalog = Catalog::new(now_ms)
             .with_schema_lookup(Arc::new(BuiltInRegistry::new(cluster.clone())));
         let mut session = Session::new(client, catalog, timeouts);
+
         let settings = connection.load_client_config()?;
         let config = |name: &str| settings.get(name).map(str::to_owned);
         if let Some(url) = schema_registry.or_else(|| settings.get("schema.registry.url")) {
             session =
                 session.with_registry(RemoteRegistry::new(url, &config).map_err(Failure::msg)?);
         }
+
         Ok(LocalSession {
             session,
             format: connection.output,
@@ -94,6 +97,7 @@ impl LocalSession {
                 while let Some(bytes) = copy.next_chunk().await? {
                     output.write(&bytes)?;
                 }
+
                 print_message(self.format, &output.finish(copy.row_count())?);
                 print_warnings(&copy.warnings());
                 Ok(())
@@ -146,6 +150,7 @@ impl LocalSession {
         let session = sql_server::SessionSource::Standalone(Box::new(self.session.clone()));
         let cannot =
             |error: io::Error| Failure::msg(format!("cannot listen on port {port}: {error}"));
+
         let options = ListenerOptions {
             limits: sql_server::postgres_limits(&ListenerLimits::default()),
             ..ListenerOptions::default()
@@ -153,6 +158,7 @@ impl LocalSession {
         let listener = Listener::open(&format!("127.0.0.1:{port}"), &options)?;
         let mut endings = ShutdownSignals::new()?;
         output::print_line(format_args!("ready {}", listener.address()))?;
+
         let login = PostgresLogin::trusting_local_clients();
         let clients = LocalSet::new();
         tokio::select! {
@@ -201,85 +207,80 @@ impl LocalSession {
                 Ok(())
             }
             StatementOutcome::StartPersistentQuery(query) => self.start_query(query).await,
-            StatementOutcome::Queries => {
-                let row = |query: &sql_server::QuerySummary| {
-                    let state = query.state.ksql_name().to_owned();
-                    vec![
-                        query.id.clone(),
-                        state,
-                        query.into.clone(),
-                        query.topic.clone(),
-                        query.skipped.to_string(),
-                    ]
-                };
-                let rows: Vec<Vec<String>> = self
-                    .queries
-                    .iter()
-                    .flat_map(QueryRunner::list)
-                    .map(|query| row(&query))
-                    .collect();
-                print_listing(
-                    format,
-                    &["Query", "State", "Writes", "Topic", "Skipped"].map(str::to_owned),
-                    &rows,
-                )
-            }
+            StatementOutcome::Queries => self.print_queries(),
             StatementOutcome::ControlQuery { action, query } => {
-                let none = || {
-                    Failure::msg(
-                        "no query is running; SHOW QUERIES lists the queries of this process",
-                    )
-                };
-                let steered = self
-                    .queries
-                    .as_mut()
-                    .ok_or_else(none)?
-                    .apply_control_action(action, query.as_deref())
-                    .await?;
-                output::print_empty_notice(
-                    format,
-                    &format!("applied the statement to {}", steered.join(", ")),
-                );
-                Ok(())
+                self.control_queries(action, query.as_deref()).await
             }
-            StatementOutcome::ExplainQuery(id) => {
-                let none = || {
-                    Failure::msg(
-                        "no query is running; to see the plan of a new query, use EXPLAIN SELECT ...",
-                    )
-                };
-                output::print_line(self.queries.as_ref().ok_or_else(none)?.explain(&id)?)
-            }
+            StatementOutcome::ExplainQuery(id) => self.explain_query(&id),
             _ => Err(Failure::msg(
                 "this statement is not supported without a SQL server",
             )),
         }
     }
 
+    fn print_queries(&self) -> Result<(), Failure> {
+        let mut rows = Vec::new();
+        for query in self.query_summaries() {
+            let state = query.state.ksql_name().to_owned();
+            rows.push(vec![
+                query.id,
+                state,
+                query.into,
+                query.topic,
+                query.skipped.to_string(),
+            ]);
+        }
+
+        let columns = ["Query", "State", "Writes", "Topic", "Skipped"].map(str::to_owned);
+        print_listing(self.format, &columns, &rows)
+    }
+
+    fn query_summaries(&self) -> Vec<sql_server::QuerySummary> {
+        self.queries
+            .as_ref()
+            .map(QueryRunner::list)
+            .unwrap_or_default()
+    }
+
+    /// Pauses, resumes or terminates the query with the ID `id`, or all queries.
+    async fn control_queries(
+        &mut self,
+        action: QueryControl,
+        id: Option<&str>,
+    ) -> Result<(), Failure> {
+        let Some(queries) = &mut self.queries else {
+            return Err(Failure::msg(
+                "no query is running; SHOW QUERIES lists the queries of this process",
+            ));
+        };
+
+        let affected_ids = queries.apply_control_action(action, id).await?;
+        let message = format!("applied the statement to {}", affected_ids.join(", "));
+        output::print_empty_notice(self.format, &message);
+        Ok(())
+    }
+
+    fn explain_query(&self, id: &str) -> Result<(), Failure> {
+        let Some(queries) = &self.queries else {
+            return Err(Failure::msg(
+                "no query is running; to see the plan of a new query, use EXPLAIN SELECT ...",
+            ));
+        };
+
+        output::print_line(queries.explain(id)?)
+    }
+
     /// Starts a persistent query. If the same statement has run before, the query resumes where it last stopped.
     async fn start_query(&mut self, query: Arc<PersistentQuery>) -> Result<(), Failure> {
         let id_prefix = format!("{}_{}_", query.kind, query.into.name);
-        let running = self
-            .queries
-            .as_ref()
-            .map(QueryRunner::list)
-            .unwrap_or_default();
-        if query.kind != "INSERTQUERY"
-            && let Some(replaced) = running
-                .iter()
-                .find(|known| known.into == query.into.name && known.id.starts_with(&id_prefix))
-        {
-            let advice = "drop its stream or table and create it again";
-            return Err(Failure::msg(format!(
-                "replacing query {} requires a SQL server; {advice}",
-                replaced.id
-            )));
-        }
+        self.check_replaces_no_query(&query, &id_prefix)?;
+
         let application = format!("sql-{}", to_file_name(&query.id));
         let (query, application) = self
             .session
             .prepare_standalone_query(&query, &application)
             .await?;
+
         if self.queries.is_none() {
             let options = query_streams_options(&self.session.client, &self.cluster).await?;
             let report = |id: &str, error: &sql_server::Error| {
@@ -287,14 +288,40 @@ impl LocalSession {
             };
             self.queries = Some(QueryRunner::new(&self.cluster, options, report)?);
         }
+
         self.started_query_count += 1;
-        let (name, topic) = (&query.into.name, &query.into.topic);
         let id = format!("{id_prefix}{}", self.started_query_count);
-        let message = format!("writing {name} to topic {topic} until this process exits");
+        let message = format!(
+            "writing {} to topic {} until this process exits",
+            query.into.name, query.into.topic
+        );
+
         if let Some(queries) = &mut self.queries {
             queries.start(&id, &application, query, false).await;
         }
         output::print_empty_notice(self.format, &message);
+        Ok(())
+    }
+
+    /// Fails if `query` would replace a running one, which has the same output and an ID that starts with `id_prefix`.
+    fn check_replaces_no_query(
+        &self,
+        query: &PersistentQuery,
+        id_prefix: &str,
+    ) -> Result<(), Failure> {
+        if query.kind == "INSERTQUERY" {
+            return Ok(());
+        }
+
+        for running in self.query_summaries() {
+            if running.into == query.into.name && running.id.starts_with(id_prefix) {
+                let advice = "drop its stream or table and create it again";
+                return Err(Failure::msg(format!(
+                    "replacing query {} requires a SQL server; {advice}",
+                    running.id
+                )));
+            }
+        }
         Ok(())
     }
 }
@@ -306,10 +333,12 @@ async fn print_rows(query: Query, format: OutputFormat) -> Result<(), Failure> {
         types,
         format,
     };
+
     let warnings = match query.run(&mut rows).await {
         Err(Error::Disconnected) => return Err(Failure::BrokenPipe),
         warnings => warnings?,
     };
+
     rows.printer.finish()?;
     print_warnings(&warnings);
     Ok(())
@@ -355,6 +384,7 @@ async fn query_streams_options(
 ) -> Result<StreamsOptions, Failure> {
     let mut options = StreamsOptions::with_bootstrap(&cluster.bootstrap);
     options.client.channel.security = cluster.security.clone();
+
     // Keep state per cluster, because another cluster may have topics with the same names.
     let id = client
         .refresh_all()

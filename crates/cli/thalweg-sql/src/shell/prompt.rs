@@ -118,13 +118,14 @@ impl Prompt {
             .history_ignore_space(true)
             .build();
         let mut editor = Editor::with_config(config).map_err(prompt_failure)?;
+
         let history_path = std::env::home_dir().map(|home| home.join(HISTORY_FILE));
-        if let Some(history_path) = history_path
-            .as_ref()
-            .filter(|history_path| history_path.exists())
+        if let Some(history_path) = &history_path
+            && history_path.exists()
         {
             editor.load_history(history_path).map_err(prompt_failure)?;
         }
+
         Ok(Prompt {
             editor,
             history_path,
@@ -145,18 +146,22 @@ impl Prompt {
             Err(ReadlineError::Eof) => return Ok(PromptInput::End),
             Err(error) => return Err(prompt_failure(error)),
         };
+
         if !text.trim().is_empty() {
-            self.editor
-                .add_history_entry(text.trim_end())
+            self.add_to_history(text.trim_end())
                 .map_err(prompt_failure)?;
-            if let Some(history) = &self.history_path {
-                // Save immediately, because the terminal may be closed at any time.
-                self.editor
-                    .append_history(history)
-                    .map_err(prompt_failure)?;
-            }
         }
         Ok(PromptInput::Text(text))
+    }
+
+    fn add_to_history(&mut self, text: &str) -> Result<(), ReadlineError> {
+        self.editor.add_history_entry(text)?;
+
+        if let Some(history) = &self.history_path {
+            // Save immediately, because the terminal may be closed at any time.
+            self.editor.append_history(history)?;
+        }
+        Ok(())
     }
 }
 
@@ -182,37 +187,25 @@ impl CompletionWords {
 
     /// Returns the start of the word before the cursor and its completions, in the letter case the user typed.
     fn completions(&self, text: &str) -> (usize, Vec<String>) {
-        let start = text
-            .rfind(|c: char| !c.is_alphanumeric() && c != '_')
-            .map_or(0, |at| at + 1);
-        // The separator before the word may be a multi-byte character, so advance to the next character boundary.
-        let start = (start..=text.len())
-            .find(|at| text.is_char_boundary(*at))
-            .unwrap_or(text.len());
+        let before_word = text.trim_end_matches(|c: char| c.is_alphanumeric() || c == '_');
+        let start = before_word.len();
         let prefix = &text[start..];
         if prefix.is_empty() {
             return (start, Vec::new());
         }
-        let (upper, is_small) = (
-            prefix.to_uppercase(),
-            prefix.chars().any(char::is_lowercase),
-        );
-        let known = self
-            .0
-            .iter()
-            .filter(|word| word.to_uppercase().starts_with(&upper));
-        (
-            start,
-            known
-                .map(|word| {
-                    if is_small {
-                        word.to_lowercase()
-                    } else {
-                        word.clone()
-                    }
-                })
-                .collect(),
-        )
+
+        let uppercase_prefix = prefix.to_uppercase();
+        let mut candidates = Vec::new();
+        for word in &self.0 {
+            if word.to_uppercase().starts_with(&uppercase_prefix) {
+                candidates.push(word.clone());
+            }
+        }
+
+        if prefix.chars().any(char::is_lowercase) {
+            candidates = candidates.iter().map(|word| word.to_lowercase()).collect();
+        }
+        (start, candidates)
     }
 }
 

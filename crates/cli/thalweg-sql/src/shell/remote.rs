@@ -53,12 +53,11 @@ impl RemoteSession {
         discovery: Option<ServerDiscovery>,
         connection: &ConnectionArgs,
     ) -> RemoteSession {
-        let (format, idle_timeout) = (connection.output, connection.explicit_timeout());
         RemoteSession {
             server,
             discovery,
-            format,
-            idle_timeout,
+            format: connection.output,
+            idle_timeout: connection.explicit_timeout(),
             properties: json!({}),
             variables: json!({}),
         }
@@ -69,66 +68,71 @@ impl RemoteSession {
     }
 
     pub(super) async fn execute(&mut self, statement: &Statement<'_>) -> Result<(), Failure> {
-        let (text, has_text_cells) = (statement.text.as_str(), self.format == OutputFormat::Text);
-        let mut response = self.send(text, has_text_cells).await;
-        if let Some(error) = response.as_ref().err().filter(|error| error.is_unreachable)
-            && let Some(discovery) = &self.discovery
-            && let Some(server) = discovery.find().await?
-        {
-            print_warnings(&[format!("{}; continuing on {}", error.message, server.url())]);
-            self.server = server;
-            response = self.send(text, has_text_cells).await;
-        }
-        let mut response = response.map_err(|error| rejection(statement.text, error))?;
-        let kind = response.header["kind"]
-            .as_str()
-            .unwrap_or_default()
-            .to_owned();
-        let end = match kind.as_str() {
-            "rows" => self.print_rows(&mut response).await?,
-            "copy" => {
-                self.copy(&mut response, CopyOutput::create(statement.file)?)
-                    .await?
+        let mut response = self.send_with_failover(statement.text).await?;
+
+        let end = match response.header["kind"].as_str() {
+            Some("rows") => self.print_rows(&mut response).await?,
+            Some("copy") => {
+                let output = CopyOutput::create(statement.file)?;
+                self.copy(&mut response, output).await?
             }
-            "listing" => {
+            Some("listing") => {
                 let (rows, end) = read_listing(&mut response).await?;
-                print_listing(
-                    self.format,
-                    &strings(&response.header["columnNames"]),
-                    &rows,
-                )?;
+                let columns = strings(&response.header["columnNames"]);
+                print_listing(self.format, &columns, &rows)?;
                 end
             }
             _ => {
                 let (_, end) = read_listing(&mut response).await?;
                 print_message(self.format, end["message"].as_str().unwrap_or_default());
-                (self.properties, self.variables) =
-                    (end["properties"].clone(), end["sessionVariables"].clone());
+                self.properties = end["properties"].clone();
+                self.variables = end["sessionVariables"].clone();
                 end
             }
         };
+
         print_warnings(&strings(&end["warnings"]));
         Ok(())
+    }
+
+    /// Sends a statement. If the server is unreachable, and the user did not choose it, switches to another one.
+    async fn send_with_failover(
+        &mut self,
+        text: StatementText<'_>,
+    ) -> Result<StatementResponse, Failure> {
+        let mut response = self.send(text.as_str(), self.format).await;
+
+        if let Err(error) = &response
+            && error.is_unreachable
+            && let Some(discovery) = &self.discovery
+            && let Some(server) = discovery.find().await?
+        {
+            print_warnings(&[format!("{}; continuing on {}", error.message, server.url())]);
+            self.server = server;
+            response = self.send(text.as_str(), self.format).await;
+        }
+
+        response.map_err(|error| rejection(text, error))
     }
 
     /// Returns the names of the streams and tables, and of their columns.
     pub(super) async fn names(&self) -> Result<Vec<String>, Failure> {
         let mut sources = self.first_column("SHOW STREAMS").await?;
         sources.extend(self.first_column("SHOW TABLES").await?);
+
         let mut names = Vec::new();
         for source in sources.iter().take(MAX_DESCRIBED_SOURCES) {
-            names.extend(
-                self.first_column(&format!("DESCRIBE `{}`", source.replace('`', "``")))
-                    .await?,
-            );
+            let describe = format!("DESCRIBE `{}`", source.replace('`', "``"));
+            names.extend(self.first_column(&describe).await?);
         }
+
         names.extend(sources);
         Ok(names)
     }
 
     async fn first_column(&self, statement: &str) -> Result<Vec<String>, Failure> {
         let mut response = self
-            .send(statement, true)
+            .send(statement, OutputFormat::Text)
             .await
             .map_err(|error| Failure::msg(error.message))?;
         let (rows, _) = read_listing(&mut response).await?;
@@ -141,10 +145,10 @@ impl RemoteSession {
     async fn send(
         &self,
         statement: &str,
-        has_text_cells: bool,
+        cell_format: OutputFormat,
     ) -> Result<StatementResponse, StatementError> {
         let mut request = json!({"sql": statement, "properties": self.properties, "sessionVariables": self.variables});
-        if has_text_cells {
+        if cell_format == OutputFormat::Text {
             request["cells"] = json!("text");
         }
         self.server.execute(&request, LINE_BYTES_MAX).await
@@ -153,38 +157,43 @@ impl RemoteSession {
     /// Prints the rows of a query, and returns the last line of the response.
     async fn print_rows(&self, response: &mut StatementResponse) -> Result<Json, Failure> {
         let is_continuous = !response.header["queryId"].is_null();
-        let mut rows = RowPrinter::new(
-            strings(&response.header["columnNames"]),
-            self.format,
-            is_continuous,
-        );
+        let idle_timeout = if is_continuous {
+            self.idle_timeout
+        } else {
+            None
+        };
+        let columns = strings(&response.header["columnNames"]);
+        let mut rows = RowPrinter::new(columns, self.format, is_continuous);
+
         let end = loop {
             if !response.has_buffered_part() {
                 rows.pause()?;
             }
-            let part = match self.idle_timeout.filter(|_| is_continuous) {
+
+            let part = match idle_timeout {
                 Some(timeout) => match tokio::time::timeout(timeout, response.next_part()).await {
                     Ok(part) => part,
                     Err(_) => break Json::Null,
                 },
                 None => response.next_part().await,
             };
+
             match part {
-                Ok(ResultPart::Row(row)) if self.format == OutputFormat::Json => {
-                    rows.push(json_cells(&row).as_slice())?
-                }
-                Ok(ResultPart::Row(row)) => {
-                    rows.push(text_cells(&row).map_err(Failure::msg)?.as_slice())?
-                }
+                Ok(ResultPart::Row(row)) => match self.format {
+                    OutputFormat::Json => rows.push(&json_cells(&row))?,
+                    OutputFormat::Text => rows.push(&text_cells(&row)?)?,
+                },
                 Ok(ResultPart::Data(_)) => return Err(unexpected_part()),
                 Ok(ResultPart::End(end)) => break end,
-                Err(message) => {
+                Err(error) => {
                     rows.pause()?;
-                    return Err(Failure::msg(message));
+                    return Err(error.into());
                 }
             }
         };
-        rows.finish().map(|()| end)
+
+        rows.finish()?;
+        Ok(end)
     }
 
     /// Writes the result of a `COPY`, and returns the last line of the response.
@@ -194,14 +203,12 @@ impl RemoteSession {
         mut output: CopyOutput,
     ) -> Result<Json, Failure> {
         loop {
-            match response.next_part().await.map_err(Failure::msg)? {
+            match response.next_part().await? {
                 ResultPart::Data(bytes) => output.write(&bytes)?,
                 ResultPart::Row(_) => return Err(unexpected_part()),
                 ResultPart::End(end) => {
-                    print_message(
-                        self.format,
-                        &output.finish(end["rowCount"].as_u64().unwrap_or(0))?,
-                    );
+                    let row_count = end["rowCount"].as_u64().unwrap_or(0);
+                    print_message(self.format, &output.finish(row_count)?);
                     return Ok(end);
                 }
             }
@@ -222,8 +229,8 @@ async fn read_listing(
 ) -> Result<(Vec<Vec<String>>, Json), Failure> {
     let mut rows = Vec::new();
     loop {
-        match response.next_part().await.map_err(Failure::msg)? {
-            ResultPart::Row(row) => rows.push(text_cells(&row).map_err(Failure::msg)?),
+        match response.next_part().await? {
+            ResultPart::Row(row) => rows.push(text_cells(&row)?),
             ResultPart::Data(_) => return Err(unexpected_part()),
             ResultPart::End(end) => return Ok((rows, end)),
         }
@@ -236,23 +243,28 @@ fn unexpected_part() -> Failure {
 
 /// Splits a JSON array into the texts of its elements, which keeps every digit of a number.
 fn json_cells(row: &str) -> Vec<&str> {
-    let (mut cells, mut start, mut depth) = (Vec::new(), 1, 0);
-    let (mut is_in_string, mut is_escaped) = (false, false);
-    for (at, byte) in row.bytes().enumerate() {
+    let mut cells = Vec::new();
+    let mut cell_start = "[".len();
+    let mut depth = 0;
+    let mut is_in_string = false;
+    let mut is_escaped = false;
+
+    for (index, byte) in row.bytes().enumerate() {
         match byte {
             _ if is_escaped => is_escaped = false,
             b'\\' => is_escaped = true,
             b'"' => is_in_string = !is_in_string,
             _ if is_in_string => {}
             b',' | b']' if depth == 1 => {
-                cells.push(&row[start..at]);
-                start = at + 1;
+                cells.push(&row[cell_start..index]);
+                cell_start = index + 1;
             }
             b'[' | b'{' => depth += 1,
             b']' | b'}' => depth -= 1,
             _ => {}
         }
     }
+
     cells
 }
 

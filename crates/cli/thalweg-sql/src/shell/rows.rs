@@ -9,6 +9,8 @@ use std::io::{self, Write};
 const WIDTH_SAMPLE_ROWS: usize = 1000;
 /// The amount of output that is collected before it is written, in bytes.
 const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
+/// The number of spaces between columns.
+const COLUMN_GAP: usize = 2;
 
 pub(super) struct RowPrinter {
     names: Vec<String>,
@@ -23,14 +25,13 @@ pub(super) struct RowPrinter {
 
 impl RowPrinter {
     pub(super) fn new(names: Vec<String>, format: OutputFormat, is_continuous: bool) -> RowPrinter {
-        let (buffered_rows, out) = (Vec::new(), String::new());
         RowPrinter {
             names,
             format,
             is_continuous,
-            buffered_rows,
+            buffered_rows: Vec::new(),
             widths: None,
-            out,
+            out: String::new(),
             count: 0,
         }
     }
@@ -38,21 +39,13 @@ impl RowPrinter {
     /// Adds a row. Each cell is a JSON value if the output format is JSON, and plain text otherwise.
     pub(super) fn push(&mut self, cells: &[impl AsRef<str>]) -> io::Result<()> {
         self.count += 1;
-        if self.format == OutputFormat::Json {
-            let fields = self
-                .names
-                .iter()
-                .zip(cells)
-                .map(|(name, cell)| format!("{}:{}", json!(name), cell.as_ref()));
-            let line = format!("{{{}}}\n", fields.collect::<Vec<_>>().join(","));
-            self.out.push_str(&line);
-        } else {
-            let cells = sanitize_all(cells);
-            match self.widths {
-                Some(_) => self.push_line(&cells),
-                None => self.buffered_rows.push(cells),
-            }
+
+        match self.format {
+            OutputFormat::Json => self.push_json_object(cells),
+            OutputFormat::Text if self.widths.is_some() => self.push_line(&sanitize_all(cells)),
+            OutputFormat::Text => self.buffered_rows.push(sanitize_all(cells)),
         }
+
         let is_full =
             self.buffered_rows.len() >= WIDTH_SAMPLE_ROWS || self.out.len() > OUTPUT_BUFFER_BYTES;
         if is_full {
@@ -83,16 +76,25 @@ impl RowPrinter {
         self.count
     }
 
+    fn push_json_object(&mut self, cells: &[impl AsRef<str>]) {
+        let fields = self
+            .names
+            .iter()
+            .zip(cells)
+            .map(|(name, cell)| format!("{}:{}", json!(name), cell.as_ref()));
+        let line = format!("{{{}}}\n", fields.collect::<Vec<_>>().join(","));
+        self.out.push_str(&line);
+    }
+
     fn push_line(&mut self, cells: &[String]) {
         let widths = self.widths.as_deref().unwrap_or_default();
         let mut line = String::new();
         for (cell, width) in cells.iter().zip(widths) {
             line.push_str(cell);
-            line.extend(std::iter::repeat_n(
-                ' ',
-                width.saturating_sub(cell.chars().count()) + 2,
-            ));
+            let padding = width.saturating_sub(cell.chars().count());
+            line.extend(std::iter::repeat_n(' ', padding + COLUMN_GAP));
         }
+
         self.out.push_str(line.trim_end());
         self.out.push('\n');
     }
@@ -100,24 +102,35 @@ impl RowPrinter {
     /// Writes the buffered rows to stdout.
     fn write_buffered(&mut self) -> io::Result<()> {
         if self.widths.is_none() && !self.buffered_rows.is_empty() {
-            let heads = sanitize_all(self.names.as_slice());
+            let headings = sanitize_all(self.names.as_slice());
             let rows = std::mem::take(&mut self.buffered_rows);
-            let width = |at: usize| {
-                rows.iter()
-                    .chain([&heads])
-                    .filter_map(|row| row.get(at))
-                    .map(|cell| cell.chars().count())
-                    .max()
-            };
-            self.widths = Some((0..heads.len()).map(|at| width(at).unwrap_or(0)).collect());
-            self.push_line(&heads);
-            rows.iter().for_each(|row| self.push_line(row));
+            self.widths = Some(column_widths(&headings, &rows));
+
+            self.push_line(&headings);
+            for row in &rows {
+                self.push_line(row);
+            }
         }
+
         let mut out = io::stdout().lock();
         out.write_all(self.out.as_bytes())?;
         self.out.clear();
         out.flush()
     }
+}
+
+/// Returns the number of characters in each column's longest cell or heading.
+fn column_widths(headings: &[String], rows: &[Vec<String>]) -> Vec<usize> {
+    let mut widths: Vec<usize> = headings
+        .iter()
+        .map(|heading| heading.chars().count())
+        .collect();
+    for row in rows {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = cell.chars().count().max(*width);
+        }
+    }
+    widths
 }
 
 fn sanitize_all(cells: &[impl AsRef<str>]) -> Vec<String> {
@@ -134,11 +147,10 @@ pub(super) fn print_listing(
     rows: &[Vec<String>],
 ) -> Result<(), Failure> {
     if format == OutputFormat::Text {
-        return output::print_table(
-            &columns.iter().map(String::as_str).collect::<Vec<_>>(),
-            rows,
-        );
+        let headings: Vec<&str> = columns.iter().map(String::as_str).collect();
+        return output::print_table(&headings, rows);
     }
+
     for row in rows {
         let fields = columns
             .iter()
