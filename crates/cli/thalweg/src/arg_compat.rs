@@ -36,67 +36,85 @@ const OPTION_ALIASES: [(&str, [&str; 2]); 2] = [
 /// take a name as an option (`--topic rides`) and this CLI takes it as a positional argument, the option is converted
 /// to that argument.
 pub(crate) fn normalize_args(root: &Command, mut words: Vec<OsString>) -> Vec<OsString> {
-    let early = count_leading_options(&words);
-    let (command, mut end) = leaf_subcommand(root, &words[1 + early..]);
-    end += 1;
-    let moved: Vec<OsString> = words.drain(1..=early).collect();
-    let mut rest = words.split_off(end);
+    let leading_count = count_leading_options(&words);
+    let (command, subcommand_count) = leaf_subcommand(root, &words[1 + leading_count..]);
+
+    // Afterward, `words` holds only the program's name and the subcommands.
+    let global_options: Vec<OsString> = words.drain(1..=leading_count).collect();
+    let mut rest = words.split_off(1 + subcommand_count);
+
     match words.get(1).and_then(|word| word.to_str()) {
         Some("consume") => rest = records::translate_consume(rest),
         // Leave `-t` in place, so that clap rejects it and the hint explains the choice.
         Some("produce") if records::is_ambiguous_file(command, &rest) => {
-            return [words, moved, rest].concat();
+            return [words, global_options, rest].concat();
         }
         _ => {}
     }
-    let (mut named, mut others) = (Vec::new(), Vec::new());
-    let mut rest = rest.into_iter();
-    while let Some(word) = rest.next() {
+
+    let (positionals, others) = translate_options(command, rest);
+    [words, positionals, global_options, others].concat()
+}
+
+/// Expands shorthand options. Returns the values of the options that stand for positional arguments, and the rest.
+fn translate_options(command: &Command, words: Vec<OsString>) -> (Vec<OsString>, Vec<OsString>) {
+    let mut positionals = Vec::new();
+    let mut others = Vec::new();
+
+    let mut words = words.into_iter();
+    while let Some(word) = words.next() {
         if word == "--" {
             others.push(word);
-            others.extend(rest.by_ref());
+            others.extend(words);
             break;
         }
+
         let text = word.to_str().unwrap_or_default();
-        let (option, value) = text
-            .split_once('=')
-            .map_or((text, None), |(option, value)| (option, Some(value)));
-        if let Some((_, ours)) = OPTION_ALIASES
-            .iter()
-            .find(|(theirs, ours)| *theirs == text && has_option(command, ours[0]))
-        {
-            others.extend(ours.iter().map(OsString::from));
+        let (option, inline_value) = match text.split_once('=') {
+            Some((option, value)) => (option, Some(value)),
+            None => (text, None),
+        };
+
+        if let Some(expansion) = expand_alias(command, text) {
+            others.extend(expansion.map(OsString::from));
         } else if is_positional_name(command, option) {
-            named.extend(value.map(OsString::from).or_else(|| rest.next()));
+            let value = match inline_value {
+                Some(value) => Some(OsString::from(value)),
+                None => words.next(),
+            };
+            positionals.extend(value);
         } else {
             others.push(word);
         }
     }
-    words
-        .into_iter()
-        .chain(named)
-        .chain(moved)
-        .chain(others)
-        .collect()
+
+    (positionals, others)
+}
+
+/// Returns the expansion of a shorthand option, if `command` has the option that it expands to.
+fn expand_alias(command: &Command, word: &str) -> Option<[&'static str; 2]> {
+    let (_, expansion) = OPTION_ALIASES.iter().find(|(alias, _)| *alias == word)?;
+    has_option(command, expansion[0]).then_some(*expansion)
 }
 
 /// Returns the number of arguments before the subcommand. Returns 0 if any of them is not a global client option or the
 /// value of one.
 fn count_leading_options(words: &[OsString]) -> usize {
-    let mut at = 1;
-    while let Some(word) = words
-        .get(at)
-        .and_then(|word| word.to_str())
-        .filter(|word| word.starts_with('-'))
+    let mut index = 1;
+    while let Some(word) = words.get(index).and_then(|word| word.to_str())
+        && word.starts_with('-')
     {
         let option = word.split('=').next().unwrap_or(word);
-        match GLOBAL_OPTIONS.iter().find(|(known, _)| *known == option) {
-            Some((_, has_value)) => at += 1 + usize::from(*has_value && !word.contains('=')),
-            None => return 0,
-        }
+        let Some((_, takes_value)) = GLOBAL_OPTIONS.iter().find(|(name, _)| *name == option) else {
+            return 0;
+        };
+
+        let is_value_next = *takes_value && !word.contains('=');
+        index += if is_value_next { 2 } else { 1 };
     }
+
     // If no subcommand follows, leave the arguments for clap to handle.
-    if at < words.len() { at - 1 } else { 0 }
+    if index < words.len() { index - 1 } else { 0 }
 }
 
 /// Returns the innermost subcommand that `words` select, and the number of words used.
@@ -112,18 +130,17 @@ fn leaf_subcommand<'c>(root: &'c Command, words: &[OsString]) -> (&'c Command, u
 }
 
 fn has_option(command: &Command, option: &str) -> bool {
-    let is_match = |arg: &Arg| match option.strip_prefix("--") {
-        Some(long) => {
-            arg.get_long() == Some(long)
-                || arg
-                    .get_all_aliases()
-                    .is_some_and(|aliases| aliases.contains(&long))
-        }
-        None => arg
-            .get_short()
-            .is_some_and(|short| option.strip_prefix('-') == Some(short.encode_utf8(&mut [0; 4]))),
-    };
-    command.get_arguments().any(is_match)
+    let mut args = command.get_arguments();
+
+    if let Some(long) = option.strip_prefix("--") {
+        return args.any(|arg| {
+            let aliases = arg.get_all_aliases().unwrap_or_default();
+            arg.get_long() == Some(long) || aliases.contains(&long)
+        });
+    }
+
+    args.filter_map(Arg::get_short)
+        .any(|short| option == format!("-{short}"))
 }
 
 /// Returns whether `option` (such as `--topic`) is named after one of the command's positional arguments. Returns false
@@ -151,24 +168,8 @@ pub(crate) fn usage_hint(
         .iter()
         .filter_map(|word| word.to_str())
         .collect();
-    let context_value = |kind| match error.get(kind) {
-        Some(ContextValue::String(text)) => {
-            Some(text.split([' ', '=']).next().unwrap_or(text).to_owned())
-        }
-        _ => None,
-    };
-    let bad_arg = match error.kind() {
-        ErrorKind::InvalidSubcommand => context_value(ContextKind::InvalidSubcommand)?,
-        ErrorKind::UnknownArgument => context_value(ContextKind::InvalidArg)?,
-        ErrorKind::InvalidValue | ErrorKind::ValueValidation => {
-            format!(
-                "{} {}",
-                context_value(ContextKind::InvalidArg)?,
-                context_value(ContextKind::InvalidValue)?
-            )
-        }
-        _ => return None,
-    };
+    let bad_arg = rejected_argument(error)?;
+
     if path.is_empty()
         && let Some(ours) = hints::tool_equivalent(&bad_arg)
     {
@@ -176,6 +177,7 @@ pub(crate) fn usage_hint(
             "the equivalent of {bad_arg} is {ours}; for the full list, see \"Kafka command-line tools and their equivalents\" in the user guide"
         ));
     }
+
     // Kafka's tools select an action with an option (`--list`), whereas this CLI uses a subcommand (`list`). Check
     // whether the rejected option is the name of a subcommand.
     let intended = bad_arg
@@ -189,8 +191,32 @@ pub(crate) fn usage_hint(
             "`{bad_arg}` is a subcommand, not an option; use `{path}`"
         ));
     }
-    let right = hints::argument_hint(path.first().copied().unwrap_or_default(), &bad_arg)?;
-    Some(format!("{bad_arg}: {right}"))
+
+    let top_level_subcommand = path.first().copied().unwrap_or_default();
+    let hint = hints::argument_hint(top_level_subcommand, &bad_arg)?;
+    Some(format!("{bad_arg}: {hint}"))
+}
+
+/// Returns the subcommand or option that clap rejected, followed by its value if only that is invalid.
+fn rejected_argument(error: &clap::Error) -> Option<String> {
+    match error.kind() {
+        ErrorKind::InvalidSubcommand => first_word(error, ContextKind::InvalidSubcommand),
+        ErrorKind::UnknownArgument => first_word(error, ContextKind::InvalidArg),
+        ErrorKind::InvalidValue | ErrorKind::ValueValidation => {
+            let option = first_word(error, ContextKind::InvalidArg)?;
+            let value = first_word(error, ContextKind::InvalidValue)?;
+            Some(format!("{option} {value}"))
+        }
+        _ => None,
+    }
+}
+
+/// Returns one piece of an error's context, up to its first space or `=`.
+fn first_word(error: &clap::Error, kind: ContextKind) -> Option<String> {
+    let ContextValue::String(text) = error.get(kind)? else {
+        return None;
+    };
+    text.split([' ', '=']).next().map(str::to_owned)
 }
 
 #[cfg(test)]

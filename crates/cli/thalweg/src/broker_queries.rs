@@ -21,6 +21,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Special ListOffsets timestamps.
 const EARLIEST_TIMESTAMP: i64 = -2;
 const LATEST_TIMESTAMP: i64 = -1;
+/// The replica ID of a request from a client.
+const CLIENT_REPLICA_ID: i32 = -1;
 
 pub(crate) struct BrokerQueries<'c> {
     pub(crate) client: &'c Client,
@@ -56,22 +58,27 @@ impl<'c> BrokerQueries<'c> {
             .iter()
             .map(|broker| tokio::time::timeout(self.timeout, self.on_one(*broker, &query)));
         let outcomes = join_all(outcomes).await;
+
         let mut results = BTreeMap::new();
         for (broker, outcome) in brokers.into_iter().zip(outcomes) {
-            let (reason, has_responded) = match outcome {
+            let reason = match outcome {
                 Ok(Ok(result)) => {
                     results.insert(broker, result);
                     continue;
                 }
-                Ok(Err(error)) => (
-                    error.to_string(),
-                    error.code().is_some() || error.is_unsupported(),
-                ),
-                Err(_) => (format!("no response within {:?}", self.timeout), false),
+                Ok(Err(error)) => {
+                    let has_responded = error.code().is_some() || error.is_unsupported();
+                    if !has_responded {
+                        self.unreachable.borrow_mut().insert(broker);
+                    }
+                    error.to_string()
+                }
+                Err(_) => {
+                    self.unreachable.borrow_mut().insert(broker);
+                    format!("no response within {:?}", self.timeout)
+                }
             };
-            if !has_responded {
-                self.unreachable.borrow_mut().insert(broker);
-            }
+
             self.warn(subject, format!("broker {broker}: {reason}"));
         }
         results
@@ -122,36 +129,44 @@ impl<'c> BrokerQueries<'c> {
         let metadata = self.client.metadata();
         let mut by_leader: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
         for (topic, partition) in partitions {
-            if let Some(known) = metadata
-                .partition(topic, *partition)
-                .filter(|known| known.leader >= 0)
+            if let Some(state) = metadata.partition(topic, *partition)
+                && state.leader >= 0
             {
-                by_leader
-                    .entry(known.leader)
-                    .or_default()
-                    .entry(topic)
-                    .or_default()
-                    .push(*partition);
+                let topics = by_leader.entry(state.leader).or_default();
+                topics.entry(topic).or_default().push(*partition);
             }
         }
+
         let query = async |broker: i32, channel: &Channel| {
-            let starts = self
-                .list_offsets(channel, &by_leader[&broker], EARLIEST_TIMESTAMP)
-                .await?;
-            let ends = self
-                .list_offsets(channel, &by_leader[&broker], LATEST_TIMESTAMP)
-                .await?;
-            let range = |(partition, end): (TopicPartition, i64)| {
-                let start = *starts.get(&partition)?;
-                Some((partition, (start, end)))
-            };
-            Ok(ends.into_iter().filter_map(range).collect::<Vec<_>>())
+            self.leader_offset_ranges(channel, &by_leader[&broker])
+                .await
         };
-        self.on_each("offsets", by_leader.keys().copied(), query)
-            .await
-            .into_values()
-            .flatten()
-            .collect()
+        let ranges_by_leader = self
+            .on_each("offsets", by_leader.keys().copied(), query)
+            .await;
+        ranges_by_leader.into_values().flatten().collect()
+    }
+
+    /// Returns the start and end offsets of those `partitions` for which their leader reports both.
+    async fn leader_offset_ranges(
+        &self,
+        channel: &Channel,
+        partitions: &BTreeMap<&str, Vec<i32>>,
+    ) -> Result<Vec<(TopicPartition, (i64, i64))>, Error> {
+        let starts = self
+            .list_offsets(channel, partitions, EARLIEST_TIMESTAMP)
+            .await?;
+        let ends = self
+            .list_offsets(channel, partitions, LATEST_TIMESTAMP)
+            .await?;
+
+        let mut ranges = Vec::new();
+        for (partition, end) in ends {
+            if let Some(start) = starts.get(&partition) {
+                ranges.push((partition, (*start, end)));
+            }
+        }
+        Ok(ranges)
     }
 
     async fn list_offsets(
@@ -170,24 +185,28 @@ impl<'c> BrokerQueries<'c> {
             partitions: indexes.iter().map(partition).collect(),
             ..Default::default()
         });
+
         let timeout_ms = i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX);
         let request = ListOffsetsRequest {
-            replica_id: -1,
+            replica_id: CLIENT_REPLICA_ID,
             topics: topics.collect(),
             timeout_ms,
             ..Default::default()
         };
         let frame = self.client.send(channel, &request).await?;
+
         let mut offsets = BTreeMap::new();
         for topic in frame.decode()?.topics {
-            for one in topic
-                .partitions
-                .iter()
-                .filter(|one| self.is_ok("offsets", &topic.name, one.error_code))
-            {
-                offsets.insert((topic.name.to_string(), one.partition_index), one.offset);
+            for partition in &topic.partitions {
+                // A failed partition is left out, and becomes a warning.
+                let is_ok = self.is_ok("offsets", &topic.name, partition.error_code);
+                if is_ok {
+                    let key = (topic.name.to_string(), partition.partition_index);
+                    offsets.insert(key, partition.offset);
+                }
             }
         }
+
         Ok(offsets)
     }
 }
@@ -214,20 +233,17 @@ pub(crate) struct PartialSum {
 
 impl PartialSum {
     pub(crate) fn of(values: impl Iterator<Item = Option<i64>>) -> PartialSum {
-        values.fold(PartialSum::default(), |sum, value| match value {
-            None => PartialSum {
-                has_unknown: true,
-                ..sum
-            },
-            Some(value) => PartialSum {
-                known: Some(
-                    sum.known
-                        .unwrap_or(0)
-                        .saturating_add(value.max(0).unsigned_abs()),
-                ),
-                ..sum
-            },
-        })
+        let mut sum = PartialSum::default();
+        for value in values {
+            match value {
+                None => sum.has_unknown = true,
+                Some(value) => {
+                    let value = value.max(0).unsigned_abs();
+                    sum.known = Some(sum.known.unwrap_or(0).saturating_add(value));
+                }
+            }
+        }
+        sum
     }
 
     /// Returns the sum if all values are known.
@@ -237,13 +253,11 @@ impl PartialSum {
 
     /// Formats the sum for a table: with `>=` if some values are unknown, and as `-` if all are.
     pub(crate) fn format(self, format: fn(u64) -> String) -> String {
-        self.known.map_or("-".to_owned(), |sum| {
-            format!(
-                "{}{}",
-                if self.has_unknown { ">=" } else { "" },
-                format(sum)
-            )
-        })
+        match self.known {
+            None => "-".to_owned(),
+            Some(sum) if self.has_unknown => format!(">={}", format(sum)),
+            Some(sum) => format(sum),
+        }
     }
 }
 

@@ -17,7 +17,12 @@ const USAGE_EXIT_CODE: u8 = 2;
 
 fn main() -> ExitCode {
     let mut words: Vec<OsString> = std::env::args_os().collect();
-    match args::Args::parse_server_args(&words).map_or_else(|| parse_command_line(&mut words), Ok) {
+    let parsed = match args::Args::parse_server_args(&words) {
+        Some(args) => Ok(args),
+        None => parse_command_line(&mut words),
+    };
+
+    match parsed {
         Ok(args) => cli_common::runtime::exit_code(cmd::run(args, &words)),
         Err(message) => {
             cli_common::output::print_error(message);

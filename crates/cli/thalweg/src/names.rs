@@ -14,6 +14,7 @@ pub(crate) fn check_brokers_exist(
     let Some(unknown) = named.iter().find(|broker| !known.contains(broker)) else {
         return Ok(());
     };
+
     let known = known
         .iter()
         .map(i32::to_string)
@@ -114,7 +115,7 @@ pub(crate) async fn resolve_topic_args(
     admin: &Admin,
     words: &[String],
 ) -> Result<Vec<TopicMetadata>, Failure> {
-    let mut found: Vec<TopicMetadata> = Vec::new();
+    let mut resolved: Vec<TopicMetadata> = Vec::new();
     for word in words {
         let topics = match parse_topic_arg(word)? {
             TopicNameOrPattern::Name(name) => vec![find_topic(admin, name).await?],
@@ -123,13 +124,15 @@ pub(crate) async fn resolve_topic_args(
         if topics.is_empty() {
             return Err(no_match_error(word));
         }
+
         for topic in topics {
-            if !found.iter().any(|known| known.name == topic.name) {
-                found.push(topic);
+            if !resolved.iter().any(|other| other.name == topic.name) {
+                resolved.push(topic);
             }
         }
     }
-    Ok(found)
+
+    Ok(resolved)
 }
 
 /// Resolves names and patterns to topic names. Unlike [`resolve_topic_args`], does not check that topics given by name
@@ -139,22 +142,23 @@ pub(crate) async fn topics_to_delete(
     words: &[String],
     lenient: bool,
 ) -> Result<Vec<String>, Failure> {
-    let mut found = Vec::new();
+    let mut names = Vec::new();
     for word in words {
         match parse_topic_arg(word)? {
-            TopicNameOrPattern::Name(name) => found.push(name.to_owned()),
+            TopicNameOrPattern::Name(name) => names.push(name.to_owned()),
             TopicNameOrPattern::Pattern(pattern) => {
                 let topics = topics_matching(admin, &pattern).await?;
                 if topics.is_empty() && !lenient {
                     return Err(no_match_error(word));
                 }
-                found.extend(topics.into_iter().map(|topic| topic.name));
+                names.extend(topics.into_iter().map(|topic| topic.name));
             }
         }
     }
+
     let mut seen = std::collections::BTreeSet::new();
-    found.retain(|name| seen.insert(name.clone()));
-    Ok(found)
+    names.retain(|name| seen.insert(name.clone()));
+    Ok(names)
 }
 
 fn no_match_error(word: &str) -> Failure {

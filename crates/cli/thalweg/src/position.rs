@@ -9,6 +9,11 @@ pub(crate) const POSITION_FORMATS: &str = "earliest, latest, an offset, -N for t
     duration ago such as 1h, or a time such as 2026-11-24T10:00Z or \
     @1795514400000";
 
+/// The number of digits of a current Unix time in seconds.
+const SECONDS_TIMESTAMP_DIGITS: usize = 10;
+/// The offset that ListOffsets returns if no record matches the timestamp.
+const UNKNOWN_OFFSET: i64 = -1;
+
 /// A position that the user specifies once and that is resolved to an offset in each partition of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OffsetPosition {
@@ -29,30 +34,34 @@ pub(crate) fn parse_position(text: &str) -> Result<OffsetPosition, String> {
         "latest" | "end" | "newest" => return Ok(OffsetPosition::At(Start::Latest)),
         _ => {}
     }
+
     // In rpk, these forms mean an offset relative to the start, and a time in seconds.
     if text.starts_with('+') {
         return Err(format!(
             "a position cannot start with `+`; expected one of: {POSITION_FORMATS}"
         ));
     }
-    if text
-        .strip_prefix('@')
-        .is_some_and(|time| time.len() == 10 && time.parse::<u64>().is_ok())
+    if let Some(time) = text.strip_prefix('@')
+        && time.len() == SECONDS_TIMESTAMP_DIGITS
+        && time.parse::<u64>().is_ok()
     {
         return Err(format!(
             "a time after `@` is in milliseconds; if this one is in seconds, write {text}000"
         ));
     }
+
     match text.parse::<i64>() {
         Ok(offset @ 0..) => return Ok(OffsetPosition::At(Start::Offset(offset))),
         Ok(last) => return Ok(OffsetPosition::BeforeEnd(last.saturating_neg())),
         Err(_) => {}
     }
+
     // Also accept kcat's `s@<millis>` syntax for timestamps and rpk's leading minus sign for durations.
     let time = text.strip_prefix("s@").map(|millis| format!("@{millis}"));
     if let Some(millis) = parse_millis(time.as_deref().unwrap_or(text)) {
         return Ok(OffsetPosition::At(Start::Timestamp(millis)));
     }
+
     let back = text
         .strip_prefix("@-")
         .or_else(|| text.strip_prefix('-'))
@@ -111,23 +120,26 @@ impl OffsetPosition {
     ) -> Result<i64, Failure> {
         let isolation = Isolation::ReadUncommitted;
         let (start, end) = client.offset_range(topic, partition, isolation).await?;
-        let (found, warning) = self.resolve_in_range(start, end);
+        let (position, warning) = self.resolve_in_range(start, end);
         if let Some(message) = warning {
             eprintln!("thalweg: {topic}-{partition} {message}");
         }
-        Ok(match found {
+
+        Ok(match position {
             Start::Earliest => start,
             Start::Latest => end,
             Start::Offset(offset) => offset,
             // If no record has a timestamp at or after the requested time, use the end offset.
-            Start::Timestamp(millis) => match client
-                .list_offset(topic, partition, millis, isolation)
-                .await?
-                .0
-            {
-                -1 => end,
-                found => found.clamp(start, end),
-            },
+            Start::Timestamp(millis) => {
+                let (offset, _) = client
+                    .list_offset(topic, partition, millis, isolation)
+                    .await?;
+                if offset == UNKNOWN_OFFSET {
+                    end
+                } else {
+                    offset.clamp(start, end)
+                }
+            }
         })
     }
 }

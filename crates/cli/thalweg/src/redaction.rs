@@ -68,15 +68,17 @@ pub(crate) fn hidden_values(
     properties: &Properties,
     shown: fn(&str, &str) -> String,
 ) -> Vec<String> {
-    let hidden = properties
-        .iter()
-        .filter(|(name, value)| shown(name, value) == HIDDEN);
-    let values = hidden
-        .flat_map(|(_, value)| std::iter::once(value).chain(value.split('"').skip(1).step_by(2)));
-    values
-        .filter(|value| value.len() >= MIN_SECRET_BYTES)
-        .map(str::to_owned)
-        .collect()
+    let mut secrets = Vec::new();
+    for (name, value) in properties.iter() {
+        if shown(name, value) == HIDDEN {
+            let quoted_options = value.split('"').skip(1).step_by(2);
+            secrets.push(value.to_owned());
+            secrets.extend(quoted_options.map(str::to_owned));
+        }
+    }
+
+    secrets.retain(|secret| secret.len() >= MIN_SECRET_BYTES);
+    secrets
 }
 
 /// Hides the user names and passwords in URLs. JSON stays valid.
@@ -89,12 +91,14 @@ pub(crate) fn redact_urls(text: &[u8]) -> Vec<u8> {
 /// Hides `secrets`, the credentials in URLs, and assignments such as `password=..` in free text.
 pub(crate) fn redact_text(text: &[u8], secrets: &[String]) -> Vec<u8> {
     let mut text = String::from_utf8_lossy(&redact_urls(text)).into_owned();
+
     // Replace long secrets first. A short one, such as a user name, may be part of a password.
     let mut secrets: Vec<&String> = secrets.iter().collect();
     secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
     for secret in secrets {
         text = text.replace(secret, HIDDEN);
     }
+
     ASSIGNED_SECRET
         .replace_all(text.as_bytes(), format!("${{1}}{HIDDEN}").as_bytes())
         .into_owned()

@@ -181,6 +181,6 @@ pub(super) const ARGUMENT_HINTS: &[(&str, &str, &str)] = &[
 pub(super) fn argument_hint(command: &str, word: &str) -> Option<&'static str> {
     ARGUMENT_HINTS
         .iter()
-        .find(|(at, mistake, _)| *at == command && *mistake == word)
-        .map(|(_, _, right)| *right)
+        .find(|(subcommand, mistake, _)| *subcommand == command && *mistake == word)
+        .map(|(_, _, hint)| *hint)
 }

@@ -7,25 +7,30 @@ use std::ffi::OsString;
 /// any other value than a format becomes `--from` or `--until`.
 pub(super) fn translate_consume(words: Vec<OsString>) -> Vec<OsString> {
     let has_until = words.iter().any(is_until);
-    let (mut translated, mut words) = (Vec::new(), words.into_iter().peekable());
+    let mut translated = Vec::new();
+
+    let mut words = words.into_iter().peekable();
     while let Some(word) = words.next() {
-        let next = words
-            .peek()
-            .and_then(|next| next.to_str())
-            .filter(|next| !matches!(*next, "text" | "json"));
-        match (word.to_str(), next) {
-            (Some("--"), _) => translated.extend([word].into_iter().chain(words.by_ref())),
-            (Some("-o"), Some(offset)) => {
-                translated.extend(offset_options(offset).into_iter().map(OsString::from));
-                words.next();
+        match word.to_str() {
+            Some("--") => {
+                translated.push(word);
+                translated.extend(words.by_ref());
             }
-            (Some("-J"), _) => translated.push("--output=json".into()),
-            (Some("-e"), _) if !has_until => translated.push("--until=end".into()),
-            (Some("-e"), _) => {}
-            (Some("--read-committed"), _) => translated.push("--isolation=read_committed".into()),
+            Some("-o") => match words.peek().and_then(|value| value.to_str()) {
+                None | Some("text" | "json") => translated.push(word),
+                Some(offset) => {
+                    translated.extend(offset_options(offset).into_iter().map(OsString::from));
+                    words.next();
+                }
+            },
+            Some("-J") => translated.push("--output=json".into()),
+            Some("-e") if has_until => {}
+            Some("-e") => translated.push("--until=end".into()),
+            Some("--read-committed") => translated.push("--isolation=read_committed".into()),
             _ => translated.push(word),
         }
     }
+
     translated
 }
 
@@ -41,51 +46,69 @@ fn offset_options(offset: &str) -> Vec<String> {
     if let Some(millis) = offset.strip_prefix("e@") {
         return vec![format!("--until=@{millis}")];
     }
-    let is_simple = |text: &str| {
-        matches!(text, "" | "start" | "end") || text.bytes().all(|byte| byte.is_ascii_digit())
+
+    let (from, until) = match offset.split_once(':') {
+        Some((from, until)) if is_range_bound(from) && is_range_bound(until) => (from, until),
+        _ => return vec![format!("--from={offset}")],
     };
-    match offset
-        .split_once(':')
-        .filter(|(from, until)| is_simple(from) && is_simple(until))
-    {
-        Some((from, until)) => {
-            let options = [("from", from), ("until", until)]
-                .into_iter()
-                .filter(|(_, value)| !value.is_empty());
-            options
-                .map(|(name, value)| format!("--{name}={value}"))
-                .collect()
-        }
-        None => vec![format!("--from={offset}")],
+
+    let mut options = Vec::new();
+    if !from.is_empty() {
+        options.push(format!("--from={from}"));
     }
+    if !until.is_empty() {
+        options.push(format!("--until={until}"));
+    }
+    options
+}
+
+fn is_range_bound(text: &str) -> bool {
+    matches!(text, "" | "start" | "end") || text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// Returns whether the arguments of `produce` have kcat's form `-t TOPIC FILE`, without an input format. kcat sends
 /// such a file as one record, and `produce` would send each line, so the command line must be rejected.
 pub(super) fn is_ambiguous_file(command: &Command, words: &[OsString]) -> bool {
     let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
-    let is_flag = |word: &str| {
-        let mut flags = command
-            .get_arguments()
-            .filter(|arg| !arg.get_action().takes_values());
-        let long = word.strip_prefix("--");
-        flags.any(|flag| {
-            (long.is_some() && flag.get_long() == long)
-                || flag
-                    .get_short()
-                    .is_some_and(|short| word == format!("-{short}"))
-        })
-    };
-    let takes_next = |word: &str| {
-        word.starts_with('-')
-            && (word.len() == 2 || word.starts_with("--"))
-            && !word.contains('=')
-            && !is_flag(word)
-    };
-    let is_file =
-        |at: usize| !words[at].starts_with('-') && (at == 0 || !takes_next(&words[at - 1]));
+    let has_topic_option = words.iter().any(|word| word == "-t");
     let has_format = words
         .iter()
         .any(|word| word.starts_with("-i") || word.starts_with("--input"));
-    words.iter().any(|word| word == "-t") && !has_format && (0..words.len()).any(is_file)
+    if !has_topic_option || has_format {
+        return false;
+    }
+
+    let mut is_option_value = false;
+    for word in &words {
+        if !word.starts_with('-') && !is_option_value {
+            return true;
+        }
+        is_option_value = takes_next_word(command, word);
+    }
+    false
+}
+
+/// Returns whether `word` is an option whose value is the next argument.
+fn takes_next_word(command: &Command, word: &str) -> bool {
+    let is_short_option = word.starts_with('-') && word.len() == 2;
+    let is_option = is_short_option || word.starts_with("--");
+
+    is_option && !word.contains('=') && !is_flag(command, word)
+}
+
+/// Returns whether `word` is one of the command's options that take no value.
+fn is_flag(command: &Command, word: &str) -> bool {
+    let mut flags = command
+        .get_arguments()
+        .filter(|arg| !arg.get_action().takes_values());
+
+    flags.any(|flag| {
+        let matches_long = flag
+            .get_long()
+            .is_some_and(|long| word == format!("--{long}"));
+        let matches_short = flag
+            .get_short()
+            .is_some_and(|short| word == format!("-{short}"));
+        matches_long || matches_short
+    })
 }

@@ -26,13 +26,11 @@ impl Args {
     /// command, a help request or invalid arguments.
     pub(crate) fn parse_server_args(words: &[OsString]) -> Option<Args> {
         fn parse<T: clap::Args>(name: &'static str, words: &[OsString]) -> Option<T> {
-            T::from_arg_matches(
-                &T::augment_args(clap::Command::new(name))
-                    .try_get_matches_from(words)
-                    .ok()?,
-            )
-            .ok()
+            let command = T::augment_args(clap::Command::new(name));
+            let matches = command.try_get_matches_from(words).ok()?;
+            T::from_arg_matches(&matches).ok()
         }
+
         let words = words.get(1..)?;
         let command = match words.first()?.to_str()? {
             "server" => Command::Server(parse("server", words)?),

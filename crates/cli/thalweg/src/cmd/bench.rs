@@ -14,7 +14,7 @@ use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, format_bytes, format_thousands};
 use latencies::LatencyHistogram;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::Duration;
 
 /// Default `batch.size` of Kafka's producer.
@@ -22,6 +22,9 @@ const BATCH_BYTES: usize = 16 * 1024;
 
 /// The largest record value, which is allocated before the measurement.
 const MAX_RECORD_BYTES: usize = 256 << 20;
+
+/// The reported latency quantiles, with their labels.
+const QUANTILES: [(&str, f64); 4] = [("50%", 0.5), ("95%", 0.95), ("99%", 0.99), ("99.9%", 0.999)];
 
 #[derive(Subcommand)]
 pub(crate) enum BenchCommand {
@@ -105,8 +108,10 @@ struct BenchResult {
 }
 
 pub(crate) async fn run(command: BenchCommand) -> Result<(), Failure> {
-    let (format, timeout) = (command.connection().output, command.connection().timeout());
+    let format = command.connection().output;
+    let timeout = command.connection().timeout();
     let client = command.connection().connect().await?;
+
     let result = match command {
         BenchCommand::Produce {
             topic,
@@ -122,12 +127,8 @@ pub(crate) async fn run(command: BenchCommand) -> Result<(), Failure> {
                 size,
                 rate,
             };
-            produce::run(
-                client,
-                &load,
-                producer_args.producer_options(BATCH_BYTES, timeout)?,
-            )
-            .await?
+            let options = producer_args.producer_options(BATCH_BYTES, timeout)?;
+            produce::run(client, &load, options).await?
         }
         BenchCommand::Consume { topic, records, .. } => {
             consume::run(client, &topic, records, timeout).await?
@@ -139,6 +140,7 @@ pub(crate) async fn run(command: BenchCommand) -> Result<(), Failure> {
             ..
         } => round_trip::run(client, &topic, records, size).await?,
     };
+
     print_result(&result, format)
 }
 
@@ -150,26 +152,25 @@ fn print_result(result: &BenchResult, format: OutputFormat) -> Result<(), Failur
         latencies,
         latency_label,
     } = result;
+
     let seconds = elapsed.as_secs_f64().max(1e-9);
-    let (records_per_second, bytes_per_second) =
-        (*records as f64 / seconds, *bytes as f64 / seconds);
-    let quantiles = [("50%", 0.5), ("95%", 0.95), ("99%", 0.99), ("99.9%", 0.999)];
-    let millis = |quantile| latencies.quantile_us(quantile) as f64 / 1_000.0;
-    let (mean, longest) = (
-        latencies.mean_us() / 1_000.0,
-        latencies.max_us() as f64 / 1_000.0,
-    );
+    let records_per_second = *records as f64 / seconds;
+    let bytes_per_second = *bytes as f64 / seconds;
+
+    let quantiles_ms = QUANTILES
+        .map(|(label, quantile)| (label, latencies.quantile_us(quantile) as f64 / 1_000.0));
+    let mean_ms = latencies.mean_us() / 1_000.0;
+    let max_ms = latencies.max_us() as f64 / 1_000.0;
+
     if format == OutputFormat::Json {
-        let shares: serde_json::Map<_, _> = quantiles
-            .iter()
-            .map(|(name, quantile)| ((*name).to_owned(), json!(millis(*quantile))))
-            .collect();
+        let quantiles_ms = Value::from_iter(quantiles_ms);
         return output::print_json_line(&json!({
             "records": records, "bytes": bytes, "seconds": seconds, "records_per_second": records_per_second,
-            "bytes_per_second": bytes_per_second, "latency_ms": shares, "latency_ms_mean": mean,
-            "latency_ms_max": longest,
+            "bytes_per_second": bytes_per_second, "latency_ms": quantiles_ms, "latency_ms_mean": mean_ms,
+            "latency_ms_max": max_ms,
         }));
     }
+
     output::print_line(format_args!(
         "{} records, {} in {seconds:.3} s: {} records/s, {}/s",
         format_thousands(*records),
@@ -177,12 +178,10 @@ fn print_result(result: &BenchResult, format: OutputFormat) -> Result<(), Failur
         format_thousands(records_per_second as u64),
         format_bytes(bytes_per_second as u64),
     ))?;
-    let shares: Vec<String> = quantiles
-        .iter()
-        .map(|(name, quantile)| format!("{name} {:.2}", millis(*quantile)))
-        .collect();
+
+    let quantiles_ms = quantiles_ms.map(|(label, millis)| format!("{label} {millis:.2}"));
     output::print_line(format_args!(
-        "{latency_label} in ms: {}, mean {mean:.2}, max {longest:.2}",
-        shares.join(", ")
+        "{latency_label} in ms: {}, mean {mean_ms:.2}, max {max_ms:.2}",
+        quantiles_ms.join(", ")
     ))
 }

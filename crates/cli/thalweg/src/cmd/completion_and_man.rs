@@ -55,11 +55,13 @@ pub(crate) fn write_man_pages(command: &ManArgs) -> Result<(), Failure> {
             .lock()
             .write_all(markdown_reference().as_bytes())?);
     }
+
     let Some(dir) = &command.dir else {
         let mut page = Vec::new();
         clap_mangen::Man::new(Root::command()).render(&mut page)?;
         return Ok(io::stdout().lock().write_all(&page)?);
     };
+
     let written =
         std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Root::command(), dir));
     written.map_err(|error| Failure::msg(format!("cannot write to {}: {error}", dir.display())))?;
@@ -85,6 +87,7 @@ fn append_help(page: &mut String, command: &clap::Command) {
     } else {
         "##"
     };
+
     // A fixed width keeps the page independent of the terminal.
     let help = command
         .clone()
@@ -96,10 +99,12 @@ fn append_help(page: &mut String, command: &clap::Command) {
         "\n{heading} {name}\n\n```text\n{}\n```\n",
         lines.join("\n")
     ));
-    command
-        .get_subcommands()
-        .filter(|sub| !sub.is_hide_set())
-        .for_each(|sub| append_help(page, sub));
+
+    for subcommand in command.get_subcommands() {
+        if !subcommand.is_hide_set() {
+            append_help(page, subcommand);
+        }
+    }
 }
 
 #[cfg(test)]

@@ -95,16 +95,16 @@ pub(crate) fn run(command: &DemoArgs) -> Result<(), Failure> {
     if let Some(bootstrap) = &command.bootstrap {
         return print_results(&run_scenarios(&build_demo_plan(command, bootstrap))?, None);
     }
+
     // Log only warnings so that the output fits on one screen.
     command.log.init("warn".parse().map_err(Failure::msg)?);
     let data = DataDir::new(command.data.as_deref(), "demo")?;
     if command.tiered {
         return run_tiered(command, &data.path);
     }
-    match command
-        .nodes
-        .unwrap_or(if command.listen.is_some() { 1 } else { 3 })
-    {
+
+    let default_node_count = if command.listen.is_some() { 1 } else { 3 };
+    match command.nodes.unwrap_or(default_node_count) {
         1 => run_single_node(command, &data.path),
         2 => Err(Failure::msg(
             "a two-node cluster cannot survive a node failure: use one node, or three or more",
@@ -117,28 +117,49 @@ fn run_single_node(command: &DemoArgs, data: &Path) -> Result<(), Failure> {
     let node = start_node(command, data)?;
     let bootstrap = node.bound_addr().to_string();
     print_line(format_args!("a node is running at {bootstrap}\n"))?;
+
     let plan = build_demo_plan(command, &bootstrap);
-    let job = async {
-        run_on_thread("demo", move || run_scenarios(&plan))?
-            .await
-            .map_err(nodes::internal_error)?
-    };
-    let played = super::server::run_until_signal(|| super::server::log_state(&node), job);
-    let outcome = played.and_then(|played| {
-        print_results(
-            &played.ok_or_else(|| Failure::msg(INTERRUPTED_MESSAGE))??,
-            None,
-        )
-    });
+    let outcome = run_until_interrupted(&node, move || run_scenarios(&plan))
+        .and_then(|results| print_results(&results, None));
     if outcome.is_err() || command.once {
-        let stopped = node
-            .shutdown()
-            .map_err(|error| Failure::msg(format!("the node did not stop cleanly: {error}")));
+        let stopped = shut_down(node);
         return outcome.and(stopped);
     }
+
     let (console, url) = start_demo_console(&bootstrap)?;
     print_next_steps(&command.topic, &bootstrap, &url)?;
     super::server::serve(node, || drop(console))
+}
+
+/// Runs `work` on its own thread. Fails if a shutdown signal arrives first.
+fn run_until_interrupted<T: Send + 'static>(
+    node: &Node,
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    let job = async {
+        run_on_thread("demo", work)?
+            .await
+            .map_err(nodes::internal_error)?
+    };
+
+    match super::server::run_until_signal(|| super::server::log_state(node), job)? {
+        Some(outcome) => outcome,
+        None => Err(Failure::msg(INTERRUPTED_MESSAGE)),
+    }
+}
+
+fn shut_down(node: Node) -> Result<(), Failure> {
+    node.shutdown()
+        .map_err(|error| Failure::msg(format!("the node did not stop cleanly: {error}")))
+}
+
+/// Returns the option that a suggested command needs to reach `bootstrap`, with a leading space.
+fn bootstrap_option(bootstrap: &str) -> String {
+    if bootstrap == DEFAULT_ADDRESS {
+        String::new()
+    } else {
+        format!(" -b {bootstrap}")
+    }
 }
 
 /// Runs the demo on a node with tiered storage, which keeps only the newest records on local disk.
@@ -151,39 +172,29 @@ fn run_tiered(command: &DemoArgs, data: &Path) -> Result<(), Failure> {
     print_line(format_args!(
         "a node with tiered storage is running at {bootstrap}\n"
     ))?;
+
     let plan = DemoPlan {
         configs: tiered::TIERED_TOPIC_CONFIGS,
         ..build_demo_plan(command, &bootstrap)
     };
-    let job = async {
-        run_on_thread("demo", move || tiered::run(&plan, &store))?
-            .await
-            .map_err(nodes::internal_error)?
-    };
-    let played = super::server::run_until_signal(|| super::server::log_state(&node), job);
-    let outcome =
-        played.and_then(|played| played.ok_or_else(|| Failure::msg(INTERRUPTED_MESSAGE))?);
+    let outcome = run_until_interrupted(&node, move || tiered::run(&plan, &store));
     if outcome.is_err() || command.once {
-        let stopped = node
-            .shutdown()
-            .map_err(|error| Failure::msg(format!("the node did not stop cleanly: {error}")));
+        let stopped = shut_down(node);
         return outcome.and(stopped);
     }
-    let at = if bootstrap == DEFAULT_ADDRESS {
-        String::new()
-    } else {
-        format!(" -b {bootstrap}")
-    };
-    let (thalweg, topic) = (
-        shell_command::current_exe_command(),
-        shell_command::shell_quote(&command.topic),
-    );
+
+    let thalweg = shell_command::current_exe_command();
+    let topic = shell_command::shell_quote(&command.topic);
+    let bootstrap = bootstrap_option(&bootstrap);
     print_line("\nThe node is still running. Try one of these in another terminal:")?;
-    print_line(format_args!("  {thalweg} topic describe {topic}{at}"))?;
     print_line(format_args!(
-        "  {thalweg} consume {topic} --count 5 --print-key{at}"
+        "  {thalweg} topic describe {topic}{bootstrap}"
+    ))?;
+    print_line(format_args!(
+        "  {thalweg} consume {topic} --count 5 --print-key{bootstrap}"
     ))?;
     print_line("Press Ctrl-C to stop.")?;
+
     super::server::serve(node, || {})
 }
 
@@ -192,52 +203,61 @@ fn run_surge(command: &DemoArgs) -> Result<(), Failure> {
     let executable = cli_common::sql::executable_path()?;
     let data = DataDir::new(command.data.as_deref(), "demo")?;
     // Keep the streams state outside the node's log directory, which must contain only topic data.
-    let (topics, state) = (data.path.join("node"), data.path.join("streams"));
-    let node = match command.bootstrap {
-        Some(_) => None,
-        None => Some(start_node(command, &topics)?),
+    let log_dir = data.path.join("node");
+    let state_dir = data.path.join("streams");
+
+    let (node, bootstrap) = match &command.bootstrap {
+        Some(bootstrap) => (None, bootstrap.clone()),
+        None => {
+            let node = start_node(command, &log_dir)?;
+            let bootstrap = node.bound_addr().to_string();
+            (Some(node), bootstrap)
+        }
     };
-    let local_address = node.as_ref().map(|node| node.bound_addr().to_string());
-    let bootstrap = command
-        .bootstrap
-        .clone()
-        .or(local_address)
-        .unwrap_or_default();
     print_line(format_args!(
         "computing prices from the topics at {bootstrap}; press Ctrl-C to stop\n"
     ))?;
-    let flags = [("--sql", command.sql), ("--once", command.once)]
-        .into_iter()
-        .filter(|(_, is_set)| *is_set);
+
     let mut application = tokio::process::Command::new(&executable);
     application
         .arg("surge-demo")
         .arg(&bootstrap)
-        .arg(&state)
-        .args(flags.map(|(flag, _)| flag))
+        .arg(&state_dir)
         .kill_on_drop(true);
-    let job = async {
-        match application.status().await {
-            Ok(status) if status.success() || status.signal() == Some(Signal::INT.as_raw()) => {
-                Ok(())
-            }
-            Ok(status) => Err(Failure::msg(format!(
-                "the surge application failed ({status})"
-            ))),
-            Err(error) => Err(Failure::msg(format!(
-                "cannot run {}: {error}",
-                executable.display()
-            ))),
-        }
-    };
+    if command.sql {
+        application.arg("--sql");
+    }
+    if command.once {
+        application.arg("--once");
+    }
+
     let log_status = || node.iter().for_each(super::server::log_state);
-    let outcome =
-        super::server::run_until_signal(log_status, job).and_then(|ended| ended.unwrap_or(Ok(())));
-    let stopped = node.map_or(Ok(()), |node| {
-        node.shutdown()
-            .map_err(|error| Failure::msg(format!("the node did not stop cleanly: {error}")))
-    });
+    let job = run_surge_application(&mut application, &executable);
+    let outcome = match super::server::run_until_signal(log_status, job) {
+        Ok(Some(outcome)) => outcome,
+        Ok(None) => Ok(()),
+        Err(failure) => Err(failure),
+    };
+
+    let stopped = node.map_or(Ok(()), shut_down);
     outcome.and(stopped)
+}
+
+/// Runs the application until it exits. Ctrl-C does not count as a failure.
+async fn run_surge_application(
+    application: &mut tokio::process::Command,
+    executable: &Path,
+) -> Result<(), Failure> {
+    match application.status().await {
+        Ok(status) if status.success() || status.signal() == Some(Signal::INT.as_raw()) => Ok(()),
+        Ok(status) => Err(Failure::msg(format!(
+            "the surge application failed ({status})"
+        ))),
+        Err(error) => Err(Failure::msg(format!(
+            "cannot run {}: {error}",
+            executable.display()
+        ))),
+    }
 }
 
 /// Runs the demo on several nodes, one of which is killed.
@@ -248,8 +268,12 @@ fn run_multi_node(command: &DemoArgs, count: i32, data: &Path) -> Result<(), Fai
 }
 
 fn run_on_cluster(command: &DemoArgs, cluster: &mut LocalCluster) -> Result<(), Failure> {
-    let (count, bootstrap) = (cluster.nodes().len(), cluster.bootstrap());
-    print_line(format_args!("{count} nodes are running at {bootstrap}\n"))?;
+    let node_count = cluster.nodes().len();
+    let bootstrap = cluster.bootstrap();
+    print_line(format_args!(
+        "{node_count} nodes are running at {bootstrap}\n"
+    ))?;
+
     let plan = DemoPlan {
         replicas: 3,
         ..build_demo_plan(command, &bootstrap)
@@ -257,21 +281,23 @@ fn run_on_cluster(command: &DemoArgs, cluster: &mut LocalCluster) -> Result<(), 
     let log_status = || tracing::info!("the demo nodes are running, each in its own process");
     let job = async {
         let (rides, killed) = nodes::run_with_node_kill(cluster, &plan).await?;
-        let played = run_on_thread("demo", move || run_scenarios_after_rides(&plan, rides))?
-            .await
-            .map_err(nodes::internal_error)??;
-        Ok::<_, Failure>((played, killed))
+        let thread = run_on_thread("demo", move || run_scenarios_after_rides(&plan, rides))?;
+        let results = thread.await.map_err(nodes::internal_error)??;
+        Ok::<_, Failure>((results, killed))
     };
     let outcome = super::server::run_until_signal(log_status, job)?;
-    let (played, killed) = outcome.ok_or_else(|| Failure::msg(INTERRUPTED_MESSAGE))??;
-    print_results(&played, Some(&killed))?;
+    let (results, killed) = outcome.ok_or_else(|| Failure::msg(INTERRUPTED_MESSAGE))??;
+
+    print_results(&results, Some(&killed))?;
     if command.once {
         return Ok(());
     }
-    let first = bootstrap.split(',').next().unwrap_or(&bootstrap);
-    let (console, url) = start_demo_console(&bootstrap)?;
-    print_next_steps(&command.topic, first, &url)?;
-    super::server::run_until_signal(log_status, std::future::pending::<()>()).map(|_| drop(console))
+
+    let first_address = bootstrap.split(',').next().unwrap_or(&bootstrap);
+    let (_console, url) = start_demo_console(&bootstrap)?;
+    print_next_steps(&command.topic, first_address, &url)?;
+    super::server::run_until_signal(log_status, std::future::pending::<()>())?;
+    Ok(())
 }
 
 /// The results of the demo.
@@ -293,8 +319,10 @@ fn run_scenarios_after_rides(
 ) -> Result<DemoResults, Failure> {
     plan.progress.set_message("rebalancing a group");
     let group = group::run(plan)?;
+
     plan.progress.set_message("running transactions");
     let accounts_report = accounts::run(plan)?;
+
     plan.progress.finish_and_clear();
     Ok(DemoResults {
         rides_report,
@@ -309,24 +337,20 @@ fn print_next_steps(topic: &str, bootstrap: &str, console_url: &str) -> Result<(
         "\nThe cluster is still running. Web console: {console_url}"
     ))?;
     print_line("Or try one of these in another terminal:")?;
-    let (thalweg, topic) = (
-        shell_command::current_exe_command(),
-        shell_command::shell_quote(topic),
-    );
-    let at = if bootstrap == DEFAULT_ADDRESS {
-        String::new()
-    } else {
-        format!(" -b {bootstrap}")
-    };
+
+    let thalweg = shell_command::current_exe_command();
+    let topic = shell_command::shell_quote(topic);
+    let bootstrap = bootstrap_option(bootstrap);
     print_line(format_args!(
-        "  {thalweg} group describe {topic}-pricing --why{at}"
+        "  {thalweg} group describe {topic}-pricing --why{bootstrap}"
     ))?;
     print_line(format_args!(
-        "  {thalweg} consume {topic} --count 5 --print-key{at}"
+        "  {thalweg} consume {topic} --count 5 --print-key{bootstrap}"
     ))?;
     print_line(format_args!(
-        "  echo hello | {thalweg} produce greetings{at}"
+        "  echo hello | {thalweg} produce greetings{bootstrap}"
     ))?;
+
     print_line("Press Ctrl-C to stop.")
 }
 
@@ -340,19 +364,18 @@ fn start_node_with(
     set: impl FnOnce(&mut Properties),
 ) -> Result<Node, Failure> {
     let mut properties = super::server::single_node_config();
-    let listen = command
-        .listen
-        .as_deref()
-        .or(command.once.then_some("127.0.0.1:0"));
-    if let Some(listen) = listen {
+    if let Some(listen) = &command.listen {
         super::server::set_listen(&mut properties, listen)?;
+    } else if command.once {
+        super::server::set_listen(&mut properties, "127.0.0.1:0")?;
     }
     super::server::set_data(&mut properties, data);
+
     set(&mut properties);
-    command
-        .set
-        .iter()
-        .for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
+    for (name, value) in &command.set {
+        properties.set(name.as_str(), value.as_str());
+    }
+
     let config = super::storage::check_config(&properties, "the demo", |warning| {
         tracing::warn!("{warning}")
     })?;
@@ -387,83 +410,79 @@ fn progress_bar(records: u64) -> ProgressBar {
 }
 
 /// Prints the results, one line each.
-fn print_results(
-    DemoResults {
-        rides_report,
-        event: (key, value),
-        group,
-        accounts_report,
-    }: &DemoResults,
-    killed: Option<&NodeKillReport>,
-) -> Result<(), Failure> {
-    let print_row = |label: &str, text: String| print_line(format_args!("{label:<10} {text}"));
-    let per_second = |count: u64, seconds: f64| (count as f64 / seconds.max(1e-9)) as u64;
-    print_row(
-        "sent",
-        format!(
-            "{} rides in {:.2} s: {} per second, {}/s",
-            format_thousands(rides_report.records),
-            rides_report.produce_seconds,
-            format_thousands(per_second(
-                rides_report.records,
-                rides_report.produce_seconds
-            )),
-            format_bytes(per_second(rides_report.bytes, rides_report.produce_seconds))
-        ),
-    )?;
-    print_row("sample", format!("{key}: {value}"))?;
-    if let Some(NodeKillReport {
-        node,
-        events_before_kill,
-        max_ack_gap,
-    }) = killed
-    {
-        let (events_before_kill, max_ack_gap) = (
-            format_thousands(*events_before_kill),
-            max_ack_gap.as_millis(),
-        );
-        print_row(
-            "killed",
-            format!(
-                "node {node} was killed after {events_before_kill} rides: no partition paused for longer than {max_ack_gap} ms"
-            ),
-        )?;
+fn print_results(results: &DemoResults, killed: Option<&NodeKillReport>) -> Result<(), Failure> {
+    let (key, value) = &results.event;
+    print_row("sent", &describe_produced(&results.rides_report))?;
+    print_row("sample", &format!("{key}: {value}"))?;
+
+    if let Some(killed) = killed {
+        print_row("killed", &describe_kill(killed))?;
     }
-    let read = format!(
+
+    let mut read = describe_verified(&results.rides_report);
+    if killed.is_some() {
+        read.push_str(", none lost");
+    }
+    print_row("read", &read)?;
+
+    print_row("lag", &describe_lag(&results.group))?;
+    print_row("rebalance", &describe_rebalance(&results.group))?;
+    print_row("money", &describe_transfers(&results.accounts_report))
+}
+
+fn print_row(label: &str, text: &str) -> Result<(), Failure> {
+    print_line(format_args!("{label:<10} {text}"))
+}
+
+fn describe_produced(report: &RidesReport) -> String {
+    let per_second = |count: u64| (count as f64 / report.produce_seconds.max(1e-9)) as u64;
+
+    format!(
+        "{} rides in {:.2} s: {} per second, {}/s",
+        format_thousands(report.records),
+        report.produce_seconds,
+        format_thousands(per_second(report.records)),
+        format_bytes(per_second(report.bytes))
+    )
+}
+
+fn describe_kill(report: &NodeKillReport) -> String {
+    format!(
+        "node {} was killed after {} rides: no partition paused for longer than {} ms",
+        report.node,
+        format_thousands(report.events_before_kill),
+        report.max_ack_gap.as_millis()
+    )
+}
+
+fn describe_verified(report: &RidesReport) -> String {
+    format!(
         "verified {} records in {:.2} s: all intact and in order",
-        rides_report.records, rides_report.consume_seconds
-    );
-    print_row(
-        "read",
-        if killed.is_some() {
-            read + ", none lost"
-        } else {
-            read
-        },
-    )?;
-    print_row(
-        "lag",
-        format!(
-            "group {} has read half of the records: {} remaining",
-            group.name,
-            format_thousands(group.lag.unsigned_abs())
-        ),
-    )?;
-    print_row(
-        "rebalance",
-        format!(
-            "a second consumer joined that group: {} partitions moved to it within {} ms, {} stayed where they were",
-            group.moved_partitions,
-            group.elapsed.as_millis().max(1),
-            group.retained_partitions
-        ),
-    )?;
-    print_row(
-        "money",
-        format!(
-            "moved in {} transactions, {} of them aborted midway: read_committed consumers always see the same total",
-            format_thousands(accounts_report.committed + accounts_report.aborted),
-            format_thousands(accounts_report.aborted),
-        ),
+        report.records, report.consume_seconds
+    )
+}
+
+fn describe_lag(group: &group::RebalanceReport) -> String {
+    format!(
+        "group {} has read half of the records: {} remaining",
+        group.name,
+        format_thousands(group.lag.unsigned_abs())
+    )
+}
+
+fn describe_rebalance(group: &group::RebalanceReport) -> String {
+    format!(
+        "a second consumer joined that group: {} partitions moved to it within {} ms, {} stayed where they were",
+        group.moved_partitions,
+        group.elapsed.as_millis().max(1),
+        group.retained_partitions
+    )
+}
+
+fn describe_transfers(report: &accounts::TransferReport) -> String {
+    format!(
+        "moved in {} transactions, {} of them aborted midway: read_committed consumers always see the same total",
+        format_thousands(report.committed + report.aborted),
+        format_thousands(report.aborted),
     )
 }

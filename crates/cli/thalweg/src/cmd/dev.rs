@@ -106,10 +106,17 @@ pub(crate) fn run(args: &DevArgs) -> Result<(), Failure> {
 async fn run_cluster(args: &DevArgs, is_ready: &mut bool) -> Result<(), Failure> {
     let mut signals = ShutdownSignals::new()?;
     check_args(args)?;
+
     let ports = reserve_node_ports(args)?;
     // Under `--control`, nodes are killed, and the schema registry must not go down with one of them.
     let mut services = Services::reserve(args.services.as_deref(), args.free_ports, args.control)?;
-    let data = DataDir::new((!args.temporary).then_some(&*args.data), "dev")?;
+
+    let explicit_dir = if args.temporary {
+        None
+    } else {
+        Some(args.data.as_path())
+    };
+    let data = DataDir::new(explicit_dir, "dev")?;
     let mut specs: Vec<NodeSpec> = ports
         .into_iter()
         .map(|port| NodeSpec {
@@ -119,6 +126,7 @@ async fn run_cluster(args: &DevArgs, is_ready: &mut bool) -> Result<(), Failure>
         .collect();
     services.configure(&mut specs[0].configs);
     let mut cluster = LocalCluster::prepare(&data.path, specs, args.temporary)?;
+
     let serve = async {
         cluster.start().await?;
         operations::wait_for_brokers(&cluster).await?;
@@ -126,12 +134,14 @@ async fn run_cluster(args: &DevArgs, is_ready: &mut bool) -> Result<(), Failure>
         if args.sample_data {
             sample_data::create(&cluster.bootstrap()).await?;
         }
+
         if args.control || args.output == OutputFormat::Json {
             print_json_line(&describe(&cluster, &services, &data.path))?;
         } else {
             print_summary(args, &cluster, &services, &data.path)?;
         }
         *is_ready = true;
+
         if args.control {
             control::serve(&mut cluster).await
         } else {
@@ -142,6 +152,7 @@ async fn run_cluster(args: &DevArgs, is_ready: &mut bool) -> Result<(), Failure>
         outcome = serve => outcome,
         () = signals.next() => Ok(()),
     };
+
     services.stop();
     // Dropping the cluster kills its nodes, which is enough for data that is about to be deleted.
     if args.temporary {
@@ -160,20 +171,21 @@ fn check_args(args: &DevArgs) -> Result<(), Failure> {
             args.nodes
         )));
     }
-    let is_reserved = |name: &str| {
-        RESERVED_CONFIGS.contains(&name) || ENDPOINTS.iter().any(|one| one.config == name)
-    };
-    match args
-        .set
-        .iter()
-        .find(|(name, _)| is_reserved(name) || name == "metadata.log.dir")
-    {
-        Some((name, _)) => Err(Failure::msg(format!(
-            "cannot set {name}: `thalweg dev` chooses the IDs, addresses and directories. Use --port, --services or \
-             --data, or run `thalweg server`"
-        ))),
-        None => Ok(()),
+
+    for (name, _) in &args.set {
+        if is_reserved_config(name) {
+            return Err(Failure::msg(format!(
+                "cannot set {name}: `thalweg dev` chooses the IDs, addresses and directories. Use --port, --services \
+                 or --data, or run `thalweg server`"
+            )));
+        }
     }
+    Ok(())
+}
+
+fn is_reserved_config(name: &str) -> bool {
+    let is_service_address = ENDPOINTS.iter().any(|endpoint| endpoint.config == name);
+    RESERVED_CONFIGS.contains(&name) || is_service_address || name == "metadata.log.dir"
 }
 
 /// Reserves the nodes' Kafka ports. A busy port is an error rather than a reason to pick another one, because clients
@@ -195,17 +207,21 @@ fn reserve_node_ports(args: &DevArgs) -> Result<Vec<ReservedPort>, Failure> {
 
 fn node_configs(args: &DevArgs) -> Properties {
     let mut configs = Properties::default();
-    let temporary = TEMPORARY_CONFIGS.into_iter().filter(|_| args.temporary);
-    DEFAULT_CONFIGS
-        .into_iter()
-        .chain(temporary)
-        .for_each(|(name, value)| configs.set(name, value));
-    REPLICATION_FACTOR_CONFIGS
-        .into_iter()
-        .for_each(|name| configs.set(name, args.nodes.min(3).to_string()));
-    args.set
-        .iter()
-        .for_each(|(name, value)| configs.set(name, value));
+    for (name, value) in DEFAULT_CONFIGS {
+        configs.set(name, value);
+    }
+    if args.temporary {
+        for (name, value) in TEMPORARY_CONFIGS {
+            configs.set(name, value);
+        }
+    }
+    for name in REPLICATION_FACTOR_CONFIGS {
+        configs.set(name, args.nodes.min(3).to_string());
+    }
+
+    for (name, value) in &args.set {
+        configs.set(name, value);
+    }
     configs
 }
 
@@ -217,7 +233,10 @@ async fn report_exits(cluster: &mut LocalCluster) -> Result<(), Failure> {
         if cluster.running_nodes().next().is_none() {
             return Err(Failure::msg(exits.join("; ")));
         }
-        exits.iter().for_each(|exit| eprintln!("thalweg: {exit}"));
+
+        for exit in exits {
+            eprintln!("thalweg: {exit}");
+        }
     }
 }
 
@@ -227,6 +246,7 @@ fn describe(cluster: &LocalCluster, services: &Services, data: &Path) -> Value {
     let nodes = nodes.map(
         |node| json!({"id": node.id, "address": node.address().to_string(), "pid": node.pid()}),
     );
+
     let mut description =
         json!({"bootstrap_servers": cluster.bootstrap(), "nodes": nodes.collect::<Value>()});
     for endpoint in &ENDPOINTS {
@@ -243,50 +263,53 @@ fn print_summary(
     data: &Path,
 ) -> Result<(), Failure> {
     let print_row = |label: &str, text: &str| print_line(format_args!("{label:<16} {text}"));
-    let first = &cluster.nodes()[0];
+
     print_row("Kafka", &cluster.bootstrap())?;
     for endpoint in &ENDPOINTS {
-        services
-            .summary(endpoint)
-            .map_or(Ok(()), |text| print_row(endpoint.label, &text))?;
+        if let Some(summary) = services.summary(endpoint) {
+            print_row(endpoint.label, &summary)?;
+        }
     }
-    print_row(
-        "Data",
-        &format!(
-            "{}{}",
-            data.display(),
-            if args.temporary {
-                " (deleted on exit)"
-            } else {
-                ""
-            }
-        ),
-    )?;
-    print_row("Log", &first.log_file().display().to_string())?;
-    let thalweg = current_exe_command();
-    let at = if first.address().port() == DEFAULT_PORT {
-        String::new()
+
+    let first = &cluster.nodes()[0];
+    let note = if args.temporary {
+        " (deleted on exit)"
     } else {
-        format!(" -b {}", first.address())
+        ""
     };
-    print_line("\nTry this in another terminal:")?;
-    if args.sample_data {
-        print_line(format_args!(
-            "  {thalweg} consume {} --count 5{at}",
-            sample_data::ORDERS_TOPIC
-        ))?;
-        print_line(format_args!(
-            "  {thalweg} group describe {}{at}",
-            sample_data::GROUP
-        ))?;
-    } else {
-        print_line(format_args!(
-            "  echo hello | {thalweg} produce greetings{at}"
-        ))?;
-        print_line(format_args!("  {thalweg} consume greetings{at}"))?;
-    }
+    print_row("Data", &format!("{}{note}", data.display()))?;
+    print_row("Log", &first.log_file().display().to_string())?;
+
+    print_suggestions(args, first.address())?;
     print_line(format_args!(
         "Press Ctrl-C to stop.\nready {}",
         first.address()
     ))
+}
+
+/// Prints commands to try on the node at `address`.
+fn print_suggestions(args: &DevArgs, address: std::net::SocketAddr) -> Result<(), Failure> {
+    let thalweg = current_exe_command();
+    let bootstrap = if address.port() == DEFAULT_PORT {
+        String::new()
+    } else {
+        format!(" -b {address}")
+    };
+
+    print_line("\nTry this in another terminal:")?;
+    if args.sample_data {
+        print_line(format_args!(
+            "  {thalweg} consume {} --count 5{bootstrap}",
+            sample_data::ORDERS_TOPIC
+        ))?;
+        print_line(format_args!(
+            "  {thalweg} group describe {}{bootstrap}",
+            sample_data::GROUP
+        ))
+    } else {
+        print_line(format_args!(
+            "  echo hello | {thalweg} produce greetings{bootstrap}"
+        ))?;
+        print_line(format_args!("  {thalweg} consume greetings{bootstrap}"))
+    }
 }

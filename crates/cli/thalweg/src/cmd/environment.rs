@@ -39,6 +39,16 @@ struct Variable {
     value: String,
 }
 
+impl Variable {
+    /// Returns the value without surrounding whitespace, or `None` if nothing else is left.
+    fn trimmed_value(self) -> Option<String> {
+        match self.value.trim() {
+            "" => None,
+            value => Some(value.to_owned()),
+        }
+    }
+}
+
 impl Environment {
     /// Reads this process's environment.
     ///
@@ -52,46 +62,34 @@ impl Environment {
     fn parse(
         variables: impl Iterator<Item = (OsString, OsString)>,
     ) -> Result<Environment, Failure> {
-        let mut environment = Environment::default();
+        let mut by_key: BTreeMap<String, Variable> = BTreeMap::new();
         for (name, value) in variables {
             let name = name.to_string_lossy().into_owned();
-            let key = match name.as_str() {
-                CLUSTER_ID | BITNAMI_CLUSTER_ID => CLUSTER_ID.to_owned(),
-                INITIAL_CONTROLLERS => name.clone(),
-                _ => match name
-                    .strip_prefix(BITNAMI_PREFIX)
-                    .or_else(|| name.strip_prefix(PREFIX))
-                {
-                    Some(rest) => rest
-                        .to_ascii_lowercase()
-                        .replace('_', ".")
-                        .replace("...", "-")
-                        .replace("..", "_"),
-                    None => continue,
-                },
+            let Some(key) = setting_key(&name) else {
+                continue;
             };
             let value = value
                 .into_string()
                 .map_err(|_| Failure::msg(format!("{name} is not valid UTF-8")))?;
-            if let Some(other) = environment
-                .variables
-                .get(&key)
-                .filter(|other| other.value != value)
+
+            if let Some(other) = by_key.get(&key)
+                && other.value != value
             {
                 return Err(Failure::msg(format!(
                     "{} and {name} set {key} to different values: unset one",
                     other.name
                 )));
             }
-            environment.variables.insert(key, Variable { name, value });
+            by_key.insert(key, Variable { name, value });
         }
-        let mut take = |key: &str| {
-            let variable = environment.variables.remove(key)?;
-            Some(variable.value.trim().to_owned()).filter(|value| !value.is_empty())
-        };
-        (environment.cluster_id, environment.initial_controllers) =
-            (take(CLUSTER_ID), take(INITIAL_CONTROLLERS));
-        Ok(environment)
+
+        let cluster_id = by_key.remove(CLUSTER_ID);
+        let initial_controllers = by_key.remove(INITIAL_CONTROLLERS);
+        Ok(Environment {
+            cluster_id: cluster_id.and_then(Variable::trimmed_value),
+            initial_controllers: initial_controllers.and_then(Variable::trimmed_value),
+            variables: by_key,
+        })
     }
 
     /// Returns whether a variable sets the config `name`.
@@ -107,23 +105,20 @@ impl Environment {
         mut warn: impl FnMut(&str),
     ) -> Vec<&str> {
         let plugin_prefixes = PLUGIN_PREFIXES.map(|(name, default)| {
-            let variable = self
-                .variables
-                .get(name)
-                .map(|variable| variable.value.as_str());
-            variable
-                .or_else(|| properties.get(name))
-                .unwrap_or(default)
-                .trim()
-                .to_owned()
+            let prefix = match self.variables.get(name) {
+                Some(variable) => variable.value.as_str(),
+                None => properties.get(name).unwrap_or(default),
+            };
+            prefix.trim().to_owned()
         });
+
         let mut applied = Vec::new();
         for (key, Variable { name, value }) in &self.variables {
-            if config::node_row(key).is_some()
+            let is_config = config::node_row(key).is_some()
                 || config::is_of_listener(key)
                 || key.starts_with("config.providers.")
-                || plugin_prefixes.iter().any(|prefix| key.starts_with(prefix))
-            {
+                || plugin_prefixes.iter().any(|prefix| key.starts_with(prefix));
+            if is_config {
                 properties.set(key.as_str(), value.as_str());
                 applied.push(name.as_str());
             } else if let Some(reason) = jvm_only_reason(name) {
@@ -134,8 +129,26 @@ impl Environment {
                 ));
             }
         }
+
         applied
     }
+}
+
+/// Returns the name of the setting that a variable sets, or `None` if the variable is not meant for a node.
+fn setting_key(variable_name: &str) -> Option<String> {
+    match variable_name {
+        CLUSTER_ID | BITNAMI_CLUSTER_ID => return Some(CLUSTER_ID.to_owned()),
+        INITIAL_CONTROLLERS => return Some(INITIAL_CONTROLLERS.to_owned()),
+        _ => {}
+    }
+
+    let name = variable_name
+        .strip_prefix(BITNAMI_PREFIX)
+        .or_else(|| variable_name.strip_prefix(PREFIX))?;
+
+    // One underscore stands for `.`, two for `_`, and three for `-`.
+    let dotted = name.to_ascii_lowercase().replace('_', ".");
+    Some(dotted.replace("...", "-").replace("..", "_"))
 }
 
 /// Returns why a variable of Kafka's start scripts has no effect, or `None` for any other variable.

@@ -101,10 +101,12 @@ impl StandaloneServiceArgs {
         self.log.init(LogLevels::default());
         let access = self.connection.service_access(&self.http)?;
         let listener = self.http.listen(address, &access)?;
+
+        let auth_config = access.auth_config()?;
         Ok((
             ServiceLauncher {
-                auth_config: access.auth_config()?,
                 access,
+                auth_config,
             },
             listener,
         ))
@@ -153,30 +155,37 @@ impl ConsoleArgs {
         if let Some(url) = &self.sql_server {
             settings.set(SQL_SERVER_SETTING, url);
         }
+
         let access = connection.service_access(http)?;
-        Ok((
-            http.listen(&self.listen, &access)?,
-            vec![console_cluster(&access, &settings)?],
-        ))
+        let listener = http.listen(&self.listen, &access)?;
+        let cluster = console_cluster(&access, &settings)?;
+        Ok((listener, vec![cluster]))
     }
 
     fn named_clusters(&self) -> Result<(Listener, Vec<console::Cluster>), Failure> {
         let http = &self.standalone.http;
-        let (mut names, mut clusters, mut weakest) = (BTreeSet::new(), Vec::new(), None);
+        let mut names = BTreeSet::new();
+        let mut clusters = Vec::new();
+        let mut weakest = None;
+
         for option in &self.clusters {
-            if !names.insert(&option.name) {
+            let is_new_name = names.insert(&option.name);
+            if !is_new_name {
                 return Err(Failure::msg(format!(
                     "--cluster {} is given twice; use different names",
                     option.name
                 )));
             }
+
             let (access, cluster) = option.load(&self.options, http)?;
             clusters.push(cluster);
+
             // The listener counts as authenticated only if every cluster requires a login.
             if weakest.is_none() || access.logins.is_none() {
                 weakest = Some((&option.name, access));
             }
         }
+
         let (name, access) = weakest.expect("there is at least one cluster");
         match Listener::open(&self.listen, &http.listener_options(&self.listen, &access)?) {
             Err(error @ ListenError::Unauthenticated(_)) => {
@@ -192,36 +201,31 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     log.init(LogLevels::default());
     let mut child = SupervisedProcess::attach_to_parent()?;
     let mut settings = Properties::default();
-    child
-        .launch_config
-        .settings
-        .iter()
-        .for_each(|(name, value)| settings.set(name, value));
+    for (name, value) in child.launch_config.settings.iter() {
+        settings.set(name, value);
+    }
+
     let services = ServiceLauncher {
         access: child.launch_config.access.clone(),
         auth_config: child.auth_config()?,
     };
-    let mut take = |port| child.take_listener(port, child.limits());
-    let running = [
-        take(ServicePort::SchemaRegistry)?.map(|listener| services.schema_registry(listener)),
-        take(ServicePort::RestProxy)?.map(|listener| services.start_rest_proxy(listener)),
-        take(ServicePort::Console)?.map(|listener| {
-            // The node's `auth_config` also connects the console to the audit log.
-            let cluster = console_cluster(&services.access, &settings)?;
-            start_console(
-                listener,
-                vec![console::Cluster {
-                    auth_config: services.auth_config.clone(),
-                    ..cluster
-                }],
-            )
-        }),
-    ];
-    let running: Vec<RunningService> = running.into_iter().flatten().collect::<Result<_, _>>()?;
+
+    let mut started = Vec::new();
+    if let Some(listener) = child.take_listener(ServicePort::SchemaRegistry, child.limits())? {
+        started.push(services.schema_registry(listener));
+    }
+    if let Some(listener) = child.take_listener(ServicePort::RestProxy, child.limits())? {
+        started.push(services.start_rest_proxy(listener));
+    }
+    if let Some(listener) = child.take_listener(ServicePort::Console, child.limits())? {
+        started.push(services.start_node_console(listener, &settings));
+    }
+
+    let running: Vec<RunningService> = started.into_iter().collect::<Result<_, _>>()?;
     serve_supervised(&running, &child.node)
 }
 
-/// Starts the schema registry and the REST proxy, each on its own thread.
+/// Starts the HTTP services of one cluster, each on its own thread.
 struct ServiceLauncher {
     access: ClusterAccess,
     auth_config: AuthConfig,
@@ -229,15 +233,31 @@ struct ServiceLauncher {
 
 impl ServiceLauncher {
     fn schema_registry(&self, listener: Listener) -> Result<RunningService, Failure> {
-        let (cluster, auth_config) = (self.access.cluster()?, self.auth_config.clone());
+        let cluster = self.access.cluster()?;
+        let auth_config = self.auth_config.clone();
+
         let serve = |listener| schema_registry::serve(listener, cluster, auth_config);
         RunningService::start("schema-registry", listener, serve).map_err(Failure::msg)
     }
 
     fn start_rest_proxy(&self, listener: Listener) -> Result<RunningService, Failure> {
-        let (cluster, auth_config) = (self.access.cluster()?, self.auth_config.clone());
+        let cluster = self.access.cluster()?;
+        let auth_config = self.auth_config.clone();
+
         let serve = |listener| rest_proxy::serve(listener, cluster, auth_config);
         RunningService::start("rest-proxy", listener, serve).map_err(Failure::msg)
+    }
+
+    fn start_node_console(
+        &self,
+        listener: Listener,
+        settings: &Properties,
+    ) -> Result<RunningService, Failure> {
+        let mut cluster = console_cluster(&self.access, settings)?;
+        // The node's `auth_config` also connects the console to the audit log.
+        cluster.auth_config = self.auth_config.clone();
+
+        start_console(listener, vec![cluster])
     }
 }
 

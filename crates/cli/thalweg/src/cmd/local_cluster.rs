@@ -17,7 +17,7 @@ mod ports;
 use crate::cmd::server::single_node_config;
 use crate::cmd::storage::{check_config, format_with_cluster_id};
 use cli_common::output::Failure;
-use config::Properties;
+use config::{NodeConfig, Properties};
 pub(crate) use data_dir::DataDir;
 use data_dir::{ClusterLock, path_error};
 use partition_log::RealDisk;
@@ -94,6 +94,7 @@ impl LocalCluster {
         let controller_ports: Vec<ReservedPort> = (0..controller_count)
             .map(|_| ReservedPort::any())
             .collect::<Result<_, _>>()?;
+
         let mut checked = Vec::new();
         for (id, spec) in (1..).zip(specs) {
             let node = NodeProcess {
@@ -103,22 +104,10 @@ impl LocalCluster {
                 skips_syncs,
                 process: None,
             };
-            let mut properties = node.base_config(&controller_ports);
-            spec.configs
-                .iter()
-                .for_each(|(name, value)| properties.set(name, value));
-            // All nodes would report the same warnings.
-            let warn = |warning: &str| {
-                if id == 1 {
-                    eprintln!("thalweg: {warning}");
-                }
-            };
-            checked.push((
-                check_config(&properties, "the configuration", warn)?,
-                properties,
-                node,
-            ));
+            let (config, properties) = node.checked_config(&controller_ports, &spec.configs)?;
+            checked.push((config, properties, node));
         }
+
         let lock = ClusterLock::acquire(data, checked.len())?;
         let disk = if skips_syncs {
             RealDisk::without_syncs()
@@ -127,12 +116,10 @@ impl LocalCluster {
         };
         let mut nodes = Vec::new();
         for (config, properties, node) in checked {
-            std::fs::create_dir_all(&node.dir).map_err(path_error(&node.dir))?;
-            format_with_cluster_id(&config, lock.cluster_id, &disk)?;
-            let file = node.dir.join("server.properties");
-            std::fs::write(&file, properties_text(&properties)).map_err(path_error(&file))?;
+            node.write_files(&config, &properties, lock.cluster_id, &disk)?;
             nodes.push(node);
         }
+
         Ok(LocalCluster {
             nodes,
             _controller_ports: controller_ports,
@@ -155,6 +142,7 @@ impl LocalCluster {
                 "cannot restart node {id}: it is running; kill it first"
             )));
         }
+
         node.spawn()?;
         if self.has_majority() {
             self.wait_until_ready().await
@@ -231,24 +219,19 @@ impl LocalCluster {
     async fn wait_until_ready(&mut self) -> Result<(), Failure> {
         let mut lines = tokio::task::JoinSet::new();
         for node in &mut self.nodes {
-            let Some(output) = node
-                .process
-                .as_mut()
-                .and_then(|process| process.stdout.take())
-            else {
+            let Some(process) = &mut node.process else {
                 continue;
             };
+            let Some(output) = process.stdout.take() else {
+                continue;
+            };
+
             let output =
                 tokio::process::ChildStdout::from_std(output).map_err(path_error(&node.dir))?;
             let id = node.id;
-            lines.spawn(async move {
-                let mut line = String::new();
-                let read = BufReader::new(output.take(READY_LINE_BYTES_MAX))
-                    .read_line(&mut line)
-                    .await;
-                (id, read.is_ok() && line.starts_with("ready"))
-            });
+            lines.spawn(async move { (id, reports_ready(output).await) });
         }
+
         let deadline = Instant::now() + START_TIMEOUT;
         let late = |_| {
             Failure::msg(format!(
@@ -260,7 +243,8 @@ impl LocalCluster {
             .await
             .map_err(late)?
         {
-            if let (id, false) = joined.map_err(Failure::msg)? {
+            let (id, is_ready) = joined.map_err(Failure::msg)?;
+            if !is_ready {
                 let node = self.node_mut(id)?;
                 node.kill()?;
                 return Err(Failure::msg(format!(
@@ -271,6 +255,16 @@ impl LocalCluster {
         }
         Ok(())
     }
+}
+
+/// Returns whether the first line of a node's output is its `ready` line.
+async fn reports_ready(output: tokio::process::ChildStdout) -> bool {
+    let mut line = String::new();
+    let read = BufReader::new(output.take(READY_LINE_BYTES_MAX))
+        .read_line(&mut line)
+        .await;
+
+    read.is_ok() && line.starts_with("ready")
 }
 
 impl NodeProcess {
@@ -292,6 +286,42 @@ impl NodeProcess {
         self.dir.join("log")
     }
 
+    /// Returns this node's validated configuration with `overrides` applied, and the properties that it was read from.
+    fn checked_config(
+        &self,
+        controllers: &[ReservedPort],
+        overrides: &Properties,
+    ) -> Result<(NodeConfig, Properties), Failure> {
+        let mut properties = self.base_config(controllers);
+        for (name, value) in overrides.iter() {
+            properties.set(name, value);
+        }
+
+        // All nodes would report the same warnings.
+        let warn = |warning: &str| {
+            if self.id == 1 {
+                eprintln!("thalweg: {warning}");
+            }
+        };
+        let config = check_config(&properties, "the configuration", warn)?;
+        Ok((config, properties))
+    }
+
+    /// Creates the node's directory, formats its log directory if that is new, and writes its `server.properties`.
+    fn write_files(
+        &self,
+        config: &NodeConfig,
+        properties: &Properties,
+        cluster_id: types::Uuid,
+        disk: &RealDisk,
+    ) -> Result<(), Failure> {
+        std::fs::create_dir_all(&self.dir).map_err(path_error(&self.dir))?;
+        format_with_cluster_id(config, cluster_id, disk)?;
+
+        let file = self.dir.join("server.properties");
+        std::fs::write(&file, properties_text(properties)).map_err(path_error(&file))
+    }
+
     /// Returns the configs that make this node a member of the cluster whose controllers listen at `controllers`.
     fn base_config(&self, controllers: &[ReservedPort]) -> Properties {
         let mut properties = if controllers.is_empty() {
@@ -299,16 +329,20 @@ impl NodeProcess {
         } else {
             Properties::default()
         };
+
         let mut listeners = format!("PLAINTEXT://{}", self.address());
-        let voters = || (1..).zip(controllers.iter().map(ReservedPort::address));
-        if let Some((_, controller)) = voters().find(|(id, _)| *id == self.id) {
-            listeners += &format!(",CONTROLLER://{controller}");
-            let voters: Vec<String> = voters()
-                .map(|(id, address)| format!("{id}@{address}"))
-                .collect();
+        let mut voters = Vec::new();
+        for (id, controller) in (1..).zip(controllers.iter().map(ReservedPort::address)) {
+            voters.push(format!("{id}@{controller}"));
+            if id == self.id {
+                listeners += &format!(",CONTROLLER://{controller}");
+            }
+        }
+        if !voters.is_empty() {
             properties.set("controller.quorum.voters", voters.join(","));
             properties.set("controller.listener.names", "CONTROLLER");
         }
+
         properties.set("process.roles", "broker,controller");
         properties.set("node.id", self.id.to_string());
         properties.set("listeners", listeners);
@@ -325,22 +359,26 @@ impl NodeProcess {
             .append(true)
             .open(&log)
             .map_err(path_error(&log))?;
+
         let executable = std::env::current_exe().map_err(path_error(Path::new("thalweg")))?;
         let mut command = Command::new(&executable);
         command
             .arg("server")
             .arg("--config")
             .arg(self.dir.join("server.properties"));
-        command
-            .arg(format!("--parent-pid={}", std::process::id()))
-            .args(self.skips_syncs.then_some("--no-sync"));
+        command.arg(format!("--parent-pid={}", std::process::id()));
+        if self.skips_syncs {
+            command.arg("--no-sync");
+        }
+
         // These variables are meant for other programs, but would override the node's configuration.
-        for (name, _) in
-            std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"KAFKA_"))
-        {
-            command.env_remove(name);
+        for (name, _) in std::env::vars_os() {
+            if name.as_encoded_bytes().starts_with(b"KAFKA_") {
+                command.env_remove(name);
+            }
         }
         command.env_remove("CLUSTER_ID").env_remove("NOTIFY_SOCKET");
+
         // Use a separate process group, so terminal signals reach only this process, which then stops its nodes.
         command
             .stdin(Stdio::null())
@@ -384,7 +422,8 @@ impl NodeProcess {
                 Some(status) => return Err(Failure::msg(self.describe_exit(status))),
                 None if Instant::now() >= deadline => {
                     self.kill()?;
-                    let (id, seconds) = (self.id, STOP_TIMEOUT.as_secs());
+                    let id = self.id;
+                    let seconds = STOP_TIMEOUT.as_secs();
                     return Err(Failure::msg(format!(
                         "node {id} did not stop within {seconds} s and was killed"
                     )));
@@ -428,17 +467,16 @@ impl Drop for NodeProcess {
 }
 
 async fn stop_together(nodes: &mut [NodeProcess]) -> Result<(), Failure> {
-    for pid in nodes
-        .iter()
-        .filter_map(|node| node.process.as_ref())
-        .map(Pid::from_child)
-    {
+    for process in nodes.iter().filter_map(|node| node.process.as_ref()) {
         // A node that has already exited needs no signal.
-        let _has_ended = kill_process(pid, Signal::TERM);
+        let _has_ended = kill_process(Pid::from_child(process), Signal::TERM);
     }
-    let (deadline, mut outcome) = (Instant::now() + STOP_TIMEOUT, Ok(()));
+
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    let mut outcome = Ok(());
     for node in nodes {
-        outcome = outcome.and(node.wait_for_exit(deadline).await);
+        let stopped = node.wait_for_exit(deadline).await;
+        outcome = outcome.and(stopped);
     }
     outcome
 }

@@ -82,41 +82,20 @@ pub(crate) struct CreateArgs {
 
 pub(crate) fn run(command: ProfileCommand) -> Result<(), Failure> {
     let profiles = Profiles::require()?;
+
     match command {
         ProfileCommand::Create(args) => create(&profiles, &args),
         ProfileCommand::List(format) => list(&profiles, format.output),
         ProfileCommand::Use { name, format, .. } => {
-            profiles.set_current(name.as_deref())?;
-            let is_set =
-                |variable: &&str| std::env::var_os(variable).is_some_and(|value| !value.is_empty());
-            for variable in [
-                "THALWEG_BOOTSTRAP",
-                "THALWEG_PROFILE",
-                "THALWEG_COMMAND_CONFIG",
-            ]
-            .into_iter()
-            .filter(is_set)
-            {
-                output::print_warning(format_args!(
-                    "{variable} is set, and takes precedence over the current profile"
-                ));
-            }
-            let sentence = name
-                .as_ref()
-                .map_or("no profile is current".to_owned(), |name| {
-                    format!("using profile {name}")
-                });
-            print_result(format.output, json!({"current": name}), sentence)
+            select(&profiles, name.as_deref(), format.output)
         }
         ProfileCommand::Show { name, format } => {
-            let none = || {
-                Failure::msg("no profile is current; name one, or run `thalweg profile use NAME`")
+            let Some(name) = name.or(profiles.current()?) else {
+                return Err(Failure::msg(
+                    "no profile is current; name one, or run `thalweg profile use NAME`",
+                ));
             };
-            show(
-                &profiles,
-                &name.or(profiles.current()?).ok_or_else(none)?,
-                format.output,
-            )
+            show(&profiles, &name, format.output)
         }
         ProfileCommand::Delete { name, format } => {
             profiles.delete(&name)?;
@@ -129,32 +108,43 @@ pub(crate) fn run(command: ProfileCommand) -> Result<(), Failure> {
     }
 }
 
+/// Selects the current profile, or none, and warns about the environment variables that override it.
+fn select(profiles: &Profiles, name: Option<&str>, format: OutputFormat) -> Result<(), Failure> {
+    profiles.set_current(name)?;
+
+    for variable in [
+        "THALWEG_BOOTSTRAP",
+        "THALWEG_PROFILE",
+        "THALWEG_COMMAND_CONFIG",
+    ] {
+        if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
+            output::print_warning(format_args!(
+                "{variable} is set, and takes precedence over the current profile"
+            ));
+        }
+    }
+
+    let sentence = match name {
+        Some(name) => format!("using profile {name}"),
+        None => "no profile is current".to_owned(),
+    };
+    print_result(format, json!({"current": name}), sentence)
+}
+
 fn create(profiles: &Profiles, args: &CreateArgs) -> Result<(), Failure> {
-    let (name, path) = (&args.name, profiles.path(&args.name)?);
+    let name = &args.name;
+    let path = profiles.path(name)?;
     if path.exists() && !args.replace {
         return Err(Failure::msg(format!(
             "profile {name} already exists; add --replace to overwrite it"
         )));
     }
-    let mut given = args
-        .command_config
-        .as_deref()
-        .map(load_properties)
-        .transpose()?
-        .unwrap_or_default();
-    args.set
-        .iter()
-        .for_each(|(name, value)| given.set(name, value));
-    args.bootstrap
-        .iter()
-        .for_each(|addresses| given.set(BOOTSTRAP_SERVERS, addresses));
-    args.schema_registry
-        .iter()
-        .for_each(|url| given.set(SCHEMA_REGISTRY_URL, url));
-    let settings = with_absolute_paths(&given)?;
+
+    let settings = with_absolute_paths(&given_settings(args)?)?;
     validate(&settings)
         .map_err(|reason| Failure::msg(format!("cannot create profile {name}: {reason}")))?;
     profiles.save(name, &settings)?;
+
     print_result(
         args.format.output,
         json!({"profile": name, "created": true, "path": path.display().to_string()}),
@@ -164,13 +154,34 @@ fn create(profiles: &Profiles, args: &CreateArgs) -> Result<(), Failure> {
     )
 }
 
+/// Returns the settings of `--command-config`, overridden by the other options.
+fn given_settings(args: &CreateArgs) -> Result<Properties, Failure> {
+    let mut settings = match &args.command_config {
+        Some(file) => load_properties(file)?,
+        None => Properties::default(),
+    };
+
+    for (name, value) in &args.set {
+        settings.set(name, value);
+    }
+    if let Some(addresses) = &args.bootstrap {
+        settings.set(BOOTSTRAP_SERVERS, addresses);
+    }
+    if let Some(url) = &args.schema_registry {
+        settings.set(SCHEMA_REGISTRY_URL, url);
+    }
+    Ok(settings)
+}
+
 /// Makes the paths of key stores and trust stores absolute, so that the profile works in any directory.
 fn with_absolute_paths(given: &Properties) -> Result<Properties, Failure> {
     let mut settings = given.clone();
-    for (name, path) in given
-        .iter()
-        .filter(|(name, path)| name.ends_with(".location") && !path.starts_with("${"))
-    {
+    for (name, path) in given.iter() {
+        let is_placeholder = path.starts_with("${");
+        if !name.ends_with(".location") || is_placeholder {
+            continue;
+        }
+
         let path = std::path::absolute(path)
             .map_err(|error| Failure::msg(format!("invalid {name}: {error}")))?;
         settings.set(name, path.display().to_string());
@@ -180,37 +191,37 @@ fn with_absolute_paths(given: &Properties) -> Result<Properties, Failure> {
 
 fn validate(settings: &Properties) -> Result<(), String> {
     let settings = network::resolve_placeholders(settings).map_err(|error| error.to_string())?;
+
     let addresses = settings
         .get(BOOTSTRAP_SERVERS)
         .ok_or("it has no bootstrap servers; add -b HOST:PORT")?;
-    let has_port = |address: &&str| {
-        address
+    for address in addresses.split(',').map(str::trim) {
+        let has_port = address
             .rsplit_once(':')
-            .is_some_and(|(_, port)| port.parse::<u16>().is_ok())
-    };
-    if let Some(invalid) = addresses
-        .split(',')
-        .map(str::trim)
-        .find(|address| !has_port(address))
-    {
-        return Err(format!("`{}` is not HOST:PORT", invalid.escape_debug()));
+            .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        if !has_port {
+            return Err(format!("`{}` is not HOST:PORT", address.escape_debug()));
+        }
     }
+
+    let config = |name: &str| settings.get(name).map(str::to_owned);
     if let Some(url) = settings.get(SCHEMA_REGISTRY_URL) {
-        RegistryClient::new(url, &|name| settings.get(name).map(str::to_owned))?;
+        RegistryClient::new(url, &config)?;
     }
-    ClientSecurity::read(&|name| settings.get(name).map(str::to_owned))
-        .map(drop)
-        .map_err(|error| error.to_string())
+    ClientSecurity::read(&config).map_err(|error| error.to_string())?;
+    Ok(())
 }
 
 fn list(profiles: &Profiles, format: OutputFormat) -> Result<(), Failure> {
-    let (names, current) = (profiles.names()?, profiles.current()?);
+    let names = profiles.names()?;
+    let current = profiles.current()?;
     if names.is_empty() {
         output::print_empty_notice(
             format,
             "no profiles yet; create one with `thalweg profile create NAME -b HOST:PORT`",
         );
     }
+
     let mut rows = Vec::new();
     for name in names {
         let settings = profiles.load(&name)?;
@@ -220,7 +231,9 @@ fn list(profiles: &Profiles, format: OutputFormat) -> Result<(), Failure> {
                 .map(|value| client_config_value(name, value))
         };
         let protocol = shown("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
-        let (bootstrap, is_current) = (shown(BOOTSTRAP_SERVERS), current.as_ref() == Some(&name));
+        let bootstrap = shown(BOOTSTRAP_SERVERS);
+        let is_current = current.as_ref() == Some(&name);
+
         match format {
             OutputFormat::Json => output::print_json_line(&json!({
                 "profile": name, "current": is_current, "bootstrap": bootstrap, "security_protocol": protocol,
@@ -237,6 +250,7 @@ fn list(profiles: &Profiles, format: OutputFormat) -> Result<(), Failure> {
             }
         }
     }
+
     if rows.is_empty() {
         Ok(())
     } else {
@@ -245,13 +259,12 @@ fn list(profiles: &Profiles, format: OutputFormat) -> Result<(), Failure> {
 }
 
 fn show(profiles: &Profiles, name: &str, format: OutputFormat) -> Result<(), Failure> {
-    let (settings, path) = (
-        profiles.load(name)?,
-        profiles.path(name)?.display().to_string(),
-    );
+    let settings = profiles.load(name)?;
+    let path = profiles.path(name)?.display().to_string();
     let shown = settings
         .iter()
         .map(|(name, value)| (name.to_owned(), client_config_value(name, value)));
+
     if format == OutputFormat::Json {
         let settings: Map<String, Value> =
             shown.map(|(name, value)| (name, value.into())).collect();
@@ -259,11 +272,8 @@ fn show(profiles: &Profiles, name: &str, format: OutputFormat) -> Result<(), Fai
             &json!({"profile": name, "path": path, "settings": settings}),
         );
     }
+
     output::print_line(format_args!("profile {name}, stored in {path}"))?;
-    output::print_table(
-        &["NAME", "VALUE"],
-        &shown
-            .map(|(name, value)| vec![name, value])
-            .collect::<Vec<_>>(),
-    )
+    let rows: Vec<_> = shown.map(|(name, value)| vec![name, value]).collect();
+    output::print_table(&["NAME", "VALUE"], &rows)
 }

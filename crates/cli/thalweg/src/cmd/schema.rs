@@ -16,11 +16,11 @@ use cli_common::output::{self, Failure, print_line};
 use client::Client;
 use files::SchemaFileArgs;
 use schema_formats::registry::{
-    ListFilter, RegistryChange, RegistryError, RegistryState, VersionSelector,
+    ListFilter, RegistryChange, RegistryError, RegistryState, SchemaTextFormat, VersionSelector,
 };
 use schema_registry::SchemaStore;
 use serde_json::{Value, json};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use tokio::task::LocalSet;
 
 #[derive(Subcommand)]
@@ -153,68 +153,25 @@ fn parse_version_selector(text: &str) -> Result<VersionSelector, String> {
 pub(crate) async fn run(command: SchemaCommand) -> Result<(), Failure> {
     let registry = Backend::connect(command.connection()).await?;
     let format = command.connection().output;
+
     match command {
         SchemaCommand::List {
             prefix, deleted, ..
         } => list_subjects(&registry, prefix, deleted, format).await,
         SchemaCommand::Show {
             subject, which, id, ..
-        } => {
-            let state = match id {
-                Some(id) => registry.load_id(id).await?,
-                None => {
-                    registry
-                        .load_subjects(subject.iter().cloned().collect())
-                        .await?
-                }
-            };
-            let found = match (id, subject) {
-                (Some(id), _) => state.schema_by_id(id, None),
-                (None, subject) => {
-                    state.find_version(subject.as_deref().unwrap_or_default(), which, false)
-                }
-            };
-            let found = found.map_err(to_failure)?;
-            match format {
-                OutputFormat::Text => print_line(found.pretty_text()),
-                OutputFormat::Json => output::print_json_line(
-                    &state
-                        .version_json(found, schema_formats::registry::SchemaTextFormat::Stored)
-                        .map_err(to_failure)?,
-                ),
-            }
+        } => show_schema(&registry, subject, which, id, format).await,
+        SchemaCommand::Register { source, .. } => register_schema(&registry, &source, format).await,
+        SchemaCommand::Check { source, .. } => {
+            let state = registry.load_subjects(source.subjects()).await?;
+            check_compatibility(&state, &source, format)
         }
-        SchemaCommand::Register { source, .. } => {
-            let (subject, schema) = (source.subject.clone(), source.read()?);
-            let reply = registry
-                .apply(RegistryChange::Register {
-                    subject,
-                    schema,
-                    normalize: source.normalize,
-                })
-                .await?;
-            match format {
-                OutputFormat::Text => print_line(format_args!(
-                    "{} version {} has id {}",
-                    source.subject, reply["version"], reply["id"]
-                )),
-                OutputFormat::Json => output::print_json_line(&reply),
-            }
-        }
-        SchemaCommand::Check { source, .. } => check_compatibility(
-            &registry.load_subjects(source.subjects()).await?,
-            &source,
-            format,
-        ),
         SchemaCommand::Diff {
             subject, old, new, ..
-        } => diff::run(
-            &registry.load_subjects(vec![subject.clone()]).await?,
-            &subject,
-            old,
-            new,
-            format,
-        ),
+        } => {
+            let state = registry.load_subjects(vec![subject.clone()]).await?;
+            diff::run(&state, &subject, old, new, format)
+        }
         SchemaCommand::Compatibility { subject, level, .. } => {
             get_or_set_compatibility(&registry, subject, level, format).await
         }
@@ -223,37 +180,103 @@ pub(crate) async fn run(command: SchemaCommand) -> Result<(), Failure> {
             which,
             permanent,
             ..
-        } => {
-            let change_to = match which {
-                Some(version) => RegistryChange::DeleteVersion {
-                    subject: subject.clone(),
-                    version,
-                    permanent,
-                },
-                None => RegistryChange::DeleteSubject {
-                    subject: subject.clone(),
-                    permanent,
-                },
-            };
-            let reply = registry.apply(change_to).await?;
-            let value = json!({"subject": subject, "deleted": reply, "permanent": permanent});
-            output::print_result(format, value, format_args!("{subject}: deleted {reply}"))
-        }
+        } => delete(&registry, &subject, which, permanent, format).await,
         SchemaCommand::Export { prefix, .. } => files::export(&registry.load().await?, prefix),
-        SchemaCommand::Import { file, .. } => {
-            let changes = files::read_exported_schemas(&file)?;
-            let count = changes
-                .iter()
-                .filter(|change| matches!(change, RegistryChange::Register { .. }))
-                .count();
-            registry.apply_all(changes).await?;
-            output::print_result(
-                format,
-                json!({"imported": count}),
-                format_args!("imported {count} schemas"),
-            )
+        SchemaCommand::Import { file, .. } => import(&registry, &file, format).await,
+    }
+}
+
+/// Prints the schema with the ID `id`, or else a version of `subject`.
+async fn show_schema(
+    registry: &Backend,
+    subject: Option<String>,
+    selector: VersionSelector,
+    id: Option<i32>,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let state = match id {
+        Some(id) => registry.load_id(id).await?,
+        None => {
+            registry
+                .load_subjects(subject.iter().cloned().collect())
+                .await?
+        }
+    };
+
+    let version = match id {
+        Some(id) => state.schema_by_id(id, None),
+        None => state.find_version(subject.as_deref().unwrap_or_default(), selector, false),
+    };
+    let version = version.map_err(to_failure)?;
+
+    match format {
+        OutputFormat::Text => print_line(version.pretty_text()),
+        OutputFormat::Json => {
+            let json = state.version_json(version, SchemaTextFormat::Stored);
+            output::print_json_line(&json.map_err(to_failure)?)
         }
     }
+}
+
+async fn register_schema(
+    registry: &Backend,
+    source: &SchemaFileArgs,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let change = RegistryChange::Register {
+        subject: source.subject.clone(),
+        schema: source.read()?,
+        normalize: source.normalize,
+    };
+    let reply = registry.apply(change).await?;
+
+    match format {
+        OutputFormat::Text => print_line(format_args!(
+            "{} version {} has id {}",
+            source.subject, reply["version"], reply["id"]
+        )),
+        OutputFormat::Json => output::print_json_line(&reply),
+    }
+}
+
+/// Deletes one version of a subject, or else the whole subject.
+async fn delete(
+    registry: &Backend,
+    subject: &str,
+    version: Option<VersionSelector>,
+    permanent: bool,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let change = match version {
+        Some(version) => RegistryChange::DeleteVersion {
+            subject: subject.to_owned(),
+            version,
+            permanent,
+        },
+        None => RegistryChange::DeleteSubject {
+            subject: subject.to_owned(),
+            permanent,
+        },
+    };
+    let reply = registry.apply(change).await?;
+
+    let value = json!({"subject": subject, "deleted": reply, "permanent": permanent});
+    output::print_result(format, value, format_args!("{subject}: deleted {reply}"))
+}
+
+async fn import(registry: &Backend, file: &Path, format: OutputFormat) -> Result<(), Failure> {
+    let changes = files::read_exported_schemas(file)?;
+    let count = changes
+        .iter()
+        .filter(|change| matches!(change, RegistryChange::Register { .. }))
+        .count();
+
+    registry.apply_all(changes).await?;
+    output::print_result(
+        format,
+        json!({"imported": count}),
+        format_args!("imported {count} schemas"),
+    )
 }
 
 /// Writes a change to the `_schemas` topic in the same way that a schema registry would.
@@ -284,15 +307,12 @@ async fn list_subjects(
         deleted,
         ..ListFilter::default()
     });
-    let subjects: Vec<&str> = subjects
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_str)
-        .collect();
+    let subjects = subjects.as_array().into_iter().flatten();
+    let subjects: Vec<&str> = subjects.filter_map(Value::as_str).collect();
     if subjects.is_empty() {
         output::print_empty_notice(format, "no schemas found");
     }
+
     for subject in subjects {
         registry.load_config(&mut state, Some(subject)).await?;
         let versions: Vec<_> = state
@@ -303,10 +323,9 @@ async fn list_subjects(
             continue;
         };
         let numbers: Vec<i32> = versions.iter().map(|version| version.version).collect();
-        let (kind, level) = (
-            last.kind.name(),
-            state.compatibility_level(Some(subject)).name(),
-        );
+
+        let kind = last.kind.name();
+        let level = state.compatibility_level(Some(subject)).name();
         match format {
             OutputFormat::Text => {
                 let numbers: Vec<String> = numbers.iter().map(i32::to_string).collect();
@@ -333,6 +352,7 @@ fn check_compatibility(
         .test_compatibility(&source.subject, None, &source.read()?, source.normalize)
         .map_err(to_failure)?;
     let level = state.compatibility_level(Some(&source.subject)).name();
+
     if format == OutputFormat::Json {
         let reasons = conflict
             .as_ref()
@@ -342,6 +362,7 @@ fn check_compatibility(
             "subject": source.subject, "compatibility": level, "compatible": conflict.is_none(), "reasons": reasons,
         }))?;
     }
+
     match conflict {
         None if format == OutputFormat::Json => Ok(()),
         None => print_line(format_args!(
@@ -374,6 +395,7 @@ async fn get_or_set_compatibility(
         (Some(word), None) if is_level(&word) => (None, Some(word)),
         other => other,
     };
+
     if let Some(level) = level {
         let config = serde_json::Map::from_iter([("compatibility".to_owned(), json!(level))]);
         registry
@@ -383,6 +405,7 @@ async fn get_or_set_compatibility(
             })
             .await?;
     }
+
     let mut state = registry.load_subjects(Vec::new()).await?;
     registry.load_config(&mut state, subject.as_deref()).await?;
     let level = state.compatibility_level(subject.as_deref()).name();

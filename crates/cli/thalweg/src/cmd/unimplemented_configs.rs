@@ -11,19 +11,22 @@ pub(crate) async fn warn_if_unimplemented(
     resource: &ConfigResource,
     set: impl Iterator<Item = (&str, &str)>,
 ) -> Result<(), Failure> {
-    let idle: Vec<String> = set
+    let warnings: Vec<String> = set
         .filter_map(|(name, value)| no_effect_warning(resource, name, value))
         .collect();
     let broker = admin.client().metadata().brokers.keys().next().copied();
-    if idle.is_empty() || broker.is_none() {
+    if warnings.is_empty() || broker.is_none() {
         return Ok(());
     }
+
     let configs = admin
         .describe_configs(&ConfigResource::Broker(broker))
         .await?;
-    if configs.iter().any(|entry| entry.name == "log.durability") {
-        idle.iter()
-            .for_each(|sentence| eprintln!("thalweg: {sentence}"));
+    let is_thalweg = configs.iter().any(|entry| entry.name == "log.durability");
+    if is_thalweg {
+        for warning in warnings {
+            eprintln!("thalweg: {warning}");
+        }
     }
     Ok(())
 }

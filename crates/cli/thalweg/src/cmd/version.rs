@@ -44,20 +44,20 @@ pub(crate) async fn run(args: VersionArgs) -> Result<(), Failure> {
     if args.connection.output == OutputFormat::Text {
         output::print_line(format_args!("thalweg {VERSION} ({target}, {build} build)"))?;
     }
+
     let cluster = if args.client {
         Ok(None)
     } else {
         describe_cluster(&args.connection).await
     };
-    let found = cluster.as_ref().ok().and_then(Option::as_ref);
-    match (args.connection.output, found) {
-        (OutputFormat::Json, _) => {
-            output::print_json_line(
-                &json!({"version": VERSION, "target": target, "build": build, "cluster": found}),
-            )?;
-        }
-        (OutputFormat::Text, Some(cluster)) => print_cluster(cluster)?,
-        (OutputFormat::Text, None) => {}
+    let description = cluster.as_ref().ok().and_then(Option::as_ref);
+
+    if args.connection.output == OutputFormat::Json {
+        output::print_json_line(
+            &json!({"version": VERSION, "target": target, "build": build, "cluster": description}),
+        )?;
+    } else if let Some(description) = description {
+        print_cluster(description)?;
     }
     cluster.map(drop)
 }
@@ -78,25 +78,25 @@ async fn describe_cluster(connection: &ConnectionArgs) -> Result<Option<Value>, 
     let Some(client) = connect(connection).await? else {
         return Ok(None);
     };
+
     let features = Admin::new(client.clone()).features().await?;
     let level = features
         .iter()
         .find(|feature| feature.name == METADATA_VERSION)
         .and_then(|feature| feature.finalized);
-    let release = level.map(|level| {
-        MetadataVersion::from_level(level).map_or(format!("level {level}"), |version| {
-            version.name().to_owned()
-        })
+    let release = level.map(|level| match MetadataVersion::from_level(level) {
+        Some(version) => version.name().to_owned(),
+        None => format!("level {level}"),
     });
-    let (metadata, queries) = (
-        client.metadata(),
-        BrokerQueries::new(&client, connection.explicit_timeout()),
-    );
+
+    let metadata = client.metadata();
+    let queries = BrokerQueries::new(&client, connection.explicit_timeout());
     let query = async |_: i32, channel: &Channel| thalweg_version(channel).await;
     let versions = queries
         .on_each("versions", metadata.brokers.keys().copied(), query)
         .await;
     queries.print_warnings();
+
     let brokers = metadata.brokers.values().map(|broker| {
         let version = versions.get(&broker.id);
         json!({"id": broker.id, "address": broker.address(), "reachable": version.is_some(), "thalweg_version": version})
@@ -112,16 +112,13 @@ async fn thalweg_version(channel: &Channel) -> Result<Option<String>, Error> {
     let Ok(version) = channel.negotiate_version::<DescribeClusterRequest>(0..=i16::MAX) else {
         return Ok(None);
     };
-    let unknown_tags = UnknownTags::single(NODE_VERSION_TAG, Vec::new());
-    let frame = channel
-        .send(
-            &DescribeClusterRequest {
-                unknown_tags,
-                ..Default::default()
-            },
-            version,
-        )
-        .await?;
+
+    let request = DescribeClusterRequest {
+        unknown_tags: UnknownTags::single(NODE_VERSION_TAG, Vec::new()),
+        ..Default::default()
+    };
+    let frame = channel.send(&request, version).await?;
+
     let response = frame.decode()?;
     check_code("cannot describe the cluster", response.error_code)?;
     Ok(response
@@ -133,21 +130,22 @@ async fn thalweg_version(channel: &Channel) -> Result<Option<String>, Error> {
 fn print_cluster(cluster: &Value) -> Result<(), Failure> {
     let text =
         |value: &Value| sanitize_for_terminal(value.as_str().unwrap_or("unknown")).into_owned();
-    let (id, release) = (text(&cluster["id"]), text(&cluster["metadata_version"]));
+    let id = text(&cluster["id"]);
+    let release = text(&cluster["metadata_version"]);
     output::print_line(format_args!("cluster {id}, {METADATA_VERSION} {release}"))?;
-    let row = |broker: &Value| {
+
+    let mut rows = Vec::new();
+    for broker in cluster["brokers"].as_array().into_iter().flatten() {
         let version = match broker["thalweg_version"].as_str() {
             Some(version) => format!("Thalweg {version}"),
             None if broker["reachable"] == true => "not Thalweg; version not reported".to_owned(),
             None => "-".to_owned(),
         };
-        vec![broker["id"].to_string(), text(&broker["address"]), version]
-    };
-    let rows: Vec<Vec<String>> = cluster["brokers"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .map(row)
-        .collect();
+        rows.push(vec![
+            broker["id"].to_string(),
+            text(&broker["address"]),
+            version,
+        ]);
+    }
     output::print_table(&["BROKER", "ADDRESS", "VERSION"], &rows)
 }

@@ -2,7 +2,9 @@
 
 use super::{BenchResult, LatencyHistogram};
 use cli_common::output::{Failure, ProgressReporter};
-use client::{Client, Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, Start};
+use client::{
+    Client, Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start,
+};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use tokio::time::{Duration, Instant};
@@ -20,58 +22,51 @@ pub(super) async fn run(
         ..ConsumerOptions::default()
     };
     let mut consumer = Consumer::new(client.clone(), options);
-    let (mut ends, mut total) = (BTreeMap::new(), 0);
-    for partition in described
-        .partitions
-        .iter()
-        .map(|partition| partition.partition)
-    {
+
+    let mut end_offsets = BTreeMap::new();
+    let mut available_records = 0;
+    for partition in described.partitions.iter().map(|state| state.partition) {
         let (start, end) = client
             .offset_range(topic, partition, Isolation::ReadUncommitted)
             .await?;
         if start < end {
             consumer.assign(topic, partition, Start::Earliest).await?;
-            ends.insert(partition, end);
-            total += end.abs_diff(start);
+            end_offsets.insert(partition, end);
+            available_records += end.abs_diff(start);
         }
     }
-    if ends.is_empty() {
+    if end_offsets.is_empty() {
         return Err(Failure::msg(format!(
             "topic {topic} is empty; fill it with `thalweg bench produce {topic}`"
         )));
     }
-    let (mut left, mut latencies) = (records.unwrap_or(u64::MAX), LatencyHistogram::new());
-    let mut progress = ProgressReporter::new("read", true).with_total(left.min(total));
+
+    let limit = records.unwrap_or(u64::MAX);
+    let mut latencies = LatencyHistogram::new();
+    let mut progress = ProgressReporter::new("read", true).with_total(limit.min(available_records));
     let started = Instant::now();
-    while left > 0 && !consumer.is_idle() {
+    while progress.records < limit && !consumer.is_idle() {
         let poll_start = Instant::now();
         let polled = consumer.poll_with_timeout(timeout).await;
         let polled = polled.map_err(|_| {
             Failure::msg(format!("received no records from {topic} for {timeout:?}"))
         })??;
         latencies.add(poll_start.elapsed());
-        for records in polled {
-            let (mut count, mut bytes) = (0, 0);
-            records.for_each(&mut |record| {
-                if left == 0 {
-                    return ControlFlow::Break(());
-                }
-                left -= 1;
-                count += 1;
-                bytes += record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
-                ControlFlow::Continue(())
-            })?;
-            progress.add(count, bytes as u64);
-            if ends
-                .get(&records.partition)
-                .is_some_and(|end| records.next_offset() >= *end)
+
+        for fetched in polled {
+            let (count, bytes) = count_records(&fetched, limit - progress.records)?;
+            progress.add(count, bytes);
+
+            if let Some(end) = end_offsets.get(&fetched.partition)
+                && fetched.next_offset() >= *end
             {
-                consumer.unassign(topic, records.partition);
+                consumer.unassign(topic, fetched.partition);
             }
         }
     }
     let elapsed = started.elapsed();
     progress.finish();
+
     Ok(BenchResult {
         records: progress.records,
         bytes: progress.bytes,
@@ -79,4 +74,21 @@ pub(super) async fn run(
         latencies,
         latency_label: "fetch latency",
     })
+}
+
+/// Counts up to `limit` records. Returns their number, and the total size of their keys and values in bytes.
+fn count_records(records: &PartitionRecords, limit: u64) -> Result<(u64, u64), Failure> {
+    let mut count = 0;
+    let mut bytes = 0;
+
+    records.for_each(&mut |record| {
+        if count == limit {
+            return ControlFlow::Break(());
+        }
+        count += 1;
+        bytes += record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
+        ControlFlow::Continue(())
+    })?;
+
+    Ok((count, bytes as u64))
 }

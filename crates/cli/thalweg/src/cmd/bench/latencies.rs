@@ -61,11 +61,11 @@ impl LatencyHistogram {
 }
 
 fn bucket_index(micros: u64) -> usize {
-    let Some(doublings) = (63 - micros.max(1).leading_zeros() as usize)
-        .checked_sub(BUCKETS_PER_POWER_OF_TWO.ilog2() as usize)
-    else {
+    if micros < EXACT_BUCKET_LIMIT_US as u64 {
         return micros as usize;
-    };
+    }
+
+    let doublings = (micros.ilog2() - BUCKETS_PER_POWER_OF_TWO.ilog2()) as usize;
     // The seven most significant bits of the latency select its bucket. Values below `EXACT_BUCKET_LIMIT_US` fit in
     // seven bits, so each of them has its own bucket.
     (micros >> doublings) as usize + doublings * BUCKETS_PER_POWER_OF_TWO
@@ -76,6 +76,7 @@ fn bucket_midpoint(index: usize) -> u64 {
     if index < EXACT_BUCKET_LIMIT_US {
         return index as u64;
     }
+
     let doublings = index / BUCKETS_PER_POWER_OF_TWO - 1;
     let first = ((index - doublings * BUCKETS_PER_POWER_OF_TWO) as u64) << doublings;
     first + (1 << doublings) / 2

@@ -43,59 +43,72 @@ pub(super) async fn run(
     let yield_bytes = options.batch_bytes;
     let producer = Producer::new(client, options).await?;
     let text = random_letters(load.size);
-    let (mut in_flight, mut latencies) = (VecDeque::<SentBatch>::new(), LatencyHistogram::new());
+
+    let mut in_flight = VecDeque::new();
+    let mut latencies = LatencyHistogram::new();
     let mut progress = ProgressReporter::new("sent", true).with_total(load.records);
-    let (started, mut bytes_since_yield) = (Instant::now(), 0);
+    let mut bytes_since_yield = 0;
+    let started = Instant::now();
+
     for number in 0..load.records {
         if let Some(rate) = load.rate {
-            let due = started + std::time::Duration::from_secs_f64(number as f64 / rate as f64);
-            if due > Instant::now() {
-                tokio::time::sleep_until(due).await;
-            }
+            wait_until_due(started, number, rate).await;
         }
-        let at = Instant::now();
-        let from = number as usize % RANDOM_TEXT_BYTES;
-        let value = Some(&text[from..from + load.size]);
+
+        let send_time = Instant::now();
+        let value_start = number as usize % RANDOM_TEXT_BYTES;
         let record = ProducerRecord {
-            value,
+            value: Some(&text[value_start..value_start + load.size]),
             timestamp_ms: Some(now_ms()),
             ..ProducerRecord::default()
         };
         let delivery = producer.send(load.topic, &record).await?;
-        match in_flight
-            .back_mut()
-            .filter(|batch| batch.last_delivery.is_same_batch(&delivery))
-        {
-            Some(batch) => batch.send_times.push(at),
-            None => in_flight.push_back(SentBatch {
-                last_delivery: delivery,
-                send_times: vec![at],
-            }),
-        }
+        record_sent(&mut in_flight, delivery, send_time);
+
         bytes_since_yield += load.size;
         if bytes_since_yield >= yield_bytes {
             // The producer's background task runs on this thread too, so yield to let it send the buffered records.
             tokio::task::yield_now().await;
-            progress.add(
-                (bytes_since_yield / load.size.max(1)) as u64,
-                bytes_since_yield as u64,
-            );
+            let records_since_yield = bytes_since_yield / load.size.max(1);
+            progress.add(records_since_yield as u64, bytes_since_yield as u64);
             bytes_since_yield = 0;
             record_completed(&mut in_flight, &mut latencies)?;
         }
     }
+
     producer.flush().await?;
     let elapsed = started.elapsed();
     progress.finish();
     record_completed(&mut in_flight, &mut latencies)?;
-    let bytes = load.records * load.size as u64;
+
     Ok(BenchResult {
         records: load.records,
-        bytes,
+        bytes: load.records * load.size as u64,
         elapsed,
         latencies,
         latency_label: "latency",
     })
+}
+
+/// Waits until the record with the index `number` is due at `rate` records per second.
+async fn wait_until_due(started: Instant, number: u64, rate: u64) {
+    let due = started + std::time::Duration::from_secs_f64(number as f64 / rate as f64);
+    if due > Instant::now() {
+        tokio::time::sleep_until(due).await;
+    }
+}
+
+/// Adds a record to the last batch in `in_flight` if it belongs to that batch, and otherwise starts a new one.
+fn record_sent(in_flight: &mut VecDeque<SentBatch>, delivery: Delivery, send_time: Instant) {
+    match in_flight.back_mut() {
+        Some(batch) if batch.last_delivery.is_same_batch(&delivery) => {
+            batch.send_times.push(send_time)
+        }
+        _ => in_flight.push_back(SentBatch {
+            last_delivery: delivery,
+            send_times: vec![send_time],
+        }),
+    }
 }
 
 /// Removes completed batches from the front of `in_flight` and adds the latencies of their records to `latencies`.
@@ -103,18 +116,15 @@ fn record_completed(
     in_flight: &mut VecDeque<SentBatch>,
     latencies: &mut LatencyHistogram,
 ) -> Result<(), Failure> {
-    while let Some((result, since)) = in_flight
-        .front()
-        .and_then(|batch| batch.last_delivery.try_result())
+    while let Some(batch) = in_flight.front()
+        && let Some((result, completed_at)) = batch.last_delivery.try_result()
     {
         result?;
-        let batch = in_flight
-            .pop_front()
-            .expect("the front batch was just checked");
-        batch
-            .send_times
-            .iter()
-            .for_each(|at| latencies.add(since.saturating_duration_since(*at)));
+
+        for send_time in &batch.send_times {
+            latencies.add(completed_at.saturating_duration_since(*send_time));
+        }
+        in_flight.pop_front();
     }
     Ok(())
 }

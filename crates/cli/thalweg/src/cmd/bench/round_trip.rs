@@ -25,43 +25,40 @@ pub(super) async fn run(
     let timeout = client.options().api_timeout;
     let producer = Producer::new(client.clone(), options).await?;
     client.refresh_topic(topic, true).await?;
+
     let mut consumer = Consumer::new(client, ConsumerOptions::default());
-    let mut next = consumer
+    let mut next_offset = consumer
         .assign(topic, MEASURED_PARTITION, Start::Latest)
         .await?;
-    let (text, mut latencies) = (random_letters(size), LatencyHistogram::new());
+
+    let text = random_letters(size);
+    let mut latencies = LatencyHistogram::new();
     let progress = Progress::bar("measuring round trips", records as usize);
     let started = Instant::now();
     for number in 0..records {
-        let at = Instant::now();
-        let from = number as usize % (text.len() - size);
-        let value = Some(&text[from..from + size]);
+        let send_time = Instant::now();
+        let value_start = number as usize % (text.len() - size);
         let record = ProducerRecord {
             partition: Some(MEASURED_PARTITION),
-            value,
+            value: Some(&text[value_start..value_start + size]),
             timestamp_ms: Some(now_ms()),
             ..ProducerRecord::default()
         };
         let delivery = producer.send(topic, &record).await?;
-        let read = async {
-            while consumer
-                .position(topic, MEASURED_PARTITION)
-                .is_some_and(|position| position <= next)
-            {
-                consumer.poll().await?;
-            }
-            Ok::<_, client::Error>(())
-        };
+
+        let read = consume_past(&mut consumer, topic, next_offset);
         let read = tokio::time::timeout(timeout, read).await;
         read.map_err(|_| {
             Failure::msg(format!(
                 "timed out waiting to consume a record from {topic} after {timeout:?}"
             ))
         })??;
-        latencies.add(at.elapsed());
-        next = delivery.wait().await?.offset + 1;
+        latencies.add(send_time.elapsed());
+
+        next_offset = delivery.wait().await?.offset + 1;
         progress.add(1);
     }
+
     Ok(BenchResult {
         records,
         bytes: records * size as u64,
@@ -69,4 +66,18 @@ pub(super) async fn run(
         latencies,
         latency_label: "end-to-end latency",
     })
+}
+
+/// Polls until the consumer has read the record at `offset`.
+async fn consume_past(
+    consumer: &mut Consumer,
+    topic: &str,
+    offset: i64,
+) -> Result<(), client::Error> {
+    while let Some(position) = consumer.position(topic, MEASURED_PARTITION)
+        && position <= offset
+    {
+        consumer.poll().await?;
+    }
+    Ok(())
 }

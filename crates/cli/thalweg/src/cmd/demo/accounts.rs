@@ -46,15 +46,17 @@ pub(super) fn run(plan: &DemoPlan) -> Result<TransferReport, Failure> {
         let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
         let topic = accounts_topic(&plan);
         ensure_topic(&client, &topic, 1, plan.replicas).await?;
-        let start = client
+        let (_, start) = client
             .offset_range(&topic, 0, Isolation::ReadCommitted)
-            .await?
-            .1;
-        let (moved, counted) = tokio::join!(
+            .await?;
+
+        let (aborted, balance_check_count) = tokio::join!(
             run_transfers(&client, &topic),
             verify_committed_balances(&client, &topic, start)
         );
-        let (aborted, balance_check_count) = (moved?, counted?);
+        let aborted = aborted?;
+        let balance_check_count = balance_check_count?;
+
         let read_uncommitted_sum_error = sum_read_uncommitted(&client, &topic, start).await?;
         Ok(TransferReport {
             committed: TRANSFER_COUNT - aborted,
@@ -77,12 +79,14 @@ async fn run_transfers(client: &Client, topic: &str) -> Result<u64, Failure> {
         ..ProducerOptions::default()
     };
     let producer = Producer::new(client.clone(), options).await?;
+
     let mut rng = SeededRng::new(1);
     let mut aborted = 0;
     for number in 1..=TRANSFER_COUNT {
         let from = rng.below(ACCOUNT_COUNT);
         let to = (from + 1 + rng.below(ACCOUNT_COUNT - 1)) % ACCOUNT_COUNT;
         let amount = 1 + i64::try_from(rng.below(500)).unwrap_or(0);
+
         producer.begin_transaction()?;
         send_balance_change(&producer, topic, from, -amount).await?;
         if number % ABORT_EVERY_NTH == 0 {
@@ -96,6 +100,7 @@ async fn run_transfers(client: &Client, topic: &str) -> Result<u64, Failure> {
             producer.commit().await?;
         }
     }
+
     Ok(aborted)
 }
 
@@ -105,7 +110,8 @@ async fn send_balance_change(
     account: u64,
     amount: i64,
 ) -> Result<(), Failure> {
-    let (account, amount) = (account.to_string(), amount.to_string());
+    let account = account.to_string();
+    let amount = amount.to_string();
     let record = ProducerRecord {
         partition: Some(0),
         key: Some(account.as_bytes()),
@@ -113,6 +119,7 @@ async fn send_balance_change(
         timestamp_ms: Some(cli_common::time::now_ms()),
         ..ProducerRecord::default()
     };
+
     producer.send(topic, &record).await?;
     Ok(())
 }
@@ -130,45 +137,51 @@ async fn verify_committed_balances(
     };
     let mut consumer = Consumer::new(client.clone(), options);
     consumer.assign(topic, 0, Start::Offset(start)).await?;
+
     let expected = 2 * (TRANSFER_COUNT - TRANSFER_COUNT / ABORT_EVERY_NTH);
-    let (mut records, mut counts, mut sum) = (0, 0, 0);
+    let mut records = 0;
+    let mut check_count = 0;
+    let mut sum = 0;
     while records < expected {
         let polled = tokio::time::timeout(IDLE_TIMEOUT, consumer.poll()).await;
         let polled = polled.map_err(|_| {
-            let (missing, seconds) = (expected - records, IDLE_TIMEOUT.as_secs());
+            let missing = expected - records;
+            let seconds = IDLE_TIMEOUT.as_secs();
             Failure::msg(format!(
                 "timed out after {seconds} s waiting for {missing} account updates"
             ))
         })??;
-        for polled in polled {
-            polled.for_each(&mut |record| {
+
+        for fetched in polled {
+            fetched.for_each(&mut |record| {
                 sum += parse_amount(record.value);
                 records += 1;
                 ControlFlow::Continue(())
             })?;
         }
-        counts += 1;
+
+        check_count += 1;
         if sum != 0 {
             return Err(Failure::msg(format!(
                 "the account total is off by {sum} after {records} committed updates"
             )));
         }
     }
-    Ok(counts)
+
+    Ok(check_count)
 }
 
 /// Returns the sum of the amounts in all records, including those of aborted transactions.
 async fn sum_read_uncommitted(client: &Client, topic: &str, start: i64) -> Result<i64, Failure> {
-    let end = client
+    let (_, end) = client
         .offset_range(topic, 0, Isolation::ReadUncommitted)
-        .await?
-        .1;
+        .await?;
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
     consumer.assign(topic, 0, Start::Offset(start)).await?;
+
     let mut sum = 0;
-    while consumer
-        .position(topic, 0)
-        .is_some_and(|position| position < end)
+    while let Some(position) = consumer.position(topic, 0)
+        && position < end
     {
         for polled in consumer.poll().await? {
             polled.for_each(&mut |record| {
@@ -177,6 +190,7 @@ async fn sum_read_uncommitted(client: &Client, topic: &str, start: i64) -> Resul
             })?;
         }
     }
+
     Ok(sum)
 }
 

@@ -36,45 +36,51 @@ pub(super) struct RebalanceReport {
 }
 
 pub(super) fn run(plan: &DemoPlan) -> Result<RebalanceReport, Failure> {
-    block_on(async {
-        let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
-        let admin = Admin::new(client.clone());
-        let name = format!("{}-pricing", plan.topic);
-        let lag = commit_midpoint_offsets(&client, &admin, plan, &name).await?;
-        let coordinator = admin.describe_group(&name, false).await?.coordinator;
-        let topic = client.refresh_topic(&plan.topic, false).await?;
-        let group = DemoGroup {
-            client,
-            coordinator,
-            name,
-            topic: plan.topic.clone(),
-            topic_id: topic.id,
-        };
-        let partitions = topic.partitions.len();
-        let (mut first, mut second) = (group.new_member()?, group.new_member()?);
-        group
-            .heartbeat_until_balanced(&mut [&mut first], partitions)
-            .await?;
-        let started = Instant::now();
-        group
-            .heartbeat_until_balanced(&mut [&mut first, &mut second], partitions)
-            .await?;
-        let (elapsed, moved_partitions, retained_partitions) = (
-            started.elapsed(),
-            second.partitions.len(),
-            first.partitions.len(),
-        );
-        for mut member in [first, second] {
-            member.epoch = LEAVE_GROUP_EPOCH;
-            group.heartbeat(&mut member).await?;
-        }
-        Ok(RebalanceReport {
-            name: group.name,
-            lag,
-            moved_partitions,
-            retained_partitions,
-            elapsed,
-        })
+    block_on(run_rebalance(plan))
+}
+
+async fn run_rebalance(plan: &DemoPlan) -> Result<RebalanceReport, Failure> {
+    let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
+    let admin = Admin::new(client.clone());
+    let name = format!("{}-pricing", plan.topic);
+    let lag = commit_midpoint_offsets(&client, &admin, plan, &name).await?;
+
+    let coordinator = admin.describe_group(&name, false).await?.coordinator;
+    let topic = client.refresh_topic(&plan.topic, false).await?;
+    let group = DemoGroup {
+        client,
+        coordinator,
+        name,
+        topic: plan.topic.clone(),
+        topic_id: topic.id,
+    };
+    let partitions = topic.partitions.len();
+
+    let mut first = group.new_member()?;
+    let mut second = group.new_member()?;
+    group
+        .heartbeat_until_balanced(&mut [&mut first], partitions)
+        .await?;
+
+    let started = Instant::now();
+    group
+        .heartbeat_until_balanced(&mut [&mut first, &mut second], partitions)
+        .await?;
+    let elapsed = started.elapsed();
+    let moved_partitions = second.partitions.len();
+    let retained_partitions = first.partitions.len();
+
+    for mut member in [first, second] {
+        member.epoch = LEAVE_GROUP_EPOCH;
+        group.heartbeat(&mut member).await?;
+    }
+
+    Ok(RebalanceReport {
+        name: group.name,
+        lag,
+        moved_partitions,
+        retained_partitions,
+        elapsed,
     })
 }
 
@@ -99,16 +105,13 @@ async fn commit_midpoint_offsets(
         offsets.insert((plan.topic.clone(), partition.partition), committed);
     }
     admin.commit_group_offsets(group, &offsets).await?;
+
     let committed = offsets
         .iter()
         .map(|(tp, committed)| (tp.clone(), Some(committed.offset)))
         .collect_map();
-    Ok(admin
-        .group_lag(&committed)
-        .await?
-        .values()
-        .filter_map(client::GroupLag::records)
-        .sum())
+    let lags = admin.group_lag(&committed).await?;
+    Ok(lags.values().filter_map(client::GroupLag::records).sum())
 }
 
 struct DemoGroup {
@@ -145,13 +148,15 @@ impl DemoGroup {
             for member in members.iter_mut() {
                 self.heartbeat(member).await?;
             }
-            let all: usize = members.iter().map(|member| member.partitions.len()).sum();
+
+            let assigned: usize = members.iter().map(|member| member.partitions.len()).sum();
             let is_fair = members
                 .iter()
                 .all(|member| member.partitions.len() >= partitions / members.len());
-            if all == partitions && is_fair {
+            if assigned == partitions && is_fair {
                 return Ok(());
             }
+
             if Instant::now() > deadline {
                 return Err(Failure::msg(format!(
                     "timed out waiting for partition assignments in group {}",
@@ -164,24 +169,24 @@ impl DemoGroup {
 
     /// Sends a heartbeat with the member's owned partitions and applies the returned assignment.
     async fn heartbeat(&self, member: &mut DemoGroupMember) -> Result<(), Failure> {
-        let owned = TopicPartitions {
-            topic_id: self.topic_id,
-            partitions: member.partitions.clone(),
-            ..TopicPartitions::default()
-        };
+        let mut owned = Vec::new();
+        if !member.partitions.is_empty() {
+            owned.push(TopicPartitions {
+                topic_id: self.topic_id,
+                partitions: member.partitions.clone(),
+                ..TopicPartitions::default()
+            });
+        }
         let request = ConsumerGroupHeartbeatRequest {
             group_id: Cow::Borrowed(&self.name),
             member_id: Cow::Borrowed(&member.id),
             member_epoch: member.epoch,
             rebalance_timeout_ms: 60_000,
             subscribed_topic_names: Some(vec![Cow::Borrowed(&self.topic)]),
-            topic_partitions: Some(if member.partitions.is_empty() {
-                Vec::new()
-            } else {
-                vec![owned]
-            }),
+            topic_partitions: Some(owned),
             ..ConsumerGroupHeartbeatRequest::default()
         };
+
         let channel = self
             .client
             .channel(PoolId::SHARED, self.coordinator)
@@ -195,6 +200,7 @@ impl DemoGroup {
                 self.name
             )));
         }
+
         member.epoch = response.member_epoch;
         if let Some(assignment) = response.assignment {
             member.partitions = assignment

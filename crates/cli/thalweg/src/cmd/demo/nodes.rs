@@ -39,17 +39,24 @@ pub(super) fn start(
     data: &Path,
     prefers_default_port: bool,
 ) -> Result<LocalCluster, Failure> {
-    let mut default_port = prefers_default_port
-        .then(|| ReservedPort::new(DEFAULT_PORT).ok())
-        .flatten();
+    let mut default_port = if prefers_default_port {
+        ReservedPort::new(DEFAULT_PORT).ok()
+    } else {
+        None
+    };
+
     let mut specs = Vec::new();
     for _ in 0..count {
-        let port = default_port.take().map_or_else(ReservedPort::any, Ok)?;
+        let port = match default_port.take() {
+            Some(port) => port,
+            None => ReservedPort::any()?,
+        };
         specs.push(NodeSpec {
             port,
             configs: Properties::default(),
         });
     }
+
     let mut cluster = LocalCluster::prepare(data, specs, false)?;
     block_on(cluster.start())?;
     Ok(cluster)
@@ -61,14 +68,16 @@ pub(super) async fn run_with_node_kill(
     plan: &DemoPlan,
 ) -> Result<(RidesReport, NodeKillReport), Failure> {
     let timing = Arc::new(AckGapTracker::default());
-    let timed = {
-        let (timing, bootstrap) = (Arc::clone(&timing), plan.bootstrap.clone());
+    let probe = {
+        let timing = Arc::clone(&timing);
+        let bootstrap = plan.bootstrap.clone();
         run_on_thread("pulse", move || block_on(time_records(&bootstrap, &timing)))?
     };
     let mut events = {
         let plan = plan.clone();
         run_on_thread("demo", move || rides::run(&plan))?
     };
+
     let mut ticker = tokio::time::interval(POLL_INTERVAL);
     let mut killed = None;
     let report = loop {
@@ -85,9 +94,11 @@ pub(super) async fn run_with_node_kill(
         Some(killed) => killed,
         None => kill_a_leader(cluster, plan, &timing).await?,
     };
+
     timing.is_finished.store(true, Ordering::Release);
-    timed.await.map_err(internal_error)??;
+    probe.await.map_err(internal_error)??;
     let max_ack_gap = Duration::from_micros(timing.max_gap_us.load(Ordering::Acquire));
+
     cluster.restart(node).await?;
     Ok((
         report,
@@ -107,16 +118,18 @@ async fn kill_a_leader(
 ) -> Result<(i32, u64), Failure> {
     let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
     let topic = Admin::new(client).describe_topic(&plan.topic).await?;
+
     let leader = topic
         .partitions
         .first()
         .map(|partition| partition.leader)
         .filter(|leader| *leader >= 0);
     let leader = leader.ok_or_else(|| Failure::msg("partition 0 has no leader"))?;
-    let after = plan.progress.position();
+
+    let events_sent = plan.progress.position();
     timing.max_gap_us.store(0, Ordering::Release);
     cluster.kill(leader)?;
-    Ok((leader, after))
+    Ok((leader, events_sent))
 }
 
 /// Tracks the longest time between two consecutive produce acknowledgements.
@@ -136,18 +149,16 @@ async fn time_records(bootstrap: &str, timing: &Arc<AckGapTracker>) -> Result<()
         ..ProducerOptions::default()
     };
     let producer = Rc::new(Producer::new(client, options).await?);
+
     let tasks = LocalSet::new();
-    let all: Vec<_> = (0..PROBE_PARTITIONS)
-        .map(|partition| {
-            tasks.spawn_local(time_partition(
-                Rc::clone(&producer),
-                partition,
-                Arc::clone(timing),
-            ))
-        })
-        .collect();
+    let mut probes = Vec::new();
+    for partition in 0..PROBE_PARTITIONS {
+        let probe = time_partition(Rc::clone(&producer), partition, Arc::clone(timing));
+        probes.push(tasks.spawn_local(probe));
+    }
+
     let run = async {
-        for task in all {
+        for task in probes {
             task.await.map_err(internal_error)??;
         }
         Ok(())
@@ -165,15 +176,18 @@ async fn time_partition(
         value: Some(b"pulse"),
         ..ProducerRecord::default()
     };
-    let mut confirmed = Instant::now();
+
+    let mut last_ack = Instant::now();
     loop {
         // Send one more record after the stop flag is set, so that an outage that is still in progress is measured to
         // its end.
         let is_last = timing.is_finished.load(Ordering::Acquire);
         producer.send(PROBE_TOPIC, &record).await?.wait().await?;
-        let gap = u64::try_from(confirmed.elapsed().as_micros()).unwrap_or(u64::MAX);
-        timing.max_gap_us.fetch_max(gap, Ordering::AcqRel);
-        confirmed = Instant::now();
+
+        let gap_us = u64::try_from(last_ack.elapsed().as_micros()).unwrap_or(u64::MAX);
+        timing.max_gap_us.fetch_max(gap_us, Ordering::AcqRel);
+        last_ack = Instant::now();
+
         if is_last {
             return Ok(());
         }

@@ -74,8 +74,8 @@ impl DemoPlan {
     /// Returns the timestamp of the event with sequence number `number`, in milliseconds since the Unix epoch. Each key
     /// numbers its events separately.
     fn event_ms(&self, number: u64) -> u64 {
-        let of_a_key = event_count_for_key(self.records, KEY_COUNT, 0).max(1);
-        self.start_ms.saturating_sub(EVENTS_SPAN_MS) + number * EVENTS_SPAN_MS / of_a_key
+        let events_per_key = event_count_for_key(self.records, KEY_COUNT, 0).max(1);
+        self.start_ms.saturating_sub(EVENTS_SPAN_MS) + number * EVENTS_SPAN_MS / events_per_key
     }
 
     /// Returns the key and value of the first event.
@@ -88,9 +88,12 @@ impl DemoPlan {
     /// Writes the event with the given key index and sequence number to `out` as JSON.
     fn write_event(&self, out: &mut String, key: usize, number: u64) {
         let mut rng = SeededRng::new((key as u64) << 40 | number);
-        let (demand, supply) = (rng.below(200), 1 + rng.below(150));
-        let (city, zone) = (CITIES[key / ZONE_COUNT as usize], key as u64 % ZONE_COUNT);
+        let demand = rng.below(200);
+        let supply = 1 + rng.below(150);
+        let city = CITIES[key / ZONE_COUNT as usize];
+        let zone = key as u64 % ZONE_COUNT;
         let time = self.event_ms(number);
+
         out.clear();
         let _ = write!(
             out,
@@ -108,25 +111,32 @@ fn event_keys() -> Vec<String> {
 
 /// Returns how many events the key with index `key` gets when `records` events are spread over `keys` keys.
 fn event_count_for_key(records: u64, keys: usize, key: usize) -> u64 {
-    records / keys as u64 + u64::from((key as u64) < records % keys as u64)
+    let even_share = records / keys as u64;
+    let remainder = records % keys as u64;
+
+    if (key as u64) < remainder {
+        even_share + 1
+    } else {
+        even_share
+    }
 }
 
 pub(super) fn run(plan: &DemoPlan) -> Result<RidesReport, Failure> {
     let plan = Arc::new(plan.clone());
     let start_offsets = Arc::new(block_on(prepare_topic(&plan))?);
+
     let started = Instant::now();
-    let readers = spawn_threads(plan.consumer_count, "consumer", |index| {
-        let (plan, start_offsets) = (Arc::clone(&plan), Arc::clone(&start_offsets));
-        move || block_on(run_consumer(&plan, &start_offsets, index))
-    })?;
+    let readers = spawn_consumers(&plan, &start_offsets)?;
     let writers = spawn_threads(plan.producers, "producer", |index| {
         let plan = Arc::clone(&plan);
         move || block_on(run_producer(&plan, index))
     })?;
+
     let bytes = join_threads(writers)?.into_iter().sum();
     let produce_seconds = started.elapsed().as_secs_f64();
     let records: u64 = join_threads(readers)?.into_iter().sum();
     let consume_seconds = started.elapsed().as_secs_f64();
+
     block_on(check_end_offsets(&plan, &start_offsets))?;
     let start_offsets = BTreeMap::clone(&start_offsets);
     Ok(RidesReport {
@@ -140,15 +150,22 @@ pub(super) fn run(plan: &DemoPlan) -> Result<RidesReport, Failure> {
 
 /// Reads and verifies all events again. Returns the number read.
 pub(super) fn reread_events(plan: &DemoPlan, report: &RidesReport) -> Result<u64, Failure> {
-    let (plan, starts) = (
-        Arc::new(plan.clone()),
-        Arc::new(report.start_offsets.clone()),
-    );
-    let readers = spawn_threads(plan.consumer_count, "consumer", |index| {
-        let (plan, starts) = (Arc::clone(&plan), Arc::clone(&starts));
-        move || block_on(run_consumer(&plan, &starts, index))
-    })?;
+    let plan = Arc::new(plan.clone());
+    let start_offsets = Arc::new(report.start_offsets.clone());
+
+    let readers = spawn_consumers(&plan, &start_offsets)?;
     Ok(join_threads(readers)?.into_iter().sum())
+}
+
+fn spawn_consumers(
+    plan: &Arc<DemoPlan>,
+    start_offsets: &Arc<BTreeMap<i32, i64>>,
+) -> Result<ThreadHandles<u64>, Failure> {
+    spawn_threads(plan.consumer_count, "consumer", |index| {
+        let plan = Arc::clone(plan);
+        let start_offsets = Arc::clone(start_offsets);
+        move || block_on(run_consumer(&plan, &start_offsets, index))
+    })
 }
 
 type ThreadHandles<T> = Vec<std::thread::JoinHandle<Result<T, Failure>>>;
@@ -201,20 +218,22 @@ async fn ensure_topic_with(
     replicas: i16,
     configs: &[(&str, &str)],
 ) -> Result<(), Failure> {
-    let in_sync_min = (
-        "min.insync.replicas".to_owned(),
-        replicas.min(2).to_string(),
-    );
-    let more = configs
-        .iter()
-        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    let topic = NewTopic {
+    let mut topic = NewTopic {
         name: name.to_owned(),
         partitions: Some(partitions),
         replication_factor: Some(replicas),
-        configs: more.chain([in_sync_min]).collect(),
         ..NewTopic::default()
     };
+    for (name, value) in configs {
+        topic
+            .configs
+            .insert((*name).to_owned(), (*value).to_owned());
+    }
+    let min_isr = replicas.min(2).to_string();
+    topic
+        .configs
+        .insert("min.insync.replicas".to_owned(), min_isr);
+
     match Admin::new(client.clone()).create_topic(&topic, false).await {
         Err(error) if error.code() != Some(types::ErrorCode::TopicAlreadyExists) => {
             Err(error.into())
@@ -242,10 +261,9 @@ async fn end_offsets(client: &Client, plan: &DemoPlan) -> Result<BTreeMap<i32, i
     let described = client.refresh_topic(&plan.topic, true).await?;
     let mut ends = BTreeMap::new();
     for partition in &described.partitions {
-        let end = client
+        let (_, end) = client
             .offset_range(&plan.topic, partition.partition, Isolation::ReadUncommitted)
-            .await?
-            .1;
+            .await?;
         ends.insert(partition.partition, end);
     }
     Ok(ends)
@@ -261,18 +279,17 @@ async fn run_producer(plan: &DemoPlan, index: usize) -> Result<u64, Failure> {
         ..ProducerOptions::default()
     };
     let producer = Producer::new(connect(plan).await?, options).await?;
+
     let keys = event_keys();
     let mut value = String::new();
     let mut bytes = 0;
     for number in 0..event_count_for_key(plan.records, keys.len(), 0) {
-        for (key, name) in keys
-            .iter()
-            .enumerate()
-            .filter(|(key, _)| key % plan.producers == index)
-        {
-            if number >= event_count_for_key(plan.records, keys.len(), key) {
+        for (key, name) in keys.iter().enumerate() {
+            let is_assigned = key % plan.producers == index;
+            if !is_assigned || number >= event_count_for_key(plan.records, keys.len(), key) {
                 continue;
             }
+
             plan.write_event(&mut value, key, number);
             bytes += (name.len() + value.len()) as u64;
             let record = ProducerRecord {
@@ -285,6 +302,7 @@ async fn run_producer(plan: &DemoPlan, index: usize) -> Result<u64, Failure> {
             plan.progress.inc(1);
         }
     }
+
     producer.flush().await?;
     Ok(bytes)
 }
@@ -299,19 +317,61 @@ struct EventVerifier<'a> {
     error: Option<String>,
 }
 
-impl EventVerifier<'_> {
+impl<'a> EventVerifier<'a> {
+    /// Expects the events of the keys in those of `partition_count` partitions for which `is_assigned` holds.
+    fn new(
+        plan: &'a DemoPlan,
+        partition_count: usize,
+        is_assigned: impl Fn(i32) -> bool,
+    ) -> EventVerifier<'a> {
+        let mut next = HashMap::new();
+        let mut missing_event_count = 0;
+        for (index, key) in event_keys().into_iter().enumerate() {
+            if is_assigned(partition_for_key(key.as_bytes(), partition_count)) {
+                next.insert(key.into_bytes(), (index, 0));
+                missing_event_count += event_count_for_key(plan.records, KEY_COUNT, index);
+            }
+        }
+
+        EventVerifier {
+            plan,
+            next,
+            missing_event_count,
+            expected: String::new(),
+            error: None,
+        }
+    }
+
+    /// Verifies fetched records, up to the first wrong one.
+    fn verify_records(&mut self, records: &client::PartitionRecords) -> Result<(), Failure> {
+        records.for_each(&mut |record| {
+            self.verify_event(
+                record.key.unwrap_or_default(),
+                record.value.unwrap_or_default(),
+            );
+            if self.error.is_some() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        })?;
+        Ok(())
+    }
+
     fn verify_event(&mut self, key: &[u8], value: &[u8]) {
         let name = String::from_utf8_lossy(key);
         let Some((index, number)) = self.next.get_mut(key) else {
             self.error = Some(format!("key {name} arrived on the wrong partition"));
             return;
         };
+
         self.plan.write_event(&mut self.expected, *index, *number);
         if value != self.expected.as_bytes() {
             let got = String::from_utf8_lossy(value);
             self.error = Some(format!("key {name}: expected event {number}, got: {got}"));
             return;
         }
+
         *number += 1;
         self.missing_event_count = self.missing_event_count.saturating_sub(1);
     }
@@ -325,56 +385,39 @@ async fn run_consumer(
     index: usize,
 ) -> Result<u64, Failure> {
     let mut consumer = Consumer::new(connect(plan).await?, ConsumerOptions::default());
-    let is_mine = |partition: i32| partition as usize % plan.consumer_count == index;
-    let keys = event_keys();
-    let mut check = EventVerifier {
-        plan,
-        next: HashMap::new(),
-        missing_event_count: 0,
-        expected: String::new(),
-        error: None,
-    };
-    for (number, key) in keys.iter().enumerate() {
-        if is_mine(partition_for_key(key.as_bytes(), starts.len())) {
-            check.next.insert(key.clone().into_bytes(), (number, 0));
-            check.missing_event_count += event_count_for_key(plan.records, keys.len(), number);
-        }
-    }
-    let expected = check.missing_event_count;
+    let is_assigned = |partition: i32| partition as usize % plan.consumer_count == index;
+
+    let mut verifier = EventVerifier::new(plan, starts.len(), is_assigned);
+    let expected = verifier.missing_event_count;
     if expected == 0 {
         return Ok(0);
     }
-    for (partition, start) in starts.iter().filter(|(partition, _)| is_mine(**partition)) {
-        consumer
-            .assign(&plan.topic, *partition, Start::Offset(*start))
-            .await?;
-    }
-    while check.missing_event_count > 0 {
-        let records = tokio::time::timeout(IDLE_TIMEOUT, consumer.poll()).await;
-        let records = records.map_err(|_| {
-            Failure::msg(format!(
-                "{} events are still missing after waiting {} s",
-                check.missing_event_count,
-                IDLE_TIMEOUT.as_secs()
-            ))
-        })??;
-        for records in records {
-            records.for_each(&mut |record| {
-                check.verify_event(
-                    record.key.unwrap_or_default(),
-                    record.value.unwrap_or_default(),
-                );
-                if check.error.is_some() {
-                    ControlFlow::Break(())
-                } else {
-                    ControlFlow::Continue(())
-                }
-            })?;
+
+    for (partition, start) in starts {
+        if is_assigned(*partition) {
+            consumer
+                .assign(&plan.topic, *partition, Start::Offset(*start))
+                .await?;
         }
-        if let Some(error) = check.error {
+    }
+
+    while verifier.missing_event_count > 0 {
+        let Ok(polled) = tokio::time::timeout(IDLE_TIMEOUT, consumer.poll()).await else {
+            return Err(Failure::msg(format!(
+                "{} events are still missing after waiting {} s",
+                verifier.missing_event_count,
+                IDLE_TIMEOUT.as_secs()
+            )));
+        };
+
+        for records in polled? {
+            verifier.verify_records(&records)?;
+        }
+        if let Some(error) = verifier.error {
             return Err(Failure::msg(error));
         }
     }
+
     Ok(expected)
 }
 

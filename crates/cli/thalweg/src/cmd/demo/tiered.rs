@@ -30,19 +30,21 @@ pub(super) fn set_store(properties: &mut Properties, store: &Path) {
     properties.set("remote.log.storage.system.enable", "true");
     properties.set("rsm.config.storage.backend.class", "FileSystemStorage");
     properties.set("rsm.config.storage.root", store.display().to_string());
-    SHORT_TASK_INTERVALS
-        .iter()
-        .for_each(|(name, value)| properties.set(*name, *value));
+
+    for (name, value) in SHORT_TASK_INTERVALS {
+        properties.set(name, value);
+    }
 }
 
 /// Produces the demo's ride events, waits until most have been deleted from local disk, and reads all of them again.
 pub(super) fn run(plan: &DemoPlan, store: &Path) -> Result<(), Failure> {
     let report = rides::run(plan)?;
     plan.progress.finish_and_clear();
-    let left = cli_common::runtime::block_on(wait_for_offload(plan))?;
+    let local_bytes = cli_common::runtime::block_on(wait_for_offload(plan))?;
+
     let started = Instant::now();
     let read = rides::reread_events(plan, &report)?;
-    print_results(&report, store, left, read, started.elapsed())
+    print_results(&report, store, local_bytes, read, started.elapsed())
 }
 
 /// Waits until the topic uses at most `MAX_LOCAL_BYTES` of local disk per partition. Returns the topic's total local
@@ -51,20 +53,20 @@ async fn wait_for_offload(plan: &DemoPlan) -> Result<i64, Failure> {
     let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
     let admin = Admin::new(client.clone());
     let topics = [client.refresh_topic(&plan.topic, false).await?];
+
     let deadline = Instant::now() + OFFLOAD_TIMEOUT;
     loop {
-        let mut left = 0;
+        let mut local_bytes = 0;
         for node in client.metadata().brokers.keys() {
             let dirs = admin.describe_topic_log_dirs(*node, &topics).await?;
-            left += dirs
-                .iter()
-                .flat_map(|dir| &dir.replicas)
-                .map(|replica| replica.size_bytes)
-                .sum::<i64>();
+            for replica in dirs.iter().flat_map(|dir| &dir.replicas) {
+                local_bytes += replica.size_bytes;
+            }
         }
-        if left <= MAX_LOCAL_BYTES * i64::from(plan.partitions) {
-            return Ok(left);
+        if local_bytes <= MAX_LOCAL_BYTES * i64::from(plan.partitions) {
+            return Ok(local_bytes);
         }
+
         if Instant::now() > deadline {
             return Err(Failure::msg(
                 "timed out waiting for the rides to be uploaded to tiered storage; see the node's log",
@@ -77,32 +79,26 @@ async fn wait_for_offload(plan: &DemoPlan) -> Result<i64, Failure> {
 fn print_results(
     report: &RidesReport,
     store: &Path,
-    left: i64,
+    local_bytes: i64,
     read: u64,
     elapsed: Duration,
 ) -> Result<(), Failure> {
     let print_row = |label: &str, text: String| print_line(format_args!("{label:<10} {text}"));
-    print_row(
-        "sent",
-        format!(
-            "{} rides, {}",
-            format_thousands(report.records),
-            format_bytes(report.bytes)
-        ),
-    )?;
+
+    let records = format_thousands(report.records);
+    let bytes = format_bytes(report.bytes);
+    print_row("sent", format!("{records} rides, {bytes}"))?;
+
+    let local = format_bytes(local_bytes.unsigned_abs());
+    let store = store.display();
     print_row(
         "tiered",
-        format!(
-            "{} left on local disk; the rest is in {}",
-            format_bytes(left.unsigned_abs()),
-            store.display()
-        ),
+        format!("{local} left on local disk; the rest is in {store}"),
     )?;
+
+    let seconds = elapsed.as_secs_f64();
     print_row(
         "read",
-        format!(
-            "verified {read} records from the beginning in {:.2} s: all intact",
-            elapsed.as_secs_f64()
-        ),
+        format!("verified {read} records from the beginning in {seconds:.2} s: all intact"),
     )
 }

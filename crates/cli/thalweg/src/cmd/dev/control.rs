@@ -54,14 +54,18 @@ pub(super) async fn serve(cluster: &mut LocalCluster) -> Result<(), Failure> {
                 "cannot read a request from standard input: {error}"
             ))
         })?;
-        cluster
-            .take_exits()?
-            .iter()
-            .for_each(|exit| eprintln!("thalweg: {exit}"));
-        let request = serde_json::from_slice(&line)
-            .map_err(|error| Failure::msg(format!("invalid request: {error}")));
+        for exit in cluster.take_exits()? {
+            eprintln!("thalweg: {exit}");
+        }
+
+        let request = serde_json::from_slice(&line);
         let is_last = matches!(request, Ok(Request::Stop));
-        let response = match async { execute(cluster, request?).await }.await {
+        let outcome = match request {
+            Ok(request) => execute(cluster, request).await,
+            Err(error) => Err(Failure::msg(format!("invalid request: {error}"))),
+        };
+
+        let response = match outcome {
             Ok(result) => json!({"result": result}),
             Err(failure) => json!({"error": failure.into_message()}),
         };
@@ -116,6 +120,7 @@ fn read_lines() -> Result<mpsc::Receiver<io::Result<Vec<u8>>>, Failure> {
             }
         }
     };
+
     let thread = std::thread::Builder::new()
         .name("stdin".to_owned())
         .spawn(read);
@@ -126,11 +131,10 @@ fn read_lines() -> Result<mpsc::Receiver<io::Result<Vec<u8>>>, Failure> {
 /// Returns the next line of standard input, or `None` at its end.
 fn read_line() -> io::Result<Option<Vec<u8>>> {
     let mut line = Vec::new();
-    match io::stdin()
-        .lock()
-        .take(REQUEST_BYTES_MAX)
-        .read_until(b'\n', &mut line)? as u64
-    {
+    let mut input = io::stdin().lock().take(REQUEST_BYTES_MAX);
+    let length = input.read_until(b'\n', &mut line)?;
+
+    match length as u64 {
         0 => Ok(None),
         REQUEST_BYTES_MAX => Err(io::Error::other(format!(
             "it is longer than {REQUEST_BYTES_MAX} bytes"

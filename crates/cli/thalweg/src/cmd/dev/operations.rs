@@ -74,41 +74,42 @@ pub(super) async fn move_leader(
             "cannot move the leader of {topic}-{partition}: {reason}"
         ))
     })?;
+
     let mut replicas = state.replicas;
     let position = replicas.iter().position(|id| *id == target).unwrap_or(0);
     replicas.rotate_left(position);
-    PartitionFailure::check(
-        admin
-            .reassign(&[(topic.to_owned(), partition, Some(replicas))])
-            .await?,
-    )?;
-    PartitionFailure::check(
-        admin
-            .elect_leaders(Some(&[(topic.to_owned(), partition)]), false)
-            .await?,
-    )?;
-    let has_moved = |all: &ClusterMetadata| {
-        all.partition(topic, partition)
-            .is_some_and(|one| one.leader == target)
+    let reassignment = (topic.to_owned(), partition, Some(replicas));
+    PartitionFailure::check(admin.reassign(&[reassignment]).await?)?;
+
+    let partitions = [(topic.to_owned(), partition)];
+    PartitionFailure::check(admin.elect_leaders(Some(&partitions), false).await?)?;
+
+    let has_moved = |metadata: &ClusterMetadata| {
+        metadata
+            .partition(topic, partition)
+            .is_some_and(|state| state.leader == target)
     };
-    wait_for(
-        cluster,
-        &format!("node {target} as the leader of {topic}-{partition}"),
-        has_moved,
-    )
-    .await?;
+    let goal = format!("node {target} as the leader of {topic}-{partition}");
+    wait_for(cluster, &goal, has_moved).await?;
     Ok(target)
 }
 
 fn choose_leader(state: &PartitionMetadata, target: Option<i32>) -> Result<i32, String> {
-    let is_candidate = |id: &i32| *id != state.leader && state.isr.contains(id);
-    match target {
-        Some(id) if state.isr.contains(&id) => Ok(id),
-        Some(id) => Err(format!("node {id} is not among its in-sync replicas {:?}", state.isr)),
-        None => state.replicas.iter().copied().find(is_candidate).ok_or_else(|| {
-            "it has no other in-sync replica; use three nodes and a replication factor of at least 2".to_owned()
-        }),
+    if let Some(id) = target {
+        if !state.isr.contains(&id) {
+            return Err(format!(
+                "node {id} is not among its in-sync replicas {:?}",
+                state.isr
+            ));
+        }
+        return Ok(id);
     }
+
+    let is_candidate = |id: &i32| *id != state.leader && state.isr.contains(id);
+    let candidate = state.replicas.iter().copied().find(is_candidate);
+    candidate.ok_or_else(|| {
+            "it has no other in-sync replica; use three nodes and a replication factor of at least 2".to_owned()
+})
 }
 
 async fn describe_partition(
@@ -117,22 +118,23 @@ async fn describe_partition(
     partition: i32,
 ) -> Result<PartitionMetadata, Failure> {
     let partitions = admin.describe_topic(topic).await?.partitions;
-    let found = partitions
+    let state = partitions
         .into_iter()
-        .find(|known| known.partition == partition);
-    found.ok_or_else(|| Failure::msg(format!("topic {topic} has no partition {partition}")))
+        .find(|state| state.partition == partition);
+    state.ok_or_else(|| Failure::msg(format!("topic {topic} has no partition {partition}")))
 }
 
 async fn connect(cluster: &LocalCluster) -> Result<Admin, Failure> {
     if !cluster.has_majority() {
-        let (running, all) = (cluster.running_nodes().count(), cluster.nodes().len());
+        let running = cluster.running_nodes().count();
+        let all = cluster.nodes().len();
         return Err(Failure::msg(format!(
             "the cluster has no controller, because {running} of {all} nodes are running; restart a node first"
         )));
     }
-    Ok(Admin::new(
-        Client::connect(&cluster.bootstrap(), ClientOptions::default()).await?,
-    ))
+
+    let client = Client::connect(&cluster.bootstrap(), ClientOptions::default()).await?;
+    Ok(Admin::new(client))
 }
 
 fn running_ids(cluster: &LocalCluster) -> Vec<i32> {
@@ -143,17 +145,14 @@ async fn wait_until_settled(cluster: &LocalCluster) -> Result<(), Failure> {
     if !cluster.has_majority() {
         return Ok(());
     }
+
     let running = running_ids(cluster);
-    wait_for(
-        cluster,
-        "the new leaders and in-sync replicas",
-        |metadata| {
-            let mut partitions = metadata.topics.values().flat_map(|topic| &topic.partitions);
-            metadata.brokers.keys().eq(&running)
-                && partitions.all(|partition| is_settled(partition, &running))
-        },
-    )
-    .await
+    let has_settled = |metadata: &ClusterMetadata| {
+        let mut partitions = metadata.topics.values().flat_map(|topic| &topic.partitions);
+        metadata.brokers.keys().eq(&running)
+            && partitions.all(|partition| is_settled(partition, &running))
+    };
+    wait_for(cluster, "the new leaders and in-sync replicas", has_settled).await
 }
 
 /// Returns whether a partition's leader and ISR are final for the `running` nodes. A partition may stay without a
@@ -175,7 +174,8 @@ async fn wait_for(
     condition: impl Fn(&ClusterMetadata) -> bool,
 ) -> Result<(), Failure> {
     for node in cluster.running_nodes() {
-        let (mut last_error, mut interval) = (String::new(), POLL_STEP);
+        let mut last_error = String::new();
+        let mut interval = POLL_STEP;
         let poll = async {
             loop {
                 match metadata_of(node.address()).await {
@@ -183,12 +183,15 @@ async fn wait_for(
                     Ok(_) => last_error.clear(),
                     Err(error) => last_error = format!(": {error}"),
                 }
+
                 tokio::time::sleep(interval).await;
                 interval = POLL_INTERVAL_MAX.min(interval + POLL_STEP);
             }
         };
+
         if tokio::time::timeout(CHANGE_TIMEOUT, poll).await.is_err() {
-            let (id, seconds) = (node.id, CHANGE_TIMEOUT.as_secs());
+            let id = node.id;
+            let seconds = CHANGE_TIMEOUT.as_secs();
             return Err(Failure::msg(format!(
                 "node {id} did not report {goal} within {seconds} s{last_error}"
             )));

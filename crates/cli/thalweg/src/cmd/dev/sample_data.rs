@@ -86,65 +86,67 @@ const TOPICS: [SampleTopic; 3] = [
 /// Creates the parts of the sample data that do not exist yet.
 pub(super) async fn create(bootstrap: &str) -> Result<(), Failure> {
     let admin = Admin::new(Client::connect(bootstrap, ClientOptions::default()).await?);
+
     for sample in &TOPICS {
-        let configs = [(
-            "cleanup.policy".to_owned(),
-            sample.cleanup_policy.to_owned(),
-        )]
-        .into();
-        let topic = NewTopic {
-            name: sample.name.to_owned(),
-            partitions: Some(PARTITIONS),
-            configs,
-            ..NewTopic::default()
-        };
-        match admin.create_topic(&topic, false).await {
-            Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => {
-                return Err(error.into());
-            }
-            _ => {}
-        }
-        if end_offsets(admin.client(), sample.name)
-            .await?
-            .values()
-            .all(|end| *end == 0)
-        {
+        ensure_topic(&admin, sample).await?;
+
+        let ends = end_offsets(admin.client(), sample.name).await?;
+        if ends.values().all(|end| *end == 0) {
             produce(admin.client(), sample).await?;
         }
     }
-    if admin
+
+    let committed = admin
         .group_offsets(GROUP, Isolation::ReadUncommitted)
-        .await?
-        .is_empty()
-    {
-        let committed = |(partition, end): (i32, i64)| {
-            let offset = CommittedOffset {
-                offset: end * 4 / 5,
-                leader_epoch: -1,
-                metadata: String::new(),
-            };
-            ((ORDERS_TOPIC.to_owned(), partition), offset)
-        };
-        let offsets = end_offsets(admin.client(), ORDERS_TOPIC)
-            .await?
-            .into_iter()
-            .map(committed)
-            .collect();
-        admin.commit_group_offsets(GROUP, &offsets).await?;
+        .await?;
+    if committed.is_empty() {
+        commit_group_offsets(&admin).await?;
     }
+    Ok(())
+}
+
+async fn ensure_topic(admin: &Admin, sample: &SampleTopic) -> Result<(), Failure> {
+    let configs = [(
+        "cleanup.policy".to_owned(),
+        sample.cleanup_policy.to_owned(),
+    )]
+    .into();
+    let topic = NewTopic {
+        name: sample.name.to_owned(),
+        partitions: Some(PARTITIONS),
+        configs,
+        ..NewTopic::default()
+    };
+
+    match admin.create_topic(&topic, false).await {
+        Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Commits offsets as if the group had read four fifths of the orders.
+async fn commit_group_offsets(admin: &Admin) -> Result<(), Failure> {
+    let mut offsets = BTreeMap::new();
+    for (partition, end) in end_offsets(admin.client(), ORDERS_TOPIC).await? {
+        let offset = CommittedOffset {
+            offset: end * 4 / 5,
+            leader_epoch: -1,
+            metadata: String::new(),
+        };
+        offsets.insert((ORDERS_TOPIC.to_owned(), partition), offset);
+    }
+
+    admin.commit_group_offsets(GROUP, &offsets).await?;
     Ok(())
 }
 
 async fn end_offsets(client: &Client, topic: &str) -> Result<BTreeMap<i32, i64>, Failure> {
     let mut ends = BTreeMap::new();
-    for known in client.refresh_topic(topic, true).await?.partitions {
-        ends.insert(
-            known.partition,
-            client
-                .offset_range(topic, known.partition, Isolation::ReadUncommitted)
-                .await?
-                .1,
-        );
+    for state in client.refresh_topic(topic, true).await?.partitions {
+        let (_, end) = client
+            .offset_range(topic, state.partition, Isolation::ReadUncommitted)
+            .await?;
+        ends.insert(state.partition, end);
     }
     Ok(ends)
 }
@@ -155,11 +157,11 @@ async fn produce(client: &Client, sample: &SampleTopic) -> Result<(), Failure> {
         None => None,
     };
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
-    let (mut rng, mut deliveries) = (SeededRng::new(1), Vec::new());
-    let (start_ms, step_ms) = (
-        now_ms() - HISTORY_MS,
-        HISTORY_MS / i64::try_from(sample.count).unwrap_or(1),
-    );
+
+    let start_ms = now_ms() - HISTORY_MS;
+    let step_ms = HISTORY_MS / i64::try_from(sample.count).unwrap_or(1);
+    let mut rng = SeededRng::new(1);
+    let mut deliveries = Vec::new();
     for (index, step) in (0..sample.count).zip(1..) {
         let json = (sample.value)(index, &mut rng);
         let value = match &schema {
@@ -171,18 +173,16 @@ async fn produce(client: &Client, sample: &SampleTopic) -> Result<(), Failure> {
             }
             None => json.to_string().into_bytes(),
         };
-        let (key, timestamp_ms) = (
-            json["customer_id"].as_str().map(str::as_bytes),
-            start_ms + step * step_ms,
-        );
+
         let record = ProducerRecord {
-            key,
+            key: json["customer_id"].as_str().map(str::as_bytes),
             value: Some(&value),
-            timestamp_ms: Some(timestamp_ms),
+            timestamp_ms: Some(start_ms + step * step_ms),
             ..ProducerRecord::default()
         };
         deliveries.push(producer.send(sample.name, &record).await?);
     }
+
     for delivery in deliveries {
         delivery.wait().await?;
     }
@@ -191,32 +191,25 @@ async fn produce(client: &Client, sample: &SampleTopic) -> Result<(), Failure> {
 
 /// Registers the Avro schema of a topic's values. Returns its ID and the parsed schema.
 async fn register(client: &Client, topic: &str, text: &str) -> Result<(i32, Schema), Failure> {
-    let (subject, schema) = (
-        format!("{topic}-value"),
-        NewSchema {
+    let change = RegistryChange::Register {
+        subject: format!("{topic}-value"),
+        schema: NewSchema {
             text: text.to_owned(),
             ..NewSchema::default()
         },
-    );
-    let reply = write_registry_change(
-        client,
-        RegistryChange::Register {
-            subject,
-            schema,
-            normalize: false,
-        },
-    )
-    .await?;
+        normalize: false,
+    };
+    let reply = write_registry_change(client, change).await?;
+
     let id = reply["id"].as_i64().and_then(|id| i32::try_from(id).ok());
     let id = id.ok_or_else(|| {
         Failure::msg(format!(
             "registering the schema of {topic} returned no ID: {reply}"
         ))
     })?;
-    Ok((
-        id,
-        Schema::parse(SchemaType::Avro, text, &[]).map_err(Failure::msg)?,
-    ))
+
+    let schema = Schema::parse(SchemaType::Avro, text, &[]).map_err(Failure::msg)?;
+    Ok((id, schema))
 }
 
 fn customer(index: usize, _: &mut SeededRng) -> Value {
@@ -225,7 +218,9 @@ fn customer(index: usize, _: &mut SeededRng) -> Value {
 }
 
 fn order(index: usize, rng: &mut SeededRng) -> Value {
-    let ((product, price), quantity) = (PRODUCTS[below(rng, PRODUCTS.len())], 1 + below(rng, 3));
+    let (product, price) = PRODUCTS[below(rng, PRODUCTS.len())];
+    let quantity = 1 + below(rng, 3);
+
     json!({
         "order_id": 1_001 + index,
         "customer_id": customer_id(below(rng, CUSTOMERS.len())),

@@ -100,52 +100,20 @@ impl Services {
         uses_free_ports: bool,
         has_standalone_registry: bool,
     ) -> Result<Services, Failure> {
-        let mut wanted = vec![
-            Service::Console,
-            Service::SchemaRegistry,
-            Service::RestProxy,
-            Service::Sql,
-        ];
-        match selected {
-            Some(selected) if selected.len() > 1 && selected.contains(&Service::None) => {
-                return Err(Failure::msg(
-                    "--services cannot combine none with other services",
-                ));
-            }
-            Some(selected) if selected.contains(&Service::Sql) => {
-                cli_common::sql::executable_path()?;
-                wanted = selected.to_vec();
-            }
-            Some(selected) => wanted = selected.to_vec(),
-            None if cli_common::sql::executable_path().is_err() => {
-                eprintln!(
-                    "Running without SQL, because thalweg-sql is not installed next to thalweg or on the PATH."
-                );
-                wanted.retain(|service| *service != Service::Sql);
-            }
-            None => {}
-        }
+        let selected = select_services(selected)?;
+
         let mut ports = Vec::new();
-        for endpoint in ENDPOINTS
-            .iter()
-            .filter(|endpoint| wanted.contains(&endpoint.service))
-        {
-            let port = match ReservedPort::new(if uses_free_ports {
-                0
-            } else {
-                endpoint.default_port
-            }) {
-                Err(error) if error.kind() == ErrorKind::AddrInUse => ReservedPort::any()?,
-                Err(error) => {
-                    return Err(Failure::msg(format!(
-                        "cannot open a port for {}: {error}",
-                        endpoint.config
-                    )));
-                }
-                Ok(port) => port,
-            };
-            ports.push((endpoint, port));
+        for endpoint in &ENDPOINTS {
+            if selected.contains(&endpoint.service) {
+                let preferred_port = if uses_free_ports {
+                    0
+                } else {
+                    endpoint.default_port
+                };
+                ports.push((endpoint, endpoint.reserve_port(preferred_port)?));
+            }
         }
+
         Ok(Services {
             ports,
             uses_free_ports,
@@ -156,22 +124,20 @@ impl Services {
 
     /// Adds the configs that make a node run the services.
     pub(super) fn configure(&self, configs: &mut Properties) {
-        for (endpoint, port) in self
-            .ports
-            .iter()
-            .filter(|(endpoint, _)| !self.is_standalone(endpoint))
-        {
-            configs.set(endpoint.config, port.address().to_string());
+        for (endpoint, port) in &self.ports {
+            if !self.is_standalone(endpoint) {
+                configs.set(endpoint.config, port.address().to_string());
+            }
         }
     }
 
     /// Starts the standalone schema registry, if there is one, and waits until every service answers a request.
     pub(super) async fn wait_until_ready(&mut self, cluster: &LocalCluster) -> Result<(), Failure> {
-        if let Some((_, port)) = self
+        let standalone = self
             .ports
             .iter()
-            .find(|(endpoint, _)| self.is_standalone(endpoint))
-        {
+            .find(|(endpoint, _)| self.is_standalone(endpoint));
+        if let Some((_, port)) = standalone {
             let listener =
                 Listener::open(&port.address().to_string(), &ListenerOptions::default())?;
             let registry = start_unsecured_service(
@@ -181,21 +147,9 @@ impl Services {
             )?;
             self.standalone_registry = Some(registry);
         }
+
         for (endpoint, port) in &self.ports {
-            let mut reason = "no response".to_owned();
-            let answered = async {
-                while let Err(error) = endpoint.probe(port.address()).await {
-                    reason = error.to_string();
-                    tokio::time::sleep(PROBE_INTERVAL).await;
-                }
-            };
-            if tokio::time::timeout(READY_TIMEOUT, answered).await.is_err() {
-                let (label, address, seconds) =
-                    (endpoint.label, port.address(), READY_TIMEOUT.as_secs());
-                return Err(Failure::msg(format!(
-                    "{label} at {address} was not ready after {seconds} s: {reason}. To run without it, pass --services"
-                )));
-            }
+            endpoint.wait_until_ready(port.address()).await?;
         }
         Ok(())
     }
@@ -239,7 +193,68 @@ impl Services {
     }
 }
 
+/// Returns the `selected` services, or else all installed ones. Fails if a selected service is not installed.
+fn select_services(selected: Option<&[Service]>) -> Result<Vec<Service>, Failure> {
+    if let Some(selected) = selected {
+        if selected.len() > 1 && selected.contains(&Service::None) {
+            return Err(Failure::msg(
+                "--services cannot combine none with other services",
+            ));
+        }
+        if selected.contains(&Service::Sql) {
+            cli_common::sql::executable_path()?;
+        }
+        return Ok(selected.to_vec());
+    }
+
+    let mut installed = vec![
+        Service::Console,
+        Service::SchemaRegistry,
+        Service::RestProxy,
+    ];
+    if cli_common::sql::executable_path().is_ok() {
+        installed.push(Service::Sql);
+    } else {
+        eprintln!(
+            "Running without SQL, because thalweg-sql is not installed next to thalweg or on the PATH."
+        );
+    }
+    Ok(installed)
+}
+
 impl Endpoint {
+    /// Reserves `preferred_port`, or a free port if that one is in use.
+    fn reserve_port(&self, preferred_port: u16) -> Result<ReservedPort, Failure> {
+        match ReservedPort::new(preferred_port) {
+            Ok(port) => Ok(port),
+            Err(error) if error.kind() == ErrorKind::AddrInUse => ReservedPort::any(),
+            Err(error) => Err(Failure::msg(format!(
+                "cannot open a port for {}: {error}",
+                self.config
+            ))),
+        }
+    }
+
+    /// Probes `address` until the service responds. Fails after [`READY_TIMEOUT`].
+    async fn wait_until_ready(&self, address: SocketAddr) -> Result<(), Failure> {
+        let mut reason = "no response".to_owned();
+        let answered = async {
+            while let Err(error) = self.probe(address).await {
+                reason = error.to_string();
+                tokio::time::sleep(PROBE_INTERVAL).await;
+            }
+        };
+
+        if tokio::time::timeout(READY_TIMEOUT, answered).await.is_err() {
+            let label = self.label;
+            let seconds = READY_TIMEOUT.as_secs();
+            return Err(Failure::msg(format!(
+                "{label} at {address} was not ready after {seconds} s: {reason}. To run without it, pass --services"
+            )));
+        }
+        Ok(())
+    }
+
     /// Sends one request, and checks the start of the response. An open port proves nothing, because the node opens
     /// it before the service's process starts.
     async fn probe(&self, address: SocketAddr) -> std::io::Result<()> {
@@ -250,8 +265,10 @@ impl Endpoint {
             ),
             None => (POSTGRES_SSL_REQUEST.to_vec(), "N"),
         };
+
         let mut stream = TcpStream::connect(address).await?;
         stream.write_all(&request).await?;
+
         let mut response = vec![0; expected.len()];
         stream.read_exact(&mut response).await?;
         if response == expected.as_bytes() {

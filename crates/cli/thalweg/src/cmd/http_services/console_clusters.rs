@@ -30,6 +30,7 @@ impl ClusterOption {
                 "a cluster's name has letters, digits, `.`, `_` and `-`, and starts with a letter or digit".into()
             );
         }
+
         Ok(ClusterOption {
             name: name.to_owned(),
             source: source.to_owned(),
@@ -43,20 +44,28 @@ impl ClusterOption {
         options: &ConsoleOptions,
         http: &HttpOptions,
     ) -> Result<(ClusterAccess, Cluster), Failure> {
-        let load = || {
-            let config = resolve_placeholders(&self.client_config()?, &self.source)?;
-            let missing = || Failure::msg(format!("{} has no bootstrap.servers", self.source));
-            let access = http.cluster_access(
-                config.get("bootstrap.servers").ok_or_else(missing)?,
-                &config,
-            );
-            let mut cluster = console_cluster(&access, &standalone_settings(&config, options)?)?;
-            cluster.settings.cluster_name = Some(self.name.clone());
-            Ok((access, cluster))
-        };
-        load().map_err(|error: Failure| {
+        self.load_cluster(options, http).map_err(|error| {
             Failure::msg(format!("--cluster {}: {}", self.name, error.into_message()))
         })
+    }
+
+    fn load_cluster(
+        &self,
+        options: &ConsoleOptions,
+        http: &HttpOptions,
+    ) -> Result<(ClusterAccess, Cluster), Failure> {
+        let config = resolve_placeholders(&self.client_config()?, &self.source)?;
+        let Some(bootstrap) = config.get("bootstrap.servers") else {
+            return Err(Failure::msg(format!(
+                "{} has no bootstrap.servers",
+                self.source
+            )));
+        };
+        let access = http.cluster_access(bootstrap, &config);
+
+        let mut cluster = console_cluster(&access, &standalone_settings(&config, options)?)?;
+        cluster.settings.cluster_name = Some(self.name.clone());
+        Ok((access, cluster))
     }
 
     fn client_config(&self) -> Result<Properties, Failure> {
@@ -66,6 +75,7 @@ impl ClusterOption {
         if !self.source.contains(':') {
             return Profiles::require()?.load(&self.source);
         }
+
         let mut config = Properties::default();
         config.set("bootstrap.servers", &self.source);
         Ok(config)
@@ -78,9 +88,12 @@ pub(super) fn standalone_settings(
     options: &ConsoleOptions,
 ) -> Result<Properties, Failure> {
     let mut settings = Properties::default();
-    let is_console =
-        |name: &str| name.starts_with("thalweg.console.") || name == SQL_SERVER_SETTING;
-    for (name, value) in config.iter().filter(|(name, _)| is_console(name)) {
+    for (name, value) in config.iter() {
+        let is_console_setting = name.starts_with("thalweg.console.") || name == SQL_SERVER_SETTING;
+        if !is_console_setting {
+            continue;
+        }
+
         // A misspelled name could leave a cluster writable or unmasked.
         let is_known =
             name == SQL_SERVER_SETTING || config::broker_rows().iter().any(|row| row.name == name);
@@ -91,6 +104,7 @@ pub(super) fn standalone_settings(
         }
         settings.set(name, value);
     }
+
     options.apply(&mut settings)?;
     Ok(settings)
 }

@@ -6,7 +6,7 @@ use cli_common::output::Failure;
 use config::Properties;
 use console::{ConnectWorkers, MaskingRules, OidcConfig, Settings};
 use network::{TlsClient, TlsSettings};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use supervisor::ClusterAccess;
 
@@ -55,28 +55,25 @@ fn parse_mask_rule(text: &str) -> Result<String, String> {
             "a --console-hide value cannot contain a comma; repeat the option instead".to_owned(),
         );
     }
-    Ok(MaskingRules::default()
-        .add(text)
-        .map(|()| text.to_owned())?)
+
+    MaskingRules::default().add(text)?;
+    Ok(text.to_owned())
 }
 
 impl ConsoleOptions {
     /// Copies the console flags that were given into `properties`. Fields from `--console-hide` are added to any hidden
     /// fields that `properties` already lists.
     pub(crate) fn apply(&self, properties: &mut Properties) -> Result<(), Failure> {
-        let read_secret = |path: &PathBuf| match std::fs::read_to_string(path) {
-            Ok(secret) => Ok(secret.trim().to_owned()),
-            Err(error) => Err(Failure::msg(format_args!(
-                "cannot read the secret in {}: {error}",
-                path.display()
-            ))),
-        };
+        let oidc_secret = read_secret(self.console_oidc_secret.as_deref())?;
+        let connect_credentials = read_secret(self.console_connect_credentials.as_deref())?;
+
         let configured =
             config::list_items(properties.get("thalweg.console.hide").unwrap_or_default());
         let hidden: Vec<&str> = configured
             .chain(self.console_hide.iter().map(String::as_str))
             .collect();
-        for (name, value) in [
+
+        let flags = [
             (
                 "read.only",
                 self.console_read_only.then(|| "true".to_owned()),
@@ -84,31 +81,35 @@ impl ConsoleOptions {
             ("hide", (!hidden.is_empty()).then(|| hidden.join(","))),
             ("oidc.issuer", self.console_oidc.clone()),
             ("oidc.client.id", self.console_oidc_client.clone()),
-            (
-                "oidc.client.secret",
-                self.console_oidc_secret
-                    .as_ref()
-                    .map(read_secret)
-                    .transpose()?,
-            ),
+            ("oidc.client.secret", oidc_secret),
             ("oidc.scope", self.console_oidc_scope.clone()),
             ("oidc.ca.file", self.console_oidc_ca.clone()),
             ("url", self.console_url.clone()),
             ("connect.urls", self.console_connect.clone()),
-            (
-                "connect.basic.auth.user.info",
-                self.console_connect_credentials
-                    .as_ref()
-                    .map(read_secret)
-                    .transpose()?,
-            ),
+            ("connect.basic.auth.user.info", connect_credentials),
             ("connect.ca.file", self.console_connect_ca.clone()),
-        ] {
+        ];
+        for (name, value) in flags {
             if let Some(value) = value {
                 properties.set(format!("thalweg.console.{name}"), value);
             }
         }
         Ok(())
+    }
+}
+
+/// Reads the secret in a file, if one is given.
+fn read_secret(path: Option<&Path>) -> Result<Option<String>, Failure> {
+    let Some(path) = path else {
+        return Ok(None);
+    };
+
+    match std::fs::read_to_string(path) {
+        Ok(secret) => Ok(Some(secret.trim().to_owned())),
+        Err(error) => Err(Failure::msg(format_args!(
+            "cannot read the secret in {}: {error}",
+            path.display()
+        ))),
     }
 }
 
@@ -119,49 +120,62 @@ pub(crate) fn read_console_settings<'c>(
 ) -> Result<Settings, Failure> {
     let value =
         |name: &str| config(&format!("thalweg.console.{name}")).filter(|value| !value.is_empty());
+
     let mut masks = MaskingRules::default();
-    let added =
-        config::list_items(value("hide").unwrap_or_default()).try_for_each(|rule| masks.add(rule));
-    added.map_err(|error| Failure::msg(format!("thalweg.console.hide: {error}")))?;
-    let oidc = match (value("oidc.issuer"), value("oidc.client.id")) {
-        (None, None) => None,
-        (Some(issuer), Some(client)) => {
-            require_oauth(access)?;
-            Some(Arc::new(OidcConfig {
-                issuer: issuer.to_owned(),
-                client: client.to_owned(),
-                client_secret: Secret::new(value("oidc.client.secret").unwrap_or_default()),
-                scope: value("oidc.scope").unwrap_or_default().to_owned(),
-                tls: Arc::new(tls_client(
-                    value("oidc.ca.file"),
-                    "thalweg.console.oidc.ca.file",
-                )?),
-            }))
-        }
+    for rule in config::list_items(value("hide").unwrap_or_default()) {
+        masks
+            .add(rule)
+            .map_err(|error| Failure::msg(format!("thalweg.console.hide: {error}")))?;
+    }
+
+    let oidc = read_oidc_config(&value, access)?;
+    let read_only = value("read.only")
+        .unwrap_or("false")
+        .trim()
+        .to_ascii_lowercase();
+    let Ok(is_read_only) = read_only.parse() else {
+        return Err(Failure::msg(
+            "thalweg.console.read.only must be true or false",
+        ));
+    };
+    let audit_log_path = config("thalweg.audit.log").filter(|path| !path.is_empty());
+
+    Ok(Settings {
+        is_read_only,
+        masks,
+        audit_log_path: audit_log_path.map(PathBuf::from),
+        sql: None,
+        oidc: oidc.map(Arc::new),
+        url: value("url").map(str::to_owned),
+        connect: read_connect_workers(&value)?.map(Arc::new),
+        cluster_name: None,
+    })
+}
+
+/// Reads `thalweg.console.oidc.*`. `value` looks up a config by the part of its name after `thalweg.console.`.
+fn read_oidc_config<'c>(
+    value: &dyn Fn(&str) -> Option<&'c str>,
+    access: &ClusterAccess,
+) -> Result<Option<OidcConfig>, Failure> {
+    let (issuer, client) = match (value("oidc.issuer"), value("oidc.client.id")) {
+        (None, None) => return Ok(None),
+        (Some(issuer), Some(client)) => (issuer, client),
         _ => {
             return Err(Failure::msg(
                 "set both thalweg.console.oidc.issuer and thalweg.console.oidc.client.id",
             ));
         }
     };
-    let read_only = value("read.only")
-        .unwrap_or("false")
-        .trim()
-        .to_ascii_lowercase();
-    Ok(Settings {
-        is_read_only: read_only
-            .parse()
-            .map_err(|_| Failure::msg("thalweg.console.read.only must be true or false"))?,
-        masks,
-        audit_log_path: config("thalweg.audit.log")
-            .filter(|path| !path.is_empty())
-            .map(PathBuf::from),
-        sql: None,
-        oidc,
-        url: value("url").map(str::to_owned),
-        connect: read_connect_workers(&value)?.map(Arc::new),
-        cluster_name: None,
-    })
+    require_oauth(access)?;
+
+    let tls = tls_client(value("oidc.ca.file"), "thalweg.console.oidc.ca.file")?;
+    Ok(Some(OidcConfig {
+        issuer: issuer.to_owned(),
+        client: client.to_owned(),
+        client_secret: Secret::new(value("oidc.client.secret").unwrap_or_default()),
+        scope: value("oidc.scope").unwrap_or_default().to_owned(),
+        tls: Arc::new(tls),
+    }))
 }
 
 /// Reads `thalweg.console.connect.*`. `value` looks up a config by the part of its name after `thalweg.console.`.
@@ -169,17 +183,19 @@ fn read_connect_workers<'c>(
     value: &dyn Fn(&str) -> Option<&'c str>,
 ) -> Result<Option<ConnectWorkers>, Failure> {
     let urls: Vec<&str> = config::list_items(value("connect.urls").unwrap_or_default()).collect();
-    let (user_info, ca_file) = (
-        value("connect.basic.auth.user.info"),
-        value("connect.ca.file"),
-    );
+    let user_info = value("connect.basic.auth.user.info");
+    let ca_file = value("connect.ca.file");
     if urls.is_empty() && user_info.is_none() && ca_file.is_none() {
         return Ok(None);
     }
+
     let needs_tls = ca_file.is_some() || urls.iter().any(|url| url.starts_with("https://"));
-    let tls = needs_tls
-        .then(|| tls_client(ca_file, "thalweg.console.connect.ca.file"))
-        .transpose()?;
+    let tls = if needs_tls {
+        Some(tls_client(ca_file, "thalweg.console.connect.ca.file")?)
+    } else {
+        None
+    };
+
     let workers = ConnectWorkers::new(&urls, user_info, tls);
     workers.map(Some).map_err(|reason| {
         Failure::msg(format!(
@@ -207,6 +223,7 @@ fn tls_client(ca_file: Option<&str>, config_name: &str) -> Result<TlsClient, Fai
         "ssl.truststore.location" => ca_file.map(str::to_owned),
         _ => None,
     };
+
     let tls = TlsSettings::from_configs(&trust_store).and_then(TlsClient::new);
     tls.map_err(|error| {
         Failure::msg(

@@ -51,13 +51,10 @@ impl ConsoleSqlExecutor {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         running.retain(|slot| slot.strong_count() > 0);
-        if running
-            .iter()
-            .filter_map(Weak::upgrade)
-            .filter(|other| **other == owner)
-            .count()
-            >= MAX_STATEMENTS_PER_USER
-        {
+
+        let owners = running.iter().filter_map(Weak::upgrade);
+        let owner_statement_count = owners.filter(|other| **other == owner).count();
+        if owner_statement_count >= MAX_STATEMENTS_PER_USER {
             return Err(io::Error::other(format!(
                 "you are already running {MAX_STATEMENTS_PER_USER} statements; stop one first"
             )));
@@ -67,6 +64,7 @@ impl ConsoleSqlExecutor {
                 "{MAX_CONCURRENT_STATEMENTS} statements are already running; retry later"
             )));
         }
+
         let slot = Arc::new(owner);
         running.push(Arc::downgrade(&slot));
         Ok(slot)
@@ -86,11 +84,10 @@ impl SqlExecutor for ConsoleSqlExecutor {
         } else {
             request.host.to_string()
         };
-        let (slot, locator, access) = (
-            self.acquire_slot(owner),
-            Arc::clone(&self.locator),
-            self.access.clone(),
-        );
+        let slot = self.acquire_slot(owner);
+        let locator = Arc::clone(&self.locator);
+        let access = self.access.clone();
+
         Box::pin(async move {
             let _slot = slot?;
             let server = locator.locate(&request).await.map_err(to_io_error)?;
@@ -108,6 +105,7 @@ impl SqlExecutor for ConsoleSqlExecutor {
             let Some(server) = locator.locate(&request).await.map_err(to_io_error)? else {
                 return Ok(None);
             };
+
             match tokio::time::timeout(LISTING_TIMEOUT, server.list(&request.statement)).await {
                 Ok(listings) => listings
                     .map(Some)
@@ -130,14 +128,41 @@ async fn execute_in_process(
     request: SqlRequest,
     lines: &BodySender,
 ) -> io::Result<()> {
-    let SqlRequest {
-        credentials,
-        host,
-        statement,
-        masks,
-        ..
-    } = request;
-    let credentials = credentials.map(|credentials| match credentials {
+    let quarter = usize::try_from(telemetry::memory_limit_bytes() / 4).unwrap_or(usize::MAX);
+    let memory_bytes_max = MEMORY_BYTES_MAX.min(quarter);
+    let statement = ConsoleStatement {
+        access,
+        credentials: request.credentials.map(to_console_credentials),
+        host: request.host,
+        statement: request.statement,
+        memory_bytes_max,
+    };
+
+    let mut command = Command::new(cli_common::sql::executable_path().map_err(to_io_error)?);
+    command
+        .arg("console-statement")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .kill_on_drop(true);
+    let mut child = command.spawn()?;
+    let mut input = child.stdin.take().expect("stdin is piped");
+    let output = child.stdout.take().expect("stdout is piped");
+
+    input.write_all(&serde_json::to_vec(&statement)?).await?;
+    drop(input);
+    forward_results(output, &request.masks, lines).await?;
+
+    match child.wait().await? {
+        status if status.success() => Ok(()),
+        status => Err(io::Error::other(format!(
+            "the statement failed ({status}); note that each statement is limited to {} MiB of memory",
+            memory_bytes_max >> 20
+        ))),
+    }
+}
+
+fn to_console_credentials(credentials: Credentials) -> ConsoleCredentials {
+    match credentials {
         Credentials::Password { user, password, .. } => ConsoleCredentials {
             user: Some(user),
             secret: password.expose_secret().to_owned(),
@@ -146,37 +171,6 @@ async fn execute_in_process(
             user: None,
             secret: token.expose_secret().to_owned(),
         },
-    });
-    let quarter = usize::try_from(telemetry::memory_limit_bytes() / 4).unwrap_or(usize::MAX);
-    let memory_bytes_max = MEMORY_BYTES_MAX.min(quarter);
-    let request = ConsoleStatement {
-        access,
-        credentials,
-        host,
-        statement,
-        memory_bytes_max,
-    };
-    let mut command = Command::new(cli_common::sql::executable_path().map_err(to_io_error)?);
-    command
-        .arg("console-statement")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .kill_on_drop(true);
-    let mut child = command.spawn()?;
-    let (mut input, output) = child
-        .stdin
-        .take()
-        .zip(child.stdout.take())
-        .expect("stdin and stdout are piped");
-    input.write_all(&serde_json::to_vec(&request)?).await?;
-    drop(input);
-    forward_results(output, &masks, lines).await?;
-    match child.wait().await? {
-        status if status.success() => Ok(()),
-        status => Err(io::Error::other(format!(
-            "the statement failed ({status}); note that each statement is limited to {} MiB of memory",
-            memory_bytes_max >> 20
-        ))),
     }
 }
 
@@ -188,24 +182,7 @@ async fn forward_results(
     lines: &BodySender,
 ) -> io::Result<()> {
     let mut output = BufReader::new(output);
-    loop {
-        let mut line = Vec::new();
-        let length = (&mut output)
-            .take(ROW_BYTES_MAX as u64)
-            .read_until(b'\n', &mut line)
-            .await?;
-        if !line.ends_with(b"\n") {
-            let too_large = || {
-                io::Error::other(
-                    "a row is larger than 1 MiB; select fewer columns, or use `thalweg sql`",
-                )
-            };
-            return if length == ROW_BYTES_MAX {
-                Err(too_large())
-            } else {
-                Ok(())
-            };
-        }
+    while let Some(line) = read_line(&mut output).await? {
         let control: Value = if line.starts_with(b"{\"row\"") {
             Value::Null
         } else {
@@ -214,10 +191,31 @@ async fn forward_results(
         if let Some(message) = control["error"].as_str() {
             return Err(io::Error::other(message));
         }
+
         match control.get("topics") {
             Some(topics) => check_topics(&strings(topics), masks)?,
             None => lines.send(line.into()).await.map_err(io::Error::other)?,
         }
+    }
+    Ok(())
+}
+
+/// Returns the next complete line, or `None` at the end of the output. Fails if it exceeds [`ROW_BYTES_MAX`].
+async fn read_line(output: &mut BufReader<ChildStdout>) -> io::Result<Option<Vec<u8>>> {
+    let mut line = Vec::new();
+    let length = output
+        .take(ROW_BYTES_MAX as u64)
+        .read_until(b'\n', &mut line)
+        .await?;
+
+    if line.ends_with(b"\n") {
+        Ok(Some(line))
+    } else if length == ROW_BYTES_MAX {
+        Err(io::Error::other(
+            "a row is larger than 1 MiB; select fewer columns, or use `thalweg sql`",
+        ))
+    } else {
+        Ok(None)
     }
 }
 

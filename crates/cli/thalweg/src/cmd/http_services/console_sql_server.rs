@@ -43,6 +43,7 @@ impl SqlServerLocator {
                 String::new(),
             );
         }
+
         let url = settings.get(SQL_SERVER_SETTING).map(str::to_owned);
         SqlServerLocator {
             url,
@@ -66,7 +67,8 @@ impl SqlServerLocator {
         let checked = tokio::time::timeout(LOGIN_CHECK_TIMEOUT, server.is_authenticated()).await;
         let checked = checked
             .map_err(|_| Failure::msg(format!("SQL server {} does not respond", server.url())))?;
-        if !checked.map_err(|error| Failure::msg(error.message))? {
+        let is_authenticated = checked.map_err(|error| Failure::msg(error.message))?;
+        if !is_authenticated {
             return Err(Failure::msg(format!(
                 "SQL server {} does not authenticate users, so it would run your statements with its own permissions. \
                  Use the SQL server of a node that was started with --sql",
@@ -85,6 +87,7 @@ impl SqlServerLocator {
                 None => server,
             }));
         }
+
         let found = find_server(&request.client, &config, request.credentials.as_ref()).await?;
         if found.is_some() && self.needs_forwarding {
             return Err(Failure::msg(
@@ -111,65 +114,88 @@ pub(super) async fn execute(
     if !request.masks.is_empty() {
         check_plan(server, request, &body).await?;
     }
+
     let mut response = start(server, &body).await?;
     check_topics(&strings(&response.header["topics"]), &request.masks)?;
-    let send = async |line: Value| {
-        lines
-            .send(format!("{line}\n").into())
-            .await
-            .map_err(io::Error::other)
-    };
+
     let is_continuous = response.header["queryId"].is_string();
     if let Some(columns) = response.header.get("columnNames") {
         let types = &response.header["columnTypes"];
-        send(json!({"columns": columns, "types": types, "is_continuous": is_continuous})).await?;
+        let header = json!({"columns": columns, "types": types, "is_continuous": is_continuous});
+        send_line(lines, header).await?;
     }
+
+    let max_rows = if is_continuous {
+        None
+    } else {
+        Some(CONSOLE_ROWS_MAX)
+    };
+    let end = forward_rows(&mut response, max_rows, lines).await?;
+
+    if response.header["kind"] == "done" {
+        let settings =
+            json!({"properties": end["properties"], "sessionVariables": end["sessionVariables"]});
+        let message = json!({"message": end["message"], "settings": settings});
+        send_line(lines, message).await?;
+    }
+    for warning in strings(&end["warnings"]) {
+        send_line(lines, json!({"warning": warning})).await?;
+    }
+    Ok(())
+}
+
+/// Forwards the rows of a result. Returns its last line, or one with a warning if it has more than `max_rows` rows.
+async fn forward_rows(
+    response: &mut StatementResponse,
+    max_rows: Option<usize>,
+    lines: &BodySender,
+) -> io::Result<Value> {
     let mut row_count = 0;
-    let end = loop {
+
+    loop {
         match response.next_part().await.map_err(io::Error::other)? {
-            ResultPart::Row(_) if !is_continuous && row_count == CONSOLE_ROWS_MAX => {
-                break json!({"warnings": [console_row_limit_warning()]});
+            ResultPart::Row(_) if max_rows == Some(row_count) => {
+                return Ok(json!({"warnings": [console_row_limit_warning()]}));
             }
             ResultPart::Row(row) => {
                 let cells: Vec<Option<String>> = serde_json::from_str(&row)?;
-                send(json!({"row": cells})).await?;
+                send_line(lines, json!({"row": cells})).await?;
+                row_count += 1;
             }
             ResultPart::Data(_) => {
                 return Err(io::Error::other(
                     "the console cannot save files; use `thalweg sql`",
                 ));
             }
-            ResultPart::End(end) => break end,
+            ResultPart::End(end) => return Ok(end),
         }
-        row_count += 1;
-    };
-    if response.header["kind"] == "done" {
-        let settings =
-            json!({"properties": end["properties"], "sessionVariables": end["sessionVariables"]});
-        send(json!({"message": end["message"], "settings": settings})).await?;
     }
-    for warning in strings(&end["warnings"]) {
-        send(json!({"warning": warning})).await?;
-    }
-    Ok(())
+}
+
+async fn send_line(lines: &BodySender, line: Value) -> io::Result<()> {
+    lines
+        .send(format!("{line}\n").into())
+        .await
+        .map_err(io::Error::other)
 }
 
 /// Checks the topics of a query before it reads anything, because even its error could reveal a masked value.
 async fn check_plan(server: &SqlServer, request: &SqlRequest, body: &Value) -> io::Result<()> {
     let statement = request.statement.trim_start().to_ascii_uppercase();
-    if statement.starts_with("EXPLAIN")
-        && (statement.contains("ANALYZE") || statement.contains("${"))
-    {
+    let could_run_query = statement.contains("ANALYZE") || statement.contains("${");
+    if statement.starts_with("EXPLAIN") && could_run_query {
         return Err(io::Error::other(
             "this console masks fields, so EXPLAIN supports neither ANALYZE nor variables",
         ));
     }
-    if !["SELECT", "TABLE", "VALUES", "WITH", "("]
+
+    let is_query = ["SELECT", "TABLE", "VALUES", "WITH", "("]
         .iter()
-        .any(|first| statement.starts_with(*first))
-    {
+        .any(|first| statement.starts_with(*first));
+    if !is_query {
         return Ok(());
     }
+
     let mut explain = body.clone();
     // Directly after EXPLAIN, a parenthesis would start a list of options, and ANALYZE would run the query.
     let prefix = if statement.starts_with('(') {
@@ -178,10 +204,12 @@ async fn check_plan(server: &SqlServer, request: &SqlRequest, body: &Value) -> i
         "EXPLAIN "
     };
     explain["sql"] = json!(format!("{prefix}{}", request.statement));
+
     let message = match server.execute(&explain, ROW_BYTES_MAX).await {
         Ok(plan) => return check_topics(&strings(&plan.header["topics"]), &request.masks),
         Err(error) => without_prefix(&error.message, prefix).unwrap_or(error.message),
     };
+
     // If a query is malformed, the parser takes its first word for the name of a table to explain, and reports the
     // wrong error. Only the query itself gives the right one. Any other outcome is discarded, because it could reveal a
     // value.
@@ -198,11 +226,9 @@ async fn check_plan(server: &SqlServer, request: &SqlRequest, body: &Value) -> i
 /// the statement as the user wrote it. Returns `None` for any other error.
 fn without_prefix(message: &str, prefix: &str) -> Option<String> {
     let (column, rest) = message.strip_prefix("line 1:")?.split_once(':')?;
-    let column = column
-        .parse::<usize>()
-        .ok()?
-        .saturating_sub(prefix.len())
-        .max(1);
+    let column: usize = column.parse().ok()?;
+    let column = column.saturating_sub(prefix.len()).max(1);
+
     // The message may end with the statement's line and a caret below it.
     let caret = format!("{}^", " ".repeat(prefix.len()));
     let rest = match rest.strip_suffix(&caret) {

@@ -31,6 +31,7 @@ impl DataDir {
                 is_temporary: false,
             });
         }
+
         let suffix: String = network::random_hex().chars().take(12).collect();
         let path = std::env::temp_dir().join(format!("thalweg-{command}-{suffix}"));
         match DirBuilder::new().mode(0o700).create(&path) {
@@ -51,15 +52,17 @@ impl Drop for DataDir {
         if !self.is_temporary {
             return;
         }
+
         for attempt in 1..=REMOVE_ATTEMPTS {
-            match std::fs::remove_dir_all(&self.path) {
-                Err(error)
-                    if error.kind() == ErrorKind::DirectoryNotEmpty
-                        && attempt < REMOVE_ATTEMPTS => {}
-                Err(error) => {
-                    return eprintln!("thalweg: failed to remove {}: {error}", self.path.display());
-                }
-                Ok(()) => return,
+            let Err(error) = std::fs::remove_dir_all(&self.path) else {
+                return;
+            };
+
+            let should_retry =
+                error.kind() == ErrorKind::DirectoryNotEmpty && attempt < REMOVE_ATTEMPTS;
+            if !should_retry {
+                eprintln!("thalweg: failed to remove {}: {error}", self.path.display());
+                return;
             }
         }
     }
@@ -74,53 +77,67 @@ pub(super) struct ClusterLock {
 impl ClusterLock {
     /// Locks `dir` for a cluster of `count` nodes. Creates the directory and a cluster ID if they do not exist yet.
     pub(super) fn acquire(dir: &Path, count: usize) -> Result<ClusterLock, Failure> {
-        let (shown, path) = (dir.display(), dir.join(CLUSTER_FILE));
+        let shown = dir.display();
         if dir.join("meta.properties").exists() {
             return Err(Failure::msg(format!(
                 "{shown} is the log directory of a node: start it with `thalweg server`, or specify another directory \
                  with --data"
             )));
         }
-        std::fs::create_dir_all(dir).map_err(path_error(dir))?;
-        let mut file = File::options()
-            .read(true)
-            .append(true)
-            .create(true)
-            .open(&path)
-            .map_err(path_error(&path))?;
-        file.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => Failure::msg(format!(
-                "{shown} is in use by a running cluster: stop it, or specify another directory with --data"
-            )),
-            TryLockError::Error(error) => path_error(&path)(error),
-        })?;
+
+        let path = dir.join(CLUSTER_FILE);
+        let mut file = open_locked(dir, &path)?;
+
         let mut text = String::new();
         file.read_to_string(&mut text).map_err(path_error(&path))?;
         if text.is_empty() {
             text = format!("cluster.id={}\nnodes={count}\n", new_cluster_id()?);
             file.write_all(text.as_bytes()).map_err(path_error(&path))?;
         }
+
         let stored = Properties::parse(&text);
         let cluster_id = stored.get("cluster.id").and_then(|id| id.parse().ok());
-        match cluster_id.zip(
-            stored
-                .get("nodes")
-                .and_then(|nodes| nodes.parse::<usize>().ok()),
-        ) {
-            Some((cluster_id, nodes)) if nodes == count => Ok(ClusterLock {
-                cluster_id,
-                _file: file,
-            }),
-            Some((_, nodes)) => Err(Failure::msg(format!(
+        let nodes = stored
+            .get("nodes")
+            .and_then(|nodes| nodes.parse::<usize>().ok());
+        let (Some(cluster_id), Some(nodes)) = (cluster_id, nodes) else {
+            return Err(Failure::msg(format!(
+                "{} has no valid cluster.id and nodes: specify another directory with --data",
+                path.display()
+            )));
+        };
+        if nodes != count {
+            return Err(Failure::msg(format!(
                 "{shown} contains a cluster of {}, not {count}: pass --nodes {nodes}, or specify another directory \
                  with --data",
                 format_count(nodes, "node")
-            ))),
-            None => Err(Failure::msg(format!(
-                "{} has no valid cluster.id and nodes: specify another directory with --data",
-                path.display()
-            ))),
+            )));
         }
+
+        Ok(ClusterLock {
+            cluster_id,
+            _file: file,
+        })
+    }
+}
+
+/// Opens and locks the file `path` in `dir`. Creates both if they do not exist.
+fn open_locked(dir: &Path, path: &Path) -> Result<File, Failure> {
+    std::fs::create_dir_all(dir).map_err(path_error(dir))?;
+    let file = File::options()
+        .read(true)
+        .append(true)
+        .create(true)
+        .open(path)
+        .map_err(path_error(path))?;
+
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(Failure::msg(format!(
+            "{} is in use by a running cluster: stop it, or specify another directory with --data",
+            dir.display()
+        ))),
+        Err(TryLockError::Error(error)) => Err(path_error(path)(error)),
     }
 }
 

@@ -43,7 +43,9 @@ impl Backend {
             Backend::Topic(client) => return Ok(schema_registry::load_schemas(client).await?),
             Backend::Http(registry) => registry,
         };
-        let (mut state, mut offset) = (RegistryState::default(), 0);
+
+        let mut state = RegistryState::default();
+        let mut offset = 0;
         while offset < VERSIONS_MAX {
             // The prefix `:*:` selects all contexts.
             let path = format!(
@@ -56,14 +58,16 @@ impl Backend {
             let versions = page
                 .as_array()
                 .ok_or_else(|| Failure::msg("the registry's /schemas is not a list"))?;
-            versions
-                .iter()
-                .for_each(|version| apply_version(&mut state, version));
+
+            for version in versions {
+                apply_version(&mut state, version);
+            }
             if versions.len() != PAGE_SIZE {
                 return Ok(state);
             }
             offset += PAGE_SIZE;
         }
+
         Err(Failure::msg(format!(
             "the registry has more than {VERSIONS_MAX} schema versions"
         )))
@@ -78,9 +82,12 @@ impl Backend {
         let Backend::Http(registry) = self else {
             return self.load().await;
         };
-        let (mut state, mut loaded) = (RegistryState::default(), BTreeSet::new());
+
+        let mut state = RegistryState::default();
+        let mut loaded = BTreeSet::new();
         while let Some(subject) = subjects.pop() {
-            if !loaded.insert(subject.clone()) {
+            let is_new = loaded.insert(subject.clone());
+            if !is_new {
                 continue;
             }
             if loaded.len() > SUBJECTS_MAX {
@@ -88,23 +95,13 @@ impl Backend {
                     "the schemas reference more than {SUBJECTS_MAX} subjects"
                 )));
             }
+
             self.load_config(&mut state, Some(&subject)).await?;
             subjects.push(state.resolve_alias(&subject));
-            let path = format!("{}/versions", scoped_path("/subjects", Some(&subject)));
-            let numbers = registry
-                .find(&format!("{path}?deleted=true"))
-                .await
-                .map_err(Failure::msg)?;
-            for number in list_items(numbers.as_ref()).filter_map(Value::as_i64) {
-                let path = format!("{path}/{number}?deleted=true");
-                let version = registry
-                    .call("GET", &path, None)
-                    .await
-                    .map_err(Failure::msg)?;
-                subjects.extend(subject_names(version.get("references")));
-                apply_version(&mut state, &version);
-            }
+            let referenced = load_versions(registry, &mut state, &subject).await?;
+            subjects.extend(referenced);
         }
+
         Ok(state)
     }
 
@@ -128,18 +125,18 @@ impl Backend {
         subject: Option<&str>,
     ) -> Result<(), Failure> {
         // The topic contains all configs.
-        if let Backend::Http(registry) = self {
-            let path = format!("{}?defaultToGlobal=true", scoped_path("/config", subject));
-            let config = registry
-                .call("GET", &path, None)
-                .await
-                .map_err(Failure::msg)?;
-            apply_record(
-                state,
-                &json!({"keytype": "CONFIG", "subject": subject}),
-                &config,
-            );
-        }
+        let Backend::Http(registry) = self else {
+            return Ok(());
+        };
+
+        let path = format!("{}?defaultToGlobal=true", scoped_path("/config", subject));
+        let config = registry
+            .call("GET", &path, None)
+            .await
+            .map_err(Failure::msg)?;
+
+        let key = json!({"keytype": "CONFIG", "subject": subject});
+        apply_record(state, &key, &config);
         Ok(())
     }
 
@@ -147,7 +144,7 @@ impl Backend {
     pub(super) async fn apply(&self, change: RegistryChange) -> Result<Value, Failure> {
         match self {
             Backend::Topic(client) => write_registry_change(client, change).await,
-            Backend::Http(registry) => send_change(registry, change).await.map_err(Failure::msg),
+            Backend::Http(registry) => send_change(registry, change).await,
         }
     }
 
@@ -164,12 +161,39 @@ impl Backend {
                 .into_iter()
                 .try_for_each(|reply| reply.map(drop).map_err(to_failure));
         }
+
         let mut result = Ok(());
         for change in changes {
-            result = result.and(self.apply(change).await.map(drop));
+            let reply = self.apply(change).await;
+            result = result.and(reply.map(drop));
         }
         result
     }
+}
+
+/// Adds all versions of a subject to `state`, including deleted ones. Returns the subjects that they reference.
+async fn load_versions(
+    registry: &RegistryClient,
+    state: &mut RegistryState,
+    subject: &str,
+) -> Result<Vec<String>, Failure> {
+    let path = format!("{}/versions", scoped_path("/subjects", Some(subject)));
+    let numbers = registry
+        .find(&format!("{path}?deleted=true"))
+        .await
+        .map_err(Failure::msg)?;
+
+    let mut referenced = Vec::new();
+    for number in list_items(numbers.as_ref()).filter_map(Value::as_i64) {
+        let path = format!("{path}/{number}?deleted=true");
+        let version = registry
+            .call("GET", &path, None)
+            .await
+            .map_err(Failure::msg)?;
+        referenced.extend(subject_names(version.get("references")));
+        apply_version(state, &version);
+    }
+    Ok(referenced)
 }
 
 fn list_items(list: Option<&Value>) -> impl Iterator<Item = &Value> {
@@ -203,28 +227,14 @@ fn scoped_path(root: &str, subject: Option<&str>) -> String {
     )
 }
 
-async fn send_change(registry: &RegistryClient, change: RegistryChange) -> Result<Value, String> {
-    let subject_path = |subject: &str| scoped_path("/subjects", Some(subject));
-    let (method, path, body) = match change {
+/// Sends the REST request that makes a change, and returns the response.
+async fn send_change(registry: &RegistryClient, change: RegistryChange) -> Result<Value, Failure> {
+    let reply = match change {
         RegistryChange::Register {
             subject,
             schema,
             normalize,
-        } => {
-            let (path, body) = (subject_path(&subject), schema_json(&schema));
-            let reply = registry
-                .call(
-                    "POST",
-                    &format!("{path}/versions?normalize={normalize}"),
-                    Some(&body),
-                )
-                .await?;
-            if reply["version"].is_number() {
-                return Ok(reply);
-            }
-            // Some registries return only the ID.
-            ("POST", format!("{path}?normalize={normalize}"), Some(body))
-        }
+        } => return register(registry, &subject, &schema, normalize).await,
         RegistryChange::DeleteVersion {
             subject,
             version,
@@ -234,40 +244,63 @@ async fn send_change(registry: &RegistryClient, change: RegistryChange) -> Resul
                 VersionSelector::Latest => "latest".to_owned(),
                 VersionSelector::Number(number) => number.to_string(),
             };
-            (
-                "DELETE",
-                format!(
-                    "{}/versions/{version}?permanent={permanent}",
-                    subject_path(&subject)
-                ),
-                None,
-            )
+            let subject = scoped_path("/subjects", Some(&subject));
+            let path = format!("{subject}/versions/{version}?permanent={permanent}");
+            registry.call("DELETE", &path, None).await
         }
-        RegistryChange::DeleteSubject { subject, permanent } => (
-            "DELETE",
-            format!("{}?permanent={permanent}", subject_path(&subject)),
-            None,
-        ),
-        RegistryChange::SetConfig { subject, config } => (
-            "PUT",
-            scoped_path("/config", subject.as_deref()),
-            Some(Value::Object(config)),
-        ),
+        RegistryChange::DeleteSubject { subject, permanent } => {
+            let subject = scoped_path("/subjects", Some(&subject));
+            let path = format!("{subject}?permanent={permanent}");
+            registry.call("DELETE", &path, None).await
+        }
+        RegistryChange::SetConfig { subject, config } => {
+            let path = scoped_path("/config", subject.as_deref());
+            registry.call("PUT", &path, Some(&config.into())).await
+        }
         RegistryChange::SetMode {
             subject,
             mode,
             force,
-        } => (
-            "PUT",
-            format!("{}?force={force}", scoped_path("/mode", subject.as_deref())),
-            Some(json!({"mode": mode})),
-        ),
-        RegistryChange::DeleteMode { subject } => {
-            ("DELETE", scoped_path("/mode", subject.as_deref()), None)
+        } => {
+            let path = format!("{}?force={force}", scoped_path("/mode", subject.as_deref()));
+            let body = json!({"mode": mode});
+            registry.call("PUT", &path, Some(&body)).await
         }
-        _ => return Err("this change cannot be sent to a registry URL".to_owned()),
+        RegistryChange::DeleteMode { subject } => {
+            let path = scoped_path("/mode", subject.as_deref());
+            registry.call("DELETE", &path, None).await
+        }
+        _ => return Err(Failure::msg("this change cannot be sent to a registry URL")),
     };
-    registry.call(method, &path, body.as_ref()).await
+
+    reply.map_err(Failure::msg)
+}
+
+/// Registers a schema, and returns a response with its ID and version.
+async fn register(
+    registry: &RegistryClient,
+    subject: &str,
+    schema: &NewSchema,
+    normalize: bool,
+) -> Result<Value, Failure> {
+    let subject_path = scoped_path("/subjects", Some(subject));
+    let body = schema_json(schema);
+
+    let register_path = format!("{subject_path}/versions?normalize={normalize}");
+    let reply = registry
+        .call("POST", &register_path, Some(&body))
+        .await
+        .map_err(Failure::msg)?;
+    if reply["version"].is_number() {
+        return Ok(reply);
+    }
+
+    // Some registries return only the ID.
+    let lookup_path = format!("{subject_path}?normalize={normalize}");
+    registry
+        .call("POST", &lookup_path, Some(&body))
+        .await
+        .map_err(Failure::msg)
 }
 
 fn schema_json(schema: &NewSchema) -> Value {

@@ -15,21 +15,12 @@ pub(super) fn run(
     format: OutputFormat,
 ) -> Result<(), Failure> {
     let new = state.find_version(subject, new, true).map_err(to_failure)?;
-    let before = || {
-        state
-            .live_versions(subject)
-            .rev()
-            .find(|version| version.version < new.version)
-            .map(|v| v.version)
-    };
     let old = match old {
         Some(old) => old,
-        None => {
-            let none = || Failure::msg(format!("{subject} has no earlier version to compare with"));
-            VersionSelector::Number(before().ok_or_else(none)?)
-        }
+        None => VersionSelector::Number(previous_version(state, subject, new.version)?),
     };
     let old = state.find_version(subject, old, true).map_err(to_failure)?;
+
     let VersionDiff {
         lines,
         backward,
@@ -39,12 +30,14 @@ pub(super) fn run(
         .iter()
         .map(|(mark, text)| format!("{mark} {text}"))
         .collect();
+
     if format == OutputFormat::Json {
         return print_line(json!({
             "subject": subject, "old": old.version, "new": new.version, "lines": lines,
             "backward_incompatibilities": backward, "forward_incompatibilities": forward,
         }));
     }
+
     for line in lines {
         print_line(match line.chars().next() {
             Some('+') => Style::Good.stdout(line),
@@ -52,9 +45,21 @@ pub(super) fn run(
             _ => line,
         })?;
     }
+
     print_line("")?;
     print_compatibility(new.version, old.version, backward)?;
     print_compatibility(old.version, new.version, forward)
+}
+
+/// Returns the number of the last version before `version` that is not deleted.
+fn previous_version(state: &RegistryState, subject: &str, version: i32) -> Result<i32, Failure> {
+    let mut newest_first = state.live_versions(subject).rev();
+    match newest_first.find(|other| other.version < version) {
+        Some(previous) => Ok(previous.version),
+        None => Err(Failure::msg(format!(
+            "{subject} has no earlier version to compare with"
+        ))),
+    }
 }
 
 fn print_compatibility(
@@ -66,16 +71,17 @@ fn print_compatibility(
         None => print_line(format_args!(
             "version {reader} and version {writer} have different schema types"
         )),
-        Some(found) if found.is_empty() => print_line(format_args!(
+        Some(reasons) if reasons.is_empty() => print_line(format_args!(
             "version {reader} can read data written with version {writer}"
         )),
-        Some(found) => {
+        Some(reasons) => {
             print_line(format_args!(
                 "version {reader} cannot read all data written with version {writer}:"
             ))?;
-            found
-                .iter()
-                .try_for_each(|description| print_line(format_args!("  {description}")))
+            for reason in reasons {
+                print_line(format_args!("  {reason}"))?;
+            }
+            Ok(())
         }
     }
 }

@@ -7,8 +7,10 @@ use schema_formats::SchemaType;
 use schema_formats::registry::{ListFilter, NewSchema, Reference, RegistryChange, RegistryState};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::io::Read;
 use std::path::{Path, PathBuf};
+
+/// The version of a reference that stands for the subject's latest version.
+const LATEST_VERSION: i32 = -1;
 
 /// A schema file to register or check.
 #[derive(Args, Clone)]
@@ -37,13 +39,15 @@ fn parse_reference(text: &str) -> Result<Reference, String> {
     let (name, subject) = text
         .split_once('=')
         .ok_or("expected NAME=SUBJECT[:VERSION]")?;
-    let (subject, version) = match subject
-        .rsplit_once(':')
-        .map(|(subject, version)| (subject, version.parse()))
+
+    let (subject, version) = if let Some((subject, version)) = subject.rsplit_once(':')
+        && let Ok(version) = version.parse()
     {
-        Some((subject, Ok(version))) => (subject, version),
-        _ => (subject, -1),
+        (subject, version)
+    } else {
+        (subject, LATEST_VERSION)
     };
+
     Ok(Reference {
         name: name.to_owned(),
         subject: subject.to_owned(),
@@ -85,6 +89,7 @@ pub(super) fn read_schema(
             file.display()
         ))
     })?;
+
     Ok(NewSchema {
         text: read_text(file)?,
         kind: Some(kind.name().to_owned()),
@@ -94,13 +99,13 @@ pub(super) fn read_schema(
 }
 
 fn read_text(file: &Path) -> Result<String, Failure> {
-    let mut text = String::new();
-    let read = match file.as_os_str() == "-" {
-        true => std::io::stdin().read_to_string(&mut text).map(drop),
-        false => std::fs::read_to_string(file).map(|read| text = read),
+    let text = if file.as_os_str() == "-" {
+        std::io::read_to_string(std::io::stdin())
+    } else {
+        std::fs::read_to_string(file)
     };
-    read.map(|()| text)
-        .map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))
+
+    text.map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))
 }
 
 /// Prints all schemas in dependency order, referenced schemas first.
@@ -109,33 +114,44 @@ pub(super) fn export(state: &RegistryState, prefix: Option<String>) -> Result<()
         prefix,
         ..ListFilter::default()
     });
-    let mut left: Vec<&Value> = all.as_array().into_iter().flatten().collect();
-    let subject_version = |json: &Value| (json["subject"].to_string(), json["version"].to_string());
-    let mut waiting: BTreeSet<_> = left.iter().map(|json| subject_version(json)).collect();
-    while !left.is_empty() {
-        let is_ready = |json: &&Value| {
-            let references = json["references"].as_array().into_iter().flatten();
-            references
-                .map(subject_version)
-                .all(|reference| !waiting.contains(&reference))
-        };
-        let (ready, later): (Vec<&Value>, Vec<&Value>) = left.into_iter().partition(is_ready);
+    let mut remaining: Vec<&Value> = all.as_array().into_iter().flatten().collect();
+    let mut unprinted: BTreeSet<_> = remaining.iter().copied().map(subject_version).collect();
+
+    while !remaining.is_empty() {
+        let (blocked, ready): (Vec<&Value>, Vec<&Value>) = remaining
+            .into_iter()
+            .partition(|schema| references_any(schema, &unprinted));
         if ready.is_empty() {
             return Err(Failure::msg("the schemas have circular references"));
         }
+
         for schema in ready {
-            waiting.remove(&subject_version(schema));
-            let mut schema = schema.clone();
-            if let Some(fields) = schema.as_object_mut() {
-                ["guid", "ts", "deleted"]
-                    .iter()
-                    .for_each(|name| drop(fields.shift_remove(*name)));
-            }
-            print_json_line(&schema)?;
+            unprinted.remove(&subject_version(schema));
+            print_json_line(&exported_form(schema))?;
         }
-        left = later;
+        remaining = blocked;
     }
     Ok(())
+}
+
+/// Returns the subject and version of a schema or of a reference.
+fn subject_version(json: &Value) -> (String, String) {
+    (json["subject"].to_string(), json["version"].to_string())
+}
+
+fn references_any(schema: &Value, versions: &BTreeSet<(String, String)>) -> bool {
+    let mut references = schema["references"].as_array().into_iter().flatten();
+    references.any(|reference| versions.contains(&subject_version(reference)))
+}
+
+fn exported_form(schema: &Value) -> Value {
+    let mut schema = schema.clone();
+    if let Some(fields) = schema.as_object_mut() {
+        for name in ["guid", "ts", "deleted"] {
+            fields.shift_remove(name);
+        }
+    }
+    schema
 }
 
 /// Reads a file written by `thalweg schema export` and returns the registry changes that register its schemas. The
@@ -144,29 +160,18 @@ pub(super) fn read_exported_schemas(file: &Path) -> Result<Vec<RegistryChange>, 
     let text = read_text(file)?;
     let mut changes = Vec::new();
     let mut subjects = BTreeSet::new();
-    for (number, line) in (1..)
-        .zip(text.lines())
-        .filter(|(_, line)| !line.trim().is_empty())
-    {
-        let invalid = |reason: String| {
-            Failure::msg(format!(
-                "line {number} is not a valid exported schema: {reason}"
-            ))
-        };
-        let json: Value = serde_json::from_str(line).map_err(|error| invalid(error.to_string()))?;
-        let subject = json["subject"]
-            .as_str()
-            .ok_or_else(|| invalid("missing subject".to_owned()))?
-            .to_owned();
-        let schema = NewSchema::from_json(&json).map_err(to_failure)?;
-        if schema.id.is_none() || schema.version.is_none() {
-            return Err(invalid("missing id or version".to_owned()));
+
+    for (number, line) in (1..).zip(text.lines()) {
+        if line.trim().is_empty() {
+            continue;
         }
-        if subjects.insert(subject.clone()) {
-            let mode = "IMPORT".to_owned();
+        let (subject, schema) = parse_exported_schema(number, line)?;
+
+        let is_new_subject = subjects.insert(subject.clone());
+        if is_new_subject {
             changes.push(RegistryChange::SetMode {
                 subject: Some(subject.clone()),
-                mode,
+                mode: "IMPORT".to_owned(),
                 force: false,
             });
         }
@@ -176,12 +181,31 @@ pub(super) fn read_exported_schemas(file: &Path) -> Result<Vec<RegistryChange>, 
             normalize: false,
         });
     }
-    changes.extend(
-        subjects
-            .into_iter()
-            .map(|subject| RegistryChange::DeleteMode {
-                subject: Some(subject),
-            }),
-    );
+
+    for subject in subjects {
+        changes.push(RegistryChange::DeleteMode {
+            subject: Some(subject),
+        });
+    }
     Ok(changes)
+}
+
+/// Parses line `number` of an export. Returns the subject and the schema.
+fn parse_exported_schema(number: usize, line: &str) -> Result<(String, NewSchema), Failure> {
+    let invalid = |reason: &str| {
+        Failure::msg(format!(
+            "line {number} is not a valid exported schema: {reason}"
+        ))
+    };
+
+    let json: Value = serde_json::from_str(line).map_err(|error| invalid(&error.to_string()))?;
+    let subject = json["subject"]
+        .as_str()
+        .ok_or_else(|| invalid("missing subject"))?;
+    let schema = NewSchema::from_json(&json).map_err(to_failure)?;
+    if schema.id.is_none() || schema.version.is_none() {
+        return Err(invalid("missing id or version"));
+    }
+
+    Ok((subject.to_owned(), schema))
 }

@@ -12,6 +12,9 @@ use schema_formats::registry::Guid;
 use schema_formats::{Schema, ValidationError, wire_format};
 use std::fmt;
 
+/// The Protobuf message indexes that select the first message type of a schema.
+const FIRST_MESSAGE: &[usize] = &[0];
+
 /// The key or the value of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Field {
@@ -43,14 +46,12 @@ impl Field {
             .headers()
             .find(|(name, _)| name == self.schema_header())
             .and_then(|(_, value)| value);
-        (
-            if self == Field::Key {
-                record.key
-            } else {
-                record.value
-            },
-            header,
-        )
+        let bytes = match self {
+            Field::Key => record.key,
+            Field::Value => record.value,
+        };
+
+        (bytes, header)
     }
 }
 
@@ -67,11 +68,13 @@ impl SchemaId {
     /// Returns the schema that `bytes` or their schema header appear to reference. Binary data without a schema can
     /// also start like a prefix, so only a registry can confirm the result.
     fn detect(bytes: &[u8], header: Option<&[u8]>) -> Option<SchemaId> {
-        match header.and_then(wire_format::split_header_guid) {
-            Some((guid, _)) => Some(SchemaId::Header(guid)),
-            None => wire_format::split_schema_id(bytes)
-                .filter(|(id, _)| *id > 0)
-                .map(|(id, _)| SchemaId::Prefix(id)),
+        if let Some((guid, _)) = header.and_then(wire_format::split_header_guid) {
+            return Some(SchemaId::Header(guid));
+        }
+
+        match wire_format::split_schema_id(bytes)? {
+            (id @ 1.., _) => Some(SchemaId::Prefix(id)),
+            _ => None,
         }
     }
 }
@@ -120,27 +123,31 @@ fn encode_json(
     id: SchemaId,
     text: &[u8],
     header: Option<&[u8]>,
-) -> Result<Vec<u8>, String> {
-    let payload = || schema.encode_json_text(text, &[0]);
-    let encoded = match id {
+) -> Result<Vec<u8>, ValidationError> {
+    let guid = match id {
+        SchemaId::Header(guid) => guid,
         SchemaId::Prefix(id) => {
-            payload().map(|payload| wire_format::prefix_with_schema_id(id, &payload))
-        }
-        SchemaId::Header(guid) => {
-            let header = header
-                .and_then(wire_format::split_header_guid)
-                .filter(|(found, _)| *found == guid);
-            let (_, indexes) = header.ok_or("the record has no header with this schema's GUID")?;
-            match (schema, wire_format::read_message_indexes(indexes)) {
-                // The header holds the message indexes, so remove them from the data.
-                (Schema::Protobuf(_), Some((indexes, _))) => {
-                    schema.encode_json_text(text, &indexes).map(|data| {
-                        data[wire_format::encode_message_indexes(&indexes).len()..].to_vec()
-                    })
-                }
-                _ => payload(),
-            }
+            let payload = schema.encode_json_text(text, FIRST_MESSAGE)?;
+            return Ok(wire_format::prefix_with_schema_id(id, &payload));
         }
     };
-    encoded.map_err(|reason| reason.0)
+
+    let encoded_indexes = match header.and_then(wire_format::split_header_guid) {
+        Some((header_guid, indexes)) if header_guid == guid => indexes,
+        _ => {
+            let reason = "the record has no header with this schema's GUID";
+            return Err(ValidationError(reason.to_owned()));
+        }
+    };
+
+    if let Schema::Protobuf(_) = schema
+        && let Some((indexes, _)) = wire_format::read_message_indexes(encoded_indexes)
+    {
+        // The header holds the message indexes, so remove them from the data.
+        let data = schema.encode_json_text(text, &indexes)?;
+        let indexes_length = wire_format::encode_message_indexes(&indexes).len();
+        return Ok(data[indexes_length..].to_vec());
+    }
+
+    schema.encode_json_text(text, FIRST_MESSAGE)
 }

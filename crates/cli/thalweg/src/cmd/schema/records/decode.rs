@@ -3,7 +3,7 @@
 //! The registry is contacted only when a record appears to reference a schema. Bytes that cannot be decoded, for
 //! whatever reason, are passed on unchanged with a warning.
 
-use super::source::{RegistryArgs, SchemaSource};
+use super::source::{LookupError, RegistryArgs, SchemaSource};
 use super::{Field, SchemaId, decode_to_json, encode_json, payload_to_json};
 use crate::cmd::schema::files;
 use clap::Args;
@@ -11,7 +11,7 @@ use cli_common::options::ConnectionArgs;
 use cli_common::output::Failure;
 use client::Client;
 use record::RecordView;
-use schema_formats::{Schema, SchemaType};
+use schema_formats::{Schema, SchemaType, ValidationError};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -77,7 +77,11 @@ pub(crate) struct DecodedField<'r> {
 }
 
 /// The registered schema that decoded a field, and the record's schema header.
-type UsedSchema<'r> = (SchemaId, Arc<Schema>, Option<&'r [u8]>);
+struct UsedSchema<'r> {
+    id: SchemaId,
+    schema: Arc<Schema>,
+    header: Option<&'r [u8]>,
+}
 
 impl<'r> DecodedField<'r> {
     pub(crate) fn unchanged(stored: Option<&'r [u8]>) -> DecodedField<'r> {
@@ -94,16 +98,18 @@ impl<'r> DecodedField<'r> {
     }
 
     pub(crate) fn schema_id(&self) -> Option<SchemaId> {
-        self.registered.as_ref().map(|(id, ..)| *id)
+        self.registered.as_ref().map(|used| used.id)
     }
 
     /// Returns whether encoding the JSON with the registered schema would give other bytes than the stored ones, as for
     /// a Protobuf message with unknown fields.
     pub(crate) fn is_lossy(&self) -> bool {
-        let (Some((id, schema, header)), Some(json)) = (&self.registered, &self.json) else {
+        let (Some(used), Some(json)) = (&self.registered, &self.json) else {
             return false;
         };
-        encode_json(schema, *id, json, *header).ok().as_deref() != self.stored
+
+        let encoded = encode_json(&used.schema, used.id, json, used.header);
+        encoded.ok().as_deref() != self.stored
     }
 }
 
@@ -117,6 +123,7 @@ impl DecodeArgs {
         if self.raw {
             return Ok(None);
         }
+
         let read = |file: &Option<PathBuf>| file.as_deref().map(read_local_schema).transpose();
         Ok(Some(RecordDecoder {
             source: SchemaSource::new(&self.registry, connection, client)?,
@@ -136,8 +143,10 @@ impl RecordDecoder {
     pub(crate) fn expire_lookups(&mut self) {
         self.source.trim_cache();
         self.retry_at = self.retry_at.filter(|at| Instant::now() < *at);
+
         if self.missing_since.elapsed() >= MISSING_ID_TTL || self.missing.len() >= MAX_PENDING_IDS {
-            (self.missing, self.missing_since) = (BTreeSet::new(), Instant::now());
+            self.missing.clear();
+            self.missing_since = Instant::now();
         }
     }
 
@@ -153,6 +162,7 @@ impl RecordDecoder {
             {
                 self.pending.insert(id);
             }
+
             // Keep the lowest IDs, since registries count up from 1 and other binary data mostly resembles high IDs.
             if self.pending.len() > MAX_PENDING_IDS {
                 self.pending.pop_last();
@@ -166,32 +176,33 @@ impl RecordDecoder {
     /// # Errors
     ///
     /// Returns the reason if a lookup failed. The decoder remains usable, and passes the affected fields on unchanged.
-    pub(crate) async fn load_schemas(&mut self) -> Result<(), String> {
+    pub(crate) async fn load_schemas(&mut self) -> Result<(), LookupError> {
         if self.pending.is_empty() {
             return Ok(());
         }
-        let (deadline, seconds) = (
-            Instant::now() + self.lookup_timeout,
-            self.lookup_timeout.as_secs_f32(),
-        );
+
+        let deadline = Instant::now() + self.lookup_timeout;
+        let seconds = self.lookup_timeout.as_secs_f32();
         let pending = std::mem::take(&mut self.pending);
-        let reason = match timeout_at(deadline, self.source.refresh()).await {
+
+        let error = match timeout_at(deadline, self.source.refresh()).await {
             Ok(Ok(())) => match timeout_at(deadline, self.find_all(pending)).await {
-                Ok(found) => return found,
-                Err(_) => format!("the schema registry did not respond within {seconds} s"),
+                Ok(result) => return result,
+                Err(_) => LookupError::RegistryTimedOut { seconds },
             },
-            Ok(Err(error)) => {
-                format!("{error}; set --schema-registry to use a registry's HTTP API")
-            }
-            Err(_) => format!("timed out after {seconds} s reading the _schemas topic"),
+            Ok(Err(error)) => LookupError::TopicUnreadable(error),
+            Err(_) => LookupError::TopicTimedOut { seconds },
         };
+
         self.retry_at = Some(Instant::now() + UNAVAILABLE_BACKOFF);
-        Err(reason)
+        Err(error)
     }
 
     /// Looks up schemas. Continues after an error, because a registry may deny access to only some of them.
-    async fn find_all(&mut self, ids: BTreeSet<SchemaId>) -> Result<(), String> {
-        let (mut misses, mut result) = (0, Ok(()));
+    async fn find_all(&mut self, ids: BTreeSet<SchemaId>) -> Result<(), LookupError> {
+        let mut misses = 0;
+        let mut result = Ok(());
+
         for id in ids {
             let found = self.source.find(id).await;
             if !matches!(found, Ok(Some(_))) {
@@ -199,16 +210,19 @@ impl RecordDecoder {
                 misses += 1;
             }
             result = result.and(found.map(drop));
+
             if self.source.is_http() && misses == MAX_HTTP_MISSES {
                 break;
             }
         }
+
         result
     }
 
     /// Prints a warning about the first error of [`RecordDecoder::load_schemas`].
-    pub(crate) fn warn_about_registry(&mut self, reason: &str) {
-        if self.warned.insert(Warning::RegistryFailed) {
+    pub(crate) fn warn_about_registry(&mut self, reason: &LookupError) {
+        let is_first = self.warned.insert(Warning::RegistryFailed);
+        if is_first {
             eprintln!(
                 "thalweg: failed to look up schemas, so some records are printed as stored: {reason}"
             );
@@ -226,55 +240,71 @@ impl RecordDecoder {
         let Some(bytes) = stored else {
             return DecodedField::unchanged(None);
         };
-        let (decoded, registered) = match (
-            &self.local_schemas[field as usize],
-            SchemaId::detect(bytes, header),
-        ) {
-            (None, None) => return DecodedField::unchanged(stored),
+
+        let mut registered = None;
+        let decoded = match &self.local_schemas[field as usize] {
             // Data without a schema ID has no message indexes either, so decode it as the first message type.
-            (Some(schema @ Schema::Protobuf(_)), _) => {
-                (payload_to_json(schema, &[&[0], bytes].concat()), None)
+            Some(schema @ Schema::Protobuf(_)) => payload_to_json(schema, &[&[0], bytes].concat()),
+            Some(schema) => payload_to_json(schema, bytes),
+            None => {
+                let Some(id) = SchemaId::detect(bytes, header) else {
+                    return DecodedField::unchanged(stored);
+                };
+                let Some(schema) = self.source.cached(id) else {
+                    self.warn_about_unknown_schema(id, tp, record, field);
+                    return DecodedField::unchanged(stored);
+                };
+
+                registered = Some(UsedSchema {
+                    id,
+                    schema: Arc::clone(schema),
+                    header,
+                });
+                decode_to_json(schema, bytes, header)
             }
-            (Some(schema), _) => (payload_to_json(schema, bytes), None),
-            (None, Some(id)) => match self.source.cached(id) {
-                Some(schema) => (
-                    decode_to_json(schema, bytes, header),
-                    Some((id, Arc::clone(schema), header)),
-                ),
-                None if self.warned.contains(&Warning::RegistryFailed) => {
-                    return DecodedField::unchanged(stored);
-                }
-                None => {
-                    let reason =
-                        || format!("schema {id} is not registered; check --schema-registry");
-                    self.warn_once(Warning::UnknownSchema(field), (tp, record, field), reason);
-                    return DecodedField::unchanged(stored);
-                }
-            },
         };
+
         match decoded {
             Ok(json) => DecodedField {
                 stored,
                 json: Some(json),
                 registered,
             },
-            Err(reason) => {
-                self.warn_once(Warning::Undecodable(field), (tp, record, field), || {
-                    reason.0
-                });
+            Err(ValidationError(reason)) => {
+                self.warn_once(Warning::Undecodable(field), tp, record, field, reason);
                 DecodedField::unchanged(stored)
             }
         }
     }
 
+    /// Warns that a schema is not registered, unless a failed lookup may be the reason why it is missing.
+    fn warn_about_unknown_schema(
+        &mut self,
+        id: SchemaId,
+        tp: (&str, i32),
+        record: &RecordView<'_>,
+        field: Field,
+    ) {
+        if self.warned.contains(&Warning::RegistryFailed) {
+            return;
+        }
+
+        let reason = format_args!("schema {id} is not registered; check --schema-registry");
+        self.warn_once(Warning::UnknownSchema(field), tp, record, field, reason);
+    }
+
     fn warn_once(
         &mut self,
         warning: Warning,
-        ((topic, partition), record, field): ((&str, i32), &RecordView<'_>, Field),
-        reason: impl FnOnce() -> String,
+        (topic, partition): (&str, i32),
+        record: &RecordView<'_>,
+        field: Field,
+        reason: impl std::fmt::Display,
     ) {
-        if self.warned.insert(warning) {
-            let (name, offset, reason) = (field.name(), record.offset, reason());
+        let is_first = self.warned.insert(warning);
+        if is_first {
+            let name = field.name();
+            let offset = record.offset;
             eprintln!(
                 "thalweg: failed to decode the {name} at offset {offset} of {topic}-{partition}: {reason}. Such {name}s \
                  are printed as stored; pass --raw if they have no schema"

@@ -3,8 +3,8 @@
 //! If the topic has a registered schema, input is encoded with it or rejected, because the topic's consumers could not
 //! read plain text. Only `--raw` and explicit bytes in JSON input bypass the schema.
 
-use super::source::{RegistryArgs, SchemaSource};
-use super::{Field, SchemaId, decode_to_json, encode_json};
+use super::source::{LookupError, RegistryArgs, SchemaSource};
+use super::{FIRST_MESSAGE, Field, SchemaId, decode_to_json, encode_json};
 use crate::cmd::schema::files;
 use clap::Args;
 use cli_common::options::ConnectionArgs;
@@ -12,11 +12,12 @@ use cli_common::output::Failure;
 use client::Client;
 use record_filter::json;
 use schema_formats::registry::VersionSelector;
-use schema_formats::{Schema, SchemaType, wire_format};
+use schema_formats::{Schema, SchemaType, ValidationError, wire_format};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use types::ErrorCode;
 
 /// Options for encoding keys and values with a schema.
@@ -79,66 +80,97 @@ impl EncodeArgs {
         client: &Client,
         topic: &str,
     ) -> Result<RecordEncoder, Failure> {
-        let mut encoder = RecordEncoder::default();
         if self.raw {
-            return Ok(encoder);
+            return Ok(RecordEncoder::default());
         }
-        let failed = |reason: String| {
-            // A user who may not describe the topic cannot write to it with --raw either.
-            let is_denied = reason.contains("is not authorized to DESCRIBE TOPIC");
-            let fix = if is_denied {
-                "Grant access with `thalweg acl allow`"
-            } else {
-                "Pass --raw to send without a schema"
-            };
-            Failure::msg(format!(
-                "cannot look up the schemas of {topic}: {reason}. {fix}"
-            ))
-        };
+
         let mut source = SchemaSource::new(&self.registry, connection, client)?;
-        let timed_out = |_| failed("timed out reading the _schemas topic".to_owned());
-        let is_requested = self.key_schema.is_some() || self.value_schema.is_some();
-        match tokio::time::timeout(connection.timeout(), source.refresh())
+        self.refresh(&mut source, connection.timeout())
             .await
-            .map_err(timed_out)?
-        {
+            .map_err(|error| lookup_failure(topic, &error))?;
+
+        let key_schema =
+            select_schema(&mut source, topic, Field::Key, self.key_schema.as_deref()).await?;
+        let value_schema = select_schema(
+            &mut source,
+            topic,
+            Field::Value,
+            self.value_schema.as_deref(),
+        )
+        .await?;
+        Ok(RecordEncoder {
+            source: Some(source),
+            schemas: [key_schema, value_schema],
+        })
+    }
+
+    /// Reads the `_schemas` topic. Being denied access to it is an error only if an option names a schema.
+    async fn refresh(
+        &self,
+        source: &mut SchemaSource,
+        timeout: Duration,
+    ) -> Result<(), LookupError> {
+        let Ok(refreshed) = tokio::time::timeout(timeout, source.refresh()).await else {
+            return Err(LookupError::RefreshTimedOut);
+        };
+
+        let is_requested = self.key_schema.is_some() || self.value_schema.is_some();
+        match refreshed {
             // Brokers return this error whether or not the topic exists, so it must not stop users of clusters that
             // have ACLs and no registry. A warning would appear on each of their commands, with nothing to fix.
             Err(error)
-                if error.code() == Some(ErrorCode::TopicAuthorizationFailed) && !is_requested => {}
-            refreshed => refreshed.map_err(|error| failed(error.to_string()))?,
+                if error.code() == Some(ErrorCode::TopicAuthorizationFailed) && !is_requested =>
+            {
+                Ok(())
+            }
+            refreshed => refreshed.map_err(LookupError::RefreshFailed),
         }
-        for (field, requested) in [
-            (Field::Key, &self.key_schema),
-            (Field::Value, &self.value_schema),
-        ] {
-            let subject = source.subject_for_topic(topic, field.name());
-            let (subject, id) = match requested {
-                Some(requested) => find_or_register(&mut source, requested, subject).await?,
-                None => match source
-                    .version_id(&subject, VersionSelector::Latest)
-                    .await
-                    .map_err(failed)?
-                {
-                    Some(id) => (subject, id),
-                    None => continue,
-                },
-            };
-            let schema = find_schema(&mut source, SchemaId::Prefix(id))
-                .await
-                .map_err(failed)?;
-            encoder.schemas[field as usize] = Some(TopicSchema {
-                subject,
-                id,
-                schema,
-                is_requested: requested.is_some(),
-            });
-        }
-        Ok(RecordEncoder {
-            source: Some(source),
-            ..encoder
-        })
     }
+}
+
+/// Returns the `requested` schema, or else the latest one for a topic's keys or values, if there is one.
+async fn select_schema(
+    source: &mut SchemaSource,
+    topic: &str,
+    field: Field,
+    requested: Option<&str>,
+) -> Result<Option<TopicSchema>, Failure> {
+    let failed = |error| lookup_failure(topic, &error);
+
+    let subject = source.subject_for_topic(topic, field.name());
+    let (subject, id) = match requested {
+        Some(requested) => find_or_register(source, requested, subject).await?,
+        None => {
+            let latest = source.version_id(&subject, VersionSelector::Latest).await;
+            let Some(id) = latest.map_err(failed)? else {
+                return Ok(None);
+            };
+            (subject, id)
+        }
+    };
+
+    let schema = find_schema(source, SchemaId::Prefix(id))
+        .await
+        .map_err(failed)?;
+    Ok(Some(TopicSchema {
+        subject,
+        id,
+        schema,
+        is_requested: requested.is_some(),
+    }))
+}
+
+fn lookup_failure(topic: &str, error: &LookupError) -> Failure {
+    // A user who may not describe the topic cannot write to it with --raw either.
+    let fix = if error.is_describe_denied() {
+        "Grant access with `thalweg acl allow`"
+    } else {
+        "Pass --raw to send without a schema"
+    };
+
+    Failure::msg(format!(
+        "cannot look up the schemas of {topic}: {error}. {fix}"
+    ))
 }
 
 /// Returns the subject and schema ID that `requested` names. If `requested` is a file, its schema is first registered
@@ -151,22 +183,19 @@ async fn find_or_register(
     if Path::new(requested).is_file() {
         let schema = files::read_schema(Path::new(requested), None, Vec::new())?;
         let kind = schema.kind.as_deref().and_then(SchemaType::from_name);
-        let id = source
-            .register(
-                &subject,
-                kind.expect("the file name should give the schema type"),
-                schema,
-            )
-            .await?;
+        let kind = kind.expect("the file name should give the schema type");
+        let id = source.register(&subject, kind, schema).await?;
         return Ok((subject, id));
     }
-    let (name, version) = match requested
-        .rsplit_once(':')
-        .map(|(name, version)| (name, version.parse()))
+
+    let (name, version) = if let Some((name, version)) = requested.rsplit_once(':')
+        && let Ok(version) = version.parse()
     {
-        Some((name, Ok(version))) => (name, VersionSelector::Number(version)),
-        _ => (requested, VersionSelector::Latest),
+        (name, VersionSelector::Number(version))
+    } else {
+        (requested, VersionSelector::Latest)
     };
+
     let id = source
         .version_id(name, version)
         .await
@@ -179,16 +208,14 @@ async fn find_or_register(
     Ok((name.to_owned(), id.ok_or_else(missing)?))
 }
 
-async fn find_schema(source: &mut SchemaSource, id: SchemaId) -> Result<Arc<Schema>, String> {
+async fn find_schema(source: &mut SchemaSource, id: SchemaId) -> Result<Arc<Schema>, LookupError> {
     source.trim_cache();
     if let Some(schema) = source.find(id).await? {
         return Ok(schema);
     }
-    source.refresh().await.map_err(|error| error.to_string())?;
-    source
-        .find(id)
-        .await?
-        .ok_or_else(|| format!("schema {id} is not registered"))
+
+    source.refresh().await.map_err(LookupError::RefreshFailed)?;
+    source.find(id).await?.ok_or(LookupError::NotRegistered(id))
 }
 
 impl RecordEncoder {
@@ -201,9 +228,12 @@ impl RecordEncoder {
         let Some(schema) = &self.schemas[field as usize] else {
             return Ok(Cow::Borrowed(text));
         };
+
         let encoded = match std::str::from_utf8(text) {
             Ok(text) if !text.starts_with('\0') => schema.encode_text(text),
-            _ => Err("the input is binary data, not JSON".to_owned()),
+            _ => Err(ValidationError(
+                "the input is binary data, not JSON".to_owned(),
+            )),
         };
         encoded
             .map(Cow::Owned)
@@ -220,7 +250,7 @@ impl RecordEncoder {
     ) -> Result<Option<Vec<u8>>, String> {
         let topic_schema = self.schemas[field as usize].as_ref();
         let is_requested = topic_schema.is_some_and(|schema| schema.is_requested);
-        let name = field.name();
+
         let (text, stored) = match input {
             FieldInput::Null => return Ok(None),
             FieldInput::Bytes(bytes) => return Ok(Some(bytes)),
@@ -229,11 +259,13 @@ impl RecordEncoder {
                 id: Some(id),
                 stored,
             } if !is_requested => {
-                let encoded = self.restore(field, (json, id, stored), *header).await;
-                *header = header.filter(|_| matches!(id, SchemaId::Header(_)));
+                let encoded = self.restore(field, json, id, stored, *header).await;
+                if let SchemaId::Prefix(_) = id {
+                    *header = None;
+                }
                 return encoded
                     .map(Some)
-                    .map_err(|reason| format!("cannot encode the {name}: {reason}"));
+                    .map_err(|reason| format!("cannot encode the {}: {reason}", field.name()));
             }
             FieldInput::Decoded {
                 json,
@@ -242,15 +274,25 @@ impl RecordEncoder {
             } if !is_same_json(json, &stored) => {
                 return Err(edited_error(field));
             }
-            FieldInput::Decoded { json, id, stored } => (json, stored.filter(|_| id.is_none())),
+            FieldInput::Decoded {
+                json,
+                id: None,
+                stored,
+            } => (json, stored),
+            FieldInput::Decoded { json, .. } => (json, None),
             FieldInput::Json(json) => (json, None),
         };
+
         // A record with a schema header is encoded already.
-        let Some(schema) = topic_schema.filter(|_| is_requested || header.is_none()) else {
-            return Ok(Some(
-                stored.unwrap_or_else(|| json::unquote(text).into_owned().into_bytes()),
-            ));
+        let needs_encoding = is_requested || header.is_none();
+        let schema = match topic_schema {
+            Some(schema) if needs_encoding => schema,
+            _ => {
+                let bytes = stored.unwrap_or_else(|| json::unquote(text).into_owned().into_bytes());
+                return Ok(Some(bytes));
+            }
         };
+
         *header = None;
         schema
             .encode_json(text)
@@ -262,7 +304,9 @@ impl RecordEncoder {
     async fn restore(
         &mut self,
         field: Field,
-        (json, id, stored): (&[u8], SchemaId, Option<Vec<u8>>),
+        json: &[u8],
+        id: SchemaId,
+        stored: Option<Vec<u8>>,
         header: Option<&[u8]>,
     ) -> Result<Vec<u8>, String> {
         let hint =
@@ -274,9 +318,10 @@ impl RecordEncoder {
         let schema = find_schema(source, id)
             .await
             .map_err(|reason| format!("{reason}; {hint}"))?;
+
         match stored {
             None => encode_json(&schema, id, json, header)
-                .map_err(|reason| format!("schema {id}: {reason}")),
+                .map_err(|ValidationError(reason)| format!("schema {id}: {reason}")),
             Some(stored) => match decode_to_json(&schema, &stored, header) {
                 Ok(decoded) if is_same_json(&decoded, json) => Ok(stored),
                 _ => Err(edited_error(field)),
@@ -287,31 +332,40 @@ impl RecordEncoder {
 
 impl TopicSchema {
     /// Encodes text as JSON if it is JSON, and otherwise as a string, so that users can omit the quotes.
-    fn encode_text(&self, text: &str) -> Result<Vec<u8>, String> {
-        let payload = self
-            .schema
-            .encode_user_text(text, &[0])
-            .map_err(|reason| reason.0)?;
+    fn encode_text(&self, text: &str) -> Result<Vec<u8>, ValidationError> {
+        let payload = self.schema.encode_user_text(text, FIRST_MESSAGE)?;
         Ok(wire_format::prefix_with_schema_id(self.id, &payload))
     }
 
     /// Encodes a JSON value. A string may also contain JSON, as in the output of `consume --raw`.
-    fn encode_json(&self, json: &[u8]) -> Result<Vec<u8>, String> {
-        let as_written = || encode_json(&self.schema, SchemaId::Prefix(self.id), json, None);
-        match json::unquote(json) {
-            _ if !json.starts_with(b"\"") => as_written(),
-            text if is_object_or_array(&text) => self.encode_text(&text),
-            text => as_written().or_else(|reason| self.encode_text(&text).map_err(|_| reason)),
+    fn encode_json(&self, json: &[u8]) -> Result<Vec<u8>, ValidationError> {
+        let id = SchemaId::Prefix(self.id);
+        let is_string = json.starts_with(b"\"");
+        if !is_string {
+            return encode_json(&self.schema, id, json, None);
+        }
+
+        let contents = json::unquote(json);
+        if is_object_or_array(&contents) {
+            return self.encode_text(&contents);
+        }
+
+        match encode_json(&self.schema, id, json, None) {
+            Ok(encoded) => Ok(encoded),
+            Err(error_as_string) => self.encode_text(&contents).map_err(|_| error_as_string),
         }
     }
 
-    fn mismatch_error(&self, field: Field, reason: &str) -> String {
-        let (name, subject, kind) = (field.name(), &self.subject, self.schema.kind().name());
+    fn mismatch_error(&self, field: Field, ValidationError(reason): &ValidationError) -> String {
+        let name = field.name();
+        let subject = &self.subject;
+        let kind = self.schema.kind().name();
         let fix = if self.is_requested {
             ""
         } else {
             ". Send JSON that matches it, or pass --raw to bypass the schema"
         };
+
         format!(
             "the {name} does not match the {kind} schema {} of subject {subject}: {reason}{fix}",
             self.id
@@ -324,10 +378,13 @@ fn is_object_or_array(text: &str) -> bool {
 }
 
 /// Returns whether two JSON texts have the same value, whatever their layout.
-fn is_same_json(one: &[u8], other: &[u8]) -> bool {
-    let parse = |text| serde_json::from_slice::<Value>(text).ok();
-    json::to_single_line(one) == json::to_single_line(other)
-        || parse(one).is_some_and(|one| Some(one) == parse(other))
+fn is_same_json(left: &[u8], right: &[u8]) -> bool {
+    if json::to_single_line(left) == json::to_single_line(right) {
+        return true;
+    }
+
+    let parse = serde_json::from_slice::<Value>;
+    matches!((parse(left), parse(right)), (Ok(left), Ok(right)) if left == right)
 }
 
 fn edited_error(field: Field) -> String {

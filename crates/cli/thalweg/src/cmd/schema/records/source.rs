@@ -6,7 +6,9 @@ use clap::Args;
 use cli_common::options::ConnectionArgs;
 use cli_common::output::Failure;
 use client::Client;
-use schema_formats::registry::{NewSchema, RegistryChange, VersionSelector};
+use schema_formats::registry::{
+    NewSchema, RegistryChange, RegistryError, RegistryState, VersionSelector,
+};
 use schema_formats::{Schema, SchemaType};
 use schema_registry::{RegistryClient, SchemaSnapshot};
 use std::collections::BTreeMap;
@@ -20,6 +22,36 @@ pub(super) struct RegistryArgs {
     /// Schema registry [default: schema.registry.url in the client config, or else the cluster's _schemas topic]
     #[arg(long, value_name = "URL", conflicts_with = "raw")]
     schema_registry: Option<String>,
+}
+
+/// The reason why a schema could not be looked up.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LookupError {
+    /// The registry could not be reached, rejected the request, or holds an invalid schema.
+    #[error("{0}")]
+    Registry(String),
+    #[error("the schema registry did not respond within {seconds} s")]
+    RegistryTimedOut { seconds: f32 },
+    #[error("schema {0} is not registered")]
+    NotRegistered(SchemaId),
+    /// `produce` could not read the `_schemas` topic.
+    #[error("{0}")]
+    RefreshFailed(client::Error),
+    #[error("timed out reading the _schemas topic")]
+    RefreshTimedOut,
+    /// `consume` could not read the `_schemas` topic.
+    #[error("{0}; set --schema-registry to use a registry's HTTP API")]
+    TopicUnreadable(client::Error),
+    #[error("timed out after {seconds} s reading the _schemas topic")]
+    TopicTimedOut { seconds: f32 },
+}
+
+impl LookupError {
+    /// Returns whether the user may not describe the topic. The registry's client reports that only as text.
+    pub(super) fn is_describe_denied(&self) -> bool {
+        self.to_string()
+            .contains("is not authorized to DESCRIBE TOPIC")
+    }
 }
 
 /// A registry, and the schemas that were found in it.
@@ -46,17 +78,19 @@ impl SchemaSource {
     ) -> Result<Self, Failure> {
         let settings = connection.load_registry_config(args.schema_registry.as_deref())?;
         let config = |name: &str| settings.get(name).map(str::to_owned);
-        let registry = match args
+
+        let url = args
             .schema_registry
             .as_deref()
-            .or_else(|| settings.get("schema.registry.url"))
-        {
+            .or(settings.get("schema.registry.url"));
+        let registry = match url {
             Some(url) => Registry::Http(RegistryClient::new(url, &config).map_err(Failure::msg)?),
             None => Registry::Topic {
                 client: client.clone(),
                 snapshot: Box::default(),
             },
         };
+
         Ok(SchemaSource {
             registry,
             cache: BTreeMap::new(),
@@ -87,32 +121,27 @@ impl SchemaSource {
     }
 
     /// Returns and caches a schema, or returns `None` if it is not registered.
-    pub(super) async fn find(&mut self, id: SchemaId) -> Result<Option<Arc<Schema>>, String> {
+    pub(super) async fn find(&mut self, id: SchemaId) -> Result<Option<Arc<Schema>>, LookupError> {
         if let Some(schema) = self.cache.get(&id) {
             return Ok(Some(Arc::clone(schema)));
         }
-        let found = match (&self.registry, id) {
-            (Registry::Http(registry), SchemaId::Prefix(id)) => registry.schema_by_id(id).await?,
+
+        let schema = match (&self.registry, id) {
+            (Registry::Http(registry), SchemaId::Prefix(id)) => registry.schema_by_id(id).await,
             (Registry::Http(registry), SchemaId::Header(guid)) => {
-                registry.schema_by_guid(guid).await?
+                registry.schema_by_guid(guid).await
             }
             (Registry::Topic { snapshot, .. }, id) => {
-                let state = &snapshot.state;
-                // These lookups fail only if the schema is not registered.
-                let version = match id {
-                    SchemaId::Prefix(id) => state.schema_by_id(id, None).ok(),
-                    SchemaId::Header(guid) => state
-                        .schema_by_guid(&guid.to_string())
-                        .ok()
-                        .map(|(version, _)| version),
-                };
-                version
-                    .map(|version| state.parse_version_schema(version))
-                    .transpose()
-                    .map_err(|error| error.message)?
+                find_in_state(&snapshot.state, id).map_err(|error| error.message)
             }
         };
-        Ok(found.map(|schema| Arc::clone(self.cache.entry(id).or_insert(Arc::new(schema)))))
+        let Some(schema) = schema.map_err(LookupError::Registry)? else {
+            return Ok(None);
+        };
+
+        let schema = Arc::new(schema);
+        self.cache.insert(id, Arc::clone(&schema));
+        Ok(Some(schema))
     }
 
     /// Returns the subject for a topic's `key` or `value` schemas.
@@ -128,14 +157,16 @@ impl SchemaSource {
         &self,
         subject: &str,
         version: VersionSelector,
-    ) -> Result<Option<i32>, String> {
+    ) -> Result<Option<i32>, LookupError> {
         match &self.registry {
-            Registry::Http(registry) => registry.version_id(subject, version).await,
-            Registry::Topic { snapshot, .. } => Ok(snapshot
-                .state
-                .find_version(subject, version, false)
-                .ok()
-                .map(|found| found.id)),
+            Registry::Http(registry) => registry
+                .version_id(subject, version)
+                .await
+                .map_err(LookupError::Registry),
+            Registry::Topic { snapshot, .. } => {
+                let stored = snapshot.state.find_version(subject, version, false).ok();
+                Ok(stored.map(|stored| stored.id))
+            }
         }
     }
 
@@ -155,15 +186,32 @@ impl SchemaSource {
             }
             Registry::Topic { client, .. } => client,
         };
+
         let change = RegistryChange::Register {
             subject: subject.to_owned(),
             schema,
             normalize: false,
         };
-        let id = write_registry_change(client, change).await?["id"]
-            .as_i64()
-            .and_then(|id| i32::try_from(id).ok());
+        let reply = write_registry_change(client, change).await?;
         self.refresh().await?;
+
+        let id = reply["id"].as_i64().and_then(|id| i32::try_from(id).ok());
         Ok(id.expect("the response to a registration should contain the schema ID"))
     }
+}
+
+/// Parses a schema from the `_schemas` topic. Returns `None` if it is not registered.
+fn find_in_state(state: &RegistryState, id: SchemaId) -> Result<Option<Schema>, RegistryError> {
+    // These lookups fail only if the schema is not registered.
+    let version = match id {
+        SchemaId::Prefix(id) => state.schema_by_id(id, None).ok(),
+        SchemaId::Header(guid) => state
+            .schema_by_guid(&guid.to_string())
+            .ok()
+            .map(|(version, _)| version),
+    };
+
+    version
+        .map(|version| state.parse_version_schema(version))
+        .transpose()
 }
