@@ -86,75 +86,95 @@ pub(crate) struct ServerArgs {
 }
 
 pub(crate) fn run(command: &ServerArgs) -> Result<(), Failure> {
-    command.parent_pid.map_or(Ok(()), exit_with_parent)?;
+    if let Some(pid) = command.parent_pid {
+        exit_with_parent(pid)?;
+    }
     command.log.init(LogLevels::default());
     restrict_umask();
     disable_core_dumps();
+
     let environment = Environment::read()?;
     let mut properties = match &command.config {
         Some(path) => load_properties(path)?,
         None => default_config(&environment),
     };
     let has_variables = apply_environment(&environment, &mut properties);
-    if let Some(listen) = &command.listen {
-        set_listen(&mut properties, listen)?;
-    }
-    if let Some(data) = &command.data {
-        set_data(&mut properties, data);
-    }
-    for (name, value) in &command.set {
-        properties.set(name.as_str(), value.as_str());
-    }
-    for (name, address) in [
-        ("thalweg.schema.registry.listen", &command.schema_registry),
-        ("thalweg.rest.proxy.listen", &command.rest_proxy),
-        ("thalweg.console.listen", &command.console),
-        ("thalweg.sql.listen", &command.sql),
-        ("thalweg.sql.postgres.listen", &command.postgres),
-    ] {
-        address
-            .iter()
-            .for_each(|address| properties.set(name, address));
-    }
-    command.console_options.apply(&mut properties)?;
+    apply_options(command, &mut properties)?;
     fit_to_memory_limit(&mut properties);
-    let source = command
-        .config
-        .as_ref()
-        .map_or("the configuration".to_owned(), |path| {
-            path.display().to_string()
-        });
-    let source = if has_variables {
-        format!("{source} with the KAFKA_* variables")
-    } else {
-        source
-    };
+
+    let source = describe_config_source(command, has_variables);
     let config = open_listeners::check_or_bind_to_loopback(&properties, &source)?;
-    let default_id = match (&command.default_cluster_id, &command.config) {
-        (Some(id), _) => DefaultClusterId::Fixed(id),
-        (None, Some(_)) => DefaultClusterId::Unset,
-        (None, None) => DefaultClusterId::Random,
-    };
-    format_at_startup(&config, &environment, default_id)?;
+    format_at_startup(&config, &environment, default_cluster_id(command))?;
     if has_variables {
         open_listeners::warn_if_open(&config);
     }
+
     let node_id = config.node_id;
-    let node = start_node(
-        config,
-        if command.no_sync {
-            RealDisk::without_syncs()
-        } else {
-            RealDisk::new()
-        },
-    )?;
+    let disk = if command.no_sync {
+        RealDisk::without_syncs()
+    } else {
+        RealDisk::new()
+    };
+    let node = start_node(config, disk)?;
     let children = child_processes::start_service_processes(&node, &command.log)?;
+
     let on_ready = || {
         if has_variables {
             log_kafka_startup_phrases(node_id);
         }
     };
     serve_with_hook(node, on_ready, || drop(children))
+}
+
+/// Applies the command-line options that set configs. A later one overrides an earlier one.
+fn apply_options(command: &ServerArgs, properties: &mut Properties) -> Result<(), Failure> {
+    if let Some(listen) = &command.listen {
+        set_listen(properties, listen)?;
+    }
+    if let Some(data) = &command.data {
+        set_data(properties, data);
+    }
+    for (name, value) in &command.set {
+        properties.set(name.as_str(), value.as_str());
+    }
+
+    let service_addresses = [
+        ("thalweg.schema.registry.listen", &command.schema_registry),
+        ("thalweg.rest.proxy.listen", &command.rest_proxy),
+        ("thalweg.console.listen", &command.console),
+        ("thalweg.sql.listen", &command.sql),
+        ("thalweg.sql.postgres.listen", &command.postgres),
+    ];
+    for (name, address) in service_addresses {
+        if let Some(address) = address {
+            properties.set(name, address);
+        }
+    }
+
+    command.console_options.apply(properties)?;
+    Ok(())
+}
+
+/// Names the origin of the configuration, for error messages.
+fn describe_config_source(command: &ServerArgs, has_variables: bool) -> String {
+    let source = match &command.config {
+        Some(path) => path.display().to_string(),
+        None => "the configuration".to_owned(),
+    };
+
+    if has_variables {
+        format!("{source} with the KAFKA_* variables")
+    } else {
+        source
+    }
+}
+
+fn default_cluster_id(command: &ServerArgs) -> DefaultClusterId<'_> {
+    match &command.default_cluster_id {
+        Some(id) => DefaultClusterId::Fixed(id),
+        None if command.config.is_some() => DefaultClusterId::Unset,
+        None => DefaultClusterId::Random,
+    }
 }
 
 /// Returns the configuration to which the variables are applied if there is no config file.
@@ -164,12 +184,14 @@ fn default_config(environment: &Environment) -> Properties {
         "controller.quorum.voters",
         "controller.quorum.bootstrap.servers",
     ];
+
     // Variables that describe a cluster get Kafka's defaults, and not a single node's replication factors of 1.
     let mut properties = if describes_cluster.iter().any(|name| environment.sets(name)) {
         Properties::parse("log.dirs=thalweg-data")
     } else {
         single_node_config()
     };
+
     if environment.sets("log.dir") {
         properties.set("log.dirs", "");
     }
@@ -179,6 +201,7 @@ fn default_config(environment: &Environment) -> Properties {
 /// Applies the `KAFKA_*` variables and logs their names. Returns whether any variable set a config.
 fn apply_environment(environment: &Environment, properties: &mut Properties) -> bool {
     const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
+
     let applied = environment.apply(properties, |warning| tracing::warn!("{warning}"));
     if !applied.is_empty() {
         tracing::info!(
@@ -186,10 +209,12 @@ fn apply_environment(environment: &Environment, properties: &mut Properties) -> 
             "applied environment variables"
         );
     }
+
     // A listed controller that starts late, or on a new disk, becomes a voter only by joining.
     if environment.initial_controllers.is_some() && properties.get(AUTO_JOIN).is_none() {
         properties.set(AUTO_JOIN, "true");
     }
+
     !applied.is_empty()
 }
 
@@ -205,6 +230,7 @@ fn log_kafka_startup_phrases(node_id: i32) {
 fn exit_with_parent(pid: i32) -> Result<(), Failure> {
     supervisor::exit_with_parent()
         .map_err(|error| Failure::msg(format!("cannot watch the parent process: {error}")))?;
+
     if rustix::process::getppid() == rustix::process::Pid::from_raw(pid.max(0)) {
         return Ok(());
     }
@@ -236,6 +262,7 @@ pub(crate) fn single_node_config() -> Properties {
     properties.set("process.roles", "broker,controller");
     properties.set("node.id", "1");
     properties.set("log.dirs", "thalweg-data");
+
     // Set the replication factor of the internal topics to 1, because there is only one node.
     for name in [
         "offsets.topic",
@@ -250,6 +277,7 @@ pub(crate) fn single_node_config() -> Properties {
         "rlmm.config.remote.log.metadata.topic.replication.factor",
         "1",
     );
+
     set_addresses(&mut properties, "127.0.0.1", 9092);
     properties
 }
@@ -275,51 +303,56 @@ fn is_wildcard_address(host: &str) -> bool {
 /// Replaces the client listener in `properties` with one at the address `listen`. Controller listeners from a config
 /// file are kept.
 pub(crate) fn set_listen(properties: &mut Properties, listen: &str) -> Result<(), Failure> {
-    let parsed = listen
-        .rsplit_once(':')
-        .and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
     let invalid = || Failure::msg(format!("`{}` is not HOST:PORT", listen.escape_debug()));
-    let (host, port) = parsed.ok_or_else(invalid)?;
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    let names: Vec<String> = config::list_items(
-        properties
-            .get("controller.listener.names")
-            .unwrap_or_default(),
-    )
-    .map(str::to_ascii_uppercase)
-    .collect();
-    let listeners = properties.get("listeners").unwrap_or_default().to_owned();
-    let is_controller = |listener: &&str| {
-        listener
-            .split_once("://")
-            .is_some_and(|(name, _)| names.contains(&name.trim().to_ascii_uppercase()))
-    };
-    let (controllers, clients): (Vec<&str>, Vec<&str>) =
-        config::list_items(&listeners).partition(is_controller);
+    let (host, port) = listen.rsplit_once(':').ok_or_else(invalid)?;
+    let port: u16 = port.parse().map_err(|_| invalid())?;
+
     if *properties == single_node_config() {
-        set_addresses(properties, host, port);
+        let bare_host = host.trim_start_matches('[').trim_end_matches(']');
+        set_addresses(properties, bare_host, port);
         return Ok(());
     }
+
+    let (controllers, clients) = split_listeners(properties);
+
     // Keep the name of the first configured client listener, because a listener's name determines its security
     // protocol.
     let name = clients
         .first()
         .and_then(|first| first.split_once("://"))
         .map_or("PLAINTEXT", |(name, _)| name);
-    let mut all = vec![format!("{name}://{listen}")];
-    all.extend(controllers.into_iter().map(str::to_owned));
-    properties.set("listeners", all.join(","));
-    let every = is_wildcard_address(listen.rsplit_once(':').map_or("", |(host, _)| host));
+
+    let mut listeners = vec![format!("{name}://{listen}")];
+    listeners.extend(controllers);
+    properties.set("listeners", listeners.join(","));
     properties.set("inter.broker.listener.name", "");
-    properties.set(
-        "advertised.listeners",
-        if every {
-            format!("{name}://:{port}")
-        } else {
-            String::new()
-        },
-    );
+
+    let advertised = if is_wildcard_address(host) {
+        format!("{name}://:{port}")
+    } else {
+        String::new()
+    };
+    properties.set("advertised.listeners", advertised);
     Ok(())
+}
+
+/// Returns the entries of `listeners` that are controller listeners, and then the others.
+fn split_listeners(properties: &Properties) -> (Vec<String>, Vec<String>) {
+    let names = properties
+        .get("controller.listener.names")
+        .unwrap_or_default();
+    let controller_names: Vec<String> = config::list_items(names)
+        .map(str::to_ascii_uppercase)
+        .collect();
+    let is_controller = |listener: &String| match listener.split_once("://") {
+        Some((name, _)) => controller_names.contains(&name.trim().to_ascii_uppercase()),
+        None => false,
+    };
+
+    let listeners = properties.get("listeners").unwrap_or_default();
+    config::list_items(listeners)
+        .map(str::to_owned)
+        .partition(is_controller)
 }
 
 /// Replaces the data directory.
@@ -336,6 +369,7 @@ pub(crate) fn start_node(config: NodeConfig, disk: RealDisk) -> Result<Node, Fai
     };
     let node = Node::start(config, environment);
     let node = node.map_err(|error| Failure::msg(format!("the node failed to start: {error}")))?;
+
     // Enable schema validation only if the node can connect to itself as a client, which it must do to read the
     // registered schemas.
     if let Ok((bootstrap, security)) = node.internal_client_config() {
@@ -344,6 +378,7 @@ pub(crate) fn start_node(config: NodeConfig, disk: RealDisk) -> Result<Node, Fai
             security,
         })));
     }
+
     Ok(node)
 }
 
@@ -364,30 +399,36 @@ fn serve_with_hook(
     stop: impl FnOnce(),
 ) -> Result<(), Failure> {
     let bound: SocketAddr = node.bound_addr();
-    let ended = wait_for_shutdown(&node, || announce_ready(bound).map(|()| on_ready()));
-    if let Some(reason) = node.failure_reason().filter(|_| node.has_halted()) {
+    let ended = wait_for_shutdown(&node, || {
+        announce_ready(bound)?;
+        on_ready();
+        Ok(())
+    });
+
+    if let Some(reason) = node.failure_reason()
+        && node.has_halted()
+    {
         if node.was_replaced() {
             telemetry::flush_logs();
             eprintln!("thalweg: {reason}");
             std::process::exit(REPLACED_EXIT_CODE);
         }
+
         // The node has halted after a fatal error. Leak `node` and `stop`, because dropping them would join threads
         // that may never exit.
         std::mem::forget((node, stop));
         return Err(Failure::msg(reason));
     }
+
     tracing::info!("stopping");
     notify(STOPPING);
     stop();
     let stopped = node.shutdown();
-    match (ended, stopped) {
-        (Err(failure), _) => Err(failure),
-        (Ok(Some(reason)), _) => Err(Failure::msg(reason)),
-        (Ok(None), Err(error)) => Err(Failure::msg(format!(
-            "the node did not stop cleanly: {error}"
-        ))),
-        (Ok(None), Ok(())) => Ok(()),
+
+    if let Some(failure_reason) = ended? {
+        return Err(Failure::msg(failure_reason));
     }
+    stopped.map_err(|error| Failure::msg(format!("the node did not stop cleanly: {error}")))
 }
 
 /// Notifies systemd and prints the `ready` line. A closed stdout is not an error, because the node can still serve
@@ -419,7 +460,9 @@ fn wait_for_shutdown(
                 return Ok(reason);
             }
         }
+
         ready()?;
+
         loop {
             tokio::time::sleep(HEALTH_CHECK_INTERVAL).await;
             if let Some(reason) = node.failure_reason() {
@@ -427,6 +470,7 @@ fn wait_for_shutdown(
             }
         }
     };
+
     run_until_signal(|| log_state(node), failed)?.transpose()
 }
 
@@ -445,16 +489,11 @@ pub(crate) fn run_until_signal<T>(
     on_sigquit: impl Fn(),
     job: impl Future<Output = T>,
 ) -> Result<Option<T>, Failure> {
-    let cannot =
-        |error: std::io::Error| Failure::msg(format!("failed to install signal handlers: {error}"));
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(cannot)?;
-    runtime.block_on(async {
+    signal_runtime()?.block_on(async {
         let mut endings = ShutdownSignals::new()?;
-        let mut quit = signal(SignalKind::quit()).map_err(cannot)?;
+        let mut quit = signal(SignalKind::quit()).map_err(signal_handler_failure)?;
         let mut job = std::pin::pin!(job);
+
         loop {
             tokio::select! {
                 () = endings.next() => return Ok(None),
@@ -468,17 +507,24 @@ pub(crate) fn run_until_signal<T>(
 /// Prevents SIGQUIT from terminating the process during startup. SIGQUIT normally logs the node's state, but a starting
 /// node has no state to report yet, and its log already shows its progress.
 fn ignore_sigquit() -> Result<(), Failure> {
-    let cannot =
-        |error: std::io::Error| Failure::msg(format!("failed to install signal handlers: {error}"));
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(cannot)?;
+    let runtime = signal_runtime()?;
+
     // The signal stream can be dropped immediately, because Tokio keeps the handler installed for the life of the
     // process.
     runtime
         .block_on(async { signal(SignalKind::quit()).map(drop) })
-        .map_err(cannot)
+        .map_err(signal_handler_failure)
+}
+
+fn signal_runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(signal_handler_failure)
+}
+
+fn signal_handler_failure(error: std::io::Error) -> Failure {
+    Failure::msg(format!("failed to install signal handlers: {error}"))
 }
 
 #[cfg(test)]

@@ -21,7 +21,9 @@ use cli_common::properties::{load_properties, resolve_placeholders};
 use config::{NodeConfig, Properties};
 pub(crate) use format::at_startup::{DefaultClusterId, format_at_startup};
 pub(crate) use format::cluster::{format_cluster, format_joining_node};
-pub(crate) use format::{format_empty, format_with_cluster_id, new_cluster_id};
+pub(crate) use format::{
+    format_empty, format_with_cluster_id, load_meta_properties, new_cluster_id,
+};
 use std::path::{Path, PathBuf};
 
 #[derive(Subcommand)]
@@ -168,8 +170,10 @@ pub(crate) fn run(command: StorageCommand) -> Result<(), Failure> {
 pub(crate) fn load_config(path: &Path, set: &[(String, String)]) -> Result<NodeConfig, Failure> {
     let mut properties = load_properties(path)?;
     Environment::read()?.apply(&mut properties, |warning| eprintln!("thalweg: {warning}"));
-    set.iter()
-        .for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
+    for (name, value) in set {
+        properties.set(name.as_str(), value.as_str());
+    }
+
     check_config(&properties, &path.display().to_string(), |warning| {
         eprintln!("thalweg: {warning}")
     })
@@ -181,10 +185,13 @@ pub(crate) fn check_config(
     source: &str,
     warn: impl Fn(&str),
 ) -> Result<NodeConfig, Failure> {
-    let startup = NodeConfig::from_properties(&resolve_placeholders(properties, source)?);
-    let startup =
-        startup.map_err(|errors| Failure::msg(format!("{source}: {}", errors.join("; "))))?;
-    startup.warnings.iter().for_each(|warning| warn(&warning.0));
+    let resolved = resolve_placeholders(properties, source)?;
+    let startup = NodeConfig::from_properties(&resolved)
+        .map_err(|errors| Failure::msg(format!("{source}: {}", errors.join("; "))))?;
+
+    for warning in &startup.warnings {
+        warn(&warning.0);
+    }
     Ok(startup.config)
 }
 

@@ -41,9 +41,16 @@ struct ChildProcessKind {
     name: &'static str,
     subcommand: &'static str,
     memory_config: &'static str,
-    /// The ports that the process listens on. Each entry has the port, the config that sets its address, and the name
-    /// used for it in log messages.
-    ports: &'static [(ServicePort, &'static str, &'static str)],
+    ports: &'static [PortConfig],
+}
+
+/// A port that a child process listens on.
+struct PortConfig {
+    port: ServicePort,
+    /// The config that sets the port's address.
+    config_name: &'static str,
+    /// The port's name in log messages.
+    title: &'static str,
 }
 
 const HTTP_SERVICES: ChildProcessKind = ChildProcessKind {
@@ -51,17 +58,21 @@ const HTTP_SERVICES: ChildProcessKind = ChildProcessKind {
     subcommand: "services",
     memory_config: "thalweg.services.memory.max.bytes",
     ports: &[
-        (
-            ServicePort::SchemaRegistry,
-            "thalweg.schema.registry.listen",
-            "schema registry",
-        ),
-        (
-            ServicePort::RestProxy,
-            "thalweg.rest.proxy.listen",
-            "REST proxy",
-        ),
-        (ServicePort::Console, "thalweg.console.listen", "console"),
+        PortConfig {
+            port: ServicePort::SchemaRegistry,
+            config_name: "thalweg.schema.registry.listen",
+            title: "schema registry",
+        },
+        PortConfig {
+            port: ServicePort::RestProxy,
+            config_name: "thalweg.rest.proxy.listen",
+            title: "REST proxy",
+        },
+        PortConfig {
+            port: ServicePort::Console,
+            config_name: "thalweg.console.listen",
+            title: "console",
+        },
     ],
 };
 
@@ -70,14 +81,25 @@ const SQL_SERVER: ChildProcessKind = ChildProcessKind {
     subcommand: "supervised",
     memory_config: "thalweg.sql.memory.max.bytes",
     ports: &[
-        (ServicePort::Sql, "thalweg.sql.listen", "SQL"),
-        (
-            ServicePort::Postgres,
-            "thalweg.sql.postgres.listen",
-            "Postgres",
-        ),
+        PortConfig {
+            port: ServicePort::Sql,
+            config_name: "thalweg.sql.listen",
+            title: "SQL",
+        },
+        PortConfig {
+            port: ServicePort::Postgres,
+            config_name: "thalweg.sql.postgres.listen",
+            title: "Postgres",
+        },
     ],
 };
+
+/// The node's configs that are passed on to the SQL server if they are set.
+const FORWARDED_SQL_CONFIGS: [&str; 3] = [
+    "thalweg.sql.export.config.file",
+    "thalweg.sql.spill.max.bytes",
+    "thalweg.sql.statement.memory.max.bytes",
+];
 
 /// Starts the child processes for the services that the node's configuration enables. Each process stops when its
 /// `Supervisor` is dropped.
@@ -87,83 +109,115 @@ pub(super) fn start_service_processes(
 ) -> Result<Vec<Supervisor>, Failure> {
     let host = node.service_host();
     let config = host.config();
-    let is_enabled = |process: &ChildProcessKind| {
-        process
-            .ports
-            .iter()
-            .any(|(_, name, _)| non_empty_config_value(&config, name).is_some())
-    };
-    if is_enabled(&SQL_SERVER) || is_enabled(&HTTP_SERVICES) {
+    let has_sql = SQL_SERVER.is_enabled(&config);
+    let has_http = HTTP_SERVICES.is_enabled(&config);
+    if has_sql || has_http {
         // The services log in as the node. This error names the node's configs instead of those of a client.
         node.internal_client_config().map_err(Failure::msg)?;
     }
-    let (mut sql, mut settings) = (None, BTreeMap::<String, String>::new());
-    if is_enabled(&SQL_SERVER) {
-        let Some(configured) = non_empty_config_value(&config, "thalweg.sql.listen") else {
-            return Err(Failure::msg(
-                "thalweg.sql.postgres.listen (--postgres) needs thalweg.sql.listen (--sql)",
-            ));
-        };
-        let secret = (FORWARDING_SECRET_SETTING.to_owned(), network::random_hex());
-        let names = [
-            "thalweg.sql.export.config.file",
-            "thalweg.sql.spill.max.bytes",
-            "thalweg.sql.statement.memory.max.bytes",
-        ];
-        let setting = |name: &str| {
-            Some((
-                name.to_owned(),
-                non_empty_config_value(&config, name)?.to_owned(),
-            ))
-        };
-        let state_dir = create_sql_state_dir(&config)?;
-        let reserve = (
-            "thalweg.disk.reserve.bytes".to_owned(),
-            sql_reserve_bytes(&config, Path::new(&state_dir)).to_string(),
-        );
-        let state_dir = ("thalweg.sql.state.dir".to_owned(), state_dir);
-        let sql_settings = names
-            .into_iter()
-            .filter_map(setting)
-            .chain([state_dir, reserve, secret.clone()])
-            .collect();
-        let spec = SQL_SERVER.process_spec(
-            cli_common::sql::executable_path()?,
+
+    let mut http_settings = BTreeMap::new();
+    let sql_spec = if has_sql {
+        Some(prepare_sql_server(
+            node,
             &host,
+            &config,
             log,
-            sql_settings,
-        )?;
-        if let Some((_, listener)) = spec
-            .listeners
-            .iter()
-            .find(|(port, _)| *port == ServicePort::Sql)
-        {
-            node.advertise_sql_server(advertised_url(configured, listener));
-            settings.extend([secret, (SQL_SERVER_SETTING.to_owned(), local_url(listener))]);
-        }
-        sql = Some(spec);
-    }
+            &mut http_settings,
+        )?)
+    } else {
+        None
+    };
+
     let mut specs = Vec::new();
-    if is_enabled(&HTTP_SERVICES) {
+    if has_http {
         read_console_settings(&|name| config.value(name), &cluster_access(&host))?;
-        let is_console =
-            |name: &&str| name.starts_with("thalweg.console.") || *name == "thalweg.audit.log";
-        let names = config::broker_rows()
-            .iter()
-            .map(|row| row.name)
-            .filter(is_console);
-        settings.extend(
-            names.filter_map(|name| Some((name.to_owned(), config.value(name)?.to_owned()))),
-        );
-        specs.push(HTTP_SERVICES.process_spec(current_executable()?, &host, log, settings)?);
+        http_settings.extend(console_settings(&config));
+        specs.push(HTTP_SERVICES.process_spec(current_executable()?, &host, log, http_settings)?);
     }
-    specs.extend(sql);
+    specs.extend(sql_spec);
+
     let supervisors: Vec<Supervisor> =
         specs.into_iter().map(supervise).collect::<Result<_, _>>()?;
-    supervisors
-        .iter()
-        .for_each(|supervisor| node.report_service(supervisor.status_reporter()));
+    for supervisor in &supervisors {
+        node.report_service(supervisor.status_reporter());
+    }
     Ok(supervisors)
+}
+
+/// Binds the SQL server's ports and advertises it. Adds its URL and forwarding secret to `http_settings`.
+fn prepare_sql_server(
+    node: &Node,
+    host: &ServiceHost,
+    config: &NodeConfig,
+    log: &LogOptions,
+    http_settings: &mut BTreeMap<String, String>,
+) -> Result<ProcessSpec, Failure> {
+    let Some(configured) = non_empty_config_value(config, "thalweg.sql.listen") else {
+        return Err(Failure::msg(
+            "thalweg.sql.postgres.listen (--postgres) needs thalweg.sql.listen (--sql)",
+        ));
+    };
+
+    let secret = network::random_hex();
+    let settings = sql_settings(config, &secret)?;
+    let executable = cli_common::sql::executable_path()?;
+    let spec = SQL_SERVER.process_spec(executable, host, log, settings)?;
+
+    let sql_listener = spec
+        .listeners
+        .iter()
+        .find(|(port, _)| *port == ServicePort::Sql);
+    if let Some((_, listener)) = sql_listener {
+        node.advertise_sql_server(advertised_url(configured, listener));
+        http_settings.insert(FORWARDING_SECRET_SETTING.to_owned(), secret);
+        http_settings.insert(SQL_SERVER_SETTING.to_owned(), local_url(listener));
+    }
+
+    Ok(spec)
+}
+
+/// Returns the SQL server's settings, and creates its state directory.
+fn sql_settings(
+    config: &NodeConfig,
+    forwarding_secret: &str,
+) -> Result<BTreeMap<String, String>, Failure> {
+    let state_dir = create_sql_state_dir(config)?;
+    let reserve_bytes = sql_reserve_bytes(config, Path::new(&state_dir));
+
+    let mut settings = BTreeMap::from([
+        ("thalweg.sql.state.dir".to_owned(), state_dir),
+        (
+            "thalweg.disk.reserve.bytes".to_owned(),
+            reserve_bytes.to_string(),
+        ),
+        (
+            FORWARDING_SECRET_SETTING.to_owned(),
+            forwarding_secret.to_owned(),
+        ),
+    ]);
+    for name in FORWARDED_SQL_CONFIGS {
+        if let Some(value) = non_empty_config_value(config, name) {
+            settings.insert(name.to_owned(), value.to_owned());
+        }
+    }
+
+    Ok(settings)
+}
+
+/// Returns the node's configs that the console reads.
+fn console_settings(config: &NodeConfig) -> BTreeMap<String, String> {
+    let mut settings = BTreeMap::new();
+
+    for row in config::broker_rows() {
+        let is_for_console =
+            row.name.starts_with("thalweg.console.") || row.name == "thalweg.audit.log";
+        if is_for_console && let Some(value) = config.value(row.name) {
+            settings.insert(row.name.to_owned(), value.to_owned());
+        }
+    }
+
+    settings
 }
 
 /// Returns the URL under which clients find a listener. With TLS, it has the configured host, which the certificate
@@ -181,19 +235,16 @@ fn advertised_url(configured: &str, listener: &Listener) -> String {
 
 /// Returns the URL at which the node's other processes reach a listener.
 fn local_url(listener: &Listener) -> String {
-    if listener.address().ip().is_unspecified() {
-        format!(
-            "{}://127.0.0.1:{}",
-            if listener.is_secure() {
-                "https"
-            } else {
-                "http"
-            },
-            listener.address().port()
-        )
-    } else {
-        listener.to_string()
+    if !listener.address().ip().is_unspecified() {
+        return listener.to_string();
     }
+
+    let scheme = if listener.is_secure() {
+        "https"
+    } else {
+        "http"
+    };
+    format!("{scheme}://127.0.0.1:{}", listener.address().port())
 }
 
 /// Starts the demo's console for a cluster without security. Returns its process and its URL.
@@ -201,10 +252,9 @@ pub(crate) fn start_demo_console(bootstrap: &str) -> Result<(Supervisor, String)
     let open = |address| Listener::open(address, &ListenerOptions::default());
     let listener = open("127.0.0.1:8080").or_else(|_| open("127.0.0.1:0"))?;
     let url = listener.to_string();
-    Ok((
-        start_unsecured_service(bootstrap, ServicePort::Console, listener)?,
-        url,
-    ))
+
+    let supervisor = start_unsecured_service(bootstrap, ServicePort::Console, listener)?;
+    Ok((supervisor, url))
 }
 
 /// Starts one HTTP service for a cluster without security, in a child process that belongs to no node.
@@ -221,6 +271,7 @@ pub(crate) fn start_unsecured_service(
         is_audited: false,
         salt_seed: String::new(),
     };
+
     let spec = ProcessSpec {
         name: HTTP_SERVICES.name,
         program: current_executable()?,
@@ -256,15 +307,14 @@ fn sql_reserve_bytes(config: &NodeConfig, state_dir: &Path) -> i64 {
 }
 
 fn create_sql_state_dir(config: &NodeConfig) -> Result<String, Failure> {
-    let default = || {
-        config
-            .metadata_log_dir
-            .join(DEFAULT_SQL_STATE_DIR)
-            .display()
-            .to_string()
+    let dir = match non_empty_config_value(config, "thalweg.sql.state.dir") {
+        Some(configured) => configured.to_owned(),
+        None => {
+            let default = config.metadata_log_dir.join(DEFAULT_SQL_STATE_DIR);
+            default.display().to_string()
+        }
     };
-    let dir =
-        non_empty_config_value(config, "thalweg.sql.state.dir").map_or_else(default, str::to_owned);
+
     match std::fs::create_dir_all(&dir) {
         Ok(()) => Ok(dir),
         Err(error) => Err(Failure::msg(format!(
@@ -274,6 +324,14 @@ fn create_sql_state_dir(config: &NodeConfig) -> Result<String, Failure> {
 }
 
 impl ChildProcessKind {
+    /// Returns whether the node's configuration gives one of the process's ports an address.
+    fn is_enabled(&self, config: &NodeConfig) -> bool {
+        self.ports
+            .iter()
+            .any(|port| non_empty_config_value(config, port.config_name).is_some())
+    }
+
+    /// Binds the process's ports, and returns what its supervisor needs to start and restart it.
     fn process_spec(
         &self,
         executable: PathBuf,
@@ -291,15 +349,18 @@ impl ChildProcessKind {
             is_audited: non_empty_config_value(&config, "thalweg.audit.log").is_some(),
             salt_seed: network::random_hex(),
         };
+
         let listeners = self.bind(&config, &launch.access)?;
-        let (node, host) = (Arc::new(ServiceHostAdapter(host.clone())), host.clone());
+
+        let mut args = vec![OsString::from(self.subcommand)];
+        args.extend(log.to_args(&LogLevels::default()));
+
+        let node = Arc::new(ServiceHostAdapter(host.clone()));
+        let host = host.clone();
         Ok(ProcessSpec {
             name: self.name,
             program: executable,
-            args: [OsString::from(self.subcommand)]
-                .into_iter()
-                .chain(log.to_args(&LogLevels::default()))
-                .collect(),
+            args,
             listeners,
             launch_config: Box::new(move || LaunchConfig {
                 access: cluster_access(&host),
@@ -309,6 +370,7 @@ impl ChildProcessKind {
         })
     }
 
+    /// Binds each port of the process that has an address. Fails if users could not log in to the services.
     fn bind(
         &self,
         config: &NodeConfig,
@@ -323,6 +385,7 @@ impl ChildProcessKind {
             ));
         }
         access.cluster()?;
+
         let http = ListenerOptions {
             tls: access.tls_server()?,
             has_authentication: access.logins.is_some(),
@@ -331,6 +394,7 @@ impl ChildProcessKind {
                 .is_some_and(|set| set.eq_ignore_ascii_case("true")),
             ..ListenerOptions::default()
         };
+
         // The Postgres listener gets its own options, because that protocol negotiates TLS itself and authenticates
         // with SCRAM.
         let public_gate = LoginGate::new(ServicePort::Postgres, &access.auth_config()?, true);
@@ -340,34 +404,39 @@ impl ChildProcessKind {
             allow_unauthenticated_remote: http.allow_unauthenticated_remote,
             ..ListenerOptions::default()
         };
+
         let mut listeners = Vec::new();
-        for (port, name, title) in self.ports {
-            let Some(address) = non_empty_config_value(config, name) else {
-                continue;
+        for port_config in self.ports {
+            let options = match port_config.port {
+                ServicePort::Postgres => &postgres,
+                _ => &http,
             };
-            let listener = bind_with_retry(
-                address,
-                if *port == ServicePort::Postgres {
-                    &postgres
-                } else {
-                    &http
-                },
-            );
-            let listener = listener.map_err(|error| match error {
+            if let Some(address) = non_empty_config_value(config, port_config.config_name) {
+                listeners.push((port_config.port, port_config.bind(address, options)?));
+            }
+        }
+        Ok(listeners)
+    }
+}
+
+impl PortConfig {
+    /// Binds the port to `address`, and logs where it listens.
+    fn bind(&self, address: &str, options: &ListenerOptions) -> Result<Listener, Failure> {
+        let name = self.config_name;
+        let listener = bind_with_retry(address, options).map_err(|error| match error {
                 ListenError::Unauthenticated(_) => Failure::msg(format!(
                     "{name}: {error}. If only trusted machines can reach it, set thalweg.insecure.listeners=true"
                 )),
                 error => Failure::msg(format!("{name}: {error}")),
             })?;
-            let address = if *port == ServicePort::Postgres {
-                listener.address().to_string()
-            } else {
-                listener.to_string()
-            };
-            tracing::info!(address, "{title}");
-            listeners.push((*port, listener));
-        }
-        Ok(listeners)
+
+        let address = if self.port == ServicePort::Postgres {
+            listener.address().to_string()
+        } else {
+            listener.to_string()
+        };
+        tracing::info!(address, "{}", self.title);
+        Ok(listener)
     }
 }
 
@@ -391,74 +460,110 @@ fn bind_with_retry(address: &str, options: &ListenerOptions) -> Result<Listener,
 /// requests, the services authenticate as a broker. To log in their users, they use a client listener.
 fn cluster_access(host: &ServiceHost) -> ClusterAccess {
     let config = host.config();
-    let endpoint = |listener: &str, mechanism: Option<&str>| KafkaEndpoint {
-        bootstrap: host.listener_address(listener),
-        properties: config.security_properties(listener, mechanism),
-    };
-    let listeners = || {
-        config
-            .listeners
-            .iter()
-            .filter(|listener| !listener.is_controller)
-    };
-    let mechanisms = |listener: &config::Listener| -> Vec<Mechanism> {
-        let names = config
-            .listener_value(&listener.name, "sasl.enabled.mechanisms")
-            .unwrap_or_default();
-        let enabled = config::list_items(names).filter_map(|name| Mechanism::parse(name).ok());
-        // The services pass their users' credentials on to the broker, which is not possible with a Kerberos ticket.
-        enabled
-            .filter(|mechanism| *mechanism != Mechanism::Gssapi)
-            .collect()
-    };
-    // Prefer a SASL listener that accepts passwords, because that is how users log in to the services.
-    let sasl = || {
-        listeners()
-            .filter(|listener| listener.protocol.has_sasl() && !mechanisms(listener).is_empty())
-    };
-    let has_passwords = |listener: &&_| {
-        mechanisms(listener)
-            .iter()
-            .any(|one| *one != Mechanism::OauthBearer)
-    };
-    let login = sasl().find(has_passwords).or_else(|| sasl().next());
-    let logins = login.map(|listener| {
-        let mut endpoint = endpoint(&listener.name, None);
-        let name = "sasl.oauthbearer.sub.claim.name";
-        let claim = config.mechanism_value(&listener.name, Mechanism::OauthBearer.name(), name);
-        endpoint
-            .properties
-            .extend(claim.map(|claim| (name.to_owned(), claim.to_owned())));
-        LoginSettings {
-            endpoint,
-            mechanisms: mechanisms(listener)
-                .iter()
-                .map(|one| one.name().to_owned())
-                .collect(),
-        }
-    });
-    let anonymous =
-        match listeners().find(|listener| listener.protocol == SecurityProtocol::Plaintext) {
-            Some(listener) if config.has_authorizer => {
-                AnonymousAccess::Listener(host.listener_address(&listener.name))
-            }
-            Some(_) => AnonymousAccess::Trusted,
-            None => AnonymousAccess::Rejected,
-        };
-    let with_tls = login
-        .into_iter()
-        .chain(listeners())
-        .find(|listener| listener.protocol.has_tls());
+    let login_listener = find_login_listener(&config);
+    let logins = login_listener.map(|listener| login_settings(host, &config, listener));
+    let anonymous = anonymous_access(host, &config);
+
+    let mut tls_candidates = login_listener.into_iter().chain(client_listeners(&config));
+    let tls_listener = tls_candidates.find(|listener| listener.protocol.has_tls());
+
     let inter_broker = config.inter_broker_listener();
+    let mechanism = config.listener_value(inter_broker, "sasl.mechanism.inter.broker.protocol");
+    let service = KafkaEndpoint {
+        bootstrap: host.listener_address(inter_broker),
+        properties: config.security_properties(inter_broker, mechanism),
+    };
+
     ClusterAccess {
-        service: endpoint(
-            inter_broker,
-            config.listener_value(inter_broker, "sasl.mechanism.inter.broker.protocol"),
-        ),
+        service,
         anonymous,
         logins,
         acts_for_users: config.has_authorizer,
-        tls: with_tls.map(|listener| config.security_properties(&listener.name, None)),
+        tls: tls_listener.map(|listener| config.security_properties(&listener.name, None)),
+    }
+}
+
+fn client_listeners(config: &NodeConfig) -> impl Iterator<Item = &config::Listener> {
+    config
+        .listeners
+        .iter()
+        .filter(|listener| !listener.is_controller)
+}
+
+/// Returns the SASL listener on which the services log in their users.
+fn find_login_listener(config: &NodeConfig) -> Option<&config::Listener> {
+    let mut oauth_only_listener = None;
+
+    for listener in client_listeners(config).filter(|listener| listener.protocol.has_sasl()) {
+        let mechanisms = forwardable_mechanisms(config, listener);
+
+        // Prefer a SASL listener that accepts passwords, because that is how users log in to the services.
+        let accepts_passwords = mechanisms
+            .iter()
+            .any(|mechanism| *mechanism != Mechanism::OauthBearer);
+        if accepts_passwords {
+            return Some(listener);
+        }
+        if !mechanisms.is_empty() && oauth_only_listener.is_none() {
+            oauth_only_listener = Some(listener);
+        }
+    }
+
+    oauth_only_listener
+}
+
+/// Returns the SASL mechanisms of `listener` that the services can use on behalf of their users.
+fn forwardable_mechanisms(config: &NodeConfig, listener: &config::Listener) -> Vec<Mechanism> {
+    let names = config
+        .listener_value(&listener.name, "sasl.enabled.mechanisms")
+        .unwrap_or_default();
+    let enabled = config::list_items(names).filter_map(|name| Mechanism::parse(name).ok());
+
+    // The services pass their users' credentials on to the broker, which is not possible with a Kerberos ticket.
+    enabled
+        .filter(|mechanism| *mechanism != Mechanism::Gssapi)
+        .collect()
+}
+
+fn login_settings(
+    host: &ServiceHost,
+    config: &NodeConfig,
+    listener: &config::Listener,
+) -> LoginSettings {
+    const SUBJECT_CLAIM_CONFIG: &str = "sasl.oauthbearer.sub.claim.name";
+
+    let mut endpoint = KafkaEndpoint {
+        bootstrap: host.listener_address(&listener.name),
+        properties: config.security_properties(&listener.name, None),
+    };
+    let oauth = Mechanism::OauthBearer.name();
+    if let Some(claim) = config.mechanism_value(&listener.name, oauth, SUBJECT_CLAIM_CONFIG) {
+        endpoint
+            .properties
+            .insert(SUBJECT_CLAIM_CONFIG.to_owned(), claim.to_owned());
+    }
+
+    let mechanisms = forwardable_mechanisms(config, listener)
+        .iter()
+        .map(|mechanism| mechanism.name().to_owned())
+        .collect();
+    LoginSettings {
+        endpoint,
+        mechanisms,
+    }
+}
+
+/// Returns how the services treat users who do not log in, which depends on the node's PLAINTEXT listener.
+fn anonymous_access(host: &ServiceHost, config: &NodeConfig) -> AnonymousAccess {
+    let plaintext =
+        client_listeners(config).find(|listener| listener.protocol == SecurityProtocol::Plaintext);
+
+    match plaintext {
+        Some(listener) if config.has_authorizer => {
+            AnonymousAccess::Listener(host.listener_address(&listener.name))
+        }
+        Some(_) => AnonymousAccess::Trusted,
+        None => AnonymousAccess::Rejected,
     }
 }
 

@@ -13,26 +13,30 @@ pub(super) fn check_or_bind_to_loopback(
     properties: &Properties,
     source: &str,
 ) -> Result<NodeConfig, Failure> {
-    let check = |properties: &Properties| {
-        check_config(properties, source, |warning| tracing::warn!("{warning}"))
+    let warn = |warning: &str| tracing::warn!("{warning}");
+    let failure = match check_config(properties, source, warn) {
+        Ok(config) => return Ok(config),
+        Err(failure) => failure,
     };
-    check(properties).or_else(|failure| {
-        let interfaces = std::fs::read_to_string("/proc/self/net/dev");
-        if !interfaces.is_ok_and(|table| has_only_loopback(&table)) {
-            return Err(failure);
-        }
-        let mut permissive = properties.clone();
-        permissive.set("thalweg.insecure.listeners", "true");
-        let config = check_config(&permissive, source, |_| {})?;
-        let mut rebound = properties.clone();
-        let listeners: Vec<String> = config
-            .listeners
-            .iter()
-            .map(|listener| on_loopback(&config, listener))
-            .collect();
-        rebound.set("listeners", listeners.join(","));
-        check(&rebound)
-    })
+
+    let interfaces = std::fs::read_to_string("/proc/self/net/dev");
+    if !interfaces.is_ok_and(|table| has_only_loopback(&table)) {
+        return Err(failure);
+    }
+
+    // Allow open listeners in a copy of the configuration, only to find out which listeners it has.
+    let mut permissive = properties.clone();
+    permissive.set("thalweg.insecure.listeners", "true");
+    let config = check_config(&permissive, source, |_| {})?;
+
+    let listeners: Vec<String> = config
+        .listeners
+        .iter()
+        .map(|listener| on_loopback(&config, listener))
+        .collect();
+    let mut rebound = properties.clone();
+    rebound.set("listeners", listeners.join(","));
+    check_config(&rebound, source, warn)
 }
 
 /// Logs a warning that names the open listeners, if there are any.
@@ -57,19 +61,24 @@ fn is_open(config: &NodeConfig, listener: &Listener) -> bool {
     let host = &listener.bind_endpoint.host;
     let is_loopback = host.eq_ignore_ascii_case("localhost")
         || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    !is_loopback
-        && match listener.protocol {
-            SecurityProtocol::Plaintext => true,
-            SecurityProtocol::Ssl => {
-                config.listener_value(&listener.name, "ssl.client.auth") != Some("required")
-            }
-            SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => false,
+    if is_loopback {
+        return false;
+    }
+
+    match listener.protocol {
+        SecurityProtocol::Plaintext => true,
+        SecurityProtocol::Ssl => {
+            config.listener_value(&listener.name, "ssl.client.auth") != Some("required")
         }
+        SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => false,
+    }
 }
 
 /// Returns a listener's entry for `listeners`, with a loopback address if it is open on a wildcard address.
 fn on_loopback(config: &NodeConfig, listener: &Listener) -> String {
-    let (name, configured) = (&listener.name, listener.bind_endpoint.host.as_str());
+    let name = &listener.name;
+    let configured = listener.bind_endpoint.host.as_str();
+
     let host = match configured {
         "" | "0.0.0.0" if is_open(config, listener) => "127.0.0.1",
         "::" if is_open(config, listener) => "::1",
@@ -82,6 +91,7 @@ fn on_loopback(config: &NodeConfig, listener: &Listener) -> String {
              has only a loopback interface"
         );
     }
+
     let port = listener.bind_endpoint.port;
     if host.contains(':') {
         format!("{name}://[{host}]:{port}")

@@ -62,7 +62,9 @@ pub(super) fn run(log_dir: &Path, mode: Mode, format: OutputFormat) -> Result<()
             );
         }
 
-        segment_count += u64::from(summary.legacy_records > 0);
+        if summary.legacy_records > 0 {
+            segment_count += 1;
+        }
         record_count += summary.legacy_records;
     }
 
@@ -221,10 +223,12 @@ fn read_entry(reader: &mut BufReader<File>, remaining_bytes: u64) -> io::Result<
         .read_to_end(&mut entry)?;
 
     let batch_size = BatchHeader::parse(&entry).ok().map(|header| header.size);
-    let size = batch_size.or(LegacyMessage::declared_size(&entry));
-    let Some(size) = size.filter(|size| *size as u64 <= remaining_bytes) else {
+    let Some(size) = batch_size.or(LegacyMessage::declared_size(&entry)) else {
         return Ok(None);
     };
+    if size as u64 > remaining_bytes {
+        return Ok(None);
+    }
 
     // A legacy message can be shorter than a batch header.
     entry.resize(size, 0);

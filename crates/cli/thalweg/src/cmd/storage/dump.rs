@@ -9,12 +9,15 @@ use cli_common::time::format_millis;
 use partition_log::{OffsetEntry, ProducerStates, TimeEntry, TxnEntry};
 use protocol::wire::DecodeError;
 use record::control::ControlType;
-use record::{BatchView, Codec, RecordView};
+use record::{BatchHeader, BatchView, Codec, RecordView};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
 /// Batches that decompress to more than this are rejected.
 const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
+
+/// The last offset that is printed for a producer without batches.
+const NO_OFFSET: i64 = -1;
 
 pub(super) fn run(
     files: &[PathBuf],
@@ -25,32 +28,29 @@ pub(super) fn run(
     super::write_ahead::warn_if_not_replayed(files);
 
     let schemas = MessageSchemas::new();
-    for (i, file) in files.iter().enumerate() {
-        if files.len() > 1 && format == OutputFormat::Text {
-            print_line(format_args!(
-                "{}{}:",
-                if i > 0 { "\n" } else { "" },
-                file.display()
-            ))?;
+    let has_headings = files.len() > 1 && format == OutputFormat::Text;
+
+    for (index, file) in files.iter().enumerate() {
+        if has_headings {
+            let separator = if index > 0 { "\n" } else { "" };
+            print_line(format_args!("{separator}{}:", file.display()))?;
         }
-        let kind = file_kind(file).ok_or_else(|| {
-            Failure::msg(format!(
+
+        let Some(kind) = file_kind(file) else {
+            return Err(Failure::msg(format!(
                 "unknown file type for {}: the extension is not one that Kafka uses in log directories",
                 file.display()
-            ))
-        })?;
+            )));
+        };
+
         match kind {
             FileKind::Segment | FileKind::MetadataSnapshot => {
-                let record_kind = decode_as.unwrap_or_else(|| infer_content(file));
-                dump_batches(
-                    file,
-                    records,
-                    &RecordFormatter {
-                        record_kind,
-                        schemas: &schemas,
-                        format,
-                    },
-                )?;
+                let formatter = RecordFormatter {
+                    record_kind: decode_as.unwrap_or_else(|| infer_content(file)),
+                    schemas: &schemas,
+                    format,
+                };
+                dump_batches(file, records, &formatter)?;
             }
             FileKind::Text => text_lines(&read_file(file)?, format)
                 .iter()
@@ -61,6 +61,7 @@ pub(super) fn run(
             FileKind::ProducerSnapshot => producer_snapshot(file, format)?,
         }
     }
+
     Ok(())
 }
 
@@ -71,35 +72,47 @@ fn read_file(path: &Path) -> Result<Vec<u8>, Failure> {
 /// Formats each line of a text file as terminal-safe text or as a JSON object.
 fn text_lines(bytes: &[u8], format: OutputFormat) -> Vec<String> {
     let text = String::from_utf8_lossy(bytes);
-    let format_line = |(at, line): (usize, &str)| match format {
+    let format_line = |(line_index, line): (usize, &str)| match format {
         OutputFormat::Text => sanitize_for_terminal(line).into_owned(),
-        OutputFormat::Json => parse_line_fields(at, line)
+        OutputFormat::Json => parse_line_fields(line_index, line)
             .unwrap_or_else(|| json!({ "line": line }))
             .to_string(),
     };
+
     text.lines().enumerate().map(format_line).collect()
 }
 
-/// Parses one line of a checkpoint, `meta.properties`, `partition.metadata` or JSON file. `at` is the zero-based line
-/// number. Returns `None` for a comment or a corrupt line, which the caller prints verbatim.
-fn parse_line_fields(at: usize, line: &str) -> Option<Value> {
+/// Parses one line of a checkpoint, `meta.properties`, `partition.metadata` or JSON file. `line_index` counts from
+/// zero. Returns `None` for a comment or a corrupt line, which the caller prints verbatim.
+fn parse_line_fields(line_index: usize, line: &str) -> Option<Value> {
     if line.starts_with(['{', '#']) {
         return serde_json::from_str(line).ok();
     }
-    let number = |word: &str| word.parse::<i64>().ok();
-    if let Some((name, value)) = line.split_once(['=', ':']) {
-        let value = value.trim();
-        return Some(
-            json!({ name.trim(): number(value).map_or_else(|| json!(value), Value::from) }),
-        );
+
+    if let Some((name, text)) = line.split_once(['=', ':']) {
+        let text = text.trim();
+        let value = match text.parse::<i64>() {
+            Ok(number) => json!(number),
+            Err(_) => json!(text),
+        };
+        return Some(json!({ name.trim(): value }));
     }
-    match (at, &line.split(' ').collect::<Vec<_>>()[..]) {
-        (0, [version]) => Some(json!({ "version": number(version)? })),
-        (1, [entries]) => Some(json!({ "entries": number(entries)? })),
-        (_, [epoch, start]) => {
+
+    parse_checkpoint_line(line_index, line)
+}
+
+/// Parses one line of a checkpoint file, which has its version, its number of entries, and then one entry per line.
+fn parse_checkpoint_line(line_index: usize, line: &str) -> Option<Value> {
+    let number = |word: &str| word.parse::<i64>().ok();
+    let words: Vec<&str> = line.split(' ').collect();
+
+    match words.as_slice() {
+        [version] if line_index == 0 => Some(json!({ "version": number(version)? })),
+        [entries] if line_index == 1 => Some(json!({ "entries": number(entries)? })),
+        [epoch, start] => {
             Some(json!({ "leader_epoch": number(epoch)?, "start_offset": number(start)? }))
         }
-        (_, [topic, index, offset]) => {
+        [topic, index, offset] => {
             Some(json!({ "topic": topic, "partition": number(index)?, "offset": number(offset)? }))
         }
         _ => None,
@@ -128,37 +141,25 @@ fn print_text_or_json(
     }
 }
 
+/// Prints each batch of a file. The records of the metadata log and of control batches are always printed.
 fn dump_batches(
     path: &Path,
     print_records: bool,
-    records: &RecordFormatter<'_>,
+    formatter: &RecordFormatter<'_>,
 ) -> Result<(), Failure> {
+    let prints_all_records = print_records || formatter.record_kind == RecordKind::Metadata;
     let mut scratch = Vec::new();
-    let broken = batch_scan::for_each_batch(path, |position, batch| {
-        print_batch(position, batch, records.format)?;
-        if !print_records
-            && records.record_kind != RecordKind::Metadata
-            && !batch.header.is_control()
-        {
-            return Ok::<(), Failure>(());
+
+    let scan = batch_scan::for_each_batch(path, |position, batch| {
+        print_batch(position, batch, formatter.format)?;
+        if prints_all_records || batch.header.is_control() {
+            dump_records(path, position, batch, formatter, &mut scratch)?;
         }
-        let error_at = |error| {
-            Failure::msg(format!(
-                "{} at position {position}: {error}",
-                path.display()
-            ))
-        };
-        for record in batch
-            .records(&mut scratch, MAX_DECOMPRESSED_BYTES)
-            .map_err(error_at)?
-        {
-            print_line(
-                records.format_record(&record.map_err(error_at)?, batch.header.is_control()),
-            )?;
-        }
-        Ok(())
+        Ok::<(), Failure>(())
     });
-    match broken.map_err(path_error(path))?? {
+    let visited = scan.map_err(path_error(path))?;
+
+    match visited? {
         None => Ok(()),
         Some(broken) => Err(Failure::msg(format!(
             "{} ends with an incomplete batch at position {}: {}",
@@ -169,26 +170,46 @@ fn dump_batches(
     }
 }
 
+fn dump_records(
+    path: &Path,
+    position: u64,
+    batch: &BatchView<'_>,
+    formatter: &RecordFormatter<'_>,
+    scratch: &mut Vec<u8>,
+) -> Result<(), Failure> {
+    let error_at = |error| {
+        Failure::msg(format!(
+            "{} at position {position}: {error}",
+            path.display()
+        ))
+    };
+
+    let records = batch
+        .records(scratch, MAX_DECOMPRESSED_BYTES)
+        .map_err(error_at)?;
+    for record in records {
+        let record = record.map_err(error_at)?;
+        print_line(formatter.format_record(&record, batch.header.is_control()))?;
+    }
+
+    Ok(())
+}
+
 fn print_batch(position: u64, batch: &BatchView<'_>, format: OutputFormat) -> Result<(), Failure> {
     let header = &batch.header;
     let codec = header.codec().map_or("unknown", Codec::name);
     let valid = batch.verify_crc().is_ok();
-    let mut flags = vec![codec];
-    flags.extend(header.is_transactional().then_some("transactional"));
-    flags.extend(header.is_control().then_some("control"));
-    flags.extend(
-        (header.timestamp_type() == record::TimestampType::LogAppendTime).then_some("append-time"),
-    );
-    flags.extend((!valid).then_some("CRC-MISMATCH"));
-    let producer = match header.has_producer_id() {
-        true => format!(
+
+    let producer = if header.has_producer_id() {
+        format!(
             ", producer {} epoch {} sequence {}..{}",
             header.producer_id,
             header.producer_epoch,
             header.base_sequence,
             header.last_sequence()
-        ),
-        false => String::new(),
+        )
+    } else {
+        String::new()
     };
     let text = format!(
         "batch at {position}: offsets {}..{}, {} records, {} bytes, epoch {}, {}, max time {}, crc {:08x}{producer}",
@@ -197,10 +218,11 @@ fn print_batch(position: u64, batch: &BatchView<'_>, format: OutputFormat) -> Re
         header.record_count,
         header.size,
         header.leader_epoch,
-        flags.join(" "),
+        batch_flags(header, codec, valid).join(" "),
         format_timestamp(header.max_timestamp.0),
         header.crc,
     );
+
     print_text_or_json(format, &text, || {
         json!({
             "batch": {
@@ -213,6 +235,26 @@ fn print_batch(position: u64, batch: &BatchView<'_>, format: OutputFormat) -> Re
             }
         })
     })
+}
+
+/// Returns the words that describe a batch's compression and attributes, and a CRC that does not match.
+fn batch_flags(header: &BatchHeader, codec: &'static str, is_crc_valid: bool) -> Vec<&'static str> {
+    let mut flags = vec![codec];
+
+    if header.is_transactional() {
+        flags.push("transactional");
+    }
+    if header.is_control() {
+        flags.push("control");
+    }
+    if header.timestamp_type() == record::TimestampType::LogAppendTime {
+        flags.push("append-time");
+    }
+    if !is_crc_valid {
+        flags.push("CRC-MISMATCH");
+    }
+
+    flags
 }
 
 fn format_timestamp(millis: i64) -> String {
@@ -237,6 +279,7 @@ impl RecordFormatter<'_> {
         if self.format == OutputFormat::Json {
             return json!({ "record": record_to_json(record, decoded) }).to_string();
         }
+
         let content = match decoded {
             Ok(Some((Value::Null, value))) => {
                 sanitize_for_terminal(&value.to_string()).into_owned()
@@ -256,6 +299,7 @@ impl RecordFormatter<'_> {
                 format_bytes(record.value)
             ),
         };
+
         format!(
             "  {} {}: {content}",
             record.offset,
@@ -269,24 +313,25 @@ impl RecordFormatter<'_> {
         record: &RecordView<'_>,
         is_control: bool,
     ) -> Result<Option<(Value, Value)>, DecodeError> {
-        let (key, value) = (
-            record.key.unwrap_or_default(),
-            record.value.unwrap_or_default(),
-        );
+        let key = record.key.unwrap_or_default();
+        let value = record.value.unwrap_or_default();
+
         if is_control {
             let kind = ControlType::from_key(key).ok_or(DecodeError::UnknownRecord(-1))?;
-            return Ok(Some((
-                Value::Null,
-                self.schemas.control_record(kind, value)?,
-            )));
+            let decoded = self.schemas.control_record(kind, value)?;
+            return Ok(Some((Value::Null, decoded)));
         }
+
         match self.record_kind {
             RecordKind::Plain => Ok(None),
-            RecordKind::Metadata => Ok(Some((Value::Null, self.schemas.metadata_record(value)?))),
-            topic => self
-                .schemas
-                .coordinator_record(topic, key, record.value)
-                .map(Some),
+            RecordKind::Metadata => {
+                let decoded = self.schemas.metadata_record(value)?;
+                Ok(Some((Value::Null, decoded)))
+            }
+            topic @ (RecordKind::Offsets | RecordKind::Transactions | RecordKind::ShareState) => {
+                let decoded = self.schemas.coordinator_record(topic, key, record.value)?;
+                Ok(Some(decoded))
+            }
         }
     }
 }
@@ -306,6 +351,7 @@ fn record_to_json(
     let headers = record
         .headers()
         .map(|(key, value)| json!({"key": key, "value": bytes_to_json(value)}));
+
     let mut formatted = json!({
         "offset": record.offset.0, "timestamp": record.timestamp.0, "key": key, "value": value,
         "headers": headers.collect::<Vec<_>>(),
@@ -313,6 +359,7 @@ fn record_to_json(
     if let Some(reason) = reason {
         formatted["undecodable"] = json!(reason.to_string());
     }
+
     formatted
 }
 
@@ -330,23 +377,22 @@ fn format_headers(record: &RecordView<'_>) -> String {
 
 /// Formats bytes as escaped, terminal-safe text if they are UTF-8, and as hex otherwise.
 fn format_bytes(bytes: Option<&[u8]>) -> String {
-    match bytes {
-        None => "null".to_owned(),
-        Some(bytes) => match std::str::from_utf8(bytes) {
-            Ok(text) => format!("\"{}\"", text.escape_debug()),
-            Err(_) => format!(
-                "0x{}",
-                bytes
-                    .iter()
-                    .map(|byte| format!("{byte:02x}"))
-                    .collect::<String>()
-            ),
-        },
+    let Some(bytes) = bytes else {
+        return "null".to_owned();
+    };
+
+    if let Ok(text) = std::str::from_utf8(bytes) {
+        return format!("\"{}\"", text.escape_debug());
     }
+
+    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("0x{hex}")
 }
 
 fn offset_index(path: &Path, format: OutputFormat) -> Result<(), Failure> {
-    let (base, bytes) = (base_offset(path), read_file(path)?);
+    let base = base_offset(path);
+    let bytes = read_file(path)?;
+
     for entry in OffsetEntry::parse_all(&bytes) {
         let offset = base + i64::from(entry.relative_offset);
         print_text_or_json(
@@ -355,11 +401,14 @@ fn offset_index(path: &Path, format: OutputFormat) -> Result<(), Failure> {
             || json!({"offset": offset, "position": entry.position}),
         )?;
     }
+
     check_no_partial_entry(path, &bytes, OffsetEntry::SIZE_BYTES)
 }
 
 fn time_index(path: &Path, format: OutputFormat) -> Result<(), Failure> {
-    let (base, bytes) = (base_offset(path), read_file(path)?);
+    let base = base_offset(path);
+    let bytes = read_file(path)?;
+
     for entry in TimeEntry::parse_all(&bytes) {
         let offset = base + i64::from(entry.relative_offset);
         print_text_or_json(
@@ -371,6 +420,7 @@ fn time_index(path: &Path, format: OutputFormat) -> Result<(), Failure> {
             || json!({"timestamp": entry.timestamp.0, "offset": offset}),
         )?;
     }
+
     check_no_partial_entry(path, &bytes, TimeEntry::SIZE_BYTES)
 }
 
@@ -388,6 +438,7 @@ fn txn_index(path: &Path, format: OutputFormat) -> Result<(), Failure> {
             })
         })?;
     }
+
     check_no_partial_entry(path, &bytes, TxnEntry::SIZE)
 }
 
@@ -398,11 +449,17 @@ fn producer_snapshot(path: &Path, format: OutputFormat) -> Result<(), Failure> {
             path.display()
         ))
     })?;
+
     for (id, entry) in states.iter() {
-        let last = entry.batches.back().map_or(-1, |batch| batch.last_offset.0);
-        let open = entry
-            .txn_first_offset
-            .map_or("none".to_owned(), |offset| offset.to_string());
+        let last = entry
+            .batches
+            .back()
+            .map_or(NO_OFFSET, |batch| batch.last_offset.0);
+        let open = match entry.txn_first_offset {
+            Some(offset) => offset.to_string(),
+            None => "none".to_owned(),
+        };
+
         let text = format!(
             "producer {id} epoch {}: last sequence {}, last offset {last}, last time {}, coordinator epoch {}, open transaction {open}",
             entry.epoch,
@@ -418,6 +475,7 @@ fn producer_snapshot(path: &Path, format: OutputFormat) -> Result<(), Failure> {
             })
         })?;
     }
+
     Ok(())
 }
 

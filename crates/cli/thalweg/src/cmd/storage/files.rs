@@ -24,10 +24,14 @@ pub(super) fn file_kind(path: &Path) -> Option<FileKind> {
     for suffix in [".deleted", ".swap", ".cleaned", ".part"] {
         name = name.strip_suffix(suffix).unwrap_or(name);
     }
-    match name
-        .rsplit_once('.')
-        .map_or(name, |(_, extension)| extension)
-    {
+
+    // Some files, such as `quorum-state`, have no extension and are recognized by their whole name.
+    let extension = match name.rsplit_once('.') {
+        Some((_, extension)) => extension,
+        None => name,
+    };
+
+    match extension {
         "log" => Some(FileKind::Segment),
         "checkpoint" => Some(FileKind::MetadataSnapshot),
         "index" => Some(FileKind::OffsetIndex),
@@ -74,12 +78,14 @@ pub(super) fn infer_content(path: &Path) -> RecordKind {
     if file_kind(path) == Some(FileKind::MetadataSnapshot) {
         return RecordKind::Metadata;
     }
+
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let dir = absolute
         .parent()
         .and_then(Path::file_name)
         .unwrap_or_default()
         .to_string_lossy();
+
     match dir.rsplit_once('-').map_or("", |(topic, _)| topic) {
         "__cluster_metadata" => RecordKind::Metadata,
         "__consumer_offsets" => RecordKind::Offsets,

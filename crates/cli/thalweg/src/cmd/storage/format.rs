@@ -21,6 +21,10 @@ use std::path::{Path, PathBuf};
 use types::{CollectMap, SeededRng, Timestamp, Uuid};
 
 const CLUSTER_ID_BYTES_MAX: usize = 255;
+/// The name of the controller listener in Kafka's default configuration.
+const DEFAULT_CONTROLLER_LISTENER: &str = "CONTROLLER";
+/// The port of the controller listener in Kafka's default configuration.
+const DEFAULT_CONTROLLER_PORT: u16 = 9093;
 
 #[derive(Args)]
 pub(crate) struct FormatArgs {
@@ -61,37 +65,37 @@ pub(crate) struct FormatArgs {
 
 pub(super) fn run(args: &FormatArgs) -> Result<(), Failure> {
     let config = load_config(&args.config, &args.set)?;
+
     // Store the ID as it is spelled, as Kafka does. Several spellings decode to one UUID, but nodes compare the text.
     let cluster_id = args.cluster_id.as_str();
     check_cluster_id(cluster_id)?;
+
     let mut rng = os_seeded_rng()?;
     let voters = initial_voters(args, &config, &mut rng)?;
     let levels = feature_levels(args, &config)?;
+
     // Parse `--add-scram` here instead of in clap, because clap would include the password in its error message.
-    let users: Result<Vec<NewUser>, String> = args
-        .add_scram
-        .iter()
-        .map(|text| scram::parse_scram_arg(text))
-        .collect();
-    let users = users.map_err(|reason| Failure::msg(format!("--add-scram: {reason}")))?;
-    let empty = unformatted_dirs(&all_dirs(&config), args, &config, cluster_id)?;
-    if empty.is_empty() {
-        return print_result(
-            args,
-            "all log directories are already formatted",
-            &[],
-            &levels,
-        );
+    let mut users = Vec::new();
+    for text in &args.add_scram {
+        let user = scram::parse_scram_arg(text)
+            .map_err(|reason| Failure::msg(format!("--add-scram: {reason}")))?;
+        users.push(user);
     }
-    LogDirFormatSpec {
+
+    let unformatted = unformatted_dirs(&all_dirs(&config), args, &config, cluster_id)?;
+    if unformatted.is_empty() {
+        return print_result(args, &[], &levels);
+    }
+
+    let spec = LogDirFormatSpec {
         config: &config,
         cluster_id,
         feature_levels: &levels,
         voters: voters.as_ref(),
         users: &users,
-    }
-    .write(&empty, &mut rng)?;
-    print_result(args, "formatted", &empty, &levels)
+    };
+    spec.write(&unformatted, &mut rng)?;
+    print_result(args, &unformatted, &levels)
 }
 
 /// Formats the node's log directories for a new cluster if they are not formatted yet. Returns true if it formatted
@@ -112,36 +116,32 @@ pub(crate) fn format_with_cluster_id(
     disk: &RealDisk,
 ) -> Result<bool, Failure> {
     let dirs = all_dirs(config);
-    let mut formatted = 0;
+    let mut is_any_formatted = false;
     for dir in &dirs {
-        if MetaProperties::load(&RealDisk::new(), dir)
-            .map_err(Failure::msg)?
-            .is_some()
-        {
-            formatted += 1;
-        } else {
-            check_empty(dir)?;
+        match MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::msg)? {
+            Some(_) => is_any_formatted = true,
+            None => check_empty(dir)?,
         }
     }
-    if formatted > 0 {
+    if is_any_formatted {
         return Ok(false);
     }
+
     let mut rng = os_seeded_rng()?;
     let voters = if config.quorum_voters.is_empty() {
         Some(standalone_voters(config, &mut rng)?)
     } else {
         None
     };
-    let levels = default_feature_levels(MetadataVersion::LATEST, config);
-    let cluster_id = &cluster_id.to_string();
-    LogDirFormatSpec {
+
+    let spec = LogDirFormatSpec {
         config,
-        cluster_id,
-        feature_levels: &levels,
+        cluster_id: &cluster_id.to_string(),
+        feature_levels: &default_feature_levels(MetadataVersion::LATEST, config),
         voters: voters.as_ref(),
         users: &[],
-    }
-    .write_to(disk, &dirs, &mut rng)?;
+    };
+    spec.write_to(disk, &dirs, &mut rng)?;
     Ok(true)
 }
 
@@ -151,6 +151,7 @@ fn check_cluster_id(id: &str) -> Result<(), Failure> {
     if (1..=CLUSTER_ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(is_allowed) {
         return Ok(());
     }
+
     Err(Failure::msg(format!(
         "`{}` is not a valid cluster ID: use 1 to {CLUSTER_ID_BYTES_MAX} letters, digits and the characters -_.=+/, \
          such as the output of `thalweg storage random-uuid`",
@@ -163,6 +164,7 @@ fn check_empty(dir: &Path) -> Result<(), Failure> {
     if partition_log::is_empty_dir(&RealDisk::new(), dir).map_err(Failure::msg)? {
         return Ok(());
     }
+
     let fix = "specify another directory with --data, or restore its meta.properties from a backup. If the files are \
                not a node's data, you can format it with `thalweg storage format`";
     Err(Failure::msg(format!(
@@ -203,16 +205,19 @@ impl LogDirFormatSpec<'_> {
         let local_voter = self
             .voters
             .and_then(|voters| voters.voters.iter().find(|voter| voter.node.0 == node_id));
+
         for dir in dirs {
             let is_metadata_dir = *dir == self.config.metadata_log_dir;
             let directory_id = match local_voter {
                 Some(voter) if is_metadata_dir => voter.directory_id,
                 _ => Uuid::random(rng),
             };
+
             std::fs::create_dir_all(dir).map_err(super::path_error(dir))?;
             if self.config.roles.controller && is_metadata_dir {
                 write_bootstrap(disk, dir, self.feature_levels, self.voters, self.users)?;
             }
+
             // Write `meta.properties` last, because its presence marks the directory as formatted.
             let cluster_id = self.cluster_id.to_owned();
             let meta = MetaProperties {
@@ -222,13 +227,14 @@ impl LogDirFormatSpec<'_> {
             };
             meta.store(disk, dir).map_err(Failure::msg)?;
         }
+
         Ok(())
     }
 }
 
+/// Prints which directories were formatted. `dirs` is empty if all of them were formatted already.
 fn print_result(
     args: &FormatArgs,
-    verb: &str,
     dirs: &[PathBuf],
     levels: &BTreeMap<String, i16>,
 ) -> Result<(), Failure> {
@@ -237,19 +243,22 @@ fn print_result(
             &json!({"cluster_id": args.cluster_id, "formatted": dirs, "features": levels}),
         );
     }
+
+    if dirs.is_empty() {
+        return print_line("all log directories are already formatted");
+    }
+
     let version = levels
         .get(METADATA_VERSION)
         .and_then(|level| MetadataVersion::from_level(*level));
     let name = version.map_or("?", MetadataVersion::name);
-    if dirs.is_empty() {
-        return print_line(verb);
-    }
-    dirs.iter().try_for_each(|dir| {
+    for dir in dirs {
         print_line(format_args!(
-            "{verb} {} with {METADATA_VERSION} {name}",
+            "formatted {} with {METADATA_VERSION} {name}",
             dir.display()
-        ))
-    })
+        ))?;
+    }
+    Ok(())
 }
 
 /// Returns the log directories that have no `meta.properties`. Fails if a directory was formatted for another cluster
@@ -260,16 +269,14 @@ fn unformatted_dirs(
     config: &NodeConfig,
     cluster_id: &str,
 ) -> Result<Vec<PathBuf>, Failure> {
-    let mut empty = Vec::new();
+    let mut unformatted = Vec::new();
+
     for dir in dirs {
-        let Some(meta) = (if dir.exists() {
-            MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::msg)?
-        } else {
-            None
-        }) else {
-            empty.push(dir.clone());
+        let Some(meta) = load_meta_properties(dir)? else {
+            unformatted.push(dir.clone());
             continue;
         };
+
         if meta.cluster_id != cluster_id {
             return Err(Failure::msg(format!(
                 "{} belongs to cluster {}, not {cluster_id}",
@@ -293,7 +300,17 @@ fn unformatted_dirs(
             )));
         }
     }
-    Ok(empty)
+
+    Ok(unformatted)
+}
+
+/// Returns a log directory's `meta.properties`, or `None` if the directory is missing or not formatted.
+pub(crate) fn load_meta_properties(dir: &Path) -> Result<Option<MetaProperties>, Failure> {
+    if !dir.exists() {
+        return Ok(None);
+    }
+
+    MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::msg)
 }
 
 /// Returns the voters to write to the bootstrap snapshot. Returns `None` if the quorum is static, or if this node will
@@ -304,38 +321,41 @@ fn initial_voters(
     rng: &mut SeededRng,
 ) -> Result<Option<Voters>, Failure> {
     let is_static = !config.quorum_voters.is_empty();
-    if is_static && (args.standalone || args.initial_controllers.is_some()) {
+    let names_voters = args.standalone || args.initial_controllers.is_some();
+    if is_static && names_voters {
         return Err(Failure::msg(
             "--standalone and --initial-controllers cannot be used with controller.quorum.voters: for a dynamic quorum, set controller.quorum.bootstrap.servers instead",
         ));
     }
-    if !is_static
-        && config.roles.controller
-        && !args.standalone
-        && args.initial_controllers.is_none()
-        && !args.no_initial_controllers
-    {
+
+    let is_dynamic_controller = !is_static && config.roles.controller;
+    if is_dynamic_controller && !names_voters && !args.no_initial_controllers {
         return Err(Failure::msg(
             "controller.quorum.voters is not set on this controller: specify --standalone, --initial-controllers or --no-initial-controllers",
         ));
     }
+
     if let Some(text) = &args.initial_controllers {
-        let listener = config
-            .listeners
-            .iter()
-            .find(|listener| listener.is_controller);
-        let name = listener.map_or("CONTROLLER", |listener| listener.name.as_str());
-        let voters: Result<Vec<Voter>, Failure> = text
-            .split(',')
-            .map(|voter| parse_voter(voter.trim(), name))
-            .collect();
-        return Ok(Some(Voters { voters: voters? }));
+        let listener = match first_controller_listener(config) {
+            Some(listener) => listener.name.as_str(),
+            None => DEFAULT_CONTROLLER_LISTENER,
+        };
+        let voters = parse_voters(text, listener)?;
+        return Ok(Some(Voters { voters }));
     }
+
     if args.standalone {
         standalone_voters(config, rng).map(Some)
     } else {
         Ok(None)
     }
+}
+
+fn first_controller_listener(config: &NodeConfig) -> Option<&config::Listener> {
+    config
+        .listeners
+        .iter()
+        .find(|listener| listener.is_controller)
 }
 
 /// Returns a voter set that contains only this controller.
@@ -345,32 +365,37 @@ fn standalone_voters(config: &NodeConfig, rng: &mut SeededRng) -> Result<Voters,
             "--standalone requires the controller role, which this node does not have",
         ));
     }
-    let id = Uuid::random(rng);
-    let voter = match config
-        .listeners
-        .iter()
-        .find(|listener| listener.is_controller)
-    {
+
+    let directory_id = Uuid::random(rng);
+    let local_voter = match first_controller_listener(config) {
         Some(listener) => {
-            let host = if listener.advertised_endpoint.host.is_empty() {
+            let endpoint = &listener.advertised_endpoint;
+            let host = if endpoint.host.is_empty() {
                 "localhost"
             } else {
-                &listener.advertised_endpoint.host
+                &endpoint.host
             };
             voter(
                 config.node_id,
-                id,
+                directory_id,
                 &listener.name,
                 host,
-                listener.advertised_endpoint.port,
+                endpoint.port,
             )
         }
         // This node has no controller listener, but a voter must have an endpoint even if no other node connects to it.
         // Use the controller endpoint from Kafka's default configuration.
-        None => voter(config.node_id, id, "CONTROLLER", "localhost", 9093),
+        None => voter(
+            config.node_id,
+            directory_id,
+            DEFAULT_CONTROLLER_LISTENER,
+            "localhost",
+            DEFAULT_CONTROLLER_PORT,
+        ),
     };
+
     Ok(Voters {
-        voters: vec![voter],
+        voters: vec![local_voter],
     })
 }
 
@@ -388,22 +413,16 @@ fn voter(node_id: i32, directory_id: Uuid, listener: &str, host: &str, port: u16
     }
 }
 
+/// Parses a comma-separated list of voters.
+fn parse_voters(text: &str, listener: &str) -> Result<Vec<Voter>, Failure> {
+    text.split(',')
+        .map(|entry| parse_voter(entry.trim(), listener))
+        .collect()
+}
+
 /// Parses `ID@HOST:PORT:DIRECTORY-ID`.
 fn parse_voter(text: &str, listener: &str) -> Result<Voter, Failure> {
-    let parse = || {
-        let (id, rest) = text.split_once('@')?;
-        let (address, directory) = rest.rsplit_once(':')?;
-        let (host, port) = address.rsplit_once(':')?;
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        Some(voter(
-            id.parse().ok().filter(|id| *id >= 0)?,
-            directory.parse().ok()?,
-            listener,
-            host,
-            port.parse().ok()?,
-        ))
-    };
-    parse().ok_or_else(|| {
+    try_parse_voter(text, listener).ok_or_else(|| {
         Failure::msg(format!(
             "`{}` is not ID@HOST:PORT:DIRECTORY-ID",
             text.escape_debug()
@@ -411,10 +430,31 @@ fn parse_voter(text: &str, listener: &str) -> Result<Voter, Failure> {
     })
 }
 
+fn try_parse_voter(text: &str, listener: &str) -> Option<Voter> {
+    let (id, rest) = text.split_once('@')?;
+    let (address, directory) = rest.rsplit_once(':')?;
+    let (host, port) = address.rsplit_once(':')?;
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+
+    let node_id: i32 = id.parse().ok()?;
+    if node_id < 0 {
+        return None;
+    }
+
+    let directory_id = directory.parse().ok()?;
+    let port = port.parse().ok()?;
+    Some(voter(node_id, directory_id, listener, host, port))
+}
+
 /// Returns the default feature levels of a release.
 fn default_feature_levels(release: MetadataVersion, config: &NodeConfig) -> BTreeMap<String, i16> {
-    let kraft = i16::from(config.quorum_voters.is_empty());
-    let fixed_levels = [(METADATA_VERSION, release.level()), (KRAFT_VERSION, kraft)];
+    let is_dynamic = config.quorum_voters.is_empty();
+    let kraft_level = if is_dynamic { 1 } else { 0 };
+
+    let fixed_levels = [
+        (METADATA_VERSION, release.level()),
+        (KRAFT_VERSION, kraft_level),
+    ];
     fixed_levels
         .into_iter()
         .chain(release.initial_features())
@@ -428,47 +468,71 @@ fn feature_levels(
     config: &NodeConfig,
 ) -> Result<BTreeMap<String, i16>, Failure> {
     let requested: BTreeMap<String, i16> = args.feature.iter().cloned().collect();
-    if requested.contains_key(METADATA_VERSION) && args.release_version.is_some() {
-        return Err(Failure::msg(
-            "specify either --release-version or --feature metadata.version=LEVEL, not both",
-        ));
-    }
-    let release = match (&args.release_version, requested.get(METADATA_VERSION)) {
-        (Some(name), _) => MetadataVersion::from_name(name)
-            .ok_or_else(|| Failure::msg(format!("unknown release {name}")))?,
-        (None, Some(level)) => MetadataVersion::from_level(*level)
-            .ok_or_else(|| Failure::msg(format!("unknown {METADATA_VERSION} level {level}")))?,
-        (None, None) => MetadataVersion::LATEST,
-    };
-    let dynamic = config.quorum_voters.is_empty();
+    let release = initial_release(args, requested.get(METADATA_VERSION).copied())?;
+
     let mut levels = default_feature_levels(release, config);
     for (name, level) in requested {
-        let known = SUPPORTED_FEATURES
-            .iter()
-            .find(|feature| feature.name == name);
-        if !known.is_some_and(|feature| (feature.min..=feature.max).contains(&level)) {
-            let supported: Vec<String> = SUPPORTED_FEATURES
-                .iter()
-                .map(|feature| format!("{} {}-{}", feature.name, feature.min, feature.max))
-                .collect();
-            return Err(Failure::msg(format!(
-                "{name}={level} is not supported; supported levels: {}",
-                supported.join(", ")
-            )));
-        }
-        if name == KRAFT_VERSION && (level == 0) == dynamic {
-            let reason = if dynamic {
-                "without controller.quorum.voters the quorum is dynamic, which needs level 1"
-            } else {
-                "controller.quorum.voters makes the quorum static, which needs level 0"
-            };
-            return Err(Failure::msg(format!(
-                "{name}={level} conflicts with the configuration: {reason}"
-            )));
+        check_level_is_supported(&name, level)?;
+        if name == KRAFT_VERSION {
+            check_kraft_level(level, config)?;
         }
         levels.insert(name, level);
     }
+
     Ok(levels)
+}
+
+/// Returns the release that `--release-version` or the requested `metadata.version` level selects, or the latest.
+fn initial_release(
+    args: &FormatArgs,
+    metadata_level: Option<i16>,
+) -> Result<MetadataVersion, Failure> {
+    match (&args.release_version, metadata_level) {
+        (Some(_), Some(_)) => Err(Failure::msg(
+            "specify either --release-version or --feature metadata.version=LEVEL, not both",
+        )),
+        (Some(name), None) => MetadataVersion::from_name(name)
+            .ok_or_else(|| Failure::msg(format!("unknown release {name}"))),
+        (None, Some(level)) => MetadataVersion::from_level(level)
+            .ok_or_else(|| Failure::msg(format!("unknown {METADATA_VERSION} level {level}"))),
+        (None, None) => Ok(MetadataVersion::LATEST),
+    }
+}
+
+fn check_level_is_supported(name: &str, level: i16) -> Result<(), Failure> {
+    let feature = SUPPORTED_FEATURES
+        .iter()
+        .find(|feature| feature.name == name);
+    if let Some(feature) = feature
+        && (feature.min..=feature.max).contains(&level)
+    {
+        return Ok(());
+    }
+
+    let supported: Vec<String> = SUPPORTED_FEATURES
+        .iter()
+        .map(|feature| format!("{} {}-{}", feature.name, feature.min, feature.max))
+        .collect();
+    Err(Failure::msg(format!(
+        "{name}={level} is not supported; supported levels: {}",
+        supported.join(", ")
+    )))
+}
+
+/// Fails unless the `kraft.version` level is 0 for a static quorum, and higher for a dynamic one.
+fn check_kraft_level(level: i16, config: &NodeConfig) -> Result<(), Failure> {
+    let is_dynamic = config.quorum_voters.is_empty();
+    let reason = if is_dynamic && level == 0 {
+        "without controller.quorum.voters the quorum is dynamic, which needs level 1"
+    } else if !is_dynamic && level != 0 {
+        "controller.quorum.voters makes the quorum static, which needs level 0"
+    } else {
+        return Ok(());
+    };
+
+    Err(Failure::msg(format!(
+        "{KRAFT_VERSION}={level} conflicts with the configuration: {reason}"
+    )))
 }
 
 /// Writes the bootstrap snapshot of an empty metadata log: feature levels, initial users and the voters of a dynamic
@@ -484,18 +548,18 @@ fn write_bootstrap(
         .get(METADATA_VERSION)
         .copied()
         .unwrap_or(MetadataVersion::LATEST.level());
-    // Leave out `kraft.version`, because it is stored in a control record instead of a feature level record.
-    let others = levels
-        .iter()
-        .filter(|(name, level)| **level > 0 && *name != METADATA_VERSION && *name != KRAFT_VERSION);
-    let others = others.map(|(name, level)| raft_runtime::feature_level(name, *level));
-    let records: Vec<_> = [raft_runtime::feature_level(METADATA_VERSION, version)]
-        .into_iter()
-        .chain(others)
-        .chain(users.iter().map(NewUser::to_metadata_record))
-        .collect();
-    let written = raft_runtime::write_bootstrap(disk, dir, Timestamp(now_ms()), &records, voters);
-    written.map_err(Failure::msg)
+    let mut records = vec![raft_runtime::feature_level(METADATA_VERSION, version)];
+
+    for (name, level) in levels {
+        // Leave out `kraft.version`, because it is stored in a control record instead of a feature level record.
+        if *level > 0 && name != METADATA_VERSION && name != KRAFT_VERSION {
+            records.push(raft_runtime::feature_level(name, *level));
+        }
+    }
+    records.extend(users.iter().map(NewUser::to_metadata_record));
+
+    raft_runtime::write_bootstrap(disk, dir, Timestamp(now_ms()), &records, voters)
+        .map_err(Failure::msg)
 }
 
 /// Returns an RNG seeded by the OS, for IDs that must be unique across clusters.

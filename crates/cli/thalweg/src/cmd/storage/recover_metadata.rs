@@ -6,9 +6,10 @@ use cli_common::confirm::ConfirmArgs;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_count};
 use cli_common::time::now_ms;
+use config::NodeConfig;
 use partition_log::{Disk, MetaProperties, RealDisk};
 use raft_runtime::MetadataCopy;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::Arc;
 use types::Timestamp;
@@ -47,25 +48,9 @@ pub(super) fn run(args: &RecoverMetadataArgs) -> Result<(), Failure> {
     let copy = MetadataCopy::read(disk.as_ref(), &config, &meta).map_err(Failure::msg)?;
 
     let description = describe(&copy);
-    let mut result = json!({
-        "dry_run": args.dry_run,
-        "epoch": copy.position.epoch.0,
-        "end_offset": copy.position.end.0,
-        "is_outdated": copy.position < copy.committed_position,
-        "topics": copy.image.topics().names().collect::<Vec<_>>(),
-        "other_voters": copy.other_voters().iter().map(|node| node.0).collect::<Vec<_>>(),
-        "set_aside_in": copy.set_aside_in.as_ref().map(|path| path.display().to_string()),
-        "damage": copy.damage.iter().map(ToString::to_string).collect::<Vec<_>>(),
-    });
+    let mut result = copy_to_json(&copy, args.dry_run);
 
-    let recoverable = if config.roles.controller {
-        copy.check_recoverable().map_err(Failure::msg)
-    } else {
-        Err(Failure::msg(
-            "this node is not a controller: to use its metadata, copy its __cluster_metadata-0 directory to a \
-             controller, and run the command there",
-        ))
-    };
+    let recoverable = check_recoverable(&config, &copy);
     if args.dry_run {
         output::print_result(args.output, result, &description)?;
         return recoverable;
@@ -85,6 +70,30 @@ pub(super) fn run(args: &RecoverMetadataArgs) -> Result<(), Failure> {
         old_files.display()
     );
     output::print_result(args.output, result, &text)
+}
+
+fn check_recoverable(config: &NodeConfig, copy: &MetadataCopy) -> Result<(), Failure> {
+    if !config.roles.controller {
+        return Err(Failure::msg(
+            "this node is not a controller: to use its metadata, copy its __cluster_metadata-0 directory to a \
+             controller, and run the command there",
+        ));
+    }
+
+    copy.check_recoverable().map_err(Failure::msg)
+}
+
+fn copy_to_json(copy: &MetadataCopy, dry_run: bool) -> Value {
+    json!({
+        "dry_run": dry_run,
+        "epoch": copy.position.epoch.0,
+        "end_offset": copy.position.end.0,
+        "is_outdated": copy.position < copy.committed_position,
+        "topics": copy.image.topics().names().collect::<Vec<_>>(),
+        "other_voters": copy.other_voters().iter().map(|node| node.0).collect::<Vec<_>>(),
+        "set_aside_in": copy.set_aside_in.as_ref().map(|path| path.display().to_string()),
+        "damage": copy.damage.iter().map(ToString::to_string).collect::<Vec<_>>(),
+    })
 }
 
 fn describe(copy: &MetadataCopy) -> String {

@@ -50,27 +50,8 @@ pub(crate) struct SalvageArgs {
 
 pub(super) fn run(args: &SalvageArgs) -> Result<(), Failure> {
     let config = load_config(&args.config, &[])?;
-    let Some(PartitionDir::Live(tp)) = parse_partition_dir(&args.partition) else {
-        return Err(Failure::msg(format!(
-            "{} is not a partition: use TOPIC-NUMBER, such as rides-0",
-            args.partition
-        )));
-    };
-    if args.partition == METADATA_DIR {
-        return Err(Failure::msg(
-            "the metadata log cannot have gaps; see `thalweg storage recover-metadata --help`",
-        ));
-    }
-
-    let Some(log_dir) = config
-        .log_dirs
-        .iter()
-        .find(|dir| dir.join(&args.partition).is_dir())
-    else {
-        return Err(Failure::msg(format!(
-            "none of the node's log.dirs has {tp}"
-        )));
-    };
+    let tp = parse_partition(&args.partition)?;
+    let log_dir = find_log_dir(&config, &args.partition, &tp)?;
     if !args.ignore_other_replicas {
         check_is_only_replica(&config, &tp)?;
     }
@@ -81,6 +62,7 @@ pub(super) fn run(args: &SalvageArgs) -> Result<(), Failure> {
     } else {
         Some(lock_log_dir(log_dir)?)
     };
+
     let mut log = DamagedLog::load(log_dir, &tp)?;
     if let Some(locked) = &lock
         && let Some(high_watermark) = locked.state.high_watermarks.0.get(&tp)
@@ -99,18 +81,21 @@ pub(super) fn run(args: &SalvageArgs) -> Result<(), Failure> {
     });
 
     let description = plan.describe(&tp);
-    let Some(locked) = lock.as_ref().filter(|_| !plan.damaged.is_empty()) else {
-        let text = format!("{description}\nnothing has changed");
-        return output::print_result(args.output, result, &text);
+    let locked = match &lock {
+        Some(locked) if !plan.damaged.is_empty() => locked,
+        // This is a dry run, or the log is intact.
+        _ => {
+            let text = format!("{description}\nnothing has changed");
+            return output::print_result(args.output, result, &text);
+        }
     };
 
     eprintln!("{description}");
     args.confirm
         .ask("salvage", "partition", &[tp.to_string()])?;
-    let stray_dir =
-        locked
-            .dir
-            .suffixed_path(&tp, Uuid::random(&mut format::os_seeded_rng()?), "stray");
+
+    let stray_id = Uuid::random(&mut format::os_seeded_rng()?);
+    let stray_dir = locked.dir.suffixed_path(&tp, stray_id, "stray");
     log.replace_segments(&plan.damaged, &stray_dir)?;
 
     result["old_files"] = json!(stray_dir.display().to_string());
@@ -119,6 +104,35 @@ pub(super) fn run(args: &SalvageArgs) -> Result<(), Failure> {
         stray_dir.display()
     );
     output::print_result(args.output, result, &text)
+}
+
+/// Parses the name of the partition to salvage. Refuses the metadata log.
+fn parse_partition(name: &str) -> Result<TopicPartition, Failure> {
+    let Some(PartitionDir::Live(tp)) = parse_partition_dir(name) else {
+        return Err(Failure::msg(format!(
+            "{name} is not a partition: use TOPIC-NUMBER, such as rides-0"
+        )));
+    };
+
+    if name == METADATA_DIR {
+        return Err(Failure::msg(
+            "the metadata log cannot have gaps; see `thalweg storage recover-metadata --help`",
+        ));
+    }
+    Ok(tp)
+}
+
+/// Returns the log directory that has the directory `dir_name` of `tp`.
+fn find_log_dir<'c>(
+    config: &'c NodeConfig,
+    dir_name: &str,
+    tp: &TopicPartition,
+) -> Result<&'c PathBuf, Failure> {
+    config
+        .log_dirs
+        .iter()
+        .find(|dir| dir.join(dir_name).is_dir())
+        .ok_or_else(|| Failure::msg(format!("none of the node's log.dirs has {tp}")))
 }
 
 /// Refuses a replicated partition. A salvaged log looks intact, so no other replica would ever repair it.
@@ -201,17 +215,7 @@ impl DamagedLog {
         let entry =
             |checkpoint: &OffsetCheckpoint| checkpoint.0.get(tp).copied().unwrap_or(Offset::ZERO);
 
-        let mut bases = BTreeSet::from_iter(listed_segments(&disk, &dir).map_err(Failure::msg)?);
-        for (name, _) in disk.list_names(&dir).map_err(path_error(&dir))? {
-            if name.ends_with(".swap") {
-                return Err(Failure::msg(format!(
-                    "a compaction of {tp} was interrupted; start and stop the node once, which completes it"
-                )));
-            }
-            if let Some((base, "log")) = parse_file_name(&name) {
-                bases.insert(base);
-            }
-        }
+        let mut bases = segment_bases(&disk, &dir, tp)?;
 
         let log_start = entry(&load(checkpoint_name::LOG_START)?);
         if bases.is_empty() {
@@ -242,29 +246,27 @@ impl DamagedLog {
 
     fn plan(&self) -> Result<SalvagePlan, Failure> {
         let mut plan = SalvagePlan::default();
-        for at in 0..self.bases.len() {
-            let Some(salvaged) = self.salvage_segment(at)? else {
+        for index in 0..self.bases.len() {
+            let Some(salvaged) = self.salvage_segment(index)? else {
                 continue;
             };
-            plan.damaged.push(at);
+            plan.damaged.push(index);
 
-            for lost in salvaged
-                .lost
-                .iter()
-                .filter(|lost| lost.end > self.log_start)
-            {
-                plan.lost.push(lost.start.max(self.log_start)..lost.end);
+            for lost in &salvaged.lost {
+                if lost.end > self.log_start {
+                    plan.lost.push(lost.start.max(self.log_start)..lost.end);
+                }
             }
         }
         Ok(plan)
     }
 
     /// Returns the replacement of a segment, or `None` if it is intact.
-    fn salvage_segment(&self, at: usize) -> Result<Option<SalvagedSegment>, Failure> {
-        let path = self.segment_path(at);
+    fn salvage_segment(&self, index: usize) -> Result<Option<SalvagedSegment>, Failure> {
+        let path = self.segment_path(index);
         let bytes = read_readable_blocks(&path).map_err(path_error(&path))?;
 
-        let end = match self.bases.get(at + 1) {
+        let end = match self.bases.get(index + 1) {
             Some(next) if bytes.is_some() && *next <= self.compacted_end => {
                 SegmentEnd::AtMost(*next)
             }
@@ -272,7 +274,7 @@ impl DamagedLog {
             None => SegmentEnd::AtLeast(self.known_end),
         };
         let bounds = SegmentBounds {
-            base: self.bases[at],
+            base: self.bases[index],
             end,
             epochs: &self.epochs,
             synced_end: self.synced_end,
@@ -282,8 +284,8 @@ impl DamagedLog {
             .map_err(|error| Failure::msg(format!("{}: {error}", path.display())))
     }
 
-    fn segment_path(&self, at: usize) -> PathBuf {
-        self.dir.join(format!("{:020}.log", self.bases[at].0))
+    fn segment_path(&self, index: usize) -> PathBuf {
+        self.dir.join(format!("{:020}.log", self.bases[index].0))
     }
 
     /// Replaces the segments at the indexes `damaged`, and keeps their old files in `stray_dir`.
@@ -295,20 +297,42 @@ impl DamagedLog {
         disk.create_dir(stray_dir).map_err(path_error(stray_dir))?;
         disk.sync_dir(log_dir).map_err(path_error(log_dir))?;
 
-        for at in damaged {
-            let Some(salvaged) = self.salvage_segment(*at)? else {
+        for &index in damaged {
+            let Some(salvaged) = self.salvage_segment(index)? else {
                 continue;
             };
 
-            forget_segment_size(&disk, &self.dir, self.bases[*at]).map_err(Failure::msg)?;
+            forget_segment_size(&disk, &self.dir, self.bases[index]).map_err(Failure::msg)?;
 
-            let path = self.segment_path(*at);
+            let path = self.segment_path(index);
             replace_segment(&disk, &path, &salvaged.bytes, stray_dir).map_err(path_error(&path))?;
         }
         Ok(())
     }
 }
 
+/// Returns the base offsets of the segments that exist or should exist in the partition directory `dir`. Fails if a
+/// compaction was interrupted.
+fn segment_bases(
+    disk: &RealDisk,
+    dir: &Path,
+    tp: &TopicPartition,
+) -> Result<BTreeSet<Offset>, Failure> {
+    let mut bases = BTreeSet::from_iter(listed_segments(disk, dir).map_err(Failure::msg)?);
+
+    for (name, _) in disk.list_names(dir).map_err(path_error(dir))? {
+        if name.ends_with(".swap") {
+            return Err(Failure::msg(format!(
+                "a compaction of {tp} was interrupted; start and stop the node once, which completes it"
+            )));
+        }
+        if let Some((base, "log")) = parse_file_name(&name) {
+            bases.insert(base);
+        }
+    }
+
+    Ok(bases)
+}
 fn replace_segment(disk: &RealDisk, path: &Path, bytes: &[u8], stray_dir: &Path) -> io::Result<()> {
     let name = path.file_name().expect("a segment has a name");
     if path.exists() {

@@ -14,6 +14,9 @@ use std::collections::BTreeMap;
 const METADATA_SCHEMA_TEXT: &str = include_str!("../../../../../../wire-protocol/metadata.txt");
 const LOG_SCHEMA_TEXT: &str = include_str!("../../../../../../wire-protocol/log.txt");
 
+/// The frame version at the start of every metadata record.
+const METADATA_FRAME_VERSION: u32 = 1;
+
 /// An inclusive range of versions.
 #[derive(Clone, Copy)]
 struct VersionRange(i16, i16);
@@ -27,16 +30,21 @@ impl VersionRange {
             text.parse()
                 .expect("built-in schemas have numeric versions")
         };
-        match (text.strip_suffix('+'), text.split_once('-')) {
-            (Some(low), _) => VersionRange(number(low), i16::MAX),
-            (None, Some(("", ""))) => VersionRange::NONE,
-            (None, Some((low, high))) => VersionRange(number(low), number(high)),
-            (None, None) => VersionRange(number(text), number(text)),
+
+        if let Some(low) = text.strip_suffix('+') {
+            return VersionRange(number(low), i16::MAX);
+        }
+
+        match text.split_once('-') {
+            Some(("", "")) => VersionRange::NONE,
+            Some((low, high)) => VersionRange(number(low), number(high)),
+            None => VersionRange(number(text), number(text)),
         }
     }
 
     fn contains(self, version: i16) -> bool {
-        (self.0..=self.1).contains(&version)
+        let VersionRange(low, high) = self;
+        (low..=high).contains(&version)
     }
 }
 
@@ -49,33 +57,35 @@ struct FieldSchema {
 }
 
 impl FieldSchema {
+    /// Parses the words `NAME TYPE VERSIONS FLAG...`. The flag `?VERSIONS` makes the field nullable, and
+    /// `#TAG@VERSIONS` makes it a tagged field.
     fn parse(words: &[&'static str]) -> FieldSchema {
+        let (initial, rest) = words[0].split_at(1);
         let mut field = FieldSchema {
-            name: words[0][..1].to_ascii_lowercase() + &words[0][1..],
+            name: initial.to_ascii_lowercase() + rest,
             kind: words[1],
             versions: VersionRange::parse(words[2]),
             nullable_versions: VersionRange::NONE,
             tag: None,
         };
+
         for flag in &words[3..] {
             if let Some(versions) = flag.strip_prefix('?') {
                 field.nullable_versions = VersionRange::parse(versions);
-            } else if let Some((tag, versions)) =
-                flag.strip_prefix('#').and_then(|tag| tag.split_once('@'))
+            } else if let Some(tagging) = flag.strip_prefix('#')
+                && let Some((tag, versions)) = tagging.split_once('@')
             {
-                field.tag = Some((
-                    tag.parse().expect("a tag should be a number"),
-                    VersionRange::parse(versions),
-                ));
+                let tag = tag.parse().expect("a tag should be a number");
+                field.tag = Some((tag, VersionRange::parse(versions)));
             }
         }
+
         field
     }
 
     fn tag(&self, version: i16) -> Option<u32> {
-        self.tag
-            .filter(|(_, versions)| versions.contains(version))
-            .map(|(tag, _)| tag)
+        let (tag, versions) = self.tag?;
+        versions.contains(version).then_some(tag)
     }
 }
 
@@ -104,6 +114,24 @@ impl MessageSchema {
             structs: BTreeMap::from([(words[1], Vec::new())]),
         }
     }
+
+    /// Adds `field` to the structure `owner`. If the field's type is a structure that the message does not have yet,
+    /// adds that too and returns its name, because its fields follow.
+    fn add_field(&mut self, owner: &str, field: FieldSchema) -> Option<&'static str> {
+        let element = field.kind.trim_start_matches("[]");
+        self.structs
+            .get_mut(owner)
+            .expect("a field follows its struct header")
+            .push(field);
+
+        let is_structure = element.starts_with(|first: char| first.is_ascii_uppercase());
+        if !is_structure || self.structs.contains_key(element) {
+            return None;
+        }
+
+        self.structs.insert(element, Vec::new());
+        Some(element)
+    }
 }
 
 /// Decodes one version of a message.
@@ -125,31 +153,32 @@ impl MessageDecoder<'_> {
         let version = self.version;
         let fields = &self.message.structs[name];
         let mut object = Map::new();
-        for field in fields
-            .iter()
-            .filter(|field| field.versions.contains(version) && field.tag(version).is_none())
-        {
-            object.insert(
-                field.name.clone(),
-                self.decode_value(field, field.kind, reader)?,
-            );
+
+        for field in fields {
+            let is_untagged = field.versions.contains(version) && field.tag(version).is_none();
+            if is_untagged {
+                let value = self.decode_value(field, field.kind, reader)?;
+                object.insert(field.name.clone(), value);
+            }
         }
+
         if self.message.flexible.contains(version) {
             reader.tagged(&mut UnknownTags::default(), |reader, tag| {
                 let Some(field) = fields.iter().find(|field| field.tag(version) == Some(tag))
                 else {
                     return Ok(false);
                 };
-                object.insert(
-                    field.name.clone(),
-                    self.decode_value(field, field.kind, reader)?,
-                );
+
+                let value = self.decode_value(field, field.kind, reader)?;
+                object.insert(field.name.clone(), value);
                 Ok(true)
             })?;
         }
+
         Ok(Value::Object(object))
     }
 
+    /// Decodes one value of `field`. `kind` is the field's type, or the type of its elements inside an array.
     fn decode_value(
         &self,
         field: &FieldSchema,
@@ -162,6 +191,7 @@ impl MessageDecoder<'_> {
                 .nullable_array(compact, |reader| self.decode_value(field, element, reader))?;
             return Ok(elements.map_or(Value::Null, Value::Array));
         }
+
         Ok(match kind {
             "bool" => reader.bool()?.into(),
             "int8" => reader.i8()?.into(),
@@ -172,12 +202,14 @@ impl MessageDecoder<'_> {
             "uint32" => reader.u32()?.into(),
             "float64" => reader.f64()?.into(),
             "uuid" => reader.uuid()?.to_string().into(),
-            "string" => reader
-                .nullable_string(compact)?
-                .map_or(Value::Null, |text| text.into()),
-            "bytes" => reader
-                .nullable_bytes(compact)?
-                .map_or(Value::Null, |bytes| self.decode_member_bytes(field, &bytes)),
+            "string" => match reader.nullable_string(compact)? {
+                Some(text) => text.into(),
+                None => Value::Null,
+            },
+            "bytes" => match reader.nullable_bytes(compact)? {
+                Some(bytes) => self.decode_member_bytes(field, &bytes),
+                None => Value::Null,
+            },
             structure => {
                 if self.is_null(field, reader)? {
                     Value::Null
@@ -209,12 +241,14 @@ impl MessageDecoder<'_> {
             "assignment" => "ConsumerProtocolAssignment",
             _ => return bytes_to_hex_json(bytes),
         };
+
         let mut reader = Reader::new(bytes);
         let value = reader.i16().and_then(|version| {
             self.schemas
                 .decoder_by_name(name, version)
                 .decode(&mut reader)
         });
+
         match value {
             // Accept the decoded value only if it used all of the bytes. Leftover bytes mean that the member uses some
             // other protocol than the consumer protocol.
@@ -224,43 +258,42 @@ impl MessageDecoder<'_> {
     }
 }
 
+/// Parses a schema file. An unindented line starts a message, and each nested structure is indented by two more spaces.
 fn parse_messages(text: &'static str) -> Vec<MessageSchema> {
     let mut messages: Vec<MessageSchema> = Vec::new();
     // The names of the structures that enclose the current schema line, indexed by indentation depth.
     let mut owners: Vec<&'static str> = Vec::new();
-    for line in text
-        .lines()
-        .filter(|line| !line.trim().is_empty() && !line.starts_with('#'))
-    {
+
+    for line in text.lines() {
+        if line.trim().is_empty() || line.starts_with('#') {
+            continue;
+        }
+
         let depth = (line.len() - line.trim_start().len()) / 2;
         let words: Vec<&'static str> = line.split_whitespace().collect();
         owners.truncate(depth);
+
         if depth == 0 {
             messages.push(MessageSchema::parse(&words));
             owners.push(words[1]);
             continue;
         }
-        let structs = &mut messages
+
+        let message = messages
             .last_mut()
-            .expect("a field follows its message header")
-            .structs;
+            .expect("a field follows its message header");
         if words[0] == "struct" {
-            structs.entry(words[1]).or_default();
+            message.structs.entry(words[1]).or_default();
             owners.push(words[1]);
             continue;
         }
+
         let field = FieldSchema::parse(&words);
-        let element = field.kind.trim_start_matches("[]");
-        structs
-            .get_mut(owners[depth - 1])
-            .expect("a field follows its struct header")
-            .push(field);
-        let is_structure = element.starts_with(|first: char| first.is_ascii_uppercase());
-        if is_structure && !structs.contains_key(element) {
-            structs.insert(element, Vec::new());
-            owners.push(element);
+        if let Some(new_struct) = message.add_field(owners[depth - 1], field) {
+            owners.push(new_struct);
         }
     }
+
     messages
 }
 
@@ -281,12 +314,9 @@ pub(super) struct MessageSchemas(Vec<MessageSchema>);
 
 impl MessageSchemas {
     pub(super) fn new() -> MessageSchemas {
-        MessageSchemas(
-            parse_messages(METADATA_SCHEMA_TEXT)
-                .into_iter()
-                .chain(parse_messages(LOG_SCHEMA_TEXT))
-                .collect(),
-        )
+        let mut messages = parse_messages(METADATA_SCHEMA_TEXT);
+        messages.extend(parse_messages(LOG_SCHEMA_TEXT));
+        MessageSchemas(messages)
     }
 
     fn find_decoder(
@@ -310,25 +340,26 @@ impl MessageSchemas {
     /// Decodes a `__cluster_metadata` record (KIP-631) as `{"type", "version", "data"}`.
     pub(super) fn metadata_record(&self, value: &[u8]) -> Result<Value, DecodeError> {
         let reader = &mut Reader::new(value);
-        let (frame, id, version) = (reader.uvarint()?, reader.uvarint()?, reader.uvarint()?);
+        let frame_version = reader.uvarint()?;
+        let id = reader.uvarint()?;
+        let version = reader.uvarint()?;
+
         let unknown = |number: u32| DecodeError::UnknownRecord(i64::from(number));
-        if frame != 1 {
-            return Err(unknown(frame));
+        if frame_version != METADATA_FRAME_VERSION {
+            return Err(unknown(frame_version));
         }
         let version = i16::try_from(version).map_err(|_| unknown(version))?;
+
         let is_match = |message: &MessageSchema| {
-            message.kind == "metadata"
-                && message
-                    .id
-                    .and_then(|message_id| u32::try_from(message_id).ok())
-                    == Some(id)
+            message.kind == "metadata" && message.id.map(i64::from) == Some(i64::from(id))
         };
         let decoder = self
             .find_decoder(version, is_match)
             .ok_or_else(|| unknown(id))?;
-        Ok(
-            json!({"type": to_upper_snake_case(decoder.message.name), "version": version, "data": decoder.decode(reader)?}),
-        )
+
+        let record_type = to_upper_snake_case(decoder.message.name);
+        let data = decoder.decode(reader)?;
+        Ok(json!({"type": record_type, "version": version, "data": data}))
     }
 
     /// Decodes a record of the coordinator's internal topic `topic`. Returns the key as `{"type", "name", "data"}` and
@@ -341,29 +372,36 @@ impl MessageSchemas {
     ) -> Result<(Value, Value), DecodeError> {
         let mut reader = Reader::new(key);
         let id = reader.i16()?;
-        let of_kind = |kind: &str, version| {
-            let is_match = |message: &MessageSchema| {
-                message.kind == kind
-                    && message.id == Some(id)
-                    && internal_topic_for(message) == topic
-            };
-            self.find_decoder(version, is_match)
-                .ok_or(DecodeError::UnknownRecord(i64::from(id)))
-        };
-        let decoder = of_kind("coordinator-key", 0)?;
-        let name = decoder
-            .message
-            .name
-            .strip_suffix("Key")
-            .unwrap_or(decoder.message.name);
-        let key = json!({"type": id, "name": name, "data": decoder.decode(&mut reader)?});
+        let key_decoder = self.coordinator_decoder(topic, "coordinator-key", id, 0)?;
+        let key_name = key_decoder.message.name;
+        let name = key_name.strip_suffix("Key").unwrap_or(key_name);
+        let key = json!({"type": id, "name": name, "data": key_decoder.decode(&mut reader)?});
+
         let Some(value) = value else {
             return Ok((key, Value::Null));
         };
+
         let mut reader = Reader::new(value);
         let version = reader.i16()?;
-        let data = of_kind("coordinator-value", version)?.decode(&mut reader)?;
+        let value_decoder = self.coordinator_decoder(topic, "coordinator-value", id, version)?;
+        let data = value_decoder.decode(&mut reader)?;
         Ok((key, json!({"version": version, "data": data})))
+    }
+
+    /// Returns the decoder for the keys or values, as `kind` says, of the record type `id` in `topic`.
+    fn coordinator_decoder(
+        &self,
+        topic: RecordKind,
+        kind: &str,
+        id: i16,
+        version: i16,
+    ) -> Result<MessageDecoder<'_>, DecodeError> {
+        let is_match = |message: &MessageSchema| {
+            message.kind == kind && message.id == Some(id) && internal_topic_for(message) == topic
+        };
+
+        self.find_decoder(version, is_match)
+            .ok_or(DecodeError::UnknownRecord(i64::from(id)))
     }
 
     /// Decodes the value of a control record as `{"type", "version", "data"}`.
@@ -372,7 +410,7 @@ impl MessageSchemas {
         kind: ControlType,
         value: &[u8],
     ) -> Result<Value, DecodeError> {
-        let (decoded, name) = match kind {
+        let (record_type, name) = match kind {
             ControlType::Abort => ("ABORT", "EndTxnMarker"),
             ControlType::Commit => ("COMMIT", "EndTxnMarker"),
             ControlType::LeaderChange => ("LEADER_CHANGE", "LeaderChangeMessage"),
@@ -381,15 +419,18 @@ impl MessageSchemas {
             ControlType::KRaftVersion => ("KRAFT_VERSION", "KRaftVersionRecord"),
             ControlType::KRaftVoters => ("KRAFT_VOTERS", "VotersRecord"),
         };
+
         let mut reader = Reader::new(value);
         let version = reader.i16()?;
+
         // The version has already been read. In a transaction marker it precedes the message, but in other control
         // records it is the message's first field. Rewind for those records, so that the whole message is decoded.
         if name != "EndTxnMarker" {
             reader = Reader::new(value);
         }
+
         let data = self.decoder_by_name(name, version).decode(&mut reader)?;
-        Ok(json!({"type": decoded, "version": version, "data": data}))
+        Ok(json!({"type": record_type, "version": version, "data": data}))
     }
 }
 

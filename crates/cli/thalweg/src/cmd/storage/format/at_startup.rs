@@ -13,8 +13,8 @@
 //! A voter that lost its disk has forgotten its votes and its log, so it must not reuse its directory ID (KIP-853).
 
 use super::{
-    LogDirFormatSpec, all_dirs, check_cluster_id, default_feature_levels, new_cluster_id,
-    os_seeded_rng, parse_voter, standalone_voters,
+    DEFAULT_CONTROLLER_LISTENER, LogDirFormatSpec, all_dirs, check_cluster_id,
+    default_feature_levels, new_cluster_id, os_seeded_rng, parse_voters, standalone_voters,
 };
 use crate::cmd::environment::{CLUSTER_ID, Environment, INITIAL_CONTROLLERS};
 use cli_common::output::Failure;
@@ -23,7 +23,7 @@ use metadata::MetadataVersion;
 use network::{Channel, ChannelOptions, ClientSecurity};
 use partition_log::{MetaProperties, RealDisk};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-use record::control::{Voter, Voters};
+use record::control::Voters;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -62,14 +62,14 @@ pub(crate) fn format_at_startup(
         (None, DefaultClusterId::Random) => new_cluster_id()?.to_string(),
         (None, DefaultClusterId::Unset) => return Ok(()),
     };
+
     let dirs = all_dirs(config);
     if !needs_format(&dirs, configured_id)? {
         return Ok(());
     }
-    if configured_id.is_none()
-        && matches!(default_id, DefaultClusterId::Random)
-        && !is_only_controller(config)
-    {
+
+    let is_id_random = configured_id.is_none() && matches!(default_id, DefaultClusterId::Random);
+    if is_id_random && !is_only_controller(config) {
         return Err(Failure::msg(format!(
             "cannot format {}: all nodes of a cluster need the same cluster ID. Set {CLUSTER_ID}, for example to the \
              output of `thalweg storage random-uuid`",
@@ -77,17 +77,18 @@ pub(crate) fn format_at_startup(
         )));
     }
     check_cluster_id(&cluster_id)?;
+
     let mut rng = os_seeded_rng()?;
     let voters = first_voters(config, environment.initial_controllers.as_deref(), &mut rng)?;
-    let levels = default_feature_levels(MetadataVersion::LATEST, config);
-    LogDirFormatSpec {
+    let spec = LogDirFormatSpec {
         config,
         cluster_id: &cluster_id,
-        feature_levels: &levels,
+        feature_levels: &default_feature_levels(MetadataVersion::LATEST, config),
         voters: voters.as_ref(),
         users: &[],
-    }
-    .write(&dirs, &mut rng)?;
+    };
+    spec.write(&dirs, &mut rng)?;
+
     tracing::info!(dir = %config.metadata_log_dir.display(), cluster_id, "formatted an empty data directory");
     Ok(())
 }
@@ -101,7 +102,10 @@ fn needs_format(dirs: &[PathBuf], cluster_id: Option<&str>) -> Result<bool, Fail
         let Ok(Some(meta)) = MetaProperties::load(&disk, dir) else {
             continue;
         };
-        if let Some(id) = cluster_id.filter(|id| *id != meta.cluster_id) {
+
+        if let Some(id) = cluster_id
+            && id != meta.cluster_id
+        {
             return Err(Failure::msg(format!(
                 "{} belongs to cluster {}, but {CLUSTER_ID} is {id}: correct {CLUSTER_ID}, or use another directory",
                 dir.display(),
@@ -110,10 +114,15 @@ fn needs_format(dirs: &[PathBuf], cluster_id: Option<&str>) -> Result<bool, Fail
         }
         is_formatted = true;
     }
-    if !is_formatted {
-        dirs.iter().try_for_each(|dir| super::check_empty(dir))?;
+
+    if is_formatted {
+        return Ok(false);
     }
-    Ok(!is_formatted)
+
+    for dir in dirs {
+        super::check_empty(dir)?;
+    }
+    Ok(true)
 }
 
 fn bootstrap_servers(config: &NodeConfig) -> impl Iterator<Item = &str> {
@@ -126,28 +135,38 @@ fn bootstrap_servers(config: &NodeConfig) -> impl Iterator<Item = &str> {
 
 /// Returns whether this node is a controller and its configuration names no other.
 fn is_only_controller(config: &NodeConfig) -> bool {
-    let is_local = |address: &str| {
-        let Some((host, port)) = address.rsplit_once(':') else {
-            return false;
-        };
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        config.listeners.iter().any(|listener| {
-            let endpoint = &listener.advertised_endpoint;
-            // A client listener may advertise the node's name while the controller listener advertises nothing.
-            let has_port = |other: &config::Listener| {
-                other.is_controller && port.parse() == Ok(other.bind_endpoint.port)
-            };
-            (endpoint.host == host || ["localhost", "127.0.0.1", "::1"].contains(&host))
-                && config.listeners.iter().any(has_port)
-        })
-    };
+    if !config.roles.controller {
+        return false;
+    }
+
     let is_static = !config.quorum_voters.is_empty();
-    config.roles.controller
-        && if is_static {
-            config.quorum_voters.len() == 1
-        } else {
-            bootstrap_servers(config).all(is_local)
-        }
+    if is_static {
+        config.quorum_voters.len() == 1
+    } else {
+        bootstrap_servers(config).all(|address| is_local_controller(config, address))
+    }
+}
+
+/// Returns whether the `HOST:PORT` in `address` is a controller listener of this node.
+fn is_local_controller(config: &NodeConfig, address: &str) -> bool {
+    let Some((host, port)) = address.rsplit_once(':') else {
+        return false;
+    };
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+
+    let is_controller_port = config
+        .listeners
+        .iter()
+        .any(|listener| listener.is_controller && port.parse() == Ok(listener.bind_endpoint.port));
+
+    // A client listener may advertise the node's name while the controller listener advertises nothing.
+    let is_advertised_host = config
+        .listeners
+        .iter()
+        .any(|listener| listener.advertised_endpoint.host == host);
+    let is_loopback_host = ["localhost", "127.0.0.1", "::1"].contains(&host);
+
+    is_controller_port && (is_advertised_host || is_loopback_host)
 }
 
 /// Returns the voters for the bootstrap snapshot, or `None` if the node gets them from its configuration or a leader.
@@ -156,54 +175,69 @@ fn first_voters(
     listed: Option<&str>,
     rng: &mut SeededRng,
 ) -> Result<Option<Voters>, Failure> {
-    match listed {
-        Some(_) if !config.quorum_voters.is_empty() => Err(Failure::msg(format!(
+    let is_static = !config.quorum_voters.is_empty();
+    if is_static && listed.is_some() {
+        return Err(Failure::msg(format!(
             "{INITIAL_CONTROLLERS} cannot be used with controller.quorum.voters: for a dynamic quorum, set \
              controller.quorum.bootstrap.servers instead"
-        ))),
-        _ if !config.roles.controller || !config.quorum_voters.is_empty() => Ok(None),
-        Some(text) => listed_voters(config, text),
-        None if is_only_controller(config) => standalone_voters(config, rng).map(Some),
-        None if config.value("controller.quorum.auto.join.enable") == Some("true") => Ok(None),
-        None => Err(Failure::msg(format!(
-            "cannot format {}: the first voters of the dynamic quorum are unknown. For a new cluster, set \
-             {INITIAL_CONTROLLERS}=ID@HOST:PORT:DIRECTORY-ID,... on every controller. To join a running cluster, set \
-             controller.quorum.auto.join.enable=true",
-            config.metadata_log_dir.display()
-        ))),
+        )));
     }
+    if is_static || !config.roles.controller {
+        return Ok(None);
+    }
+
+    if let Some(text) = listed {
+        return listed_voters(config, text);
+    }
+    if is_only_controller(config) {
+        return standalone_voters(config, rng).map(Some);
+    }
+    if config.value("controller.quorum.auto.join.enable") == Some("true") {
+        return Ok(None);
+    }
+
+    Err(Failure::msg(format!(
+        "cannot format {}: the first voters of the dynamic quorum are unknown. For a new cluster, set \
+         {INITIAL_CONTROLLERS}=ID@HOST:PORT:DIRECTORY-ID,... on every controller. To join a running cluster, set \
+         controller.quorum.auto.join.enable=true",
+        config.metadata_log_dir.display()
+    )))
 }
 
+/// Returns the voters that `text` lists. Returns `None` if this node must join instead, because it is not listed or the
+/// quorum already exists.
 fn listed_voters(config: &NodeConfig, text: &str) -> Result<Option<Voters>, Failure> {
     let listener = config
         .controller_listener()
-        .unwrap_or_else(|| "CONTROLLER".to_owned());
-    let voters: Result<Vec<Voter>, Failure> = text
-        .split(',')
-        .map(|one| parse_voter(one.trim(), &listener))
-        .collect();
-    let voters = voters.map_err(|failure| match failure {
+        .unwrap_or_else(|| DEFAULT_CONTROLLER_LISTENER.to_owned());
+    let voters = parse_voters(text, &listener).map_err(|failure| match failure {
         Failure::Message(reason) => Failure::msg(format!("{INITIAL_CONTROLLERS}: {reason}")),
         other @ Failure::BrokenPipe => other,
     })?;
-    if !voters.iter().any(|voter| voter.node.0 == config.node_id) {
+
+    let is_listed = voters.iter().any(|voter| voter.node.0 == config.node_id);
+    if !is_listed {
         return Ok(None);
     }
-    let listed = text
-        .split(',')
-        .filter_map(|voter| Some(voter.split_once('@')?.1.rsplit_once(':')?.0));
-    if let Some(epoch) = find_started_epoch(
-        config,
-        &listener,
-        listed.chain(bootstrap_servers(config)).collect(),
-    )? {
+
+    let mut addresses: BTreeSet<&str> = text.split(',').filter_map(voter_address).collect();
+    addresses.extend(bootstrap_servers(config));
+    if let Some(epoch) = find_started_epoch(config, &listener, addresses)? {
         tracing::info!(
             epoch,
             "the quorum already exists; joining it with a new directory ID"
         );
         return Ok(None);
     }
+
     Ok(Some(Voters { voters }))
+}
+
+/// Returns the `HOST:PORT` in `ID@HOST:PORT:DIRECTORY-ID`.
+fn voter_address(voter: &str) -> Option<&str> {
+    let (_, rest) = voter.split_once('@')?;
+    let (address, _) = rest.rsplit_once(':')?;
+    Some(address)
 }
 
 /// Returns the epoch of a controller that has seen an election. Looking for a leader is not enough, because this node
@@ -224,17 +258,23 @@ fn find_started_epoch(
         security,
         ..ChannelOptions::default()
     };
+
     cli_common::runtime::block_on(async {
         for address in addresses {
-            match tokio::time::timeout(PROBE_TIMEOUT, quorum_epoch(address, options.clone())).await
-            {
-                Ok(Ok(Some(epoch @ 1..))) => return Ok(Some(epoch)),
-                Ok(Ok(_)) => {}
+            let probe = tokio::time::timeout(PROBE_TIMEOUT, quorum_epoch(address, options.clone()));
+            let Ok(response) = probe.await else {
+                tracing::debug!(address, "timed out while querying a controller");
+                continue;
+            };
+
+            match response {
+                Ok(Some(epoch)) if epoch > 0 => return Ok(Some(epoch)),
+                Ok(_) => {}
                 // Unreachable controllers are normal while a new cluster starts.
-                Ok(Err(error)) => tracing::debug!(address, %error, "failed to query a controller"),
-                Err(_) => tracing::debug!(address, "timed out while querying a controller"),
+                Err(error) => tracing::debug!(address, %error, "failed to query a controller"),
             }
         }
+
         Ok(None)
     })
 }
@@ -260,6 +300,7 @@ async fn quorum_epoch(
         topics: vec![topic],
         ..FetchRequest::default()
     };
+
     let frame = channel.send(&request, PROBE_FETCH_VERSION).await?;
     let response = frame.decode()?;
     let partition = response

@@ -22,10 +22,10 @@ pub(crate) fn format_cluster(
     let mut rng = os_seeded_rng()?;
     let mut voters = Voters { voters: Vec::new() };
     for config in configs {
-        voters
-            .voters
-            .extend(standalone_voters(config, &mut rng)?.voters);
+        let standalone = standalone_voters(config, &mut rng)?;
+        voters.voters.extend(standalone.voters);
     }
+
     let users = [ScramHash::Sha256, ScramHash::Sha512]
         .map(|hash| NewUser::with_password(user, hash, password));
     for config in configs {
@@ -38,6 +38,7 @@ pub(crate) fn format_cluster(
         };
         spec.write(&all_dirs(config), &mut rng)?;
     }
+
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use network::random_hex;
 use protocol::metadata_record::MetadataRecord;
 use std::num::NonZeroU32;
+use types::ConfigError;
 
 /// A user name and its SCRAM credential.
 #[derive(Clone, Debug)]
@@ -43,100 +44,124 @@ const CREDENTIAL_KEYS: [&str; 5] = [
     "saltedpassword=",
 ];
 
+/// The error for an argument with the wrong syntax. It does not quote the argument, which may contain a password.
+const INVALID_SYNTAX: &str =
+    "expected SCRAM-SHA-256=[name=NAME,password=PASSWORD], or the same with SCRAM-SHA-512";
+
 /// Parses `SCRAM-SHA-256=[name=alice,password=alice-secret,iterations=8192]`. Base64 `salt` and `saltedpassword` may
 /// replace the password.
-pub(super) fn parse_scram_arg(text: &str) -> Result<NewUser, String> {
-    let invalid = || {
-        "expected SCRAM-SHA-256=[name=NAME,password=PASSWORD], or the same with SCRAM-SHA-512"
-            .to_owned()
-    };
-    let (mechanism, rest) = text.split_once('=').ok_or_else(invalid)?;
+pub(super) fn parse_scram_arg(text: &str) -> Result<NewUser, ConfigError> {
+    let (mechanism, bracketed) = text.split_once('=').ok_or(INVALID_SYNTAX)?;
     let Ok(Mechanism::Scram(hash)) = Mechanism::parse(mechanism) else {
-        return Err(invalid());
+        return Err(INVALID_SYNTAX.into());
     };
-    let inner = rest
+
+    let list = bracketed
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'))
-        .ok_or_else(invalid)?;
-    let value = |word: &str| {
-        split_key_values(inner)
-            .find(|(name, _)| *name == word)
-            .map(|(_, value)| value)
-    };
-    let name = value("name=")
-        .filter(|name| !name.is_empty())
-        .ok_or_else(invalid)?
-        .to_owned();
-    if ["*", "ANONYMOUS"].contains(&name.as_str()) {
-        return Err(format!(
-            "{name} is a reserved name and cannot authenticate; choose another name"
-        ));
+        .ok_or(INVALID_SYNTAX)?;
+    let fields = CredentialFields::parse(list);
+
+    let name = fields.non_empty("name=").ok_or(INVALID_SYNTAX)?;
+    if ["*", "ANONYMOUS"].contains(&name) {
+        let reason =
+            format!("{name} is a reserved name and cannot authenticate; choose another name");
+        return Err(reason.into());
     }
-    let iterations = value("iterations=")
-        .map_or(Ok(ITERATIONS_MIN), str::parse)
-        .map_err(|_| invalid())?;
-    let rounds =
-        Some(iterations).filter(|rounds| (ITERATIONS_MIN..=ITERATIONS_MAX).contains(rounds));
-    let rounds = rounds.and_then(|rounds| NonZeroU32::new(rounds.unsigned_abs()));
-    let rounds = rounds.ok_or_else(|| {
-        format!("iterations must be between {ITERATIONS_MIN} and {ITERATIONS_MAX}")
-    })?;
-    let decoded = |word: &str| {
-        value(word).map(|text| {
-            STANDARD
-                .decode(text)
-                .map_err(|_| format!("{word} is not base64"))
-        })
-    };
-    let salt = decoded("salt=").transpose()?;
-    let credential = match (
-        value("password=").filter(|password| !password.is_empty()),
-        decoded("saltedpassword="),
-    ) {
-        (Some(password), None) => {
-            let salt = salt.unwrap_or_else(|| random_hex().into_bytes());
-            ScramCredential::from_password(hash, password, salt, rounds)
-        }
-        (None, Some(salted)) => {
-            let salt =
-                salt.ok_or("saltedpassword requires the salt that was used to compute it")?;
-            ScramCredential::from_salted_password(hash, &salted?, salt, iterations)
-        }
-        _ => return Err("specify either password or saltedpassword".to_owned()),
-    };
+
     Ok(NewUser {
-        name,
+        name: name.to_owned(),
         hash,
-        credential,
+        credential: fields.to_credential(hash)?,
     })
 }
 
-/// Splits `text` into keys and values. A comma ends a value only if a known key follows, because passwords may contain
-/// commas.
-fn split_key_values(text: &str) -> impl Iterator<Item = (&'static str, &str)> {
-    let key_at = |at: usize| {
-        CREDENTIAL_KEYS
-            .into_iter()
-            .find(|word| text[at..].starts_with(word))
-    };
-    let commas = text.match_indices(',').map(|(at, _)| at + 1);
-    let mut starts: Vec<usize> = std::iter::once(0)
-        .chain(commas)
-        .filter(|at| key_at(*at).is_some())
-        .collect();
-    starts.push(text.len() + 1);
-    let value = move |pair: &[usize]| {
-        let word = key_at(pair[0])?;
-        Some((
-            word,
-            text[pair[0] + word.len()..pair[1] - 1].trim_matches('"'),
-        ))
-    };
-    starts
-        .windows(2)
-        .filter_map(value)
-        .collect::<Vec<_>>()
-        .into_iter()
+/// The keys and values of a credential, in the order of the argument.
+struct CredentialFields<'a>(Vec<(&'static str, &'a str)>);
+
+impl<'a> CredentialFields<'a> {
+    /// Splits `text` into keys and values. A comma ends a value only if a known key follows, because passwords may
+    /// contain commas.
+    fn parse(text: &'a str) -> CredentialFields<'a> {
+        let after_commas = text.match_indices(',').map(|(comma, _)| comma + 1);
+        let mut keys = Vec::new();
+        for start in std::iter::once(0).chain(after_commas) {
+            if let Some(key) = CREDENTIAL_KEYS
+                .into_iter()
+                .find(|key| text[start..].starts_with(key))
+            {
+                keys.push((start, key));
+            }
+        }
+
+        let mut fields = Vec::new();
+        for (index, &(start, key)) in keys.iter().enumerate() {
+            let end = match keys.get(index + 1) {
+                Some((next_start, _)) => next_start - ",".len(),
+                None => text.len(),
+            };
+            fields.push((key, text[start + key.len()..end].trim_matches('"')));
+        }
+
+        CredentialFields(fields)
+    }
+
+    /// Derives the credential from the password, or from the salted password and its salt.
+    fn to_credential(&self, hash: ScramHash) -> Result<ScramCredential, ConfigError> {
+        let iterations = self.iterations()?;
+        let salt = match self.get("salt=") {
+            Some(text) => Some(decode_base64("salt=", text)?),
+            None => None,
+        };
+
+        match (self.non_empty("password="), self.get("saltedpassword=")) {
+            (Some(password), None) => {
+                let salt = salt.unwrap_or_else(|| random_hex().into_bytes());
+                let rounds =
+                    NonZeroU32::new(iterations.unsigned_abs()).expect("the minimum is positive");
+                Ok(ScramCredential::from_password(hash, password, salt, rounds))
+            }
+            (None, Some(text)) => {
+                let salt =
+                    salt.ok_or("saltedpassword requires the salt that was used to compute it")?;
+                let salted = decode_base64("saltedpassword=", text)?;
+                Ok(ScramCredential::from_salted_password(
+                    hash, &salted, salt, iterations,
+                ))
+            }
+            _ => Err("specify either password or saltedpassword".into()),
+        }
+    }
+
+    fn iterations(&self) -> Result<i32, ConfigError> {
+        let Some(text) = self.get("iterations=") else {
+            return Ok(ITERATIONS_MIN);
+        };
+
+        let iterations = text.parse().map_err(|_| INVALID_SYNTAX)?;
+        if !(ITERATIONS_MIN..=ITERATIONS_MAX).contains(&iterations) {
+            let reason =
+                format!("iterations must be between {ITERATIONS_MIN} and {ITERATIONS_MAX}");
+            return Err(reason.into());
+        }
+        Ok(iterations)
+    }
+
+    /// Returns the first value of `key`.
+    fn get(&self, key: &str) -> Option<&'a str> {
+        let (_, value) = self.0.iter().find(|(name, _)| *name == key)?;
+        Some(value)
+    }
+
+    fn non_empty(&self, key: &str) -> Option<&'a str> {
+        self.get(key).filter(|value| !value.is_empty())
+    }
+}
+
+fn decode_base64(key: &str, text: &str) -> Result<Vec<u8>, ConfigError> {
+    STANDARD
+        .decode(text)
+        .map_err(|_| format!("{key} is not base64").into())
 }
 
 #[cfg(test)]
