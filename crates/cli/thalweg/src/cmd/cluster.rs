@@ -280,17 +280,13 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), Failure> {
             dry_run,
             ..
         } => {
-            inspect::show_or_update_features(
-                &admin,
-                inspect::FeatureChange {
-                    release,
-                    set,
-                    downgrade,
-                    dry_run,
-                },
-                format,
-            )
-            .await
+            let change = inspect::FeatureChange {
+                release,
+                set,
+                downgrade,
+                dry_run,
+            };
+            inspect::show_or_update_features(&admin, change, format).await
         }
         ClusterCommand::Backup { now, .. } => backup::run(&admin, now, format).await,
         ClusterCommand::Restore { restore, .. } => restore::run(&admin, restore, format).await,
@@ -312,17 +308,16 @@ async fn unregister_broker(
     broker: i32,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    if admin
-        .describe_cluster()
-        .await?
-        .brokers
+    let brokers = admin.describe_cluster().await?.brokers;
+    let is_active = brokers
         .iter()
-        .any(|(node, is_fenced)| node.id == broker && !is_fenced)
-    {
+        .any(|(node, is_fenced)| node.id == broker && !is_fenced);
+    if is_active {
         return Err(Failure::msg(format!(
             "broker {broker} is still active: drain and stop it first"
         )));
     }
+
     admin.unregister_broker(broker).await?;
     match format {
         OutputFormat::Json => {

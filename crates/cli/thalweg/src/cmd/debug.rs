@@ -22,7 +22,7 @@ use serde_json::json;
 use std::ffi::OsString;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use tokio::io::AsyncReadExt;
 
 /// The files that need a connection, each with the command that prints it. Small and important files come first.
@@ -87,54 +87,19 @@ fn parse_max_size(text: &str) -> Result<usize, String> {
 
 pub(crate) async fn run(args: BundleArgs) -> Result<(), Failure> {
     let created = format_millis(now_ms());
-    let default_name = || {
-        format!(
-            "thalweg-debug-{}.tar.gz",
-            created.replace(['-', ':', '.'], "")
-        )
-        .into()
+    let path = match &args.file {
+        Some(path) => path.clone(),
+        None => {
+            let time = created.replace(['-', ':', '.'], "");
+            PathBuf::from(format!("thalweg-debug-{time}.tar.gz"))
+        }
     };
-    let path = args.file.clone().unwrap_or_else(default_name);
+
     let secrets = known_secrets(&args);
     let mut archive = Archive::create(&path, args.max_size, &secrets)?;
-    let file_limit = args.max_size / 4;
-    let commands = plan_commands(&args, &mut archive).await?;
-    let progress = Progress::bar(
-        "collecting",
-        commands.len() + args.log.len() + args.metrics.len(),
-    );
-    let outputs = commands
-        .iter()
-        .map(async |(name, words)| (name, run_command(&args, words, file_limit).await));
-    let mut outputs = futures_util::stream::iter(outputs).buffered(CONCURRENT_COMMANDS);
-    while let Some((name, collected)) = outputs.next().await {
-        archive.add(name, collected)?;
-        progress.add(1);
-    }
-    if let Some(config) = &args.config {
-        archive.add("local/server.properties", read_config(config))?;
-    }
-    for (number, address) in (1..).zip(&args.metrics) {
-        archive.add(
-            &format!("metrics/{number}.txt"),
-            fetch_metrics(address, file_limit).await,
-        )?;
-        progress.add(1);
-    }
-    for (number, log) in (1..).zip(&args.log) {
-        let tail = read_tail(log, file_limit.min(archive.remaining_bytes()), &secrets);
-        let name = format!(
-            "logs/{number}-{}",
-            log.file_name().unwrap_or_default().display()
-        );
-        archive.add(
-            &name,
-            tail.unwrap_or_else(|error| Collected::failed(format!("{}: {error}", log.display()))),
-        )?;
-        progress.add(1);
-    }
-    drop(progress);
+    collect_files(&args, &secrets, &mut archive).await?;
     let (bytes, problems) = archive.finish(&created)?;
+
     if !problems.is_empty() {
         output::print_warning(format_args!(
             "{} incomplete or with errors ({}); see manifest.json in the archive",
@@ -153,6 +118,53 @@ pub(crate) async fn run(args: BundleArgs) -> Result<(), Failure> {
     )
 }
 
+/// Adds the output of the commands, the node's config, the metrics and the logs to `archive`, in that order.
+async fn collect_files(
+    args: &BundleArgs,
+    secrets: &[String],
+    archive: &mut Archive<'_>,
+) -> Result<(), Failure> {
+    let file_limit = args.max_size / 4;
+    let commands = plan_commands(args, archive).await?;
+    let progress = Progress::bar(
+        "collecting",
+        commands.len() + args.log.len() + args.metrics.len(),
+    );
+
+    let outputs = commands.iter().map(async |command| {
+        let collected = run_command(args, &command.words, file_limit).await;
+        (&command.file_name, collected)
+    });
+    let mut outputs = futures_util::stream::iter(outputs).buffered(CONCURRENT_COMMANDS);
+    while let Some((name, collected)) = outputs.next().await {
+        archive.add(name, collected)?;
+        progress.add(1);
+    }
+
+    if let Some(config) = &args.config {
+        archive.add("local/server.properties", read_config(config))?;
+    }
+
+    for (number, address) in (1..).zip(&args.metrics) {
+        let metrics = fetch_metrics(address, file_limit).await;
+        archive.add(&format!("metrics/{number}.txt"), metrics)?;
+        progress.add(1);
+    }
+
+    for (number, log) in (1..).zip(&args.log) {
+        let limit = file_limit.min(archive.remaining_bytes());
+        let tail = match read_tail(log, limit, secrets) {
+            Ok(tail) => tail,
+            Err(error) => Collected::failed(format!("{}: {error}", log.display())),
+        };
+        let file_name = log.file_name().unwrap_or_default().display();
+        archive.add(&format!("logs/{number}-{file_name}"), tail)?;
+        progress.add(1);
+    }
+
+    Ok(())
+}
+
 /// Returns the secrets of the local configs, to remove them from logs and error messages. A config that cannot be read
 /// is skipped here, and reported when its own file is collected.
 fn known_secrets(args: &BundleArgs) -> Vec<String> {
@@ -163,6 +175,7 @@ fn known_secrets(args: &BundleArgs) -> Vec<String> {
         .and_then(|path| load_properties(path).ok())
         .unwrap_or_default();
     let node = network::resolve_placeholders(&node).unwrap_or(node);
+
     [
         hidden_values(&client, client_config_value),
         hidden_values(&node, node_config_value),
@@ -170,94 +183,113 @@ fn known_secrets(args: &BundleArgs) -> Vec<String> {
     .concat()
 }
 
-/// Returns each file's name and command. Omits the cluster's files if it is unreachable, since each would time out.
-async fn plan_commands(
-    args: &BundleArgs,
-    archive: &mut Archive<'_>,
-) -> Result<Vec<(String, Vec<OsString>)>, Failure> {
-    let command = |name: &str, line: &str| {
-        (
-            name.to_owned(),
-            line.split(' ').map(OsString::from).collect::<Vec<_>>(),
-        )
-    };
-    let mut doctor = command("doctor.json", "doctor");
-    doctor.1.extend(
-        args.config
-            .iter()
-            .flat_map(|path| ["--config".into(), path.into()]),
-    );
-    let _connecting = Progress::spinner("connecting");
-    match args.connection.connect().await {
-        Err(failure) => {
-            archive.add("cluster.json", Collected::failed(failure.into_message()))?;
-            Ok(vec![command("version.json", "version --client"), doctor])
-        }
-        Ok(client) => {
-            let mut commands = vec![command("version.json", "version"), doctor];
-            commands.extend(CLUSTER_FILES.map(|(name, line)| command(name, line)));
-            for id in client.metadata().brokers.keys() {
-                commands.push(command(
-                    &format!("configs/broker-{id}.json"),
-                    &format!("config get --broker {id} --all"),
-                ));
-            }
-            Ok(commands)
+/// A `thalweg` command whose output becomes a file of the archive.
+struct BundleCommand {
+    file_name: String,
+    words: Vec<OsString>,
+}
+
+impl BundleCommand {
+    fn new(file_name: &str, line: &str) -> BundleCommand {
+        BundleCommand {
+            file_name: file_name.to_owned(),
+            words: line.split(' ').map(OsString::from).collect(),
         }
     }
 }
 
+/// Returns each file's name and command. Omits the cluster's files if it is unreachable, since each would time out.
+async fn plan_commands(
+    args: &BundleArgs,
+    archive: &mut Archive<'_>,
+) -> Result<Vec<BundleCommand>, Failure> {
+    let mut doctor = BundleCommand::new("doctor.json", "doctor");
+    if let Some(path) = &args.config {
+        doctor.words.push("--config".into());
+        doctor.words.push(path.into());
+    }
+
+    let _connecting = Progress::spinner("connecting");
+    let client = match args.connection.connect().await {
+        Ok(client) => client,
+        Err(failure) => {
+            archive.add("cluster.json", Collected::failed(failure.into_message()))?;
+            let version = BundleCommand::new("version.json", "version --client");
+            return Ok(vec![version, doctor]);
+        }
+    };
+
+    let mut commands = vec![BundleCommand::new("version.json", "version"), doctor];
+    commands.extend(CLUSTER_FILES.map(|(name, line)| BundleCommand::new(name, line)));
+    for id in client.metadata().brokers.keys() {
+        commands.push(BundleCommand::new(
+            &format!("configs/broker-{id}.json"),
+            &format!("config get --broker {id} --all"),
+        ));
+    }
+    Ok(commands)
+}
+
 /// Runs a `thalweg` command and keeps at most `limit` bytes of its output, even if it fails.
 async fn run_command(args: &BundleArgs, words: &[OsString], limit: usize) -> Collected {
-    let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
-    let child = async {
-        let mut command = tokio::process::Command::new(std::env::current_exe()?);
-        command
-            .args(words)
-            .args(args.connection.to_args())
-            .args(["--output", "json"])
-            .env("NO_COLOR", "1");
-        command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
-        let mut child = command.kill_on_drop(true).spawn()?;
-        let (out, mut err) = child
-            .stdout
-            .take()
-            .zip(child.stderr.take())
-            .expect("both streams are piped");
-        // Closing the pipe at the limit ends the command, as `head` would.
-        let read_stdout = async { out.take(limit as u64 + 1).read_to_end(&mut stdout).await };
-        let read_stderr = async {
-            (&mut err)
-                .take(MAX_STDERR_BYTES)
-                .read_to_end(&mut stderr)
-                .await?;
-            tokio::io::copy(&mut err, &mut tokio::io::sink()).await
-        };
-        tokio::try_join!(read_stdout, read_stderr)?;
-        child.wait().await
-    };
+    let mut stdout = Vec::new();
+    let mut stderr = Vec::new();
+    let child = run_child(args, words, limit, &mut stdout, &mut stderr);
+
     let deadline = args.connection.timeout() * TIMEOUTS_PER_COMMAND;
     let failure = match tokio::time::timeout(deadline, child).await {
-        Ok(Ok(status)) => (!status.success()).then(|| status.to_string()),
+        Ok(Ok(status)) if status.success() => None,
+        Ok(Ok(status)) => Some(status.to_string()),
         Ok(Err(error)) => Some(format!("cannot run the command: {error}")),
         Err(_) => Some(format!("timed out after {deadline:?}")),
     };
+
     let stderr = String::from_utf8_lossy(&stderr);
     let messages: Vec<&str> = stderr.lines().chain(failure.as_deref()).collect();
     let error = (!messages.is_empty()).then(|| messages.join("; "));
+
     let mut collected = Collected {
         content: stdout,
         error,
         is_truncated: false,
     };
     collected.truncate(limit);
-    Collected {
-        content: redact_urls(&collected.content),
-        ..collected
-    }
+    collected.content = redact_urls(&collected.content);
+    collected
+}
+
+/// Runs this executable with the arguments `words` until it exits. `stdout` and `stderr` keep what it has printed even
+/// if this future is dropped, which kills it.
+async fn run_child(
+    args: &BundleArgs,
+    words: &[OsString],
+    limit: usize,
+    stdout: &mut Vec<u8>,
+    stderr: &mut Vec<u8>,
+) -> io::Result<ExitStatus> {
+    let mut child = tokio::process::Command::new(std::env::current_exe()?)
+        .args(words)
+        .args(args.connection.to_args())
+        .args(["--output", "json"])
+        .env("NO_COLOR", "1")
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()?;
+    let stdout_pipe = child.stdout.take().expect("standard output is piped");
+    let mut stderr_pipe = child.stderr.take().expect("standard error is piped");
+
+    // Closing the pipe at the limit ends the command, as `head` would.
+    let read_stdout = async { stdout_pipe.take(limit as u64 + 1).read_to_end(stdout).await };
+    let read_stderr = async {
+        let mut head = (&mut stderr_pipe).take(MAX_STDERR_BYTES);
+        head.read_to_end(stderr).await?;
+        tokio::io::copy(&mut stderr_pipe, &mut tokio::io::sink()).await
+    };
+    tokio::try_join!(read_stdout, read_stderr)?;
+
+    child.wait().await
 }
 
 /// Reads a node's config. Comments are dropped, because they may hold old passwords.
@@ -273,13 +305,12 @@ fn read_config(path: &Path) -> Collected {
 
 async fn fetch_metrics(address: &str, limit: usize) -> Collected {
     let url = format!("http://{address}/metrics");
-    let fetched = match hyper::Request::get(&url).body(String::new()) {
-        Ok(request) => network::fetch(None, request, limit)
-            .await
-            .map_err(|error| error.to_string()),
-        Err(error) => Err(error.to_string()),
+    let request = match hyper::Request::get(&url).body(String::new()) {
+        Ok(request) => request,
+        Err(error) => return Collected::failed(format!("{url}: {error}")),
     };
-    match fetched {
+
+    match network::fetch(None, request, limit).await {
         Ok(response) if response.status().is_success() => {
             Collected::complete(redact_urls(response.body()))
         }
@@ -293,28 +324,31 @@ fn read_tail(path: &Path, limit: usize, secrets: &[String]) -> io::Result<Collec
     if !path.metadata()?.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
+
     let mut file = std::fs::File::open(path)?;
     let start = file.metadata()?.len().saturating_sub(limit as u64);
     file.seek(SeekFrom::Start(start))?;
     let mut tail = Vec::new();
     file.take(limit as u64).read_to_end(&mut tail)?;
+
     // Segments are also named `*.log`. Every record batch has NUL bytes, and text has none.
     if tail.contains(&0) || path.with_extension("timeindex").exists() {
         return Err(io::Error::other(
             "not a text file; segments are left out because they hold record data",
         ));
     }
-    if start > 0 {
-        tail.drain(
-            ..tail
-                .iter()
-                .position(|byte| *byte == b'\n')
-                .map_or(tail.len(), |at| at + 1),
-        );
+
+    // If the start of the file is left out, the first line may be incomplete.
+    let is_truncated = start > 0;
+    if is_truncated {
+        let first_newline = tail.iter().position(|byte| *byte == b'\n');
+        let first_line_len = first_newline.map_or(tail.len(), |newline| newline + 1);
+        tail.drain(..first_line_len);
     }
+
     Ok(Collected {
         content: redact_text(&tail, secrets),
         error: None,
-        is_truncated: start > 0,
+        is_truncated,
     })
 }

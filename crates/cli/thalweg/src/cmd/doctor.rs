@@ -75,49 +75,57 @@ impl Finding {
             ..Finding::error(subject, cause, fix)
         }
     }
+
+    fn from_health(finding: HealthFinding) -> Finding {
+        let cause = finding.text();
+        if finding.severity.is_warning() {
+            Finding::warning(finding.subject, cause, finding.fix)
+        } else {
+            Finding::error(finding.subject, cause, finding.fix)
+        }
+    }
 }
 
 /// Runs all checks. Fails if any finds an error; warnings alone do not fail the command.
 pub(crate) async fn run(command: DoctorArgs) -> Result<(), Failure> {
     let progress = Progress::spinner("checking");
-    let mut findings = machine::check_machine(command.config.as_deref())?;
-    findings.extend(object_store::check_from_this_machine(command.config.as_deref()).await?);
-    let bootstrap = command.connection.bootstrap_servers()?;
-    findings.extend(
-        reachability::check_bootstrap_addresses(
-            &bootstrap,
-            &command.connection.client_security()?,
-            command.connection.timeout(),
-        )
-        .await,
-    );
-    match command.connection.connect().await {
+    let config = command.config.as_deref();
+    let connection = &command.connection;
+
+    let mut findings = machine::check_machine(config)?;
+    findings.extend(object_store::check_from_this_machine(config).await?);
+
+    let bootstrap = connection.bootstrap_servers()?;
+    let security = connection.client_security()?;
+    let address_findings =
+        reachability::check_bootstrap_addresses(&bootstrap, &security, connection.timeout()).await;
+    findings.extend(address_findings);
+
+    let has_unreachable_address = findings
+        .iter()
+        .any(|finding| finding.subject.starts_with("address "));
+    match connection.connect().await {
         Ok(client) => findings.extend(check_cluster(&client, &bootstrap).await?),
         // Do not report this error, because `findings` already lists the addresses that are unreachable.
-        Err(Failure::Message(reason))
-            if findings
-                .iter()
-                .any(|finding| finding.subject.starts_with("address ")) =>
-        {
+        Err(Failure::Message(reason)) if has_unreachable_address => {
             tracing::debug!(reason, "skipping the cluster checks");
         }
         Err(failure) => return Err(failure),
     }
+
     drop(progress);
     print_findings(&findings, command.connection.output)
 }
 
 async fn check_cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>, Failure> {
     let admin = Admin::new(client.clone());
-    let mut findings = reachability::check_advertised_listeners(
-        &admin,
-        &client.options().channel.security,
-        bootstrap,
-    )
-    .await?;
-    let is_reached = findings
+    let security = &client.options().channel.security;
+    let mut findings =
+        reachability::check_advertised_listeners(&admin, security, bootstrap).await?;
+    let are_brokers_reachable = findings
         .iter()
         .all(|finding| finding.severity != FindingSeverity::Error);
+
     let health = match admin_tools::check_health_with_mirrors(&admin).await {
         Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
             let fix = "run the command as a user with the Describe and DescribeConfigs permissions on the cluster";
@@ -130,25 +138,19 @@ async fn check_cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>,
         }
         health => health?,
     };
-    findings.extend(
-        HealthFinding::group(&health.problems)
-            .into_iter()
-            .map(|finding| {
-                let cause = finding.text();
-                match finding.severity.is_warning() {
-                    true => Finding::warning(finding.subject, cause, finding.fix),
-                    false => Finding::error(finding.subject, cause, finding.fix),
-                }
-            }),
-    );
+    let health_findings = HealthFinding::group(&health.problems);
+    findings.extend(health_findings.into_iter().map(Finding::from_health));
+
     if health.quorum.is_some() {
         findings.extend(check_clock_skew(&admin).await?);
     }
+
     // Unreachable brokers cannot be queried.
-    if is_reached {
+    if are_brokers_reachable {
         findings.extend(check_disks(&admin).await?);
         findings.extend(object_store::check_brokers(client).await?);
     }
+
     findings.extend(configs::check_configs(&admin).await?);
     Ok(findings)
 }
@@ -159,6 +161,7 @@ async fn check_clock_skew(admin: &Admin) -> Result<Option<Finding>, Failure> {
     let sent_ms = now_ms();
     let quorum = admin.describe_quorum().await?;
     let received_ms = now_ms();
+
     let leader = quorum
         .voters
         .iter()
@@ -166,18 +169,21 @@ async fn check_clock_skew(admin: &Admin) -> Result<Option<Finding>, Failure> {
     let Some(leader) = leader else {
         return Ok(None);
     };
+
     let skew_ms = clock_skew_ms(sent_ms, received_ms, leader.last_fetch_ms);
-    Ok((skew_ms.abs() > MAX_CLOCK_SKEW_MS).then(|| {
-        let direction = if skew_ms > 0 { "ahead of" } else { "behind" };
-        Finding::warning(
-            format!("clock of node {}", quorum.leader_id),
-            format!(
-                "{:.1} s {direction} this machine's clock, which skews record timestamps, lag and retention",
-                skew_ms.abs() as f64 / 1e3
-            ),
-            "synchronize both clocks with a time server, for example with chrony or systemd-timesyncd",
-        )
-    }))
+    if skew_ms.abs() <= MAX_CLOCK_SKEW_MS {
+        return Ok(None);
+    }
+
+    let skew_seconds = skew_ms.abs() as f64 / 1e3;
+    let direction = if skew_ms > 0 { "ahead of" } else { "behind" };
+    let subject = format!("clock of node {}", quorum.leader_id);
+    let cause = format!(
+        "{skew_seconds:.1} s {direction} this machine's clock, which skews record timestamps, lag and retention"
+    );
+    let fix =
+        "synchronize both clocks with a time server, for example with chrony or systemd-timesyncd";
+    Ok(Some(Finding::warning(subject, cause, fix)))
 }
 
 /// Returns how many milliseconds the remote clock is ahead of the local one. `theirs` is the remote time, which was
@@ -188,31 +194,36 @@ fn clock_skew_ms(sent_ms: i64, received_ms: i64, theirs: i64) -> i64 {
 
 async fn check_disks(admin: &Admin) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
-    for (node, _) in admin
-        .describe_cluster()
-        .await?
-        .brokers
-        .iter()
-        .filter(|(_, is_fenced)| !is_fenced)
-    {
+
+    for (node, is_fenced) in admin.describe_cluster().await?.brokers {
+        if is_fenced {
+            continue;
+        }
         for dir in admin.describe_log_dirs(node.id).await? {
-            let subject = format!("log dir {} of broker {}", dir.path, node.id);
-            if let Some(error) = dir.error {
-                let fix =
-                    "check the node's log and the disk, fix the problem, and restart the node";
-                findings.push(Finding::error(subject, format!("offline: {error}"), fix));
-            } else if dir.total_bytes > 0
-                && (dir.usable_bytes as f64) < MIN_FREE_DISK_RATIO * dir.total_bytes as f64
-            {
-                findings.push(nearly_full_disk_finding(
-                    subject,
-                    dir.usable_bytes.unsigned_abs(),
-                    dir.total_bytes.unsigned_abs(),
-                ));
-            }
+            findings.extend(check_broker_log_dir(node.id, &dir));
         }
     }
+
     Ok(findings)
+}
+
+/// Reports a broker's log directory if it is offline or nearly full.
+fn check_broker_log_dir(broker: i32, dir: &client::LogDirDescription) -> Option<Finding> {
+    let subject = format!("log dir {} of broker {broker}", dir.path);
+    if let Some(error) = &dir.error {
+        let fix = "check the node's log and the disk, fix the problem, and restart the node";
+        return Some(Finding::error(subject, format!("offline: {error}"), fix));
+    }
+
+    let is_nearly_full = dir.total_bytes > 0
+        && (dir.usable_bytes as f64) < MIN_FREE_DISK_RATIO * dir.total_bytes as f64;
+    if !is_nearly_full {
+        return None;
+    }
+
+    let free = dir.usable_bytes.unsigned_abs();
+    let total = dir.total_bytes.unsigned_abs();
+    Some(nearly_full_disk_finding(subject, free, total))
 }
 
 fn nearly_full_disk_finding(subject: String, free: u64, total: u64) -> Finding {
@@ -226,49 +237,57 @@ fn nearly_full_disk_finding(subject: String, free: u64, total: u64) -> Finding {
     Finding::warning(subject, cause, fix)
 }
 
+/// Prints the findings. Fails if one of them is an error.
 fn print_findings(findings: &[Finding], format: OutputFormat) -> Result<(), Failure> {
+    if findings.is_empty() && format == OutputFormat::Text {
+        return output::print_line(
+            "no problems found: checked addresses, brokers, partitions, clocks, disks and configs",
+        );
+    }
+
+    for finding in findings {
+        print_finding(finding, format)?;
+    }
+
     let errors = findings
         .iter()
         .filter(|finding| finding.severity == FindingSeverity::Error)
         .count();
-    for Finding {
+    if errors == 0 {
+        return Ok(());
+    }
+
+    let warnings = findings.len() - errors;
+    Err(Failure::msg(format!(
+        "{errors} errors and {warnings} warnings"
+    )))
+}
+
+fn print_finding(finding: &Finding, format: OutputFormat) -> Result<(), Failure> {
+    let Finding {
         severity,
         subject,
         cause,
         fix,
-    } in findings
-    {
-        let (severity, style) = match severity {
-            FindingSeverity::Error => ("error", Style::Bad),
-            FindingSeverity::Warning => ("warning", Style::Warning),
-        };
-        match format {
-            OutputFormat::Json => {
-                output::print_json_line(
-                    &json!({"severity": severity, "subject": subject, "cause": cause, "fix": fix}),
-                )?;
-            }
-            OutputFormat::Text => {
-                output::print_line(format_args!(
-                    "{} {}: {}",
-                    style.stdout(format_args!("{severity}:")),
-                    output::sanitize_for_terminal(subject),
-                    output::sanitize_for_terminal(cause)
-                ))?;
-                output::print_line(format_args!("  {}", output::sanitize_for_terminal(fix)))?;
-            }
-        }
+    } = finding;
+    let (severity, style) = match severity {
+        FindingSeverity::Error => ("error", Style::Bad),
+        FindingSeverity::Warning => ("warning", Style::Warning),
+    };
+
+    if format == OutputFormat::Json {
+        return output::print_json_line(
+            &json!({"severity": severity, "subject": subject, "cause": cause, "fix": fix}),
+        );
     }
-    match (errors, findings.len()) {
-        (0, 0) if format == OutputFormat::Text => output::print_line(
-            "no problems found: checked addresses, brokers, partitions, clocks, disks and configs",
-        ),
-        (0, _) => Ok(()),
-        (errors, all) => Err(Failure::msg(format!(
-            "{errors} errors and {} warnings",
-            all - errors
-        ))),
-    }
+
+    output::print_line(format_args!(
+        "{} {}: {}",
+        style.stdout(format_args!("{severity}:")),
+        output::sanitize_for_terminal(subject),
+        output::sanitize_for_terminal(cause)
+    ))?;
+    output::print_line(format_args!("  {}", output::sanitize_for_terminal(fix)))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use client::Admin;
 use protocol::messages::cluster_backup_response::{BackupSummary, ClusterBackupResponse};
 use serde_json::json;
 
+/// Prints the latest backup, after taking one if `now` is set. Fails unless that backup exists and is complete.
 pub(super) async fn run(admin: &Admin, now: bool, format: OutputFormat) -> Result<(), Failure> {
     let status = if now {
         admin.take_cluster_backup().await?
@@ -16,18 +17,22 @@ pub(super) async fn run(admin: &Admin, now: bool, format: OutputFormat) -> Resul
     if let Some(latest) = &status.latest {
         print_backup(&status, latest, format)?;
     }
-    match (&status.failure, &status.latest) {
-        (Some(failure), _) => Err(Failure::msg(format!(
+
+    if let Some(failure) = &status.failure {
+        return Err(Failure::msg(format!(
             "the last backup attempt failed: {failure}"
-        ))),
-        (None, None) if status.is_running => {
+        )));
+    }
+
+    match &status.latest {
+        None if status.is_running => {
             Err(Failure::msg("the cluster's first backup is still running"))
         }
-        (None, None) => Err(Failure::msg(
+        None => Err(Failure::msg(
             "the cluster has no backup yet; run `thalweg cluster backup --now`",
         )),
-        (None, Some(latest)) if latest.problems.is_empty() => Ok(()),
-        (None, Some(latest)) => Err(Failure::msg(format!(
+        Some(latest) if latest.problems.is_empty() => Ok(()),
+        Some(latest) => Err(Failure::msg(format!(
             "the backup is incomplete: data since {} may be missing",
             format_millis(latest.complete_time)
         ))),
@@ -51,24 +56,23 @@ fn print_backup(
             "groups": backup.group_count, "problems": backup.problems, "excluded": excluded.collect::<Vec<_>>(),
         }));
     }
-    let (topics, groups) = (
-        format_count(backup.topic_count, "topic"),
-        format_count(backup.group_count, "group"),
-    );
-    let (id, time) = (backup.backup_id, format_millis(backup.time));
+
+    let id = backup.backup_id;
+    let time = format_millis(backup.time);
+    let topics = format_count(backup.topic_count, "topic");
+    let groups = format_count(backup.group_count, "group");
     let mut lines = vec![format!(
         "backup {id} of {time} in {location}: {topics}, {groups}"
     )];
-    lines.extend(
-        backup
-            .excluded_topics
-            .iter()
-            .map(|topic| format!("topic {}: {}", topic.name, topic.reason)),
-    );
+
+    for topic in &backup.excluded_topics {
+        lines.push(format!("topic {}: {}", topic.name, topic.reason));
+    }
     lines.extend(backup.problems.iter().map(ToString::to_string));
     if status.interval_ms == 0 {
         lines.push("scheduled backups are disabled: thalweg.backup.interval.ms is 0".to_owned());
     }
+
     lines
         .iter()
         .try_for_each(|line| output::print_line(sanitize_for_terminal(line)))

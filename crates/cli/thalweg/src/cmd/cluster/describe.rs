@@ -82,29 +82,49 @@ impl ClusterOverview {
     fn node(&self, id: i32) -> NodeOverview {
         let quorum = self.quorum.as_ref();
         let broker = self.cluster.brokers.iter().find(|(node, _)| node.id == id);
-        let votes =
+        let is_voter =
             quorum.is_some_and(|quorum| quorum.voters.iter().any(|voter| voter.node_id == id));
-        let replica_state = self
-            .quorum_members()
-            .find(|replica| replica.node_id == id && replica.log_end_offset >= 0);
-        let endpoint = quorum.and_then(|quorum| quorum.controllers.get(&id)?.first());
-        let endpoint = endpoint.map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port));
+
+        let mut roles = Vec::new();
+        if broker.is_some() {
+            roles.push("broker");
+        }
+        if is_voter {
+            roles.push("controller");
+        }
+        if roles.is_empty() {
+            roles.push("observer");
+        }
+
+        let address = match broker {
+            Some((node, _)) => Some(node.address()),
+            None => self.controller_address(id),
+        };
+
         NodeOverview {
             id,
-            roles: match (broker.is_some(), votes) {
-                (true, true) => vec!["broker", "controller"],
-                (true, false) => vec!["broker"],
-                (false, true) => vec!["controller"],
-                (false, false) => vec!["observer"],
-            },
-            address: broker.map(|(node, _)| node.address()).or(endpoint),
+            roles,
+            address,
             rack: broker.and_then(|(node, _)| node.rack.clone()),
-            metadata_lag: quorum
-                .zip(replica_state)
-                .map(|(quorum, replica)| inspect::quorum_replica_lag(quorum, replica)),
+            metadata_lag: self.metadata_lag(id),
             is_fenced: broker.is_some_and(|(_, is_fenced)| *is_fenced),
             is_active_controller: quorum.is_some_and(|quorum| quorum.leader_id == id),
         }
+    }
+
+    fn controller_address(&self, id: i32) -> Option<String> {
+        let endpoint = self.quorum.as_ref()?.controllers.get(&id)?.first()?;
+        Some(format!("{}:{}", endpoint.host, endpoint.port))
+    }
+
+    /// Returns a node's metadata log lag in offsets, if the active controller knows its log end offset.
+    fn metadata_lag(&self, id: i32) -> Option<i64> {
+        let quorum = self.quorum.as_ref()?;
+        let replica = self
+            .quorum_members()
+            .find(|replica| replica.node_id == id && replica.log_end_offset >= 0)?;
+
+        Some(inspect::quorum_replica_lag(quorum, replica))
     }
 
     fn to_json(&self) -> Value {
@@ -129,6 +149,7 @@ impl ClusterOverview {
             self.cluster.cluster_id,
             output::format_count(self.cluster.brokers.len(), "broker")
         ))?;
+
         let rows: Vec<_> = self
             .nodes()
             .iter()
@@ -138,22 +159,13 @@ impl ClusterOverview {
             &["NODE", "ROLES", "ADDRESS", "RACK", "METADATA LAG", "STATE"],
             &rows,
         )?;
+
         output::print_line("")?;
-        self.quorum.iter().try_for_each(print_quorum)?;
-        let leaderless = HealthProblem::no_active_controller();
-        if self
-            .health
-            .as_ref()
-            .is_some_and(|health| health.problems.contains(&leaderless))
-        {
-            output::print_line(format_args!("{} {}", leaderless.subject, leaderless.reason))?;
+        if let Some(quorum) = &self.quorum {
+            print_quorum(quorum)?;
         }
-        match &self.health {
-            Some(health) => print_under_replicated(health)?,
-            None => output::print_line(
-                "controllers, lag and under-replicated partitions are not shown: the Describe permission on the cluster is required",
-            )?,
-        }
+        self.print_health()?;
+
         if self.features.is_empty() {
             return Ok(());
         }
@@ -162,6 +174,22 @@ impl ClusterOverview {
             &FEATURE_HEADINGS,
             &self.features.iter().map(feature_row).collect::<Vec<_>>(),
         )
+    }
+
+    fn print_health(&self) -> Result<(), Failure> {
+        let Some(health) = &self.health else {
+            return output::print_line(
+                "controllers, lag and under-replicated partitions are not shown: the Describe permission on the \
+                 cluster is required",
+            );
+        };
+
+        let leaderless = HealthProblem::no_active_controller();
+        if health.problems.contains(&leaderless) {
+            output::print_line(format_args!("{} {}", leaderless.subject, leaderless.reason))?;
+        }
+
+        print_under_replicated(health)
     }
 }
 
@@ -175,10 +203,14 @@ impl NodeOverview {
     }
 
     fn to_table_row(&self) -> Vec<String> {
-        let states = [
-            self.is_active_controller.then_some("active controller"),
-            self.is_fenced.then_some("fenced"),
-        ];
+        let mut states = Vec::new();
+        if self.is_active_controller {
+            states.push("active controller");
+        }
+        if self.is_fenced {
+            states.push("fenced");
+        }
+
         vec![
             self.id.to_string(),
             self.roles.join(","),
@@ -186,7 +218,7 @@ impl NodeOverview {
             self.rack.clone().unwrap_or_default(),
             self.metadata_lag
                 .map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
-            states.into_iter().flatten().collect::<Vec<_>>().join(", "),
+            states.join(", "),
         ]
     }
 }
@@ -201,25 +233,28 @@ fn quorum_to_json(quorum: &QuorumDescription) -> Value {
 }
 
 fn print_quorum(quorum: &QuorumDescription) -> Result<(), Failure> {
-    let ids = |replicas: &[QuorumReplica]| {
-        replicas
-            .iter()
-            .map(|replica| replica.node_id.to_string())
-            .collect::<Vec<_>>()
-            .join(",")
+    let observers = if quorum.observers.is_empty() {
+        "none".to_owned()
+    } else {
+        format_node_ids(&quorum.observers)
     };
+
     output::print_line(format_args!(
         "metadata quorum: leader {} in epoch {}, high watermark {}, voters {}, observers {}",
         quorum.leader_id,
         quorum.leader_epoch,
         quorum.high_watermark,
-        ids(&quorum.voters),
-        if quorum.observers.is_empty() {
-            "none".to_owned()
-        } else {
-            ids(&quorum.observers)
-        }
+        format_node_ids(&quorum.voters),
+        observers
     ))
+}
+
+fn format_node_ids(replicas: &[QuorumReplica]) -> String {
+    let ids: Vec<String> = replicas
+        .iter()
+        .map(|replica| replica.node_id.to_string())
+        .collect();
+    ids.join(",")
 }
 
 /// Returns the cluster's health problems that concern a partition, including partitions without a leader.
@@ -254,12 +289,14 @@ fn print_under_replicated(health: &ClusterHealth) -> Result<(), Failure> {
     if faults.is_empty() {
         return Ok(());
     }
+
     let rows: Vec<_> = faults
         .iter()
         .take(MAX_LISTED_PARTITIONS)
         .map(|problem| vec![problem.subject.clone(), problem.reason.clone()])
         .collect();
     output::print_table(&["PARTITION", "REASON"], &rows)?;
+
     match faults.len() - rows.len() {
         0 => Ok(()),
         more => output::print_line(format_args!(

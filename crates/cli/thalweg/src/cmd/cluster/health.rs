@@ -79,34 +79,13 @@ pub(super) fn report(health: ClusterHealth, format: OutputFormat) -> Result<(), 
 
 fn format_findings(findings: &[HealthFinding]) -> Vec<String> {
     let mut lines = Vec::new();
-    for HealthFinding {
-        severity,
-        subject,
-        reason,
-        details,
-        fix,
-    } in findings.iter().take(MAX_LISTED_FINDINGS)
-    {
-        let style = if severity.is_warning() {
-            Style::Warning
-        } else {
-            Style::Bad
-        };
-        let label = style.stdout(format_args!("{}:", severity.label()));
-        lines.push(format!(
-            "{label} {} {}",
-            sanitize_for_terminal(subject),
-            sanitize_for_terminal(reason)
-        ));
-        lines.extend(
-            details
-                .iter()
-                .map(|detail| format!("  {}", sanitize_for_terminal(detail))),
-        );
-        lines.push(format!("  fix: {}", sanitize_for_terminal(fix)));
+    for finding in findings.iter().take(MAX_LISTED_FINDINGS) {
+        lines.extend(format_finding(finding));
     }
-    if let Some(next) = findings.get(MAX_LISTED_FINDINGS) {
-        let (more, worst) = (findings.len() - MAX_LISTED_FINDINGS, next.severity.label());
+
+    if let Some(first_omitted) = findings.get(MAX_LISTED_FINDINGS) {
+        let more = findings.len() - MAX_LISTED_FINDINGS;
+        let worst = first_omitted.severity.label();
         lines.push(format!(
             "and {more} more (the worst is {worst}); add `--output json` for the full list"
         ));
@@ -114,28 +93,51 @@ fn format_findings(findings: &[HealthFinding]) -> Vec<String> {
     lines
 }
 
+fn format_finding(finding: &HealthFinding) -> Vec<String> {
+    let style = if finding.severity.is_warning() {
+        Style::Warning
+    } else {
+        Style::Bad
+    };
+    let label = style.stdout(format_args!("{}:", finding.severity.label()));
+    let subject = sanitize_for_terminal(&finding.subject);
+    let reason = sanitize_for_terminal(&finding.reason);
+
+    let mut lines = vec![format!("{label} {subject} {reason}")];
+    for detail in &finding.details {
+        lines.push(format!("  {}", sanitize_for_terminal(detail)));
+    }
+    lines.push(format!("  fix: {}", sanitize_for_terminal(&finding.fix)));
+    lines
+}
+
 /// Counts all problems, including those that the text output omits.
 fn summarize(problems: &[HealthProblem], partitions: usize) -> String {
-    let of_partitions = || problems.iter().filter(|problem| problem.topic.is_some());
-    if of_partitions().next().is_none() {
+    let partition_problems: Vec<_> = problems
+        .iter()
+        .filter(|problem| problem.topic.is_some())
+        .collect();
+    if partition_problems.is_empty() {
         return format!(
             "the cluster is not healthy: found {}",
             format_count(problems.len(), "problem")
         );
     }
+
     let count = |severity| {
-        of_partitions()
+        partition_problems
+            .iter()
             .filter(|problem| problem.severity == severity)
             .count()
     };
-    let (offline, under_min_isr) = (
-        count(HealthSeverity::Outage),
-        count(HealthSeverity::UnderMinIsr),
-    );
+    let offline = count(HealthSeverity::Outage);
+    let under_min_isr = count(HealthSeverity::UnderMinIsr);
+    let degraded = partition_problems.len() - offline;
+
     format!(
-        "the cluster is not healthy: of {}, {offline} offline, {under_min_isr} below min.insync.replicas and {} under-replicated or damaged",
+        "the cluster is not healthy: of {}, {offline} offline, {under_min_isr} below min.insync.replicas and \
+         {degraded} under-replicated or damaged",
         format_count(partitions, "partition"),
-        of_partitions().count() - offline,
     )
 }
 

@@ -5,59 +5,65 @@ use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes};
 use cli_common::time::{format_millis, now_ms};
 use client::{
-    Admin, ClusterDescription, LogDirDescription, QuorumDescription, QuorumReplica, SupportedApi,
+    Admin, ClusterDescription, FeatureLevel, LogDirDescription, QuorumDescription, QuorumReplica,
+    SupportedApi,
 };
 use metadata::{METADATA_VERSION, MetadataVersion};
 use serde_json::json;
 use std::collections::BTreeMap;
 
+const LOG_DIR_HEADINGS: [&str; 7] = [
+    "BROKER",
+    "LOG DIR",
+    "STATE",
+    "REPLICAS",
+    "REPLICA SIZE",
+    "FREE",
+    "TOTAL",
+];
+const QUORUM_HEADINGS: [&str; 6] = [
+    "NODE",
+    "ROLE",
+    "LOG END",
+    "LAG",
+    "LAST FETCH",
+    "LAST CAUGHT UP",
+];
+
 /// Runs `thalweg cluster log-dirs` for `brokers`, or for all brokers if it is empty.
 pub(super) async fn log_dirs(
     admin: &Admin,
     brokers: &[i32],
-    replicas: bool,
+    shows_replicas: bool,
     format: OutputFormat,
 ) -> Result<(), Failure> {
     let brokers = select_brokers(&admin.describe_cluster().await?, brokers)?;
-    let (mut dirs, mut rows) = (Vec::new(), Vec::new());
-    for broker in &brokers {
-        for dir in admin.describe_log_dirs(*broker).await? {
-            if format == OutputFormat::Json {
-                output::print_json_line(&log_dir_to_json(*broker, &dir))?;
-                continue;
+
+    let mut dir_rows = Vec::new();
+    let mut replica_rows = Vec::new();
+    for &broker in &brokers {
+        for dir in admin.describe_log_dirs(broker).await? {
+            match format {
+                OutputFormat::Json => output::print_json_line(&log_dir_to_json(broker, &dir))?,
+                OutputFormat::Text => {
+                    dir_rows.push(log_dir_row(broker, &dir));
+                    replica_rows.extend(log_dir_replica_rows(broker, &dir));
+                }
             }
-            dirs.push(log_dir_row(*broker, &dir));
-            rows.extend(dir.replicas.iter().map(|one| {
-                let bytes = format_bytes(one.size_bytes.unsigned_abs());
-                vec![
-                    broker.to_string(),
-                    one.topic.clone(),
-                    one.partition.to_string(),
-                    bytes,
-                    one.offset_lag.to_string(),
-                ]
-            }));
         }
     }
     if format == OutputFormat::Json {
         return Ok(());
     }
-    output::print_table(
-        &[
-            "BROKER",
-            "LOG DIR",
-            "STATE",
-            "REPLICAS",
-            "REPLICA SIZE",
-            "FREE",
-            "TOTAL",
-        ],
-        &dirs,
-    )?;
-    if replicas {
+
+    output::print_table(&LOG_DIR_HEADINGS, &dir_rows)?;
+    if shows_replicas {
         output::print_line("")?;
-        rows.sort();
-        output::print_table(&["BROKER", "TOPIC", "PARTITION", "SIZE", "LAG"], &rows)?;
+        replica_rows.sort();
+        output::print_table(
+            &["BROKER", "TOPIC", "PARTITION", "SIZE", "LAG"],
+            &replica_rows,
+        )?;
     }
     Ok(())
 }
@@ -66,36 +72,40 @@ pub(super) async fn log_dirs(
 /// it cannot be queried.
 fn select_brokers(cluster: &ClusterDescription, named: &[i32]) -> Result<Vec<i32>, Failure> {
     names::check_brokers_exist(cluster, named)?;
+
     let mut serving = Vec::new();
-    for (node, is_fenced) in cluster
-        .brokers
-        .iter()
-        .filter(|(node, _)| named.is_empty() || named.contains(&node.id))
-    {
-        match (is_fenced, named.is_empty()) {
-            (false, _) => serving.push(node.id),
-            (true, true) => eprintln!(
+    for (node, is_fenced) in &cluster.brokers {
+        let is_named = named.contains(&node.id);
+        if !is_named && !named.is_empty() {
+            continue;
+        }
+
+        if !is_fenced {
+            serving.push(node.id);
+        } else if is_named {
+            return Err(Failure::msg(format!(
+                "broker {} is fenced and does not serve requests; start the broker and try again",
+                node.id
+            )));
+        } else {
+            eprintln!(
                 "thalweg: skipping broker {}: it is fenced and does not serve requests",
                 node.id
-            ),
-            (true, false) => {
-                return Err(Failure::msg(format!(
-                    "broker {} is fenced and does not serve requests; start the broker and try again",
-                    node.id
-                )));
-            }
+            );
         }
     }
+
     Ok(serving)
 }
 
 fn log_dir_to_json(broker: i32, dir: &LogDirDescription) -> serde_json::Value {
-    let replicas = dir.replicas.iter().map(|one| {
+    let replicas = dir.replicas.iter().map(|replica| {
         json!({
-            "topic": one.topic, "partition": one.partition, "bytes": one.size_bytes, "offset_lag": one.offset_lag,
-            "is_future": one.is_future,
+            "topic": replica.topic, "partition": replica.partition, "bytes": replica.size_bytes,
+            "offset_lag": replica.offset_lag, "is_future": replica.is_future,
         })
     });
+
     json!({
         "broker": broker, "path": dir.path, "error": dir.error, "total_bytes": dir.total_bytes,
         "usable_bytes": dir.usable_bytes, "replicas": replicas.collect::<Vec<_>>(),
@@ -105,6 +115,7 @@ fn log_dir_to_json(broker: i32, dir: &LogDirDescription) -> serde_json::Value {
 fn log_dir_row(broker: i32, dir: &LogDirDescription) -> Vec<String> {
     let bytes = |bytes: i64| u64::try_from(bytes).map_or("-".to_owned(), format_bytes);
     let total = dir.replicas.iter().map(|replica| replica.size_bytes).sum();
+
     vec![
         broker.to_string(),
         dir.path.clone(),
@@ -116,6 +127,20 @@ fn log_dir_row(broker: i32, dir: &LogDirDescription) -> Vec<String> {
     ]
 }
 
+fn log_dir_replica_rows(broker: i32, dir: &LogDirDescription) -> Vec<Vec<String>> {
+    let mut rows = Vec::new();
+    for replica in &dir.replicas {
+        rows.push(vec![
+            broker.to_string(),
+            replica.topic.clone(),
+            replica.partition.to_string(),
+            format_bytes(replica.size_bytes.unsigned_abs()),
+            replica.offset_lag.to_string(),
+        ]);
+    }
+    rows
+}
+
 /// Runs `thalweg cluster quorum`.
 pub(super) async fn print_quorum_status(
     admin: &Admin,
@@ -124,63 +149,74 @@ pub(super) async fn print_quorum_status(
     let quorum = admin.describe_quorum().await?;
     let voters = quorum.voters.iter().map(|replica| (replica, "voter"));
     let observers = quorum.observers.iter().map(|replica| (replica, "observer"));
-    let replicas: Vec<(&QuorumReplica, &str)> = voters.chain(observers).collect();
+    let replicas = voters.chain(observers);
+
     if format == OutputFormat::Json {
-        let replica = |(replica, role): &(&QuorumReplica, &str)| {
-            json!({
-                "node": replica.node_id, "role": role, "log_end_offset": replica.log_end_offset,
-                "lag": quorum_replica_lag(&quorum, replica), "last_fetch_ms": replica.last_fetch_ms,
-                "last_caught_up_ms": replica.last_caught_up_ms,
-            })
-        };
+        let replicas: Vec<_> = replicas
+            .map(|(replica, role)| quorum_replica_to_json(&quorum, replica, role))
+            .collect();
         return output::print_json_line(&json!({
             "leader": quorum.leader_id, "leader_epoch": quorum.leader_epoch, "high_watermark": quorum.high_watermark,
-            "replicas": replicas.iter().map(replica).collect::<Vec<_>>(),
+            "replicas": replicas,
         }));
     }
+
     output::print_line(format_args!(
         "leader {} in epoch {}, high watermark {}",
         quorum.leader_id, quorum.leader_epoch, quorum.high_watermark
     ))?;
+
     let now = now_ms();
-    let row = |(replica, role): &(&QuorumReplica, &str)| {
-        let role = if replica.node_id == quorum.leader_id {
-            "leader"
-        } else {
-            role
-        };
-        let ago = |at: i64| {
-            if at < 0 {
-                "-".to_owned()
-            } else {
-                format!("{} ms ago", (now - at).max(0))
-            }
-        };
-        vec![
-            replica.node_id.to_string(),
-            role.to_owned(),
-            replica.log_end_offset.to_string(),
-            quorum_replica_lag(&quorum, replica).to_string(),
-            ago(replica.last_fetch_ms),
-            if replica.last_caught_up_ms < 0 {
-                "-".to_owned()
-            } else {
-                format_millis(replica.last_caught_up_ms)
-            },
-        ]
+    let rows: Vec<_> = replicas
+        .map(|(replica, role)| quorum_replica_row(&quorum, replica, role, now))
+        .collect();
+    output::print_table(&QUORUM_HEADINGS, &rows)
+}
+
+fn quorum_replica_to_json(
+    quorum: &QuorumDescription,
+    replica: &QuorumReplica,
+    role: &str,
+) -> serde_json::Value {
+    json!({
+        "node": replica.node_id, "role": role, "log_end_offset": replica.log_end_offset,
+        "lag": quorum_replica_lag(quorum, replica), "last_fetch_ms": replica.last_fetch_ms,
+        "last_caught_up_ms": replica.last_caught_up_ms,
+    })
+}
+
+/// Formats a row of the quorum table. A negative timestamp is unknown, and shown as a dash.
+fn quorum_replica_row(
+    quorum: &QuorumDescription,
+    replica: &QuorumReplica,
+    role: &str,
+    now_ms: i64,
+) -> Vec<String> {
+    let role = if replica.node_id == quorum.leader_id {
+        "leader"
+    } else {
+        role
     };
-    let rows: Vec<_> = replicas.iter().map(row).collect();
-    output::print_table(
-        &[
-            "NODE",
-            "ROLE",
-            "LOG END",
-            "LAG",
-            "LAST FETCH",
-            "LAST CAUGHT UP",
-        ],
-        &rows,
-    )
+
+    let last_fetch = if replica.last_fetch_ms < 0 {
+        "-".to_owned()
+    } else {
+        format!("{} ms ago", (now_ms - replica.last_fetch_ms).max(0))
+    };
+    let last_caught_up = if replica.last_caught_up_ms < 0 {
+        "-".to_owned()
+    } else {
+        format_millis(replica.last_caught_up_ms)
+    };
+
+    vec![
+        replica.node_id.to_string(),
+        role.to_owned(),
+        replica.log_end_offset.to_string(),
+        quorum_replica_lag(quorum, replica).to_string(),
+        last_fetch,
+        last_caught_up,
+    ]
 }
 
 /// Returns how many offsets a quorum replica is behind the leader.
@@ -199,35 +235,39 @@ pub(super) async fn api_versions(admin: &Admin, format: OutputFormat) -> Result<
     let mut brokers_by_apis: BTreeMap<Vec<SupportedApi>, Vec<i32>> = BTreeMap::new();
     for (node, is_fenced) in admin.describe_cluster().await?.brokers {
         if !is_fenced {
-            brokers_by_apis
-                .entry(admin.api_versions(node.id).await?)
-                .or_default()
-                .push(node.id);
+            let apis = admin.api_versions(node.id).await?;
+            brokers_by_apis.entry(apis).or_default().push(node.id);
         }
     }
+
     for (apis, brokers) in &brokers_by_apis {
-        if format == OutputFormat::Json {
-            let api = |api: &SupportedApi| json!({"key": api.key, "name": api.name, "oldest": api.min_version, "newest": api.max_version});
-            output::print_json_line(
-                &json!({"brokers": brokers, "apis": apis.iter().map(api).collect::<Vec<_>>()}),
-            )?;
-            continue;
+        match format {
+            OutputFormat::Json => {
+                let apis: Vec<_> = apis.iter().map(api_to_json).collect();
+                output::print_json_line(&json!({"brokers": brokers, "apis": apis}))?;
+            }
+            OutputFormat::Text => {
+                output::print_line(format_args!("broker {}", output::format_ranges(brokers)))?;
+                let rows: Vec<_> = apis.iter().map(api_row).collect();
+                output::print_table(&["API", "KEY", "OLDEST", "NEWEST"], &rows)?;
+            }
         }
-        output::print_line(format_args!("broker {}", output::format_ranges(brokers)))?;
-        let row = |api: &SupportedApi| {
-            vec![
-                api.name.to_owned(),
-                api.key.to_string(),
-                api.min_version.to_string(),
-                api.max_version.to_string(),
-            ]
-        };
-        output::print_table(
-            &["API", "KEY", "OLDEST", "NEWEST"],
-            &apis.iter().map(row).collect::<Vec<_>>(),
-        )?;
     }
+
     Ok(())
+}
+
+fn api_to_json(api: &SupportedApi) -> serde_json::Value {
+    json!({"key": api.key, "name": api.name, "oldest": api.min_version, "newest": api.max_version})
+}
+
+fn api_row(api: &SupportedApi) -> Vec<String> {
+    vec![
+        api.name.to_owned(),
+        api.key.to_string(),
+        api.min_version.to_string(),
+        api.max_version.to_string(),
+    ]
 }
 
 /// A change of feature levels.
@@ -244,40 +284,12 @@ pub(super) async fn show_or_update_features(
     change: FeatureChange,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let known = admin.features().await?;
+    let features = admin.features().await?;
     if change.release.is_none() && change.set.is_empty() {
-        if format == OutputFormat::Json {
-            return known
-                .iter()
-                .try_for_each(|feature| output::print_json_line(&super::feature_to_json(feature)));
-        }
-        return output::print_table(
-            &super::FEATURE_HEADINGS,
-            &known.iter().map(super::feature_row).collect::<Vec<_>>(),
-        );
+        return print_features(&features, format);
     }
-    let release = change.release.into_iter().flat_map(|release| {
-        let metadata_level = std::iter::once((METADATA_VERSION, release.level()));
-        metadata_level
-            .chain(release.initial_features())
-            .map(|(name, level)| (name.to_owned(), level))
-    });
-    let finalized = |name: &str| {
-        known
-            .iter()
-            .find(|feature| feature.name == name)
-            .and_then(|feature| feature.finalized)
-    };
-    // Skip the features whose level would not change in the requested direction. `--release` only lowers feature levels
-    // if `--downgrade` is given, and only raises them otherwise.
-    let moves = |(name, level): &(String, i16)| match change.downgrade {
-        true => finalized(name).unwrap_or(0) > *level,
-        false => finalized(name).unwrap_or(0) < *level,
-    };
-    let levels: BTreeMap<String, i16> = release
-        .filter(moves)
-        .chain(change.set.iter().cloned())
-        .collect();
+
+    let levels = levels_to_set(&change, &features);
     if levels.is_empty() {
         return match format {
             OutputFormat::Json => output::print_json_line(&json!({"changed": {}})),
@@ -286,9 +298,11 @@ pub(super) async fn show_or_update_features(
             }
         };
     }
+
     admin
         .update_features(&levels, change.downgrade, change.dry_run)
         .await?;
+
     if format == OutputFormat::Json {
         return output::print_json_line(&json!({"changed": levels, "dry_run": change.dry_run}));
     }
@@ -300,4 +314,42 @@ pub(super) async fn show_or_update_features(
     levels
         .iter()
         .try_for_each(|(name, level)| output::print_line(format_args!("{name} {verb} {level}")))
+}
+
+fn print_features(features: &[FeatureLevel], format: OutputFormat) -> Result<(), Failure> {
+    if format == OutputFormat::Json {
+        return features
+            .iter()
+            .try_for_each(|feature| output::print_json_line(&super::feature_to_json(feature)));
+    }
+
+    let rows: Vec<_> = features.iter().map(super::feature_row).collect();
+    output::print_table(&super::FEATURE_HEADINGS, &rows)
+}
+
+/// Returns the levels that `change` requests, given the cluster's `features`. `--set` overrides `--release`.
+fn levels_to_set(change: &FeatureChange, features: &[FeatureLevel]) -> BTreeMap<String, i16> {
+    let mut levels = BTreeMap::new();
+
+    if let Some(release) = change.release {
+        let metadata_level = std::iter::once((METADATA_VERSION, release.level()));
+        for (name, level) in metadata_level.chain(release.initial_features()) {
+            let feature = features.iter().find(|feature| feature.name == name);
+            let finalized = feature.and_then(|feature| feature.finalized).unwrap_or(0);
+
+            // Skip the features whose level would not change in the requested direction. `--release` only lowers
+            // feature levels if `--downgrade` is given, and only raises them otherwise.
+            let is_change = if change.downgrade {
+                level < finalized
+            } else {
+                level > finalized
+            };
+            if is_change {
+                levels.insert(name.to_owned(), level);
+            }
+        }
+    }
+
+    levels.extend(change.set.iter().cloned());
+    levels
 }

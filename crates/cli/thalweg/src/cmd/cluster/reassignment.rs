@@ -3,8 +3,8 @@
 
 use crate::names;
 use admin_tools::plan::{
-    DISK_CEILING_PERCENT, ExecutionOptions, PlannedReassignment, Reason, ReplicaAssignment,
-    Schedule, plan_balance, plan_drain,
+    ClusterLoad, DISK_CEILING_PERCENT, ExecutionOptions, PlannedReassignment, Reason,
+    ReplicaAssignment, Schedule, plan_balance, plan_drain,
 };
 use clap::Args;
 use cli_common::options::OutputFormat;
@@ -48,27 +48,52 @@ pub(super) async fn balance_or_drain(
     format: OutputFormat,
 ) -> Result<(), Failure> {
     let cluster = admin_tools::plan::cluster_load(admin).await?;
+
     // Allow draining an unregistered broker if it still has replicas, because a broker can be unregistered before its
     // replicas are moved.
-    let has_replicas = |node: &i32| {
-        cluster
-            .assignments
-            .iter()
-            .any(|assignment| assignment.replicas.contains(node))
-    };
-    if let Some(node) = drained.filter(|node| !has_replicas(node)) {
+    if let Some(node) = drained
+        && !has_replicas(&cluster, node)
+    {
         names::check_brokers_exist(&admin.describe_cluster().await?, &[node])?;
     }
     if args.execute {
         admin_tools::plan::check_plan_can_start(admin, &cluster, drained).await?;
     }
 
-    let has_racks = cluster.brokers.values().any(|broker| broker.rack.is_some());
-    for (id, broker) in cluster
-        .brokers
+    warn_about_brokers(&cluster, drained);
+    let moves = match drained {
+        Some(node) => plan_drain(&cluster, node).map_err(Failure::msg)?,
+        None => plan_balance(&cluster),
+    };
+    print_plan(&moves, format)?;
+    if moves.is_empty() || !args.execute {
+        return Ok(());
+    }
+
+    let options = ExecutionOptions {
+        throttle_bytes_per_second: args.throttle,
+        batch_size: args.batch_size,
+        drained,
+    };
+    execute_with_progress(admin, &cluster, &moves, &options).await
+}
+
+fn has_replicas(cluster: &ClusterLoad, broker: i32) -> bool {
+    cluster
+        .assignments
         .iter()
-        .filter(|(id, _)| drained != Some(**id))
-    {
+        .any(|assignment| assignment.replicas.contains(&broker))
+}
+
+/// Warns about each broker, other than `drained`, that the plan gives no replicas or fewer than the others.
+fn warn_about_brokers(cluster: &ClusterLoad, drained: Option<i32>) {
+    let has_racks = cluster.brokers.values().any(|broker| broker.rack.is_some());
+
+    for (id, broker) in &cluster.brokers {
+        if drained == Some(*id) {
+            continue;
+        }
+
         if !broker.is_eligible {
             eprintln!(
                 "thalweg: the plan skips broker {id}: it is offline, or has no usable log directory"
@@ -83,39 +108,37 @@ pub(super) async fn balance_or_drain(
             );
         }
     }
-    let moves = match drained {
-        Some(node) => plan_drain(&cluster, node).map_err(Failure::msg)?,
-        None => plan_balance(&cluster),
-    };
-    print_plan(&moves, format)?;
-    if moves.is_empty() || !args.execute {
-        return Ok(());
-    }
-    let options = ExecutionOptions {
-        throttle_bytes_per_second: args.throttle,
-        batch_size: args.batch_size,
-        drained,
-    };
+}
+
+/// Executes `moves` with a progress bar, until they complete or a shutdown signal arrives.
+async fn execute_with_progress(
+    admin: &Admin,
+    cluster: &ClusterLoad,
+    moves: &[PlannedReassignment],
+    options: &ExecutionOptions,
+) -> Result<(), Failure> {
     let mut signals = ShutdownSignals::new()?;
     let progress = Progress::bar("reassigning partitions", moves.len());
     let report = |text: &str| {
-        // The execution refreshes the client's metadata for each batch before it reports.
-        let metadata = admin.client().metadata();
-        let is_done = |one: &&PlannedReassignment| {
-            let now = metadata.partition(&one.current.topic, one.current.partition);
-            now.is_some_and(|now| now.replicas == one.target_replicas)
-        };
-        progress.set(moves.iter().filter(is_done).count() as u64);
+        progress.set(count_completed(admin, moves));
         progress.suspend(|| print_status(text));
     };
-    Ok(admin_tools::plan::execute_plan(
-        admin,
-        Schedule::new(&cluster, moves.clone()),
-        &options,
-        signals.next(),
-        &report,
-    )
-    .await?)
+
+    let schedule = Schedule::new(cluster, moves.to_vec());
+    admin_tools::plan::execute_plan(admin, schedule, options, signals.next(), &report).await?;
+    Ok(())
+}
+
+/// Counts the moves whose partition has its target replicas in the client's metadata.
+fn count_completed(admin: &Admin, moves: &[PlannedReassignment]) -> u64 {
+    // The execution refreshes the client's metadata for each batch before it reports.
+    let metadata = admin.client().metadata();
+    let is_completed = |planned: &&PlannedReassignment| {
+        let partition = metadata.partition(&planned.current.topic, planned.current.partition);
+        partition.is_some_and(|partition| partition.replicas == planned.target_replicas)
+    };
+
+    moves.iter().filter(is_completed).count() as u64
 }
 
 /// Prints a line to standard error. A failure is ignored, because a closed terminal must not prevent the cleanup.
@@ -138,51 +161,51 @@ pub(super) async fn move_partitions(
 ) -> Result<(), Failure> {
     let assignments = admin_tools::plan::replica_assignments(admin).await?;
     names::check_brokers_exist(&admin.describe_cluster().await?, to)?;
+
     let moves = plan_assignment(&assignments, topic, partition, to)?;
     print_plan(&moves, format)?;
     if moves.is_empty() || !execute {
         return Ok(());
     }
-    let targets: Vec<_> = moves
-        .into_iter()
-        .map(|one| {
-            (
-                one.current.topic,
-                one.current.partition,
-                Some(one.target_replicas),
-            )
-        })
-        .collect();
+
+    let mut targets = Vec::new();
+    for planned in moves {
+        let ReplicaAssignment {
+            topic, partition, ..
+        } = planned.current;
+        targets.push((topic, partition, Some(planned.target_replicas)));
+    }
     report_errors(admin.reassign(&targets).await?)
 }
 
+/// Returns a move to the brokers `to` for each selected partition that does not have those replicas already.
 fn plan_assignment(
     assignments: &[ReplicaAssignment],
     topic: &str,
     partition: Option<i32>,
     to: &[i32],
 ) -> Result<Vec<PlannedReassignment>, Failure> {
-    if let Some((_, twice)) = to
-        .iter()
-        .enumerate()
-        .find(|(at, broker)| to[..*at].contains(broker))
-    {
-        return Err(Failure::msg(format!(
-            "--to lists broker {twice} twice: each replica must be on a different broker"
-        )));
+    for (index, broker) in to.iter().enumerate() {
+        if to[..index].contains(broker) {
+            return Err(Failure::msg(format!(
+                "--to lists broker {broker} twice: each replica must be on a different broker"
+            )));
+        }
     }
+
     let is_selected = |assignment: &&ReplicaAssignment| {
         assignment.topic == topic
             && partition.is_none_or(|partition| partition == assignment.partition)
     };
     let selected: Vec<&ReplicaAssignment> = assignments.iter().filter(is_selected).collect();
     if selected.is_empty() {
-        let subject = partition.map_or_else(
-            || format!("topic {topic}"),
-            |partition| format!("partition {topic}-{partition}"),
-        );
+        let subject = match partition {
+            Some(partition) => format!("partition {topic}-{partition}"),
+            None => format!("topic {topic}"),
+        };
         return Err(Failure::msg(format!("{subject} does not exist")));
     }
+
     let changed = selected
         .into_iter()
         .filter(|assignment| assignment.replicas != to);
@@ -197,55 +220,55 @@ fn plan_assignment(
 
 fn print_plan(moves: &[PlannedReassignment], format: OutputFormat) -> Result<(), Failure> {
     if format == OutputFormat::Json {
-        return moves.iter().try_for_each(|one| {
-            let ReplicaAssignment {
-                topic,
-                partition,
-                replicas,
-                ..
-            } = &one.current;
-            output::print_json_line(&json!({
-                "topic": topic, "partition": partition, "from": replicas, "to": one.target_replicas,
-                "reason": one.reason.to_string(),
-            }))
-        });
+        return moves
+            .iter()
+            .try_for_each(|planned| output::print_json_line(&planned_move_to_json(planned)));
     }
     if moves.is_empty() {
         return output::print_line("no reassignments are needed");
     }
-    let ids = |nodes: &[i32]| {
-        nodes
-            .iter()
-            .map(ToString::to_string)
-            .collect::<Vec<_>>()
-            .join(",")
+
+    let headings = [
+        "TOPIC",
+        "PARTITION",
+        "REPLICAS",
+        "TARGET REPLICAS",
+        "COST",
+        "REASON",
+    ];
+    let rows: Vec<_> = moves.iter().map(planned_move_row).collect();
+    output::print_table(&headings, &rows)
+}
+
+fn planned_move_to_json(planned: &PlannedReassignment) -> serde_json::Value {
+    let current = &planned.current;
+    json!({
+        "topic": current.topic, "partition": current.partition, "from": current.replicas,
+        "to": planned.target_replicas, "reason": planned.reason.to_string(),
+    })
+}
+
+fn planned_move_row(planned: &PlannedReassignment) -> Vec<String> {
+    let adds_replicas = planned.added_replicas().next().is_some();
+    let cost = if adds_replicas {
+        "copies"
+    } else {
+        "leader only"
     };
-    let row = |one: &PlannedReassignment| {
-        let cost = if one.added_replicas().next().is_some() {
-            "copies"
-        } else {
-            "leader only"
-        };
-        vec![
-            one.current.topic.clone(),
-            one.current.partition.to_string(),
-            ids(&one.current.replicas),
-            ids(&one.target_replicas),
-            cost.to_owned(),
-            one.reason.to_string(),
-        ]
-    };
-    output::print_table(
-        &[
-            "TOPIC",
-            "PARTITION",
-            "REPLICAS",
-            "TARGET REPLICAS",
-            "COST",
-            "REASON",
-        ],
-        &moves.iter().map(row).collect::<Vec<_>>(),
-    )
+
+    vec![
+        planned.current.topic.clone(),
+        planned.current.partition.to_string(),
+        format_broker_ids(&planned.current.replicas),
+        format_broker_ids(&planned.target_replicas),
+        cost.to_owned(),
+        planned.reason.to_string(),
+    ]
+}
+
+fn format_broker_ids(brokers: &[i32]) -> String {
+    let ids: Vec<String> = brokers.iter().map(ToString::to_string).collect();
+    ids.join(",")
 }
 
 /// Shows or cancels the reassignments in progress.
@@ -256,50 +279,62 @@ pub(super) async fn list_or_cancel(
 ) -> Result<(), Failure> {
     let moves = admin.reassignments().await?;
     if cancel {
-        let all: Vec<_> = moves
-            .iter()
-            .map(|one| (one.topic.clone(), one.partition, None))
-            .collect();
-        if !all.is_empty() {
-            report_errors(admin.reassign(&all).await?)?;
-        }
-        let count = all.len();
-        return output::print_result(
-            format,
-            json!({"canceled": count}),
-            format_args!("canceled {count} reassignments"),
-        );
+        return cancel_reassignments(admin, &moves, format).await;
     }
+
     if format == OutputFormat::Json {
-        return moves.iter().try_for_each(|one| {
-            output::print_json_line(&json!({
-                "topic": one.topic, "partition": one.partition, "replicas": one.replicas, "adding": one.adding, "removing": one.removing,
-            }))
+        return moves.iter().try_for_each(|reassignment| {
+            output::print_json_line(&reassignment_to_json(reassignment))
         });
     }
     if moves.is_empty() {
         return output::print_line("no reassignments in progress");
     }
-    let ids = |nodes: &[i32]| {
-        nodes
-            .iter()
-            .map(ToString::to_string)
-            .collect::<Vec<_>>()
-            .join(",")
-    };
-    let row = |one: &client::Reassignment| {
-        vec![
-            one.topic.clone(),
-            one.partition.to_string(),
-            ids(&one.replicas),
-            ids(&one.adding),
-            ids(&one.removing),
-        ]
-    };
+
+    let rows: Vec<_> = moves.iter().map(reassignment_row).collect();
     output::print_table(
         &["TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING"],
-        &moves.iter().map(row).collect::<Vec<_>>(),
+        &rows,
     )
+}
+
+async fn cancel_reassignments(
+    admin: &Admin,
+    moves: &[client::Reassignment],
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    // A reassignment without target replicas cancels the one in progress.
+    let cancellations: Vec<_> = moves
+        .iter()
+        .map(|reassignment| (reassignment.topic.clone(), reassignment.partition, None))
+        .collect();
+    if !cancellations.is_empty() {
+        report_errors(admin.reassign(&cancellations).await?)?;
+    }
+
+    let count = cancellations.len();
+    output::print_result(
+        format,
+        json!({"canceled": count}),
+        format_args!("canceled {count} reassignments"),
+    )
+}
+
+fn reassignment_to_json(reassignment: &client::Reassignment) -> serde_json::Value {
+    json!({
+        "topic": reassignment.topic, "partition": reassignment.partition, "replicas": reassignment.replicas,
+        "adding": reassignment.adding, "removing": reassignment.removing,
+    })
+}
+
+fn reassignment_row(reassignment: &client::Reassignment) -> Vec<String> {
+    vec![
+        reassignment.topic.clone(),
+        reassignment.partition.to_string(),
+        format_broker_ids(&reassignment.replicas),
+        format_broker_ids(&reassignment.adding),
+        format_broker_ids(&reassignment.removing),
+    ]
 }
 
 /// Returns the partitions that `--topic` and `--partition` select, or `None` for all partitions.
@@ -316,12 +351,12 @@ pub(super) async fn select_partitions(
     }
 
     let described = names::find_topic(admin, &topic).await?;
-    let partitions = described.partitions.iter();
-    Ok(Some(
-        partitions
-            .map(|one| (topic.clone(), one.partition))
-            .collect(),
-    ))
+    let partitions = described
+        .partitions
+        .iter()
+        .map(|metadata| (topic.clone(), metadata.partition))
+        .collect();
+    Ok(Some(partitions))
 }
 
 /// Runs `cluster elect --unclean --dry-run`.

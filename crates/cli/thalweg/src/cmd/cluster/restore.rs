@@ -111,11 +111,13 @@ pub(super) async fn run(
         allows_unencrypted: args.allow_unencrypted,
         time_ms: now_ms(),
     };
+
     let progress = |step: &str| {
         if format == OutputFormat::Text {
             eprintln!("thalweg: {step}");
         }
     };
+
     let mut plan = RestorePlan::new(admin.clone(), options, &progress).await?;
     if !args.dry_run
         && let Err(error) = plan.execute(&progress).await
@@ -126,6 +128,7 @@ pub(super) async fn run(
             "{error}; run this command again to continue the restore"
         )));
     }
+
     match format {
         OutputFormat::Json => print_json(&plan, args.dry_run),
         OutputFormat::Text => print_text(&plan, args.dry_run),
@@ -135,7 +138,10 @@ pub(super) async fn run(
 fn load_tiering(config: Option<&Path>) -> Result<TieredStorageConfig, Failure> {
     let mut properties = config.map(load_properties).transpose()?.unwrap_or_default();
     Environment::read()?.apply(&mut properties, |warning| tracing::debug!("{warning}"));
-    TieredStorageConfig::from_properties(&network::resolve_placeholders(&properties)?)?.ok_or_else(|| {
+
+    let resolved = network::resolve_placeholders(&properties)?;
+    let tiering = TieredStorageConfig::from_properties(&resolved)?;
+    tiering.ok_or_else(|| {
         Failure::msg(
             "the configuration does not enable tiered storage; pass a broker's server.properties with --config",
         )
@@ -165,24 +171,23 @@ fn unrestored_json(topic: &UnrestoredTopic) -> serde_json::Value {
 }
 
 fn print_text(plan: &RestorePlan, dry_run: bool) -> Result<(), Failure> {
-    let rows = plan.partitions().map(|(topic, index, partition)| {
+    let mut rows = Vec::new();
+    for (topic, index, partition) in plan.partitions() {
         let log = &plan.logs[&(topic.id, index)];
-        let numbers = [
-            index.into(),
-            log.start,
-            log.end,
-            partition.missing_offsets(log),
-        ]
-        .map(|number| number.to_string());
-        let time = log
-            .last_timestamp_ms()
-            .map_or("-".to_owned(), format_millis);
-        [topic.name.clone()]
-            .into_iter()
-            .chain(numbers)
-            .chain([time])
-            .collect()
-    });
+        let last_record = match log.last_timestamp_ms() {
+            Some(time_ms) => format_millis(time_ms),
+            None => "-".to_owned(),
+        };
+        rows.push(vec![
+            topic.name.clone(),
+            index.to_string(),
+            log.start.to_string(),
+            log.end.to_string(),
+            partition.missing_offsets(log).to_string(),
+            last_record,
+        ]);
+    }
+
     output::print_table(
         &[
             "TOPIC",
@@ -192,9 +197,15 @@ fn print_text(plan: &RestorePlan, dry_run: bool) -> Result<(), Failure> {
             "MISSING",
             "LAST RECORD",
         ],
-        &rows.collect::<Vec<_>>(),
+        &rows,
     )?;
     print_warnings(plan);
+
+    output::print_line(summarize(plan, dry_run))
+}
+
+/// Returns the last line of the text output, which names the backup and counts its contents.
+fn summarize(plan: &RestorePlan, dry_run: bool) -> String {
     let backup = &plan.backup;
     let counts = [
         format_count(backup.topics.len(), "topic"),
@@ -202,12 +213,11 @@ fn print_text(plan: &RestorePlan, dry_run: bool) -> Result<(), Failure> {
         format_count(backup.users.len(), "credential"),
         format_count(backup.acls.len(), "ACL"),
     ];
+
     let verb = if dry_run { "would restore" } else { "restored" };
-    let (id, time) = (plan.name.id, format_millis(backup.time_ms));
-    output::print_line(format_args!(
-        "{verb} backup {id} of {time}: {}",
-        counts.join(", ")
-    ))
+    let id = plan.name.id;
+    let time = format_millis(backup.time_ms);
+    format!("{verb} backup {id} of {time}: {}", counts.join(", "))
 }
 
 fn print_warnings(plan: &RestorePlan) {

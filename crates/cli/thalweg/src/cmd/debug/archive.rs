@@ -41,14 +41,16 @@ impl Collected {
 
     /// Keeps the whole lines that fit in `limit` bytes, so that JSON lines stay valid.
     pub(super) fn truncate(&mut self, limit: usize) {
-        if self.content.len() > limit {
-            let end = self.content[..limit]
-                .iter()
-                .rposition(|byte| *byte == b'\n')
-                .map_or(0, |at| at + 1);
-            self.content.truncate(end);
-            self.is_truncated = true;
+        if self.content.len() <= limit {
+            return;
         }
+
+        let last_newline = self.content[..limit]
+            .iter()
+            .rposition(|byte| *byte == b'\n');
+        let end = last_newline.map_or(0, |newline| newline + 1);
+        self.content.truncate(end);
+        self.is_truncated = true;
     }
 }
 
@@ -77,6 +79,7 @@ impl<'a> Archive<'a> {
             .open(path)
             .map_err(write_error(path))?;
         let tar = tar::Builder::new(GzEncoder::new(file, Compression::default()));
+
         Ok(Archive {
             path,
             tar,
@@ -99,6 +102,7 @@ impl<'a> Archive<'a> {
             is_truncated,
         } = collected;
         self.remaining_bytes -= content.len();
+
         if is_truncated || error.is_some() {
             self.problems.push(name.to_owned());
         }
@@ -106,6 +110,7 @@ impl<'a> Archive<'a> {
             String::from_utf8_lossy(&redact_text(error.as_bytes(), self.secrets)).into_owned()
         });
         self.manifest.push(json!({"file": name, "bytes": content.len(), "truncated": is_truncated, "error": error}));
+
         self.append(name, &content)
     }
 
@@ -113,15 +118,11 @@ impl<'a> Archive<'a> {
     pub(super) fn finish(mut self, created: &str) -> Result<(u64, Vec<String>), Failure> {
         let manifest = json!({"created": created, "files": self.manifest});
         self.append("manifest.json", format!("{manifest:#}\n").as_bytes())?;
-        let written = self
-            .tar
-            .into_inner()
-            .and_then(GzEncoder::finish)
-            .and_then(|file| file.metadata());
-        Ok((
-            written.map_err(write_error(self.path))?.len(),
-            self.problems,
-        ))
+
+        let encoder = self.tar.into_inner().map_err(write_error(self.path))?;
+        let file = encoder.finish().map_err(write_error(self.path))?;
+        let metadata = file.metadata().map_err(write_error(self.path))?;
+        Ok((metadata.len(), self.problems))
     }
 
     fn append(&mut self, name: &str, content: &[u8]) -> Result<(), Failure> {

@@ -20,39 +20,36 @@ pub(super) fn check_machine(config: Option<&Path>) -> Result<Vec<Finding>, Failu
     let Some(path) = config else {
         return Ok(Vec::new());
     };
+
     // Check the hard limit, because a node raises its soft limit on its own at startup.
     let limit = rustix::process::getrlimit(Resource::Nofile).maximum;
     let mut findings: Vec<Finding> = limit.and_then(check_open_file_limit).into_iter().collect();
+
     let subject = path.display().to_string();
     let resolved = network::resolve_placeholders(&load_properties(path)?)
         .map_err(|error| vec![error.to_string()]);
-    match resolved.and_then(|properties| NodeConfig::from_properties(&properties)) {
+    let startup = match resolved.and_then(|properties| NodeConfig::from_properties(&properties)) {
+        Ok(startup) => startup,
         Err(errors) => {
             let fix = "fix this setting; the node will not start until it is valid";
-            findings.extend(
-                errors
-                    .into_iter()
-                    .map(|error| Finding::error(&subject, error, fix)),
-            );
+            for error in errors {
+                findings.push(Finding::error(&subject, error, fix));
+            }
+            return Ok(findings);
         }
-        Ok(startup) => {
-            let fix = "remove the line, or ignore this warning; the setting has no effect";
-            findings.extend(
-                startup
-                    .warnings
-                    .into_iter()
-                    .map(|warning| Finding::warning(&subject, warning.0, fix)),
-            );
+    };
 
-            findings.extend(check_certificates(&startup.config));
-
-            let mut dirs = startup.config.log_dirs;
-            dirs.push(startup.config.metadata_log_dir);
-            dirs.sort();
-            dirs.dedup();
-            findings.extend(dirs.iter().filter_map(|dir| log_dir(dir)));
-        }
+    let fix = "remove the line, or ignore this warning; the setting has no effect";
+    for warning in startup.warnings {
+        findings.push(Finding::warning(&subject, warning.0, fix));
     }
+    findings.extend(check_certificates(&startup.config));
+
+    let mut dirs = startup.config.log_dirs;
+    dirs.push(startup.config.metadata_log_dir);
+    dirs.sort();
+    dirs.dedup();
+    findings.extend(dirs.iter().filter_map(|dir| check_log_dir(dir)));
     Ok(findings)
 }
 
@@ -106,7 +103,8 @@ fn check_open_file_limit(limit: u64) -> Option<Finding> {
     })
 }
 
-fn log_dir(dir: &Path) -> Option<Finding> {
+/// Reports the first problem of a local log directory: it is missing, not writable, or nearly full.
+fn check_log_dir(dir: &Path) -> Option<Finding> {
     let subject = format!("log dir {}", dir.display());
     let metadata = match std::fs::metadata(dir) {
         Ok(metadata) => metadata,
@@ -124,31 +122,33 @@ fn log_dir(dir: &Path) -> Option<Finding> {
             return Some(Finding::error(subject, error.to_string(), fix));
         }
     };
+
     if !metadata.is_dir() {
-        return Some(Finding::error(
-            subject,
-            "not a directory",
-            "specify a directory in log.dirs",
-        ));
+        let fix = "specify a directory in log.dirs";
+        return Some(Finding::error(subject, "not a directory", fix));
     }
-    let is_for_another_user = is_writable_by_service_user(metadata.uid(), metadata.mode());
-    if let Err(error) = rustix::fs::access(dir, rustix::fs::Access::WRITE_OK)
-        && !(error == rustix::io::Errno::ACCESS && is_for_another_user)
-    {
+
+    if let Err(error) = check_writable(dir, &metadata) {
         let fix = "change its owner to the user that runs the node, for example with chown";
-        return Some(Finding::error(
-            subject,
-            format!("not writable: {error}"),
-            fix,
-        ));
+        let cause = format!("not writable: {error}");
+        return Some(Finding::error(subject, cause, fix));
     }
+
     let volume = rustix::fs::statvfs(dir).ok()?;
-    let (free, total) = (
-        volume.f_bavail * volume.f_frsize,
-        volume.f_blocks * volume.f_frsize,
-    );
-    ((free as f64) < MIN_FREE_DISK_RATIO * total as f64)
-        .then(|| nearly_full_disk_finding(subject, free, total))
+    let free = volume.f_bavail * volume.f_frsize;
+    let total = volume.f_blocks * volume.f_frsize;
+    let is_nearly_full = (free as f64) < MIN_FREE_DISK_RATIO * total as f64;
+    is_nearly_full.then(|| nearly_full_disk_finding(subject, free, total))
+}
+
+/// Fails unless this user, or the user that is assumed to run the node, may write to `dir`.
+fn check_writable(dir: &Path, metadata: &std::fs::Metadata) -> rustix::io::Result<()> {
+    let is_for_another_user = is_writable_by_service_user(metadata.uid(), metadata.mode());
+
+    match rustix::fs::access(dir, rustix::fs::Access::WRITE_OK) {
+        Err(rustix::io::Errno::ACCESS) if is_for_another_user => Ok(()),
+        result => result,
+    }
 }
 
 /// Returns whether a directory's owner may write to it and is not root. Such a directory is assumed to belong to the

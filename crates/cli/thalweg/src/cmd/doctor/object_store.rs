@@ -24,12 +24,12 @@ const STORE_FIX: &str = "check that the store is running, that the rsm.config.* 
 pub(super) async fn check_brokers(client: &Client) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
     let cluster = Admin::new(client.clone()).describe_cluster().await?;
+
     for (node, _) in cluster.brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
         let subject = format!("object store of broker {}", node.id);
         match fetch_store_error(client, node.id, &node.address()).await {
-            Ok(cause) => {
-                findings.extend(cause.map(|cause| Finding::error(subject, cause, STORE_FIX)))
-            }
+            Ok(None) => {}
+            Ok(Some(cause)) => findings.push(Finding::error(subject, cause, STORE_FIX)),
             Err(error) => {
                 let fix = "run this command again, as a user with the DescribeConfigs permission on the cluster";
                 findings.push(Finding::warning(
@@ -40,9 +40,11 @@ pub(super) async fn check_brokers(client: &Client) -> Result<Vec<Finding>, Failu
             }
         }
     }
+
     Ok(findings)
 }
 
+/// Returns a broker's latest problem with its object store, which it reports as the value of a config.
 async fn fetch_store_error(
     client: &Client,
     broker: i32,
@@ -58,26 +60,27 @@ async fn fetch_store_error(
         resources: vec![resource],
         ..DescribeConfigsRequest::default()
     };
+
     let channel = Channel::connect(address, client.options().channel.clone()).await?;
     let frame = client.send(&channel, &request).await?;
     let Some(result) = frame.decode()?.results.into_iter().next() else {
         return Ok(None);
     };
+
     if result.error_code != 0 {
-        let reason = result.error_message.map_or_else(
-            || format!("error code {}", result.error_code),
-            Cow::into_owned,
-        );
+        let reason = match result.error_message {
+            Some(message) => message.into_owned(),
+            None => format!("error code {}", result.error_code),
+        };
         return Err(client::Error::Invalid(reason));
     }
+
     let status = result
         .configs
         .into_iter()
         .find(|config| config.name == STORE_STATUS_CONFIG);
-    Ok(status
-        .and_then(|config| config.value)
-        .filter(|cause| !cause.is_empty())
-        .map(Cow::into_owned))
+    let cause = status.and_then(|config| config.value);
+    Ok(cause.filter(|cause| !cause.is_empty()).map(Cow::into_owned))
 }
 
 /// Runs the store check with the settings of a `server.properties` file, if it enables tiered storage.
@@ -87,22 +90,25 @@ pub(super) async fn check_from_this_machine(
     let Some(path) = config else {
         return Ok(Vec::new());
     };
+
     // The machine checks report a file that is invalid.
-    let properties = network::resolve_placeholders(&load_properties(path)?).ok();
-    let node = properties.and_then(|properties| NodeConfig::from_properties(&properties).ok());
-    match node
-        .filter(|node| node.config.roles.broker)
-        .and_then(|node| node.config.tiered_storage)
-    {
-        Some(tiering) => Ok(check_store(
-            &format!("object store in {}", path.display()),
-            &tiering.store,
-        )
-        .await),
-        None => Ok(Vec::new()),
+    let Ok(properties) = network::resolve_placeholders(&load_properties(path)?) else {
+        return Ok(Vec::new());
+    };
+    let Ok(startup) = NodeConfig::from_properties(&properties) else {
+        return Ok(Vec::new());
+    };
+
+    match &startup.config.tiered_storage {
+        Some(tiering) if startup.config.roles.broker => {
+            let subject = format!("object store in {}", path.display());
+            Ok(check_store(&subject, &tiering.store).await)
+        }
+        _ => Ok(Vec::new()),
     }
 }
 
+/// Validates the store's settings, and then tries out the store.
 async fn check_store(subject: &str, configs: &BTreeMap<String, String>) -> Vec<Finding> {
     let invalid = |error| {
         Finding::error(
@@ -115,9 +121,11 @@ async fn check_store(subject: &str, configs: &BTreeMap<String, String>) -> Vec<F
         Ok(settings) => settings,
         Err(error) => return vec![invalid(error)],
     };
+
     let no_effect =
         |warning| Finding::warning(subject, warning, "remove the line, or ignore this warning");
     let mut findings: Vec<Finding> = settings.warnings.iter().map(no_effect).collect();
+
     // Opening the store would create the directory, and it would belong to the user who runs this command.
     if let Backend::FileSystem(root) = &settings.backend
         && !root.exists()
@@ -130,24 +138,21 @@ async fn check_store(subject: &str, configs: &BTreeMap<String, String>) -> Vec<F
         ));
         return findings;
     }
+
     match RemoteSegmentStore::open(settings) {
-        Ok(store) => {
-            let now = now_ms();
-            let checked = store
-                .check(
-                    &format!("doctor-{now}-{}", std::process::id()),
-                    now.cast_unsigned(),
-                )
-                .await;
-            findings.extend(
-                checked
-                    .err()
-                    .map(|error| Finding::error(subject, error.to_string(), STORE_FIX)),
-            );
-        }
+        Ok(store) => findings.extend(probe_store(subject, &store).await),
         Err(error) => findings.push(invalid(error)),
     }
     findings
+}
+
+/// Runs the store's own check under a name that is unique to this process.
+async fn probe_store(subject: &str, store: &RemoteSegmentStore) -> Option<Finding> {
+    let now = now_ms();
+    let name = format!("doctor-{now}-{}", std::process::id());
+
+    let error = store.check(&name, now.cast_unsigned()).await.err()?;
+    Some(Finding::error(subject, error.to_string(), STORE_FIX))
 }
 
 #[cfg(test)]

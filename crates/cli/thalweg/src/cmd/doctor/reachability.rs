@@ -3,7 +3,7 @@
 use super::Finding;
 use cli_common::output::Failure;
 use client::Admin;
-use network::{Channel, ChannelOptions, ClientSecurity};
+use network::{Channel, ChannelError, ChannelOptions, ClientSecurity};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use tokio::time::Duration;
@@ -18,7 +18,7 @@ async fn try_connect(
     address: &str,
     security: OptionalClientSecurity,
     timeout: Duration,
-) -> Result<(), String> {
+) -> Result<(), ChannelError> {
     let connect_timeout = timeout.min(CONNECT_TIMEOUT);
     let options = ChannelOptions {
         connect_timeout,
@@ -26,10 +26,8 @@ async fn try_connect(
         security,
         ..ChannelOptions::default()
     };
-    Channel::connect(address, options)
-        .await
-        .map(drop)
-        .map_err(|error| error.to_string())
+
+    Channel::connect(address, options).await.map(drop)
 }
 
 /// Tries to connect to each bootstrap address.
@@ -39,16 +37,20 @@ pub(super) async fn check_bootstrap_addresses(
     timeout: Duration,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for address in addresses
-        .split(',')
-        .map(str::trim)
-        .filter(|address| !address.is_empty())
-    {
-        if let Err(reason) = try_connect(address, security.clone(), timeout).await {
-            let fix = "start the node at that address, check that no firewall blocks the connection, or specify another address with --bootstrap";
-            findings.push(Finding::error(format!("address {address}"), reason, fix));
+
+    for address in addresses.split(',').map(str::trim) {
+        if address.is_empty() {
+            continue;
+        }
+
+        if let Err(error) = try_connect(address, security.clone(), timeout).await {
+            let subject = format!("address {address}");
+            let fix = "start the node at that address, check that no firewall blocks the connection, or specify \
+                       another address with --bootstrap";
+            findings.push(Finding::error(subject, error.to_string(), fix));
         }
     }
+
     findings
 }
 
@@ -58,50 +60,56 @@ pub(super) async fn check_advertised_listeners(
     security: &OptionalClientSecurity,
     bootstrap: &str,
 ) -> Result<Vec<Finding>, Failure> {
-    let mut findings = Vec::new();
     let brokers = admin.describe_cluster().await?.brokers;
+
     // A cluster that runs entirely on loopback addresses, and is reached through one, is not meant for other machines.
-    let mut has_remote_clients = false;
-    let advertised = brokers.iter().map(|(node, _)| node.address());
-    for address in bootstrap
+    let bootstrap_addresses = bootstrap
         .split(',')
-        .map(|address| address.trim().to_owned())
-        .chain(advertised)
-    {
-        has_remote_clients = has_remote_clients || resolves_to_external_address(&address).await;
-    }
+        .map(|address| address.trim().to_owned());
+    let advertised = brokers.iter().map(|(node, _)| node.address());
+    let has_remote_clients = any_resolves_externally(bootstrap_addresses.chain(advertised)).await;
+
+    let mut findings = Vec::new();
     for (node, _) in brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
         let subject = format!("advertised address of broker {}", node.id);
         let fix =
             "set advertised.listeners of that broker to a name that all of its clients can reach";
-        if let Err(reason) = try_connect(&node.address(), security.clone(), CONNECT_TIMEOUT).await {
-            findings.push(Finding::error(
-                subject,
-                format!(
-                    "clients are told to connect to {}: {reason}",
-                    node.address()
-                ),
-                format!(
-                    "check that the broker is neither down nor frozen; if it is healthy, {fix}"
-                ),
-            ));
-        } else if is_loopback(&node.host) && has_remote_clients {
-            let reason = format!(
-                "clients are told to connect to {}, which is a loopback address that other machines cannot reach",
-                node.address()
+        let address = node.address();
+
+        if let Err(error) = try_connect(&address, security.clone(), CONNECT_TIMEOUT).await {
+            let cause = format!("clients are told to connect to {address}: {error}");
+            let fix = format!(
+                "check that the broker is neither down nor frozen; if it is healthy, {fix}"
             );
-            findings.push(Finding::warning(subject, reason, fix));
+            findings.push(Finding::error(subject, cause, fix));
+        } else if is_loopback(&node.host) && has_remote_clients {
+            let cause = format!(
+                "clients are told to connect to {address}, which is a loopback address that other machines cannot reach"
+            );
+            findings.push(Finding::warning(subject, cause, fix));
         }
     }
+
     Ok(findings)
 }
 
+async fn any_resolves_externally(addresses: impl Iterator<Item = String>) -> bool {
+    for address in addresses {
+        if resolves_to_external_address(&address).await {
+            return true;
+        }
+    }
+    false
+}
+
 async fn resolves_to_external_address(address: &str) -> bool {
-    let is_external =
-        |resolved: SocketAddr| !resolved.ip().is_loopback() && !resolved.ip().is_unspecified();
-    // An address that cannot be resolved is reported when connecting to it fails.
-    let resolved = tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::lookup_host(address)).await;
-    resolved.into_iter().flatten().flatten().any(is_external)
+    let lookup = tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::lookup_host(address)).await;
+    let Ok(Ok(mut resolved)) = lookup else {
+        // An address that cannot be resolved is reported when connecting to it fails.
+        return false;
+    };
+
+    resolved.any(|socket: SocketAddr| !socket.ip().is_loopback() && !socket.ip().is_unspecified())
 }
 
 fn is_loopback(host: &str) -> bool {
