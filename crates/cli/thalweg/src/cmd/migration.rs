@@ -41,27 +41,32 @@ pub(crate) struct MigrationArgs {
 }
 
 pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
-    let (format, target) = (
-        command.connection.output,
-        if command.rollback {
-            NodeImplementation::Kafka
-        } else {
-            NodeImplementation::Thalweg
-        },
-    );
+    let format = command.connection.output;
+    let target = if command.rollback {
+        NodeImplementation::Kafka
+    } else {
+        NodeImplementation::Thalweg
+    };
+
     let admin = Admin::new(command.connection.connect().await?);
-    let mut inventory = ClusterInventory::collect(&admin).await?;
-    let Some(mut next) = inventory.next_node_to_migrate(target).cloned() else {
+    let inventory = ClusterInventory::collect(&admin).await?;
+    let Some(first) = inventory.next_node_to_migrate(target) else {
         return print_migration_complete(&inventory, target, format);
     };
+
     let mut failures = preflight::run_checks(&inventory, target, command.allow_downtime);
     // Reading from a replica that is offline would only time out.
     if target == NodeImplementation::Thalweg && inventory.problems.is_empty() {
         failures.extend(message_formats::check(&admin, &inventory).await?);
     }
     if !failures.is_empty() {
-        return Err(report_preflight_failures(&failures, format)?);
+        print_preflight_failures(&failures, format)?;
+        return Err(Failure::msg(format!(
+            "{} preflight checks failed; nothing was changed",
+            failures.len()
+        )));
     }
+
     if command.check {
         return match format {
             OutputFormat::Json => output::print_json_line(&json!({"failed_checks": []})),
@@ -70,9 +75,23 @@ pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
             )),
         };
     }
+
+    replace_nodes(&admin, first.clone(), target, format).await
+}
+
+/// Guides the operator through the replacement of one node after another, from `first` until all run `target`.
+async fn replace_nodes(
+    admin: &Admin,
+    first: NodeInfo,
+    target: NodeImplementation,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let mut next = first;
+
     loop {
         print_instructions(&next, target, format)?;
-        inventory = wait_until_replaced(&admin, next.id, target).await;
+        let inventory = wait_until_replaced(admin, next.id, target).await;
+
         match format {
             OutputFormat::Json => output::print_json_line(&json!({"replaced": next.id}))?,
             OutputFormat::Text => {
@@ -82,6 +101,7 @@ pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
                 ))?;
             }
         }
+
         match inventory.next_node_to_migrate(target) {
             Some(following) => next = following.clone(),
             None => return print_migration_complete(&inventory, target, format),
@@ -106,16 +126,17 @@ fn print_migration_complete(
 }
 
 /// Prints all failed preflight checks with their fixes.
-fn report_preflight_failures(
+fn print_preflight_failures(
     failures: &[PreflightFailure],
     format: OutputFormat,
-) -> Result<Failure, Failure> {
-    for PreflightFailure {
-        subject,
-        reason,
-        fix,
-    } in failures
-    {
+) -> Result<(), Failure> {
+    for failure in failures {
+        let PreflightFailure {
+            subject,
+            reason,
+            fix,
+        } = failure;
+
         match format {
             OutputFormat::Json => {
                 output::print_json_line(&json!({"subject": subject, "reason": reason, "fix": fix}))?
@@ -130,10 +151,8 @@ fn report_preflight_failures(
             }
         }
     }
-    Ok(Failure::msg(format!(
-        "{} preflight checks failed; nothing was changed",
-        failures.len()
-    )))
+
+    Ok(())
 }
 
 fn print_instructions(
@@ -141,17 +160,20 @@ fn print_instructions(
     target: NodeImplementation,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let (id, address, now) = (next.id, &next.address, target.other());
+    let id = next.id;
+    let address = &next.address;
     if format == OutputFormat::Json {
         return output::print_json_line(
             &json!({"next": id, "address": address, "program": target.to_string()}),
         );
     }
+
+    let current = target.other();
     output::print_line(format_args!(
         "node {id} at {address} is next. On its machine:"
     ))?;
     output::print_line(format_args!(
-        "  1. stop {now} and wait for it to exit; it transfers its leaderships first"
+        "  1. stop {current} and wait for it to exit; it transfers its leaderships first"
     ))?;
     output::print_line(match target {
         NodeImplementation::Thalweg => {

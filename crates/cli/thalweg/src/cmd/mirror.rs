@@ -16,7 +16,7 @@ use cli_common::properties::load_properties;
 use cli_common::units::{parse_config, parse_size};
 use client::{Admin, MirrorChange};
 use cutover::TransactionPolicy;
-use protocol::messages::describe_mirrors_response::MirrorProgress;
+use protocol::messages::describe_mirrors_response::{DescribedMirror, MirrorProgress};
 use protocol::mirror::{MirrorPartitionState, MirrorState};
 use removal::Mode;
 use report::{find_mirror, wait_for_progress};
@@ -28,6 +28,8 @@ use std::time::Duration;
 
 /// How long `create` waits for the first results before it returns without them.
 const FIRST_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long `pause` waits for the partitions to stop copying before it returns anyway.
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Subcommand)]
 pub(crate) enum MirrorCommand {
@@ -254,13 +256,16 @@ fn parse_throttle(text: &str) -> Result<i64, String> {
 }
 
 impl SettingArgs {
+    /// Merges the settings. `--set` overrides the file, and the dedicated options override both.
     fn into_settings(self) -> Result<BTreeMap<String, String>, Failure> {
-        let file = self
-            .source_config
-            .as_deref()
-            .map(load_properties)
-            .transpose()?
-            .unwrap_or_default();
+        let mut settings = BTreeMap::new();
+        if let Some(path) = &self.source_config {
+            for (name, value) in load_properties(path)?.iter() {
+                settings.insert(name.to_owned(), value.to_owned());
+            }
+        }
+        settings.extend(self.set);
+
         let options = [
             ("bootstrap.servers", self.source),
             ("topics.include", self.topics),
@@ -272,40 +277,21 @@ impl SettingArgs {
                 self.throttle.map(|rate| rate.to_string()),
             ),
         ];
-        let options = options
-            .into_iter()
-            .filter_map(|(name, value)| Some((name.to_owned(), value?)));
-        Ok(file
-            .iter()
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .chain(self.set)
-            .chain(options)
-            .collect())
+        for (name, value) in options {
+            if let Some(value) = value {
+                settings.insert(name.to_owned(), value);
+            }
+        }
+
+        Ok(settings)
     }
 }
 
 pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
     let connection = command.connection().clone();
-    let (admin, format) = (Admin::new(connection.connect().await?), connection.output);
-    if admin
-        .client()
-        .any_channel()
-        .await?
-        .broker_versions(protocol::ApiKey::AlterMirror)
-        .is_none()
-    {
-        return Err(Failure::msg(
-            "this cluster cannot host mirrors; connect to the destination, which must run Thalweg",
-        ));
-    }
-    let apply = async |name: &str, change: MirrorChange, done: &str| {
-        admin.alter_mirror(name, &change).await?;
-        output::print_result(
-            format,
-            json!({ "name": name, done: true }),
-            format_args!("{done} mirror {name}"),
-        )
-    };
+    let format = connection.output;
+    let admin = connect_to_destination(&connection).await?;
+
     match command {
         MirrorCommand::Create {
             name,
@@ -317,12 +303,14 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
             ..
         } => {
             let mut settings = settings.into_settings()?;
-            let mode = if discard_cutover {
-                "discard-cutover"
-            } else {
-                "true"
-            };
-            settings.extend(failback.then(|| ("failback".to_owned(), mode.to_owned())));
+            if failback {
+                let mode = if discard_cutover {
+                    "discard-cutover"
+                } else {
+                    "true"
+                };
+                settings.insert("failback".to_owned(), mode.to_owned());
+            }
             create(&admin, &name, settings, Mode::new(dry_run, confirm), format).await
         }
         MirrorCommand::List { .. } => {
@@ -342,22 +330,11 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
             let mode = Mode::new(dry_run, confirm);
             alter(&admin, &name, settings, unset, mode, format).await
         }
-        MirrorCommand::Pause { name, .. } => {
-            admin.alter_mirror(&name, &MirrorChange::Pause).await?;
-            let paused = wait_for_progress(&admin, &name, |progress| {
-                progress.state == MirrorState::Paused.name()
-                    && progress
-                        .partitions()
-                        .all(|(_, one)| one.state != MirrorPartitionState::Mirroring.name())
-            });
-            let _unconfirmed = tokio::time::timeout(Duration::from_secs(2), paused).await;
-            output::print_result(
-                format,
-                json!({ "name": name, "paused": true }),
-                format_args!("paused mirror {name}"),
-            )
+        MirrorCommand::Pause { name, .. } => pause(&admin, &name, format).await,
+        MirrorCommand::Resume { name, .. } => {
+            admin.alter_mirror(&name, &MirrorChange::Resume).await?;
+            print_done(&name, "resumed", format)
         }
-        MirrorCommand::Resume { name, .. } => apply(&name, MirrorChange::Resume, "resumed").await,
         MirrorCommand::Verify {
             name,
             topics,
@@ -373,10 +350,13 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
         }
         MirrorCommand::Fence {
             name, topics, undo, ..
-        } => match undo {
-            true => fence::lift(&admin, &name, topics, &connection).await,
-            false => fence::raise(&admin, &name, topics, &connection).await,
-        },
+        } => {
+            if undo {
+                fence::lift(&admin, &name, topics, &connection).await
+            } else {
+                fence::raise(&admin, &name, topics, &connection).await
+            }
+        }
         MirrorCommand::Promote { name, topics, .. } => {
             cutover::promote(&admin, &name, &Selection::new(topics), &connection).await
         }
@@ -388,15 +368,9 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
             confirm,
             ..
         } => {
-            cutover::fail_over(
-                &admin,
-                &name,
-                &Selection::new(topics),
-                transactions,
-                (!dry_run).then_some(confirm),
-                &connection,
-            )
-            .await
+            let selection = Selection::new(topics);
+            let mode = Mode::new(dry_run, confirm);
+            cutover::fail_over(&admin, &name, &selection, transactions, mode, &connection).await
         }
         MirrorCommand::Delete {
             name,
@@ -409,9 +383,56 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
                 let mode = Mode::new(dry_run, confirm);
                 return removal::delete_with_topics(&admin, &name, mode, format).await;
             }
-            apply(&name, MirrorChange::Delete { delete_topics }, "deleted").await
+
+            admin
+                .alter_mirror(&name, &MirrorChange::Delete { delete_topics })
+                .await?;
+            print_done(&name, "deleted", format)
         }
     }
+}
+
+/// Connects to a cluster, and fails unless it can host mirrors.
+async fn connect_to_destination(connection: &ConnectionArgs) -> Result<Admin, Failure> {
+    let admin = Admin::new(connection.connect().await?);
+
+    let channel = admin.client().any_channel().await?;
+    if channel
+        .broker_versions(protocol::ApiKey::AlterMirror)
+        .is_none()
+    {
+        return Err(Failure::msg(
+            "this cluster cannot host mirrors; connect to the destination, which must run Thalweg",
+        ));
+    }
+
+    Ok(admin)
+}
+
+/// Reports a completed change. `done` is a past participle, such as "paused".
+fn print_done(name: &str, done: &str, format: OutputFormat) -> Result<(), Failure> {
+    output::print_result(
+        format,
+        json!({ "name": name, done: true }),
+        format_args!("{done} mirror {name}"),
+    )
+}
+
+async fn pause(admin: &Admin, name: &str, format: OutputFormat) -> Result<(), Failure> {
+    admin.alter_mirror(name, &MirrorChange::Pause).await?;
+
+    let paused = wait_for_progress(admin, name, has_paused);
+    let _unconfirmed = tokio::time::timeout(PAUSE_TIMEOUT, paused).await;
+
+    print_done(name, "paused", format)
+}
+
+fn has_paused(progress: &MirrorProgress<'_>) -> bool {
+    let is_copying = progress
+        .partitions()
+        .any(|(_, partition)| partition.state == MirrorPartitionState::Mirroring.name());
+
+    progress.state == MirrorState::Paused.name() && !is_copying
 }
 
 async fn alter(
@@ -456,8 +477,7 @@ async fn alter(
     admin
         .alter_mirror(name, &MirrorChange::Alter(changes))
         .await?;
-    let result = json!({ "name": name, "changed": true });
-    output::print_result(format, result, format_args!("changed mirror {name}"))
+    print_done(name, "changed", format)
 }
 
 async fn create(
@@ -480,22 +500,11 @@ async fn create(
     let is_failback = settings
         .get("failback")
         .is_some_and(|mode| mode.trim() != "false");
-    let mut removed = None;
-    if is_failback {
-        let preview = admin.preview_mirror(name, &settings).await?;
-        let summary = removal::summarize_failback(&preview);
-        let cluster = format!(
-            "{}: removes {summary}",
-            admin.client().metadata().source_address
-        );
-
-        confirm.ask(
-            "remove the records that the source lacks from",
-            "cluster",
-            &[cluster],
-        )?;
-        removed = Some(summary);
-    }
+    let removed = if is_failback {
+        Some(confirm_failback(admin, name, &settings, confirm).await?)
+    } else {
+        None
+    };
 
     admin
         .alter_mirror(name, &MirrorChange::Create(settings))
@@ -509,6 +518,40 @@ async fn create(
         Ok(mirror) => mirror?,
         Err(_) => find_mirror(admin, name).await?,
     };
+
+    print_created(name, &mirror, &source, removed.as_deref(), format)
+}
+
+/// Asks the user to confirm a failback, and returns the summary of the records that it removes.
+async fn confirm_failback(
+    admin: &Admin,
+    name: &str,
+    settings: &BTreeMap<String, String>,
+    confirm: ConfirmArgs,
+) -> Result<String, Failure> {
+    let preview = admin.preview_mirror(name, settings).await?;
+    let summary = removal::summarize_failback(&preview);
+    let cluster = format!(
+        "{}: removes {summary}",
+        admin.client().metadata().source_address
+    );
+
+    confirm.ask(
+        "remove the records that the source lacks from",
+        "cluster",
+        &[cluster],
+    )?;
+    Ok(summary)
+}
+
+/// Reports a new mirror. `failback_summary` describes the records that it removes, if it is a failback.
+fn print_created(
+    name: &str,
+    mirror: &DescribedMirror<'_>,
+    source: &str,
+    failback_summary: Option<&str>,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     let progress = mirror.progress.clone().unwrap_or_default();
 
     let mut sentence = format!("created mirror {name}: ");
@@ -519,24 +562,22 @@ async fn create(
     } else {
         sentence += &format!("still starting; `thalweg mirror describe {name}` shows its progress");
     }
-    if let Some(summary) = removed {
+    if let Some(summary) = failback_summary {
         sentence += &format!("; the failback removes {summary}");
     }
-    output::print_result(format, admin_tools::mirror_to_json(&mirror), sentence)?;
+    output::print_result(format, admin_tools::mirror_to_json(mirror), sentence)?;
 
-    if is_failback && format == OutputFormat::Text {
+    if failback_summary.is_some() && format == OutputFormat::Text {
         report::print_partition_messages(&progress)?;
     }
-    progress
-        .problems
-        .iter()
-        .chain(&progress.notes)
-        .for_each(output::print_warning);
+    for warning in progress.problems.iter().chain(&progress.notes) {
+        output::print_warning(warning);
+    }
     Ok(())
 }
 
 /// Returns whether each partition has removed the records that the source lacks, or has refused to.
 fn has_aligned_all(progress: &MirrorProgress<'_>) -> bool {
     let mut partitions = progress.partitions();
-    partitions.all(|(_, one)| one.state != MirrorPartitionState::Waiting.name())
+    partitions.all(|(_, partition)| partition.state != MirrorPartitionState::Waiting.name())
 }

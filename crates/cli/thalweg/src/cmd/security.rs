@@ -77,18 +77,20 @@ fn issue_user_certificate(dir: &Path, name: &str) -> Result<PathBuf, Failure> {
     let authority = ClusterState::load(dir)?.signing_ca(dir)?;
     let dir = absolute_path(dir)?;
     let bootstrap = files::read(&dir.join(files::BOOTSTRAP_FILE))?;
-    let (key, config) = (
-        dir.join(format!("{name}.pem")),
-        dir.join(format!("{name}.properties")),
-    );
-    write_secret(&key, &authority.issue_for_user(name)?)?;
-    let [key, trusted] = [key, dir.join(certificate_authority::CA_CERT_FILE)]
-        .map(|path| escape_property(&path.to_string_lossy()));
+
+    let key_file = dir.join(format!("{name}.pem"));
+    write_secret(&key_file, &authority.issue_for_user(name)?)?;
+
+    let ca_file = dir.join(certificate_authority::CA_CERT_FILE);
+    let key = escape_property(&key_file.to_string_lossy());
+    let trusted = escape_property(&ca_file.to_string_lossy());
     let text = format!(
         "bootstrap.servers={}\nsecurity.protocol=SSL\nssl.keystore.type=PEM\nssl.keystore.location={key}\n\
          ssl.truststore.type=PEM\nssl.truststore.location={trusted}\n",
         bootstrap.trim()
     );
+
+    let config = dir.join(format!("{name}.properties"));
     write_world_readable(&config, &text)?;
     Ok(config)
 }

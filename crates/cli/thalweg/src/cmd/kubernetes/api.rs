@@ -25,21 +25,21 @@ impl KubernetesApi {
             std::env::var(name)
                 .map_err(|_| Failure::msg(format!("{name} is not set: run this command in a pod")))
         };
-        let (host, port) = (
-            variable("KUBERNETES_SERVICE_HOST")?,
-            variable("KUBERNETES_SERVICE_PORT")?,
-        );
+        let host = variable("KUBERNETES_SERVICE_HOST")?;
+        let port = variable("KUBERNETES_SERVICE_PORT")?;
         let url = if host.contains(':') {
             format!("https://[{host}]:{port}")
         } else {
             format!("https://{host}:{port}")
         };
+
         let settings = TlsSettings::from_configs(&|name| match name {
             "ssl.truststore.type" => Some("PEM".to_owned()),
             "ssl.truststore.location" => Some(format!("{SERVICE_ACCOUNT_DIR}/ca.crt")),
             _ => None,
         });
         let tls = Arc::new(settings.and_then(TlsClient::new).map_err(Failure::msg)?);
+
         Ok(KubernetesApi {
             url,
             tls,
@@ -73,34 +73,31 @@ impl KubernetesApi {
                 "Kubernetes API request {method} {path} failed: {reason}"
             ))
         };
+
         // Read the token for every request, because the kubelet rotates it.
+        let token = read_service_account_file("token")?;
         let request = Request::builder()
             .method(method.clone())
             .uri(format!("{}{path}", self.url))
-            .header(
-                AUTHORIZATION,
-                format!("Bearer {}", read_service_account_file("token")?),
-            )
+            .header(AUTHORIZATION, format!("Bearer {token}"))
             .header(CONTENT_TYPE, "application/json")
             .body(body)?;
+
         let response =
             network::fetch(Some(Arc::clone(&self.tls)), request, RESPONSE_BYTES_MAX).await;
         let response = response.map_err(|error| failed(error.to_string()))?;
-        let (status, body) = (
-            response.status(),
-            serde_json::from_slice::<Value>(response.body()),
-        );
-        match body {
-            _ if status == tolerated => Ok(None),
-            Ok(object) if status.is_success() => Ok(Some(object)),
-            Ok(error) => Err(failed(format!(
-                "{status}: {}",
-                error["message"].as_str().unwrap_or_default()
-            ))),
-            Err(error) => Err(failed(format!(
-                "{status}: the response is not JSON: {error}"
-            ))),
+        let status = response.status();
+        if status == tolerated {
+            return Ok(None);
         }
+
+        let object: Value = serde_json::from_slice(response.body())
+            .map_err(|error| failed(format!("{status}: the response is not JSON: {error}")))?;
+        if !status.is_success() {
+            let message = object["message"].as_str().unwrap_or_default();
+            return Err(failed(format!("{status}: {message}")));
+        }
+        Ok(Some(object))
     }
 }
 

@@ -14,11 +14,11 @@
 
 use super::RETRY_INTERVAL;
 use super::api::KubernetesApi;
-use crate::cmd::storage::{load_config, new_cluster_id};
+use crate::cmd::storage::{load_config, load_meta_properties, new_cluster_id};
 use clap::Args;
 use cli_common::options::parse_name_value;
 use cli_common::output::{Failure, print_line};
-use partition_log::{MetaProperties, RealDisk};
+use partition_log::MetaProperties;
 use serde_json::{Map, Value, json};
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
@@ -53,39 +53,34 @@ pub(crate) struct PrepareArgs {
 
 pub(super) async fn run(args: &PrepareArgs) -> Result<(), Failure> {
     let api = KubernetesApi::from_pod()?;
+
     // Write the rack first, because the configuration refers to its file.
     if let (Some(file), Some(label), Some(node)) =
         (&args.rack_file, &args.rack_label, &args.kubernetes_node)
     {
-        std::fs::write(file, look_up_rack(&api, node, label).await?).map_err(file_error(file))?;
+        let rack = look_up_rack(&api, node, label).await?;
+        std::fs::write(file, rack).map_err(file_error(file))?;
     }
+
     let config = load_config(&args.config, &[])?;
-    let (dir, record) = (
-        &config.metadata_log_dir,
-        ClusterIdRecord { api: &api, args },
-    );
+    let dir = &config.metadata_log_dir;
     let proposal_file = dir.with_file_name(PROPOSAL_FILE);
-    let formatted = if dir.exists() {
-        MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::msg)?
-    } else {
-        None
-    };
-    if let Some(MetaProperties { cluster_id, .. }) = formatted {
+    let record = ClusterIdRecord { api: &api, args };
+
+    if let Some(MetaProperties { cluster_id, .. }) = load_meta_properties(dir)? {
         record.check_or_restore(&cluster_id).await?;
         print_line(format_args!("the volume belongs to cluster {cluster_id}"))?;
     } else {
         if config.node_id == 0 && record.read().await?.is_none() {
-            record
-                .create_if_absent(&propose_cluster_id(&proposal_file)?)
-                .await?;
+            let proposed_id = propose_cluster_id(&proposal_file)?;
+            record.create_if_absent(&proposed_id).await?;
         }
+
         let cluster_id = record.wait().await?;
-        format(
-            &args.config,
-            &cluster_id,
-            read_proposal(&proposal_file)?.as_ref() == Some(&cluster_id),
-        )?;
+        let is_first_voter = read_proposal(&proposal_file)?.as_ref() == Some(&cluster_id);
+        format(&args.config, &cluster_id, is_first_voter)?;
     }
+
     match std::fs::remove_file(&proposal_file) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(file_error(&proposal_file)(error)),
         _ => Ok(()),
@@ -98,6 +93,7 @@ async fn look_up_rack(api: &KubernetesApi, node: &str, label: &str) -> Result<St
     let object = api.get(&format!("/api/v1/nodes/{node}")).await?;
     let object =
         object.ok_or_else(|| Failure::msg(format!("Kubernetes node {node} does not exist")))?;
+
     let rack = object["metadata"]["labels"][label]
         .as_str()
         .unwrap_or_default();
@@ -131,6 +127,7 @@ impl ClusterIdRecord<'_> {
         else {
             return Ok(None);
         };
+
         match object["data"][CLUSTER_ID_KEY].as_str() {
             Some(cluster_id) => Ok(Some(cluster_id.to_owned())),
             None => Err(Failure::msg(format!(
@@ -160,7 +157,9 @@ impl ClusterIdRecord<'_> {
             if let Some(cluster_id) = self.read().await? {
                 return Ok(cluster_id);
             }
-            if !std::mem::replace(&mut is_reported, true) {
+
+            if !is_reported {
+                is_reported = true;
                 print_line(format_args!(
                     "waiting for node 0 to create ConfigMap {}",
                     self.args.config_map
@@ -175,6 +174,7 @@ impl ClusterIdRecord<'_> {
         if self.read().await?.is_none() {
             self.create_if_absent(cluster_id).await?;
         }
+
         let recorded = self.wait().await?;
         if recorded == cluster_id {
             return Ok(());
@@ -202,17 +202,24 @@ fn propose_cluster_id(file: &Path) -> Result<String, Failure> {
     if let Some(earlier) = read_proposal(file)? {
         return Ok(earlier);
     }
-    let (cluster_id, temporary) = (new_cluster_id()?.to_string(), file.with_extension("tmp"));
-    let store = || {
-        let mut output = File::create(&temporary)?;
-        output.write_all(cluster_id.as_bytes())?;
-        output.sync_all()?;
-        std::fs::rename(&temporary, file)?;
-        file.parent()
-            .map_or(Ok(()), |dir| File::open(dir)?.sync_all())
-    };
-    store().map_err(file_error(file))?;
+
+    let cluster_id = new_cluster_id()?.to_string();
+    write_durably(file, &cluster_id).map_err(file_error(file))?;
     Ok(cluster_id)
+}
+
+/// Writes `file` through a temporary file, so that it is either missing or complete after a crash.
+fn write_durably(file: &Path, text: &str) -> io::Result<()> {
+    let temporary = file.with_extension("tmp");
+    let mut output = File::create(&temporary)?;
+    output.write_all(text.as_bytes())?;
+    output.sync_all()?;
+
+    std::fs::rename(&temporary, file)?;
+    if let Some(dir) = file.parent() {
+        File::open(dir)?.sync_all()?;
+    }
+    Ok(())
 }
 
 /// Runs `thalweg storage format`, so that the pod's log shows a command that you can look up.
@@ -222,10 +229,8 @@ fn format(config: &Path, cluster_id: &str, is_first_voter: bool) -> Result<(), F
     } else {
         "--no-initial-controllers"
     };
-    let (cluster_id, config) = (
-        format!("--cluster-id={cluster_id}"),
-        format!("--config={}", config.display()),
-    );
+    let cluster_id = format!("--cluster-id={cluster_id}");
+    let config = format!("--config={}", config.display());
     let words = [
         "storage",
         "format",
@@ -234,10 +239,12 @@ fn format(config: &Path, cluster_id: &str, is_first_voter: bool) -> Result<(), F
         &cluster_id,
         &config,
     ];
+
     print_line(format_args!("thalweg {}", words.join(" ")))?;
     let status = Command::new(std::env::current_exe()?)
         .args(words)
         .status()?;
+
     if status.success() {
         Ok(())
     } else {

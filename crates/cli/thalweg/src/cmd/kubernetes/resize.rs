@@ -17,7 +17,7 @@ use cli_common::output::{Failure, print_line};
 use cli_common::signals::ShutdownSignals;
 use client::{Admin, ConfigResource, ScramHash};
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -69,31 +69,40 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), Failure> {
     if args.require_healthy {
         retry(SETTLE_TIMEOUT, async || check_health(&admin).await).await?;
     }
+
     let cluster = load_for_drain(&admin, args.size.brokers).await?;
     let leaving = leaving_brokers(&cluster, args.size.brokers);
+
     // Plan for every broker before changing anything, so that an impossible request leaves the cluster as it was.
     for broker in &leaving {
         plan_drain(&cluster, *broker).map_err(|reason| cannot_remove(*broker, &reason))?;
     }
+
     let running = running_brokers(&admin).await?;
-    let running: Vec<i32> = running.intersection(&leaving).copied().collect();
-    if let Err(failure) = cordon_and_move(&admin, args, &running, &leaving).await {
-        for broker in running {
-            if let Err(error) = uncordon(&admin, broker).await {
-                tracing::warn!(
-                    broker,
-                    ?error,
-                    "failed to uncordon the broker; the next upgrade will"
-                );
-            }
-        }
+    let running_and_leaving: Vec<i32> = running.intersection(&leaving).copied().collect();
+    if let Err(failure) = cordon_and_move(&admin, args, &running_and_leaving, &leaving).await {
+        undo_cordons(&admin, &running_and_leaving).await;
         return Err(failure);
     }
+
     retry(SETTLE_TIMEOUT, async || {
         remove_voters(&admin, args.size.controllers).await
     })
     .await?;
     print_line("the cluster is ready for the upgrade")
+}
+
+/// Uncordons `brokers` after a failed drain. Errors are only logged.
+async fn undo_cordons(admin: &Admin, brokers: &[i32]) {
+    for &broker in brokers {
+        if let Err(error) = uncordon(admin, broker).await {
+            tracing::warn!(
+                broker,
+                ?error,
+                "failed to uncordon the broker; the next upgrade will"
+            );
+        }
+    }
 }
 
 pub(super) async fn finish(args: &FinishArgs) -> Result<(), Failure> {
@@ -102,20 +111,14 @@ pub(super) async fn finish(args: &FinishArgs) -> Result<(), Failure> {
         controllers,
         connection,
     } = &args.size;
-    let file = &args.password_file;
-    let password = std::fs::read_to_string(file);
-    let password = password
-        .map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))?;
-    if password.is_empty() || password.contains(['"', '\\', '\n']) {
-        return Err(Failure::msg(
-            "the password must not be empty, or contain a quote, a backslash or a line break",
-        ));
-    }
+    let password = read_password(&args.password_file)?;
+
     let admin = connect(connection, FINISH_TIMEOUT).await?;
     retry(FINISH_TIMEOUT, async || {
         set_password(&admin, &args.admin, &password).await
     })
     .await?;
+
     retry(FINISH_TIMEOUT, async || {
         check_nodes(&admin, *brokers, *controllers).await
     })
@@ -124,12 +127,26 @@ pub(super) async fn finish(args: &FinishArgs) -> Result<(), Failure> {
         unregister_brokers(&admin, *brokers).await
     })
     .await?;
+
     for broker in 0..*brokers {
         retry(FINISH_TIMEOUT, async || uncordon(&admin, broker).await).await?;
     }
+
     print_line(format_args!(
         "the cluster has {brokers} brokers and {controllers} voters"
     ))
+}
+
+fn read_password(file: &Path) -> Result<String, Failure> {
+    let password = std::fs::read_to_string(file)
+        .map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))?;
+
+    if password.is_empty() || password.contains(['"', '\\', '\n']) {
+        return Err(Failure::msg(
+            "the password must not be empty, or contain a quote, a backslash or a line break",
+        ));
+    }
+    Ok(password)
 }
 
 async fn connect(connection: &ConnectionArgs, timeout: Duration) -> Result<Admin, Failure> {
@@ -157,7 +174,9 @@ async fn retry<T>(
     timeout: Duration,
     attempt: impl AsyncFn() -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let (deadline, mut reported) = (Instant::now() + timeout, String::new());
+    let deadline = Instant::now() + timeout;
+    let mut reported = String::new();
+
     loop {
         match attempt().await {
             Err(Failure::Message(reason)) if Instant::now() < deadline => {
@@ -173,12 +192,12 @@ async fn retry<T>(
 }
 
 async fn check_health(admin: &Admin) -> Result<(), Failure> {
-    let Some(worst) = HealthFinding::group(&admin_tools::check_health(admin).await?.problems)
-        .into_iter()
-        .next()
-    else {
+    let health = admin_tools::check_health(admin).await?;
+    let findings = HealthFinding::group(&health.problems);
+    let Some(worst) = findings.first() else {
         return Ok(());
     };
+
     Err(Failure::msg(format!(
         "restarting a node is not safe, because {} {}. Repair the cluster, or set upgrade.precondition=reachable",
         worst.subject, worst.reason
@@ -187,11 +206,9 @@ async fn check_health(admin: &Admin) -> Result<(), Failure> {
 
 /// Fails unless the running brokers are exactly the requested ones, and the requested controllers are voters.
 async fn check_nodes(admin: &Admin, brokers: i32, controllers: i32) -> Result<(), Failure> {
-    if let Some(broker) = running_brokers(admin)
-        .await?
-        .symmetric_difference(&(0..brokers).collect())
-        .next()
-    {
+    let running = running_brokers(admin).await?;
+    let requested: BTreeSet<i32> = (0..brokers).collect();
+    if let Some(broker) = running.symmetric_difference(&requested).next() {
         let action = if *broker < brokers {
             "started"
         } else {
@@ -199,11 +216,15 @@ async fn check_nodes(admin: &Admin, brokers: i32, controllers: i32) -> Result<()
         };
         return Err(Failure::msg(format!("broker {broker} has not {action}")));
     }
+
     let voters = admin.describe_quorum().await?.voters;
-    match (0..controllers).find(|node| voters.iter().all(|voter| voter.node_id != *node)) {
-        Some(node) => Err(Failure::msg(format!("controller {node} is not a voter"))),
-        None => Ok(()),
+    for node in 0..controllers {
+        let is_voter = voters.iter().any(|voter| voter.node_id == node);
+        if !is_voter {
+            return Err(Failure::msg(format!("controller {node} is not a voter")));
+        }
     }
+    Ok(())
 }
 
 async fn running_brokers(admin: &Admin) -> Result<BTreeSet<i32>, Failure> {
@@ -218,10 +239,9 @@ async fn running_brokers(admin: &Admin) -> Result<BTreeSet<i32>, Failure> {
 /// Returns the cluster's load, in which only the brokers that stay can take replicas.
 async fn load_for_drain(admin: &Admin, brokers: i32) -> Result<ClusterLoad, Failure> {
     let mut cluster = admin_tools::plan::cluster_load(admin).await?;
-    cluster
-        .brokers
-        .range_mut(brokers..)
-        .for_each(|(_, broker)| broker.is_eligible = false);
+    for (_, broker) in cluster.brokers.range_mut(brokers..) {
+        broker.is_eligible = false;
+    }
     Ok(cluster)
 }
 
@@ -240,61 +260,81 @@ fn leaving_brokers(cluster: &ClusterLoad, brokers: i32) -> BTreeSet<i32> {
         .collect()
 }
 
+/// Cordons the `running` brokers, and then moves all replicas off the `leaving` ones, one broker at a time.
 async fn cordon_and_move(
     admin: &Admin,
     args: &DrainArgs,
     running: &[i32],
     leaving: &BTreeSet<i32>,
 ) -> Result<(), Failure> {
-    for broker in running {
-        if cordon_value(admin, *broker).await?.as_deref() != Some("*") {
-            set_cordon(admin, *broker, Some(log_dir_list(admin, *broker).await?)).await?;
-        }
-    }
-    let are_cordoned = async || {
-        let cluster = admin_tools::plan::cluster_load(admin).await?;
-        match cluster
-            .brokers
-            .range(args.size.brokers..)
-            .find(|(_, broker)| broker.is_eligible)
-        {
-            Some((broker, _)) => Err(Failure::msg(format!("broker {broker} is not cordoned"))),
-            None => Ok(()),
-        }
-    };
-    retry(SETTLE_TIMEOUT, are_cordoned).await?;
-    let mut signals = ShutdownSignals::new()?;
-    for &broker in leaving {
-        let cluster = load_for_drain(admin, args.size.brokers).await?;
-        let moves =
-            plan_drain(&cluster, broker).map_err(|reason| cannot_remove(broker, &reason))?;
-        if moves.is_empty() {
-            continue;
-        }
-        admin_tools::plan::check_plan_can_start(admin, &cluster, Some(broker)).await?;
-        print_line(format_args!(
-            "moving {} replicas off broker {broker}",
-            moves.len()
-        ))?;
-        let options = ExecutionOptions {
-            throttle_bytes_per_second: args.throttle,
-            drained: Some(broker),
-            ..Default::default()
-        };
-        let report = |text: &str| eprintln!("{text}");
-        admin_tools::plan::execute_plan(
-            admin,
-            Schedule::new(&cluster, moves),
-            &options,
-            signals.next(),
-            &report,
-        )
-        .await?;
+    let brokers = args.size.brokers;
+
+    for &broker in running {
+        cordon(admin, broker).await?;
     }
     retry(SETTLE_TIMEOUT, async || {
-        check_drained(admin, args.size.brokers).await
+        check_cordoned(admin, brokers).await
     })
-    .await
+    .await?;
+
+    let mut signals = ShutdownSignals::new()?;
+    for &broker in leaving {
+        move_replicas_off(admin, args, broker, &mut signals).await?;
+    }
+
+    retry(SETTLE_TIMEOUT, async || check_drained(admin, brokers).await).await
+}
+
+/// Cordons all log directories of a broker by listing them, unless an operator has cordoned them with `*`.
+async fn cordon(admin: &Admin, broker: i32) -> Result<(), Failure> {
+    if cordon_value(admin, broker).await?.as_deref() == Some("*") {
+        return Ok(());
+    }
+
+    let dirs = log_dir_list(admin, broker).await?;
+    set_cordon(admin, broker, Some(dirs)).await
+}
+
+/// Fails if a broker with an ID from `brokers` upward can still get new replicas.
+async fn check_cordoned(admin: &Admin, brokers: i32) -> Result<(), Failure> {
+    let cluster = admin_tools::plan::cluster_load(admin).await?;
+
+    for (id, broker) in cluster.brokers.range(brokers..) {
+        if broker.is_eligible {
+            return Err(Failure::msg(format!("broker {id} is not cordoned")));
+        }
+    }
+    Ok(())
+}
+
+/// Moves the replicas of `broker` to the brokers that stay, and waits until that is done or a signal arrives.
+async fn move_replicas_off(
+    admin: &Admin,
+    args: &DrainArgs,
+    broker: i32,
+    signals: &mut ShutdownSignals,
+) -> Result<(), Failure> {
+    let cluster = load_for_drain(admin, args.size.brokers).await?;
+    let moves = plan_drain(&cluster, broker).map_err(|reason| cannot_remove(broker, &reason))?;
+    if moves.is_empty() {
+        return Ok(());
+    }
+
+    admin_tools::plan::check_plan_can_start(admin, &cluster, Some(broker)).await?;
+    print_line(format_args!(
+        "moving {} replicas off broker {broker}",
+        moves.len()
+    ))?;
+
+    let schedule = Schedule::new(&cluster, moves);
+    let options = ExecutionOptions {
+        throttle_bytes_per_second: args.throttle,
+        drained: Some(broker),
+        ..Default::default()
+    };
+    let report = |text: &str| eprintln!("{text}");
+    admin_tools::plan::execute_plan(admin, schedule, &options, signals.next(), &report).await?;
+    Ok(())
 }
 
 /// Fails if a broker with an ID from `brokers` upward has a replica, including one that is still being moved away.
@@ -303,20 +343,26 @@ async fn check_drained(admin: &Admin, brokers: i32) -> Result<(), Failure> {
         .reassignments()
         .await?
         .into_iter()
-        .map(|one| (one.topic, one.partition, one.replicas));
+        .map(|reassignment| {
+            (
+                reassignment.topic,
+                reassignment.partition,
+                reassignment.replicas,
+            )
+        });
     let assigned = admin_tools::plan::replica_assignments(admin)
         .await?
         .into_iter()
-        .map(|one| (one.topic, one.partition, one.replicas));
+        .map(|assignment| (assignment.topic, assignment.partition, assignment.replicas));
+
     for (topic, partition, replicas) in moving.chain(assigned) {
         if let Some(broker) = replicas.into_iter().find(|broker| *broker >= brokers) {
             let fix = format!("run `thalweg cluster drain {broker} --execute`");
-            return Err(cannot_remove(
-                broker,
-                &format!("it has a replica of {topic}-{partition}; {fix}"),
-            ));
+            let reason = format!("it has a replica of {topic}-{partition}; {fix}");
+            return Err(cannot_remove(broker, &reason));
         }
     }
+
     Ok(())
 }
 
@@ -325,13 +371,9 @@ fn cannot_remove(broker: i32, reason: &str) -> Failure {
 }
 
 async fn remove_voters(admin: &Admin, controllers: i32) -> Result<(), Failure> {
-    for voter in admin
-        .describe_quorum()
-        .await?
-        .voters
-        .iter()
-        .filter(|voter| voter.node_id >= controllers)
-    {
+    let voters = admin.describe_quorum().await?.voters;
+
+    for voter in voters.iter().filter(|voter| voter.node_id >= controllers) {
         admin.remove_controller(voter).await?;
         print_line(format_args!(
             "controller {} is no longer a voter",
@@ -343,13 +385,9 @@ async fn remove_voters(admin: &Admin, controllers: i32) -> Result<(), Failure> {
 
 async fn unregister_brokers(admin: &Admin, brokers: i32) -> Result<(), Failure> {
     check_drained(admin, brokers).await?;
-    for (node, _) in admin
-        .describe_cluster()
-        .await?
-        .brokers
-        .iter()
-        .filter(|(node, _)| node.id >= brokers)
-    {
+
+    let registered = admin.describe_cluster().await?.brokers;
+    for (node, _) in registered.iter().filter(|(node, _)| node.id >= brokers) {
         admin.unregister_broker(node.id).await?;
         print_line(format_args!("unregistered broker {}", node.id))?;
     }
@@ -358,7 +396,10 @@ async fn unregister_brokers(admin: &Admin, brokers: i32) -> Result<(), Failure> 
 
 /// Removes a cordon that `drain` has set.
 async fn uncordon(admin: &Admin, broker: i32) -> Result<(), Failure> {
-    if cordon_value(admin, broker).await? == Some(log_dir_list(admin, broker).await?) {
+    let cordoned_dirs = cordon_value(admin, broker).await?;
+    let all_dirs = log_dir_list(admin, broker).await?;
+
+    if cordoned_dirs == Some(all_dirs) {
         set_cordon(admin, broker, None).await?;
         print_line(format_args!("uncordoned broker {broker}"))?;
     }
@@ -376,20 +417,15 @@ async fn cordon_value(admin: &Admin, broker: i32) -> Result<Option<String>, Fail
 }
 
 async fn set_cordon(admin: &Admin, broker: i32, dirs: Option<String>) -> Result<(), Failure> {
-    Ok(admin
-        .alter_configs(
-            &ConfigResource::Broker(Some(broker)),
-            &[(CORDON_CONFIG.to_owned(), dirs)].into(),
-        )
-        .await?)
+    let resource = ConfigResource::Broker(Some(broker));
+    let changes = [(CORDON_CONFIG.to_owned(), dirs)].into();
+
+    Ok(admin.alter_configs(&resource, &changes).await?)
 }
 
 async fn log_dir_list(admin: &Admin, broker: i32) -> Result<String, Failure> {
-    Ok(admin
-        .describe_log_dirs(broker)
-        .await?
-        .into_iter()
-        .map(|dir| dir.path)
-        .collect::<Vec<_>>()
-        .join(","))
+    let dirs = admin.describe_log_dirs(broker).await?;
+    let paths: Vec<String> = dirs.into_iter().map(|dir| dir.path).collect();
+
+    Ok(paths.join(","))
 }

@@ -85,71 +85,12 @@ impl ClusterInventory {
     /// Queries every node.
     pub(super) async fn collect(admin: &Admin) -> Result<ClusterInventory, Error> {
         let quorum = admin.describe_quorum().await?;
-        let mut members = Vec::new();
-        for (broker, _) in admin.describe_cluster().await?.brokers {
-            let configs = admin
-                .describe_configs(&ConfigResource::Broker(Some(broker.id)))
-                .await;
-            let served = admin.api_versions(broker.id).await;
-            let is_before_4_4 =
-                served.is_ok_and(|apis| apis.iter().all(|api| api.key != KAFKA_4_4_API.code()));
-            members.push(NodeInfo {
-                is_before_4_4,
-                ..build_node_info(&quorum, broker.id, broker.address(), configs)
-            });
-        }
-        for (id, endpoints) in &quorum.controllers {
-            if let Some(at) = endpoints
-                .first()
-                .filter(|_| members.iter().all(|member| member.id != *id))
-            {
-                let configs = admin.describe_controller_configs(*id, at).await;
-                members.push(build_node_info(
-                    &quorum,
-                    *id,
-                    format!("{}:{}", at.host, at.port),
-                    configs,
-                ));
-            }
-        }
-        let mut topics = Vec::new();
-        for topic in admin.list_topics().await? {
-            let configs = admin
-                .describe_configs(&ConfigResource::Topic(topic.name.clone()))
-                .await?;
-            let min_insync_replicas = configs
-                .iter()
-                .find(|entry| entry.name == "min.insync.replicas");
-            let min_insync_replicas = min_insync_replicas
-                .and_then(|entry| entry.value.as_deref()?.parse().ok())
-                .unwrap_or(1);
-            let replicas = topic
-                .partitions
-                .iter()
-                .map(|partition| partition.replicas.len())
-                .min()
-                .unwrap_or(0);
-            topics.push(TopicReplication {
-                name: topic.name,
-                replicas,
-                min_insync_replicas,
-            });
-        }
-        let (problems, reassignment_count) = (
-            admin_tools::check_health(admin).await?.problems,
-            admin.reassignments().await?.len(),
-        );
-        let mut mirrors = match admin.describe_mirrors(None).await {
-            Err(error) if error.is_unsupported() => Vec::new(),
-            mirrors => mirrors?,
-        };
-        mirrors.retain(|mirror| {
-            !MirrorState::from_name(&mirror.state).is_some_and(MirrorState::is_finished)
-        });
-        let unfinished_mirrors = mirrors
-            .into_iter()
-            .map(|mirror| mirror.name.into_owned())
-            .collect();
+        let members = collect_nodes(admin, &quorum).await?;
+        let topics = collect_topics(admin).await?;
+        let problems = admin_tools::check_health(admin).await?.problems;
+        let reassignment_count = admin.reassignments().await?.len();
+        let unfinished_mirrors = list_unfinished_mirrors(admin).await?;
+
         Ok(ClusterInventory {
             members,
             topics,
@@ -177,6 +118,84 @@ impl ClusterInventory {
     }
 }
 
+/// Queries the brokers, and then the controllers that are not also brokers.
+async fn collect_nodes(admin: &Admin, quorum: &QuorumDescription) -> Result<Vec<NodeInfo>, Error> {
+    let mut members = Vec::new();
+
+    for (broker, _) in admin.describe_cluster().await?.brokers {
+        let configs = admin
+            .describe_configs(&ConfigResource::Broker(Some(broker.id)))
+            .await;
+        let served = admin.api_versions(broker.id).await;
+        let is_before_4_4 =
+            served.is_ok_and(|apis| apis.iter().all(|api| api.key != KAFKA_4_4_API.code()));
+        members.push(NodeInfo {
+            is_before_4_4,
+            ..build_node_info(quorum, broker.id, broker.address(), configs)
+        });
+    }
+
+    for (&id, endpoints) in &quorum.controllers {
+        let is_broker = members.iter().any(|member| member.id == id);
+        if !is_broker && let Some(endpoint) = endpoints.first() {
+            let configs = admin.describe_controller_configs(id, endpoint).await;
+            let address = format!("{}:{}", endpoint.host, endpoint.port);
+            members.push(build_node_info(quorum, id, address, configs));
+        }
+    }
+
+    Ok(members)
+}
+
+async fn collect_topics(admin: &Admin) -> Result<Vec<TopicReplication>, Error> {
+    let mut topics = Vec::new();
+
+    for topic in admin.list_topics().await? {
+        let configs = admin
+            .describe_configs(&ConfigResource::Topic(topic.name.clone()))
+            .await?;
+        let entry = configs
+            .iter()
+            .find(|entry| entry.name == "min.insync.replicas");
+        let min_insync_replicas = entry
+            .and_then(|entry| entry.value.as_deref()?.parse().ok())
+            .unwrap_or(1);
+
+        let replicas = topic
+            .partitions
+            .iter()
+            .map(|partition| partition.replicas.len())
+            .min()
+            .unwrap_or(0);
+        topics.push(TopicReplication {
+            name: topic.name,
+            replicas,
+            min_insync_replicas,
+        });
+    }
+
+    Ok(topics)
+}
+
+/// Returns the names of the mirrors that have not completed a cutover. A cluster that does not support them has none.
+async fn list_unfinished_mirrors(admin: &Admin) -> Result<Vec<String>, Error> {
+    let mirrors = match admin.describe_mirrors(None).await {
+        Err(error) if error.is_unsupported() => Vec::new(),
+        mirrors => mirrors?,
+    };
+
+    let mut names = Vec::new();
+    for mirror in mirrors {
+        let is_finished =
+            MirrorState::from_name(&mirror.state).is_some_and(MirrorState::is_finished);
+        if !is_finished {
+            names.push(mirror.name.into_owned());
+        }
+    }
+    Ok(names)
+}
+
+/// Describes a node. `configs` is the result of asking it for its configs, which fails if it is down.
 fn build_node_info(
     quorum: &QuorumDescription,
     id: i32,
@@ -186,30 +205,44 @@ fn build_node_info(
     let configs = configs
         .inspect_err(|error| tracing::debug!(%error, node = id, "node did not respond"))
         .ok();
-    let implementation = configs.as_ref().map(|configs| {
-        let is_ours = configs
-            .iter()
-            .any(|entry| entry.name == THALWEG_ONLY_CONFIG);
-        if is_ours {
-            NodeImplementation::Thalweg
-        } else {
-            NodeImplementation::Kafka
-        }
-    });
-    let set = configs.into_iter().flatten().filter_map(|entry| {
-        let in_file = entry
-            .synonyms
-            .iter()
-            .find(|synonym| synonym.source.0 == STATIC_BROKER_CONFIG)?;
-        Some((in_file.name.clone(), in_file.value.clone()?))
-    });
+
     NodeInfo {
         id,
         address,
-        implementation,
+        implementation: configs.as_deref().map(detect_implementation),
         is_voter: quorum.voters.iter().any(|voter| voter.node_id == id),
         is_active_controller: quorum.leader_id == id,
         is_before_4_4: false,
-        set: set.collect(),
+        set: static_configs(configs.as_deref().unwrap_or_default()),
     }
+}
+
+fn detect_implementation(configs: &[ConfigEntry]) -> NodeImplementation {
+    if configs
+        .iter()
+        .any(|entry| entry.name == THALWEG_ONLY_CONFIG)
+    {
+        NodeImplementation::Thalweg
+    } else {
+        NodeImplementation::Kafka
+    }
+}
+
+/// Returns the configs that are set in a node's config file. Secrets have no value, and are left out.
+fn static_configs(configs: &[ConfigEntry]) -> BTreeMap<String, String> {
+    let mut values = BTreeMap::new();
+
+    for entry in configs {
+        let in_file = entry
+            .synonyms
+            .iter()
+            .find(|synonym| synonym.source.0 == STATIC_BROKER_CONFIG);
+        if let Some(synonym) = in_file
+            && let Some(value) = &synonym.value
+        {
+            values.insert(synonym.name.clone(), value.clone());
+        }
+    }
+
+    values
 }

@@ -26,60 +26,69 @@ impl PreflightFailure {
     }
 }
 
-/// Runs the preflight checks and returns those that fail. If `with_pauses` is true, the user accepts that clients have
-/// to wait while a node restarts, so the checks that only guard against such waits are skipped.
+/// Runs the preflight checks and returns those that fail. If `allows_downtime` is true, the user accepts that clients
+/// have to wait while a node restarts, so the checks that only guard against such waits are skipped.
 pub(super) fn run_checks(
     inventory: &ClusterInventory,
     target: NodeImplementation,
-    with_pauses: bool,
+    allows_downtime: bool,
 ) -> Vec<PreflightFailure> {
-    let faults = admin_tools::HealthFinding::group(&inventory.problems)
-        .into_iter()
-        .map(|finding| PreflightFailure::new(&*finding.subject, finding.text(), &*finding.fix));
-    let mut found: Vec<PreflightFailure> = faults.collect();
-    if inventory.reassignment_count > 0 {
-        let reason = format!(
-            "{} are being reassigned, and restarting a node would delay the reassignments",
-            inventory.reassignment_count
-        );
-        found.push(PreflightFailure::new(
-            "partitions",
-            reason,
-            "wait for the reassignments, or cancel them: `thalweg cluster moves --cancel`",
+    let mut failures = Vec::new();
+    for finding in admin_tools::HealthFinding::group(&inventory.problems) {
+        failures.push(PreflightFailure::new(
+            &*finding.subject,
+            finding.text(),
+            &*finding.fix,
         ));
     }
+    failures.extend(check_reassignments(inventory.reassignment_count));
+
     if target == NodeImplementation::Kafka {
-        found.extend(inventory.unfinished_mirrors.iter().map(|name| {
-            PreflightFailure::new(
-                format!("mirror {name}"),
-                "has not completed a cutover. Apache Kafka would stop copying its topics and make them writable",
-                format!("`thalweg mirror promote {name}`. A failover instead loses what is not copied yet"),
-            )
-        }));
-    }
-    let to_replace = || {
-        inventory
-            .members
-            .iter()
-            .filter(|member| member.implementation != Some(target))
-    };
-    for member in to_replace() {
-        found.extend(check_release(member));
-        if target == NodeImplementation::Thalweg {
-            found.extend(check_config_file(member));
+        for name in &inventory.unfinished_mirrors {
+            failures.push(unfinished_mirror_failure(name));
         }
     }
-    if !with_pauses {
-        let brokers: Vec<i32> = inventory.members.iter().map(|member| member.id).collect();
-        found.extend(
-            inventory
-                .topics
-                .iter()
-                .filter_map(|topic| check_topic(topic, &brokers)),
-        );
-        found.extend(check_quorum(inventory));
+
+    for member in &inventory.members {
+        if member.implementation == Some(target) {
+            continue;
+        }
+
+        failures.extend(check_release(member));
+        if target == NodeImplementation::Thalweg {
+            failures.extend(check_config_file(member));
+        }
     }
-    found
+
+    if !allows_downtime {
+        let brokers: Vec<i32> = inventory.members.iter().map(|member| member.id).collect();
+        for topic in &inventory.topics {
+            failures.extend(check_topic(topic, &brokers));
+        }
+        failures.extend(check_quorum(inventory));
+    }
+
+    failures
+}
+
+fn check_reassignments(count: usize) -> Option<PreflightFailure> {
+    if count == 0 {
+        return None;
+    }
+
+    let reason = format!(
+        "{count} are being reassigned, and restarting a node would delay the reassignments"
+    );
+    let fix = "wait for the reassignments, or cancel them: `thalweg cluster moves --cancel`";
+    Some(PreflightFailure::new("partitions", reason, fix))
+}
+
+fn unfinished_mirror_failure(name: &str) -> PreflightFailure {
+    PreflightFailure::new(
+        format!("mirror {name}"),
+        "has not completed a cutover. Apache Kafka would stop copying its topics and make them writable",
+        format!("`thalweg mirror promote {name}`. A failover instead loses what is not copied yet"),
+    )
 }
 
 fn check_release(member: &NodeInfo) -> Option<PreflightFailure> {
@@ -93,23 +102,27 @@ fn check_release(member: &NodeInfo) -> Option<PreflightFailure> {
 
 /// Returns the errors that Thalweg would report when started with the node's config file.
 fn check_config_file(member: &NodeInfo) -> Vec<PreflightFailure> {
+    if member.set.is_empty() {
+        return Vec::new();
+    }
+
     let mut properties = Properties::default();
-    member
-        .set
-        .iter()
-        .for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
-    let config_error = NodeConfig::from_properties(&properties)
-        .err()
-        .filter(|_| !member.set.is_empty());
+    for (name, value) in &member.set {
+        properties.set(name.as_str(), value.as_str());
+    }
+    let Err(errors) = NodeConfig::from_properties(&properties) else {
+        return Vec::new();
+    };
+
     let subject = format!("server.properties of node {}", member.id);
     let fix = "fix the setting; run `thalweg doctor --config server.properties` on that node to check the whole file";
-    config_error
+    errors
         .into_iter()
-        .flatten()
         .map(|reason| PreflightFailure::new(&*subject, reason, fix))
         .collect()
 }
 
+/// Fails a topic that is offline or rejects writes while one of its replicas is down.
 fn check_topic(topic: &TopicReplication, brokers: &[i32]) -> Option<PreflightFailure> {
     let TopicReplication {
         name,
@@ -117,6 +130,7 @@ fn check_topic(topic: &TopicReplication, brokers: &[i32]) -> Option<PreflightFai
         min_insync_replicas,
     } = topic;
     let subject = format!("topic {name}");
+
     if *replicas < 2 && brokers.len() > 1 {
         let to: Vec<String> = brokers.iter().take(3).map(ToString::to_string).collect();
         let fix = format!(
@@ -129,6 +143,7 @@ fn check_topic(topic: &TopicReplication, brokers: &[i32]) -> Option<PreflightFai
             fix,
         ));
     }
+
     if min_insync_replicas >= replicas {
         let reason = format!(
             "min.insync.replicas is {min_insync_replicas} and the replication factor is {replicas}: producers block while a node is replaced"
@@ -140,6 +155,7 @@ fn check_topic(topic: &TopicReplication, brokers: &[i32]) -> Option<PreflightFai
             format!("`thalweg config set --topic {name} min.insync.replicas={fewer}`"),
         ));
     }
+
     None
 }
 

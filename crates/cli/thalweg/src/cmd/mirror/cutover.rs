@@ -1,5 +1,6 @@
 //! `thalweg mirror promote` and `thalweg mirror failover`. The brokers do the work, so either can be run again.
 
+use super::removal::Mode;
 use super::report::{
     NO_COORDINATOR, find_mirror, format_offset, print_field, print_partition_messages, print_times,
     wait_for_progress,
@@ -7,7 +8,6 @@ use super::report::{
 use super::selection::{Selection, Stage};
 use admin_tools::mirror_to_json;
 use clap::ValueEnum;
-use cli_common::confirm::ConfirmArgs;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, format_count, format_thousands};
 use cli_common::signals::ShutdownSignals;
@@ -168,13 +168,13 @@ async fn cancel(
     }
 }
 
-/// Fails over, or only shows the consequences if `confirm` is `None`.
+/// Fails over, or only shows the consequences in a dry run.
 pub(super) async fn fail_over(
     admin: &Admin,
     name: &str,
     selection: &Selection,
     policy: TransactionPolicy,
-    confirm: Option<ConfirmArgs>,
+    mode: Mode,
     connection: &ConnectionArgs,
 ) -> Result<(), Failure> {
     let (mut preview, stage) = describe(admin, name, selection, connection).await?;
@@ -191,7 +191,7 @@ pub(super) async fn fail_over(
         );
         progress.notes.iter().for_each(output::print_warning);
 
-        let Some(confirm) = confirm else {
+        let Mode::Apply(confirm) = mode else {
             let headline = format!("dry run of {subject}: {summary}");
             print_missing(&preview, &headline, Times::Current, connection.output)?;
             return match (&preview.progress, connection.output) {
@@ -265,29 +265,36 @@ fn preview_failover(
         return Ok(0);
     }
 
+    Ok(preview_rollback(progress, policy))
+}
+
+/// Lowers the mirrored end offsets as far as a rollback under `policy` could, and returns by how many records.
+fn preview_rollback(progress: &mut MirrorProgress<'_>, policy: TransactionPolicy) -> i64 {
     let mut total = 0_i64;
+
     for topic in &mut progress.topics {
-        for one in topic
-            .partitions
-            .iter_mut()
-            .filter(|one| can_roll_back(&topic.name, one))
-        {
+        for partition in &mut topic.partitions {
+            if !can_roll_back(&topic.name, partition) {
+                continue;
+            }
+
             let end = match policy {
                 TransactionPolicy::DiscardAll => 0,
-                _ => one.rollback_offset.min(one.mirrored_end_offset),
+                _ => partition.rollback_offset.min(partition.mirrored_end_offset),
             };
-            let removed = one.mirrored_end_offset - end;
-            one.mirrored_end_offset = end;
+            let removed = partition.mirrored_end_offset - end;
+            partition.mirrored_end_offset = end;
 
             if removed > 0 {
                 let records = format_count(removed, "record");
-                one.last_incident =
+                partition.last_incident =
                     format!("would roll back up to {records} from offset {end}").into();
             }
             total = total.saturating_add(removed);
         }
     }
-    Ok(total)
+
+    total
 }
 
 /// Waits until a cutover has ended or was canceled, and prints what it is waiting for.
@@ -349,27 +356,10 @@ fn print_result(
     let mirror = &mirror;
 
     let subject = selection.describe(&mirror.name);
-    let topics = format_count(progress.topics.len(), "writable topic");
     let missing = progress.lag().records;
 
     if was_promoted && missing == 0 {
-        let completeness = match progress.missing_oldest() {
-            0 => "nothing missing".to_owned(),
-            oldest => format!(
-                "without the source's oldest {}",
-                format_count(oldest, "record")
-            ),
-        };
-        let sentence = match selection {
-            Selection::All => {
-                let groups = format_count(progress.group_count, "group");
-                format!("promoted {subject}: {topics}, {groups}, {completeness}")
-            }
-            Selection::Topics(_) => {
-                let remaining = format_count(remaining, "topic");
-                format!("promoted {subject}: {topics}, {completeness}; still mirroring {remaining}")
-            }
-        };
+        let sentence = describe_complete_promotion(&subject, selection, &progress, remaining);
         output::print_result(format, mirror_to_json(mirror), sentence)?;
     } else {
         let verb = if was_promoted {
@@ -377,6 +367,7 @@ fn print_result(
         } else {
             "failed over"
         };
+        let topics = format_count(progress.topics.len(), "writable topic");
         let missing = format_count(missing, "record");
         let headline = format!("{verb} {subject}: {topics}, {missing} known to be missing");
         let times = match selection {
@@ -393,6 +384,35 @@ fn print_result(
     Ok(())
 }
 
+/// Describes a promotion that has lost nothing. `progress` has only the selected topics, and the mirror continues to
+/// copy `remaining` others.
+fn describe_complete_promotion(
+    subject: &str,
+    selection: &Selection,
+    progress: &MirrorProgress<'_>,
+    remaining: usize,
+) -> String {
+    let topics = format_count(progress.topics.len(), "writable topic");
+    let completeness = match progress.missing_oldest() {
+        0 => "nothing missing".to_owned(),
+        oldest => format!(
+            "without the source's oldest {}",
+            format_count(oldest, "record")
+        ),
+    };
+
+    match selection {
+        Selection::All => {
+            let groups = format_count(progress.group_count, "group");
+            format!("promoted {subject}: {topics}, {groups}, {completeness}")
+        }
+        Selection::Topics(_) => {
+            let remaining = format_count(remaining, "topic");
+            format!("promoted {subject}: {topics}, {completeness}; still mirroring {remaining}")
+        }
+    }
+}
+
 /// Whether a mirror's last contact and recovery point are those of the cutover.
 #[derive(Clone, Copy)]
 enum Times {
@@ -401,6 +421,7 @@ enum Times {
     MovedOn,
 }
 
+/// Prints `headline`, and in text output the records that are missing after a cutover.
 fn print_missing(
     mirror: &DescribedMirror<'_>,
     headline: &str,
@@ -408,13 +429,33 @@ fn print_missing(
     format: OutputFormat,
 ) -> Result<(), Failure> {
     output::print_result(format, mirror_to_json(mirror), headline)?;
-    let Some(progress) = mirror
-        .progress
-        .as_ref()
-        .filter(|_| format == OutputFormat::Text)
-    else {
+    if format != OutputFormat::Text {
+        return Ok(());
+    }
+    let Some(progress) = &mirror.progress else {
         return Ok(());
     };
+
+    print_uncounted_losses(progress, times)?;
+    progress
+        .problems
+        .iter()
+        .try_for_each(|problem| print_field("problem", problem))?;
+
+    output::print_line("")?;
+    let headings = [
+        "TOPIC",
+        "PARTITION",
+        "MISSING FROM",
+        "LAST SOURCE END",
+        "KNOWN MISSING",
+    ];
+    let rows: Vec<_> = progress.partitions().map(missing_row).collect();
+    output::print_table(&headings, &rows)
+}
+
+/// Prints what may be missing in addition to the records that are known to be.
+fn print_uncounted_losses(progress: &MirrorProgress<'_>, times: Times) -> Result<(), Failure> {
     match times {
         Times::Current => {
             print_times(progress)?;
@@ -436,39 +477,22 @@ fn print_missing(
             )?;
         }
     }
+
     if progress.missing_oldest() > 0 {
         let oldest = format_count(progress.missing_oldest(), "record");
         print_field("also missing", format!("the source's oldest {oldest}"))?;
     }
-    progress
-        .problems
-        .iter()
-        .try_for_each(|problem| print_field("problem", problem))?;
-    let row = |(topic, one): (&str, &MirroredPartition<'_>)| {
-        let offsets = [
-            one.partition_index.into(),
-            one.mirrored_end_offset,
-            one.source_end_offset,
-        ]
-        .map(format_offset);
-        [
-            &[topic.to_owned()],
-            &offsets[..],
-            &[format_thousands(MirrorLag::of([one]).records)],
-        ]
-        .concat()
-    };
-    output::print_line("")?;
-    output::print_table(
-        &[
-            "TOPIC",
-            "PARTITION",
-            "MISSING FROM",
-            "LAST SOURCE END",
-            "KNOWN MISSING",
-        ],
-        &progress.partitions().map(row).collect::<Vec<_>>(),
-    )
+    Ok(())
+}
+
+fn missing_row((topic, partition): (&str, &MirroredPartition<'_>)) -> Vec<String> {
+    vec![
+        topic.to_owned(),
+        format_offset(partition.partition_index.into()),
+        format_offset(partition.mirrored_end_offset),
+        format_offset(partition.source_end_offset),
+        format_thousands(MirrorLag::of([partition]).records),
+    ]
 }
 
 #[cfg(test)]

@@ -81,12 +81,13 @@ pub(super) async fn lift(
         )));
     }
 
-    let sentence = match fence == AclFence::NONE {
-        true => format!("lifted the fence of mirror {name}: its ACLs follow the source again"),
-        false => format!(
+    let sentence = if fence == AclFence::NONE {
+        format!("lifted the fence of mirror {name}: its ACLs follow the source again")
+    } else {
+        format!(
             "lifted the fence of mirror {name}, except for {}",
             describe(&fence)
-        ),
+        )
     };
     print_fence(name, &fence, &sentence, connection)
 }
@@ -106,7 +107,8 @@ async fn check_mirrored(
     let mirrored = mirror.progress.unwrap_or_default().topics;
 
     for topic in topics {
-        if !mirrored.iter().any(|one| one.name == **topic) {
+        let is_mirrored = mirrored.iter().any(|candidate| candidate.name == **topic);
+        if !is_mirrored {
             return Err(Failure::msg(format!(
                 "mirror {name} does not copy topic {topic}; `thalweg mirror describe {name}` lists its topics"
             )));
@@ -117,8 +119,10 @@ async fn check_mirrored(
 
 async fn requested_fence(admin: &Admin, name: &str) -> Result<AclFence, Failure> {
     let settings = find_mirror(admin, name).await?.settings;
-    let setting = settings.iter().find(|one| one.name == AclFence::SETTING);
-    let value = setting.and_then(|one| one.value.as_deref());
+    let setting = settings
+        .iter()
+        .find(|setting| setting.name == AclFence::SETTING);
+    let value = setting.and_then(|setting| setting.value.as_deref());
 
     AclFence::parse(value.unwrap_or_default()).map_err(|error| Failure::msg(error.to_string()))
 }

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 /// The ListOffsets timestamp that asks for the log start offset.
 const EARLIEST_TIMESTAMP: i64 = -2;
+const UNKNOWN_OFFSET: i64 = -1;
 /// How long to wait for log start offsets. An offline partition must not prevent the deletion of its mirror.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETENTION_SETTING: &str = "standby.retention.ms";
@@ -155,10 +156,10 @@ pub(super) fn print_preview(
     format: OutputFormat,
 ) -> Result<(), Failure> {
     let mut problems: Vec<String> = preview.problems.iter().map(ToString::to_string).collect();
-    for one in &preview.partitions {
-        if !one.reason.is_empty() {
-            let partition = format!("{}-{}", one.topic, one.partition_index);
-            problems.push(format!("{partition}: {}", one.reason));
+    for previewed in &preview.partitions {
+        if !previewed.reason.is_empty() {
+            let partition = format!("{}-{}", previewed.topic, previewed.partition_index);
+            problems.push(format!("{partition}: {}", previewed.reason));
         }
     }
 
@@ -292,16 +293,16 @@ async fn read_only_partitions(admin: &Admin, mirror: &DescribedMirror<'_>) -> Ve
 
     let mut read_only = Vec::new();
     for topic in &progress.topics {
-        for one in &topic.partitions {
-            if is_read_only(&mirror.state, &topic.earlier_cutover, &one.state) {
-                read_only.push((&*topic.name, one));
+        for partition in &topic.partitions {
+            if is_read_only(&mirror.state, &topic.earlier_cutover, &partition.state) {
+                read_only.push((&*topic.name, partition));
             }
         }
     }
 
     let names: Vec<_> = read_only
         .iter()
-        .map(|(topic, one)| (*topic, one.partition_index))
+        .map(|(topic, partition)| (*topic, partition.partition_index))
         .collect();
     let listing =
         admin
@@ -320,13 +321,13 @@ async fn read_only_partitions(admin: &Admin, mirror: &DescribedMirror<'_>) -> Ve
     };
 
     let mut losses = Vec::new();
-    for (topic, one) in read_only {
-        let start = starts.get(&(topic, one.partition_index)).copied();
+    for (topic, partition) in read_only {
+        let start = starts.get(&(topic, partition.partition_index)).copied();
         losses.push(PartitionLoss {
             topic: topic.to_owned(),
-            partition: one.partition_index,
-            from: start.unwrap_or(-1),
-            end: one.mirrored_end_offset,
+            partition: partition.partition_index,
+            from: start.unwrap_or(UNKNOWN_OFFSET),
+            end: partition.mirrored_end_offset,
             expired: 0,
         });
     }

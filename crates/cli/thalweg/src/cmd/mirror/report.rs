@@ -46,13 +46,16 @@ pub(super) async fn wait_for_progress(
     let mut misses = 0;
     while misses < MAX_MISSES {
         match admin.describe_mirrors(Some(name)).await?.pop() {
-            Some(mirror) if mirror.progress.as_ref().is_some_and(&mut is_reached) => {
-                return Ok(mirror);
+            None => misses += 1,
+            Some(mirror) => {
+                if mirror.progress.as_ref().is_some_and(&mut is_reached) {
+                    return Ok(mirror);
+                }
             }
-            found => misses += u32::from(found.is_none()),
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+
     Err(Failure::msg(format!("mirror {name} was deleted")))
 }
 
@@ -65,34 +68,38 @@ pub(super) fn print_list(
             format,
             "no mirrors; create one with `thalweg mirror create NAME --source HOST:PORT`",
         );
+        return Ok(());
     }
-    if format == OutputFormat::Json || mirrors.is_empty() {
+    if format == OutputFormat::Json {
         return mirrors
             .iter()
             .try_for_each(|mirror| output::print_json_line(&mirror_to_json(mirror)));
     }
-    let row = |mirror: &DescribedMirror<'_>| {
-        let figures = mirror.progress.as_ref().map(|progress| {
-            let [records, time] = lag_cells(progress.lag());
-            [
-                progress.current_topics().count().to_string(),
-                records,
-                time,
-                (progress.problems.len() + progress.lag().failed_partitions).to_string(),
-            ]
-        });
-        let names = [&*mirror.name, &*mirror.state, mirror.source()].map(str::to_owned);
-        names
-            .into_iter()
-            .chain(figures.unwrap_or_else(|| ["-"; 4].map(str::to_owned)))
-            .collect()
+
+    let headings = [
+        "NAME", "STATE", "SOURCE", "TOPICS", "LAG", "TIME LAG", "PROBLEMS",
+    ];
+    let rows: Vec<_> = mirrors.iter().map(mirror_row).collect();
+    output::print_table(&headings, &rows)
+}
+
+fn mirror_row(mirror: &DescribedMirror<'_>) -> Vec<String> {
+    let mut row = vec![
+        mirror.name.to_string(),
+        mirror.state.to_string(),
+        mirror.source().to_owned(),
+    ];
+
+    let Some(progress) = &mirror.progress else {
+        row.extend(["-"; 4].map(str::to_owned));
+        return row;
     };
-    output::print_table(
-        &[
-            "NAME", "STATE", "SOURCE", "TOPICS", "LAG", "TIME LAG", "PROBLEMS",
-        ],
-        &mirrors.iter().map(row).collect::<Vec<_>>(),
-    )
+
+    let problems = progress.problems.len() + progress.lag().failed_partitions;
+    row.push(progress.current_topics().count().to_string());
+    row.extend(lag_cells(progress.lag()));
+    row.push(problems.to_string());
+    row
 }
 
 fn lag_cells(lag: MirrorLag) -> [String; 2] {
@@ -106,15 +113,14 @@ fn lag_cells(lag: MirrorLag) -> [String; 2] {
     ]
 }
 
+/// Formats an age, rounded down to whole seconds unless it is shorter than one.
 fn format_age(millis: i64) -> String {
-    format_duration(
-        if millis < 1_000 {
-            millis.max(0)
-        } else {
-            millis / 1_000 * 1_000
-        }
-        .unsigned_abs(),
-    )
+    let rounded_ms = if millis < 1_000 {
+        millis.max(0)
+    } else {
+        millis / 1_000 * 1_000
+    };
+    format_duration(rounded_ms.unsigned_abs())
 }
 
 pub(super) fn format_time(progress: &MirrorProgress<'_>, time: i64) -> String {
@@ -148,7 +154,31 @@ pub(super) fn print_mirror(
     if format == OutputFormat::Json {
         return output::print_json_line(&mirror_to_json(mirror));
     }
+
+    print_definition(mirror)?;
+    let Some(progress) = &mirror.progress else {
+        return print_field("problem", NO_COORDINATOR);
+    };
+    print_progress(progress)?;
+
+    if progress.topics.is_empty() {
+        return Ok(());
+    }
+    output::print_line("")?;
+    if by_partition || mirror.state == MirrorState::FailedOver.name() {
+        print_partition_table(progress)?;
+    } else {
+        let rows: Vec<_> = progress.topics.iter().map(topic_row).collect();
+        output::print_table(&["TOPIC", "PARTITIONS", "STATE", "LAG", "TIME LAG"], &rows)?;
+    }
+
+    print_partition_messages(progress)
+}
+
+/// Prints a mirror's name, state, source and settings.
+fn print_definition(mirror: &DescribedMirror<'_>) -> Result<(), Failure> {
     print_field("mirror", &mirror.name)?;
+
     if mirror.selection.is_empty() {
         print_field("state", &mirror.state)?;
     } else {
@@ -157,85 +187,73 @@ pub(super) fn print_mirror(
             format!("{} {}", mirror.state, mirror.selection.join(", ")),
         )?;
     }
-    print_field(
-        "source",
-        format!("{} (cluster {})", mirror.source(), mirror.source_cluster_id),
-    )?;
-    for setting in mirror
-        .settings
-        .iter()
-        .filter(|setting| setting.name != "bootstrap.servers")
-    {
-        let value = setting.value.as_ref().map_or_else(
-            || "(hidden)".to_owned(),
-            |value| annotate_config_value(&setting.name, value),
-        );
+
+    let source = format!("{} (cluster {})", mirror.source(), mirror.source_cluster_id);
+    print_field("source", source)?;
+
+    for setting in &mirror.settings {
+        if setting.name == "bootstrap.servers" {
+            continue;
+        }
+
+        let value = match &setting.value {
+            Some(value) => annotate_config_value(&setting.name, value),
+            None => "(hidden)".to_owned(),
+        };
         print_field("setting", format!("{}={value}", setting.name))?;
     }
-    let Some(progress) = &mirror.progress else {
-        return print_field("problem", NO_COORDINATOR);
-    };
-    let counts = [
-        (progress.current_topics().count() as i32, "topic"),
-        (progress.group_count, "group"),
-        (progress.acl_count, "ACL"),
+
+    Ok(())
+}
+
+/// Prints what a mirror has copied, what it is waiting for, and its problems and notes.
+fn print_progress(progress: &MirrorProgress<'_>) -> Result<(), Failure> {
+    let contents = [
+        format_count(progress.current_topics().count(), "topic"),
+        format_count(progress.group_count, "group"),
+        format_count(progress.acl_count, "ACL"),
     ];
-    print_field(
-        "contents",
-        counts
-            .map(|(count, noun)| format_count(count, noun))
-            .join(", "),
-    )?;
+    print_field("contents", contents.join(", "))?;
     print_times(progress)?;
-    let waiting_for = progress
-        .waiting_for
-        .iter()
-        .filter(|reason| !progress.problems.contains(reason));
-    waiting_for
-        .into_iter()
-        .try_for_each(|reason| print_field("waiting", reason))?;
-    progress
-        .problems
-        .iter()
-        .try_for_each(|problem| print_field("problem", problem))?;
-    progress
-        .notes
-        .iter()
-        .try_for_each(|note| print_field("note", note))?;
-    if progress.topics.is_empty() {
-        return Ok(());
+
+    for reason in &progress.waiting_for {
+        if !progress.problems.contains(reason) {
+            print_field("waiting", reason)?;
+        }
     }
-    output::print_line("")?;
-    if by_partition || mirror.state == MirrorState::FailedOver.name() {
-        let headings = [
-            "TOPIC",
-            "PARTITION",
-            "STATE",
-            "SOURCE END",
-            "MIRRORED END",
-            "LAG",
-            "TIME LAG",
-        ];
-        output::print_table(
-            &headings,
-            &progress.partitions().map(partition_row).collect::<Vec<_>>(),
-        )?;
-    } else {
-        output::print_table(
-            &["TOPIC", "PARTITIONS", "STATE", "LAG", "TIME LAG"],
-            &progress.topics.iter().map(topic_row).collect::<Vec<_>>(),
-        )?;
+    for problem in &progress.problems {
+        print_field("problem", problem)?;
     }
-    print_partition_messages(progress)
+    for note in &progress.notes {
+        print_field("note", note)?;
+    }
+
+    Ok(())
+}
+
+fn print_partition_table(progress: &MirrorProgress<'_>) -> Result<(), Failure> {
+    let headings = [
+        "TOPIC",
+        "PARTITION",
+        "STATE",
+        "SOURCE END",
+        "MIRRORED END",
+        "LAG",
+        "TIME LAG",
+    ];
+    let rows: Vec<_> = progress.partitions().map(partition_row).collect();
+    output::print_table(&headings, &rows)
 }
 
 /// Prints the last contact with the source, and the recovery point if the mirror has transactions.
 pub(super) fn print_times(progress: &MirrorProgress<'_>) -> Result<(), Failure> {
-    let contact = Some(progress.source_contact_time).filter(|time| *time >= 0);
-    print_field(
-        "last contact",
-        contact.map_or_else(|| "never".to_owned(), |time| format_time(progress, time)),
-    )?;
+    let last_contact = if progress.source_contact_time >= 0 {
+        format_time(progress, progress.source_contact_time)
+    } else {
+        "never".to_owned()
+    };
+    print_field("last contact", last_contact)?;
+
     if !progress.has_transactions() {
         return Ok(());
     }
@@ -245,40 +263,66 @@ pub(super) fn print_times(progress: &MirrorProgress<'_>) -> Result<(), Failure> 
             format!("may be visible in part: {}", progress.atomicity_caveat),
         )?;
     }
+
+    if progress.recovery_point_time < 0 {
+        return print_field("recovery point", "none");
+    }
+
+    let time = format_time(progress, progress.recovery_point_time);
     let offsets = if progress.has_exact_group_offsets {
         "exact group offsets"
     } else {
         "at-least-once group offsets"
     };
-    let point = Some(progress.recovery_point_time).filter(|time| *time >= 0);
-    print_field(
-        "recovery point",
-        point.map_or_else(
-            || "none".to_owned(),
-            |time| format!("{}, with {offsets}", format_time(progress, time)),
-        ),
-    )
+    print_field("recovery point", format!("{time}, with {offsets}"))
 }
 
-fn partition_row((topic, one): (&str, &MirroredPartition<'_>)) -> Vec<String> {
-    let cells = [
+fn partition_row((topic, partition): (&str, &MirroredPartition<'_>)) -> Vec<String> {
+    let mut row = vec![
         topic.to_owned(),
-        one.partition_index.to_string(),
-        one.state.to_string(),
+        partition.partition_index.to_string(),
+        partition.state.to_string(),
+        format_offset(partition.source_end_offset),
+        format_offset(partition.mirrored_end_offset),
     ];
-    cells
-        .into_iter()
-        .chain([one.source_end_offset, one.mirrored_end_offset].map(format_offset))
-        .chain(lag_cells(MirrorLag::of([one])))
-        .collect()
+    row.extend(lag_cells(MirrorLag::of([partition])));
+    row
 }
 
 fn topic_row(topic: &MirroredTopic<'_>) -> Vec<String> {
+    let mut row = vec![
+        topic.name.to_string(),
+        topic.partitions.len().to_string(),
+        topic_state(topic),
+    ];
+    row.extend(lag_cells(MirrorLag::of(&topic.partitions)));
+    row
+}
+
+/// Describes the state of a topic's partitions, or the result of its cutover if all of them have stopped after one.
+fn topic_state(topic: &MirroredTopic<'_>) -> String {
+    let state = summarize_partition_states(topic);
+    let has_left_mirror =
+        !topic.earlier_cutover.is_empty() && state == MirrorPartitionState::Stopped.name();
+    if !has_left_mirror {
+        return state;
+    }
+
+    match CutoverKind::from_name(&topic.earlier_cutover) {
+        Some(CutoverKind::Promotion) => MirrorState::Promoted.name().to_owned(),
+        // Any cutover by topic releases the registry, whose schemas continue to arrive.
+        _ if topic.name == SCHEMAS_TOPIC => "writable".to_owned(),
+        _ => MirrorState::FailedOver.name().to_owned(),
+    }
+}
+
+/// Returns the state that all partitions of a topic share, or else the number of partitions in each state.
+fn summarize_partition_states(topic: &MirroredTopic<'_>) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    topic
-        .partitions
-        .iter()
-        .for_each(|one| *counts.entry(&one.state).or_default() += 1);
+    for partition in &topic.partitions {
+        *counts.entry(&partition.state).or_default() += 1;
+    }
+
     let states = counts.iter().map(|(state, count)| {
         if counts.len() == 1 {
             (*state).to_owned()
@@ -286,50 +330,31 @@ fn topic_row(topic: &MirroredTopic<'_>) -> Vec<String> {
             format!("{count} {state}")
         }
     });
-    let mut state = states.collect::<Vec<_>>().join(", ");
-    if !topic.earlier_cutover.is_empty() && state == MirrorPartitionState::Stopped.name() {
-        state = match CutoverKind::from_name(&topic.earlier_cutover) {
-            Some(CutoverKind::Promotion) => MirrorState::Promoted.name().to_owned(),
-            // Any cutover by topic releases the registry, whose schemas continue to arrive.
-            _ if topic.name == SCHEMAS_TOPIC => "writable".to_owned(),
-            _ => MirrorState::FailedOver.name().to_owned(),
-        };
-    }
-    let cells = [
-        topic.name.to_string(),
-        topic.partitions.len().to_string(),
-        state,
-    ];
-    cells
-        .into_iter()
-        .chain(lag_cells(MirrorLag::of(&topic.partitions)))
-        .collect()
+    states.collect::<Vec<_>>().join(", ")
 }
 
 /// Prints the reasons and incidents, once for all partitions of a topic that share one.
 pub(super) fn print_partition_messages(progress: &MirrorProgress<'_>) -> Result<(), Failure> {
     let mut partitions: BTreeMap<(&str, &str), Vec<i32>> = BTreeMap::new();
-    for (topic, one) in progress.partitions() {
-        for message in [&one.reason, &one.last_incident]
-            .into_iter()
-            .filter(|message| !message.is_empty())
-        {
-            partitions
-                .entry((topic, message))
-                .or_default()
-                .push(one.partition_index);
+    for (topic, partition) in progress.partitions() {
+        for message in [&partition.reason, &partition.last_incident] {
+            if !message.is_empty() {
+                let indexes = partitions.entry((topic, message)).or_default();
+                indexes.push(partition.partition_index);
+            }
         }
     }
+
     if !partitions.is_empty() {
         output::print_line("")?;
     }
-    partitions
-        .iter()
-        .try_for_each(|((topic, message), indexes)| {
-            output::print_line(format_args!(
-                "{topic} [{}]: {}",
-                format_ranges(indexes),
-                sanitize_for_terminal(message)
-            ))
-        })
+    for ((topic, message), indexes) in &partitions {
+        output::print_line(format_args!(
+            "{topic} [{}]: {}",
+            format_ranges(indexes),
+            sanitize_for_terminal(message)
+        ))?;
+    }
+
+    Ok(())
 }

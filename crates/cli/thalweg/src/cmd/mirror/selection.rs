@@ -107,30 +107,14 @@ impl Selection {
     }
 
     pub(super) fn stage(&self, progress: &MirrorProgress<'_>) -> Stage {
-        if let Selection::Topics(_) = self {
-            let departed: Vec<_> = self
-                .topics(progress)
-                .filter(|topic| !topic.earlier_cutover.is_empty())
-                .collect();
-
-            // The first cutover also releases the registry, which the applications need as soon as they start.
-            let registry = progress
-                .topics
-                .iter()
-                .filter(|topic| topic.name == SCHEMAS_TOPIC && !topic.earlier_cutover.is_empty());
-            let awaited = departed.iter().copied().chain(registry);
-            let mut partitions = awaited.flat_map(|topic| &topic.partitions);
-
-            // A topic that was deleted meanwhile is not in the progress.
-            if !departed.is_empty() && departed.len() == self.topics(progress).count() {
-                let is_writable =
-                    partitions.all(|one| one.state == MirrorPartitionState::Stopped.name());
-                return if is_writable {
-                    Stage::Finished
-                } else {
-                    Stage::Stopping
-                };
-            }
+        if let Selection::Topics(_) = self
+            && self.has_left_mirror(progress)
+        {
+            return if self.is_writable(progress) {
+                Stage::Finished
+            } else {
+                Stage::Stopping
+            };
         }
 
         match MirrorState::from_name(&progress.state) {
@@ -139,6 +123,28 @@ impl Selection {
             Some(MirrorState::Promoted | MirrorState::FailedOver) => Stage::Finished,
             Some(MirrorState::Mirroring | MirrorState::Paused) | None => Stage::NotStarted,
         }
+    }
+
+    /// Returns whether every selected topic has had its cutover, and there is at least one such topic.
+    fn has_left_mirror(&self, progress: &MirrorProgress<'_>) -> bool {
+        // A topic that was deleted meanwhile is not in the progress.
+        let mut topics = self.topics(progress).peekable();
+
+        topics.peek().is_some() && topics.all(|topic| !topic.earlier_cutover.is_empty())
+    }
+
+    /// Returns whether all partitions have stopped in the selected topics, and in a registry that has been released.
+    fn is_writable(&self, progress: &MirrorProgress<'_>) -> bool {
+        // The first cutover also releases the registry, which the applications need as soon as they start.
+        let registry = progress
+            .topics
+            .iter()
+            .filter(|topic| topic.name == SCHEMAS_TOPIC && !topic.earlier_cutover.is_empty());
+
+        self.topics(progress)
+            .chain(registry)
+            .flat_map(|topic| &topic.partitions)
+            .all(|partition| partition.state == MirrorPartitionState::Stopped.name())
     }
 
     /// Returns whether the finished cutover of every selected topic was a promotion.

@@ -39,13 +39,7 @@ impl ClientSettings {
         config: &Properties,
         bootstrap: String,
     ) -> Result<ClientSettings, Failure> {
-        let get = |name: &str| {
-            config
-                .get(name)
-                .map(str::trim)
-                .filter(|value| !value.is_empty())
-        };
-        let protocol = get("security.protocol")
+        let protocol = non_blank(config, "security.protocol")
             .unwrap_or("PLAINTEXT")
             .to_ascii_uppercase();
         if !protocol.starts_with("SASL_") {
@@ -54,41 +48,27 @@ impl ClientSettings {
                  passwords: connect to a SASL listener with --command-config"
             )));
         }
-        let ca_pem = match (
-            get("ssl.truststore.certificates"),
-            get("ssl.truststore.location"),
-        ) {
-            (Some(text), _) => Some(text.to_owned()),
-            (None, Some(path))
-                if get("ssl.truststore.type")
-                    .is_some_and(|kind| kind.eq_ignore_ascii_case("PEM")) =>
-            {
-                Some(files::read(Path::new(path))?)
-            }
-            (None, Some(path)) => {
-                return Err(Failure::msg(format!(
-                    "--client-files needs a PEM truststore, because kcat and psql read no other format: convert \
-                     {path} and set ssl.truststore.type=PEM"
-                )));
-            }
-            (None, None) => None,
-        };
+
         let uses_tls = protocol == "SASL_SSL";
+        let ca_pem = match read_truststore(config)? {
+            Some(pem) if uses_tls => Some(certificates_only(&pem)),
+            _ => None,
+        };
+        let verifies_hostname = config
+            .get("ssl.endpoint.identification.algorithm")
+            .is_none_or(|name| !name.trim().is_empty());
+
+        // A user's password is sent only to a registry that uses TLS.
+        let schema_registry = non_blank(config, "schema.registry.url")
+            .filter(|urls| config::list_items(urls).all(|url| url.starts_with("https://")));
+
         Ok(ClientSettings {
             bootstrap,
             uses_tls,
-            ca_pem: ca_pem
-                .filter(|_| uses_tls)
-                .as_deref()
-                .map(certificates_only),
-            verifies_hostname: config
-                .get("ssl.endpoint.identification.algorithm")
-                .is_none_or(|name| !name.trim().is_empty()),
-            postgres: get(POSTGRES_KEY).map(str::to_owned),
-            // A user's password is sent only to a registry that uses TLS.
-            schema_registry: get("schema.registry.url")
-                .filter(|urls| config::list_items(urls).all(|url| url.starts_with("https://")))
-                .map(str::to_owned),
+            ca_pem,
+            verifies_hostname,
+            postgres: non_blank(config, POSTGRES_KEY).map(str::to_owned),
+            schema_registry: schema_registry.map(str::to_owned),
         })
     }
 
@@ -103,25 +83,26 @@ impl ClientSettings {
         password: &str,
         hashes: &[ScramHash],
     ) -> Result<(), Failure> {
-        let fits = |text: &str| {
-            text.trim() == text && !text.contains(char::is_control) && !text.contains("${")
-        };
-        if !fits(user) || !fits(password) {
+        if !fits_in_files(user) || !fits_in_files(password) {
             return Err(Failure::msg(
                 "client files cannot hold a name or password with surrounding spaces, control characters or `${`",
             ));
         }
+
         create_private_dir(dir)?;
         let ca_path = absolute_path(&dir.join(CA_CERT_FILE))?;
         if let Some(pem) = &self.ca_pem {
             write_world_readable(&ca_path, pem)?;
         }
+
         let login = Login {
             user,
             password,
             ca_path: self.ca_pem.as_ref().map(|_| ca_path.display().to_string()),
         };
-        let mechanism = Mechanism::Scram(hashes.iter().copied().max().unwrap_or(ScramHash::Sha512));
+        let strongest_hash = hashes.iter().copied().max().unwrap_or(ScramHash::Sha512);
+        let mechanism = Mechanism::Scram(strongest_hash);
+
         write_secret(&dir.join(PASSWORD_FILE), &format!("{password}\n"))?;
         write_secret(&dir.join(JAVA_FILE), &self.java(&login, mechanism))?;
         write_secret(
@@ -129,6 +110,7 @@ impl ClientSettings {
             &self.librdkafka(&login, mechanism),
         )?;
         write_secret(&dir.join("curlrc"), &curl(&login))?;
+
         if self.uses_tls {
             let note = "# Uses PLAIN, because librdkafka before 2.6.1 cannot use SCRAM with Kafka 4 or Thalweg.\n\
                         # The nodes need thalweg.sasl.plain.scram.enable=true.\n";
@@ -137,30 +119,26 @@ impl ClientSettings {
                 &format!("{note}{}", self.librdkafka(&login, Mechanism::Plain)),
             )?;
         }
+
         // PostgreSQL clients support only SCRAM-SHA-256.
-        match self
-            .postgres
-            .as_deref()
-            .filter(|_| hashes.contains(&ScramHash::Sha256))
+        if let Some(addresses) = &self.postgres
+            && hashes.contains(&ScramHash::Sha256)
         {
-            Some(addresses) => {
-                write_secret(&dir.join("pg_service.conf"), &self.psql(&login, addresses))
-            }
-            None => Ok(()),
+            write_secret(&dir.join("pg_service.conf"), &self.psql(&login, addresses))?;
         }
+        Ok(())
     }
 
     fn common_lines(&self, mechanism: Mechanism) -> Vec<String> {
+        let protocol = if self.uses_tls {
+            "SASL_SSL"
+        } else {
+            "SASL_PLAINTEXT"
+        };
+
         vec![
             format!("bootstrap.servers={}", self.bootstrap),
-            format!(
-                "security.protocol={}",
-                if self.uses_tls {
-                    "SASL_SSL"
-                } else {
-                    "SASL_PLAINTEXT"
-                }
-            ),
+            format!("security.protocol={protocol}"),
             format!("sasl.mechanism={}", mechanism.name()),
         ]
     }
@@ -173,31 +151,35 @@ impl ClientSettings {
             escape_property(&quote(login.user)),
             escape_property(&quote(login.password))
         ));
-        let pem = self.ca_pem.as_deref().map(pem_property_value);
-        let truststore = |prefix: &str| {
-            let pem = pem.as_ref()?;
-            Some(format!(
-                "{prefix}ssl.truststore.type=PEM\n{prefix}ssl.truststore.certificates={pem}"
-            ))
-        };
-        lines.extend(truststore(""));
+
+        lines.extend(self.java_truststore(""));
+
         if let Some(urls) = &self.schema_registry {
             let user_info = escape_property(&format!("{}:{}", login.user, login.password));
             lines.push(format!(
                 "schema.registry.url={urls}\nbasic.auth.credentials.source=USER_INFO"
             ));
             lines.push(format!("basic.auth.user.info={user_info}"));
-            lines.extend(truststore("schema.registry."));
+            lines.extend(self.java_truststore("schema.registry."));
         }
+
         if !self.verifies_hostname {
             lines.push("ssl.endpoint.identification.algorithm=".to_owned());
         }
-        lines.extend(
-            self.postgres
-                .iter()
-                .map(|addresses| format!("{POSTGRES_KEY}={addresses}")),
-        );
+        if let Some(addresses) = &self.postgres {
+            lines.push(format!("{POSTGRES_KEY}={addresses}"));
+        }
+
         lines.join("\n") + "\n"
+    }
+
+    /// Returns the Java properties that embed the trusted certificates, if there are any. Their names start with
+    /// `prefix`.
+    fn java_truststore(&self, prefix: &str) -> Option<String> {
+        let pem = pem_property_value(self.ca_pem.as_deref()?);
+        Some(format!(
+            "{prefix}ssl.truststore.type=PEM\n{prefix}ssl.truststore.certificates={pem}"
+        ))
     }
 
     fn librdkafka(&self, login: &Login<'_>, mechanism: Mechanism) -> String {
@@ -206,12 +188,10 @@ impl ClientSettings {
             format!("sasl.username={}", login.user),
             format!("sasl.password={}", login.password),
         ]);
-        lines.extend(
-            login
-                .ca_path
-                .iter()
-                .map(|path| format!("ssl.ca.location={path}")),
-        );
+
+        if let Some(path) = &login.ca_path {
+            lines.push(format!("ssl.ca.location={path}"));
+        }
         if self.uses_tls {
             let algorithm = if self.verifies_hostname {
                 "https"
@@ -220,23 +200,30 @@ impl ClientSettings {
             };
             lines.push(format!("ssl.endpoint.identification.algorithm={algorithm}"));
         }
+
         // A node on localhost binds 127.0.0.1. librdkafka would try ::1 too, and log an error.
-        if self
+        let is_localhost = self
             .bootstrap
             .split(',')
-            .all(|address| address.starts_with("localhost:"))
-        {
+            .all(|address| address.starts_with("localhost:"));
+        if is_localhost {
             lines.push("broker.address.family=v4".to_owned());
         }
+
         lines.join("\n") + "\n"
     }
 
     /// Returns a libpq connection service file that defines the service `thalweg`.
     fn psql(&self, login: &Login<'_>, addresses: &str) -> String {
-        let pairs = config::list_items(addresses).filter_map(|address| address.rsplit_once(':'));
-        let (hosts, ports): (Vec<&str>, Vec<&str>) = pairs
-            .map(|(host, port)| (host.trim_matches(['[', ']']), port))
-            .unzip();
+        let mut hosts = Vec::new();
+        let mut ports = Vec::new();
+        for address in config::list_items(addresses) {
+            if let Some((host, port)) = address.rsplit_once(':') {
+                hosts.push(host.trim_matches(['[', ']']));
+                ports.push(port);
+            }
+        }
+
         let mut lines = vec![
             format!(
                 "[thalweg]\nhost={}\nport={}\ndbname=thalweg",
@@ -245,22 +232,53 @@ impl ClientSettings {
             ),
             format!("user={}\npassword={}", login.user, login.password),
         ];
+
         if self.uses_tls {
-            lines.push(format!(
-                "sslmode={}",
-                if self.verifies_hostname {
-                    "verify-full"
-                } else {
-                    "verify-ca"
-                }
-            ));
-            lines.push(format!(
-                "sslrootcert={}",
-                login.ca_path.as_deref().unwrap_or("system")
-            ));
+            let mode = if self.verifies_hostname {
+                "verify-full"
+            } else {
+                "verify-ca"
+            };
+            let root_certificates = login.ca_path.as_deref().unwrap_or("system");
+            lines.push(format!("sslmode={mode}"));
+            lines.push(format!("sslrootcert={root_certificates}"));
         }
+
         lines.join("\n") + "\n"
     }
+}
+
+/// Returns a config's value without surrounding spaces, unless nothing remains.
+fn non_blank<'c>(config: &'c Properties, name: &str) -> Option<&'c str> {
+    config
+        .get(name)
+        .map(str::trim)
+        .filter(|value| !value.is_empty())
+}
+
+/// Returns the PEM text of a client config's truststore, if it has one. Fails if that is a file of another type.
+fn read_truststore(config: &Properties) -> Result<Option<String>, Failure> {
+    if let Some(pem) = non_blank(config, "ssl.truststore.certificates") {
+        return Ok(Some(pem.to_owned()));
+    }
+    let Some(path) = non_blank(config, "ssl.truststore.location") else {
+        return Ok(None);
+    };
+
+    let store_type = non_blank(config, "ssl.truststore.type").unwrap_or_default();
+    if !store_type.eq_ignore_ascii_case("PEM") {
+        return Err(Failure::msg(format!(
+            "--client-files needs a PEM truststore, because kcat and psql read no other format: convert \
+             {path} and set ssl.truststore.type=PEM"
+        )));
+    }
+
+    files::read(Path::new(path)).map(Some)
+}
+
+/// Returns whether the formats of all client files can hold a user name or password.
+fn fits_in_files(text: &str) -> bool {
+    text.trim() == text && !text.contains(char::is_control) && !text.contains("${")
 }
 
 /// Adds the client files under [`files::CLIENTS_DIR`] to `replacement`, with `trusted_pem` as their CA certificates.
@@ -332,15 +350,19 @@ fn quote(text: &str) -> String {
 fn certificates_only(pem: &str) -> String {
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     const END: &str = "-----END CERTIFICATE-----";
-    let bodies = pem
-        .split(BEGIN)
-        .skip(1)
-        .filter_map(|rest| rest.split_once(END));
-    let lines = bodies.flat_map(|(body, _)| {
-        [BEGIN]
-            .into_iter()
-            .chain(body.split_whitespace())
-            .chain([END])
-    });
-    lines.flat_map(|line| [line, "\n"]).collect()
+
+    let mut certificates = String::new();
+    for section in pem.split(BEGIN).skip(1) {
+        let Some((body, _)) = section.split_once(END) else {
+            continue;
+        };
+
+        let mut lines = vec![BEGIN];
+        lines.extend(body.split_whitespace());
+        lines.push(END);
+        certificates += &lines.join("\n");
+        certificates.push('\n');
+    }
+
+    certificates
 }

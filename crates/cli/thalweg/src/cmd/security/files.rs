@@ -5,6 +5,7 @@ use cli_common::output::Failure;
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use types::ConfigError;
 
 pub(super) const DEFAULT_OUTPUT_DIR: &str = "security";
 /// The file with the addresses of the listeners that accept client certificates, for `thalweg security user`.
@@ -16,17 +17,17 @@ pub(super) const CONFIG_FILE: &str = "server.properties";
 pub(super) const NODE_KEY_FILE: &str = "node.pem";
 
 /// Validates that a name can be used unescaped in a certificate, a file name and an ACL.
-pub(super) fn user_name(text: &str) -> Result<String, String> {
+pub(super) fn user_name(text: &str) -> Result<String, ConfigError> {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '@');
+    let is_well_formed =
+        text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(fits);
     let is_reserved = text.starts_with("node-")
         || matches!(text, "node" | "ca" | "ca-key" | "next-ca-key" | "ANONYMOUS");
-    if text.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && text.chars().all(fits)
-        && !is_reserved
-    {
+    if is_well_formed && !is_reserved {
         return Ok(text.to_owned());
     }
-    Err("a user name may contain letters, digits, `.`, `-`, `_` and `@`, and cannot be ca, node or a node name".to_owned())
+
+    Err("a user name may contain letters, digits, `.`, `-`, `_` and `@`, and cannot be ca, node or a node name".into())
 }
 
 /// Returns the absolute form of `path`. Clients resolve a relative path against their working directory instead of the
@@ -60,13 +61,8 @@ pub(super) fn list(dir: &Path) -> Result<Vec<String>, Failure> {
     let failure = |error| Failure::msg(format!("cannot list {}: {error}", dir.display()));
     let mut names = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(failure)? {
-        names.push(
-            entry
-                .map_err(failure)?
-                .file_name()
-                .to_string_lossy()
-                .into_owned(),
-        );
+        let name = entry.map_err(failure)?.file_name();
+        names.push(name.to_string_lossy().into_owned());
     }
 
     names.sort();

@@ -62,21 +62,20 @@ enum ServiceSet {
 
 impl ServiceSet {
     fn ports(self) -> Vec<Port> {
-        let is_enabled = |port: &Port| match self {
+        let mut ports = KAFKA_PORTS.to_vec();
+        ports.push(Port::Metrics);
+
+        let service_ports = SERVICES.iter().map(|service| service.port);
+        ports.extend(service_ports.filter(|port| self.includes(*port)));
+        ports
+    }
+
+    fn includes(self, service_port: Port) -> bool {
+        match self {
             ServiceSet::All => true,
-            ServiceSet::Http => !matches!(port, Port::Sql | Port::Postgres),
+            ServiceSet::Http => !matches!(service_port, Port::Sql | Port::Postgres),
             ServiceSet::None => false,
-        };
-        KAFKA_PORTS
-            .into_iter()
-            .chain([Port::Metrics])
-            .chain(
-                SERVICES
-                    .iter()
-                    .map(|service| service.port)
-                    .filter(is_enabled),
-            )
-            .collect()
+        }
     }
 }
 
@@ -92,14 +91,13 @@ struct Plan<'a> {
 
 pub(super) fn run(args: &InitArgs) -> Result<(), Failure> {
     let lacks_sql = args.services.is_none() && cli_common::sql::executable_path().is_err();
-    let ports = args
-        .services
-        .unwrap_or(if lacks_sql {
-            ServiceSet::Http
-        } else {
-            ServiceSet::All
-        })
-        .ports();
+    let services = match args.services {
+        Some(services) => services,
+        None if lacks_sql => ServiceSet::Http,
+        None => ServiceSet::All,
+    };
+
+    let ports = services.ports();
     let nodes = parse_nodes(&args.host, &ports)
         .map_err(|reason| Failure::msg(format!("--host: {reason}")))?;
     let plan = Plan {
@@ -109,8 +107,10 @@ pub(super) fn run(args: &InitArgs) -> Result<(), Failure> {
         nodes,
         ports,
     };
+
     plan.check_output_dir()?;
     let cluster_id = plan.write()?;
+
     if lacks_sql {
         print_warning(
             "SQL is disabled because thalweg-sql is not installed on this machine. To enable SQL, install it on the \
@@ -138,6 +138,7 @@ impl Plan<'_> {
             .filter(|service| self.ports.contains(&service.port))
     }
 
+    /// Fails if the output directory cannot hold log directories, or already has a file that would be written.
     fn check_output_dir(&self) -> Result<(), Failure> {
         let dir = absolute_path(self.dir)?;
         if dir.to_string_lossy().contains(',') {
@@ -146,28 +147,31 @@ impl Plan<'_> {
                 dir.display()
             )));
         }
-        let names = [
+
+        let shared_names = [
             CA_KEY_FILE,
             CA_CERT_FILE,
             BOOTSTRAP_FILE,
             STATE_FILE,
             CLIENTS_DIR,
-        ]
-        .map(str::to_owned);
-        let of_nodes = self
-            .nodes
-            .iter()
-            .flat_map(|node| [node.name(), format!("{}.pem", node.name())]);
-        let mut paths = names
-            .into_iter()
-            .chain(of_nodes)
-            .map(|name| self.dir.join(name));
-        paths.find(|path| path.symlink_metadata().is_ok()).map_or(Ok(()), |path| {
-            Err(Failure::msg(format!(
-                "{} already exists, and keys are never overwritten: specify another directory with --dir",
-                path.display()
-            )))
-        })
+        ];
+        let mut names = Vec::from(shared_names.map(str::to_owned));
+        for node in &self.nodes {
+            names.push(node.name());
+            names.push(format!("{}.pem", node.name()));
+        }
+
+        for name in names {
+            let path = self.dir.join(name);
+            if path.symlink_metadata().is_ok() {
+                return Err(Failure::msg(format!(
+                    "{} already exists, and keys are never overwritten: specify another directory with --dir",
+                    path.display()
+                )));
+            }
+        }
+
+        Ok(())
     }
 
     /// Writes all files, and returns the ID of the new cluster.
@@ -234,51 +238,42 @@ impl Plan<'_> {
     }
 
     fn to_json(&self, cluster_id: Uuid) -> Value {
-        let node = |node: &Node| {
-            let mut value = json!({ "id": node.id, "config": self.config_path(node), "address": node.address(Port::Client) });
-            for service in self.services() {
-                value[service.key] =
-                    json!(format!("{}{}", service.scheme, node.address(service.port)));
-            }
-            value
-        };
+        let nodes: Vec<Value> = self
+            .nodes
+            .iter()
+            .map(|node| self.node_to_json(node))
+            .collect();
+
         json!({
             "cluster_id": cluster_id.to_string(),
-            "nodes": self.nodes.iter().map(node).collect::<Vec<_>>(),
+            "nodes": nodes,
             "admin": self.admin,
             "client_files": self.admin_dir(),
         })
     }
 
+    fn node_to_json(&self, node: &Node) -> Value {
+        let mut value = json!({
+            "id": node.id, "config": self.config_path(node), "address": node.address(Port::Client),
+        });
+
+        for service in self.services() {
+            value[service.key] = json!(format!("{}{}", service.scheme, node.address(service.port)));
+        }
+        value
+    }
+
+    /// Returns the lines that tell the operator how to start and use the new cluster.
     fn next_steps(&self, cluster_id: Uuid) -> Vec<String> {
-        let (admin, admin_dir) = (self.admin, self.admin_dir());
-        let is_local = self.nodes.iter().all(Node::is_loopback);
+        let admin = self.admin;
+        let admin_dir = self.admin_dir();
+
         let mut lines = vec![format!(
             "Created cluster {cluster_id} in {}.\n",
             self.dir.display()
         )];
-        if is_local {
-            lines.push("Start each node:".to_owned());
-            let start = |node| {
-                format!(
-                    "  thalweg server --config {}",
-                    self.config_path(node).display()
-                )
-            };
-            lines.extend(self.nodes.iter().map(start));
-        } else {
-            lines.push(
-                "Move each node's directory to its machine, and start the node there:".to_owned(),
-            );
-            let start = |node: &Node| {
-                format!(
-                    "  thalweg server --config {}/server.properties  # {}",
-                    node.name(),
-                    node.host
-                )
-            };
-            lines.extend(self.nodes.iter().map(start));
-        }
+        lines.extend(self.start_instructions());
+
         lines.extend([
             format!("\nConnect as {admin}, and create more users:"),
             format!(
@@ -291,26 +286,7 @@ impl Plan<'_> {
                 admin_dir.with_file_name("alice").display()
             ),
         ]);
-        if let Some(node) = self
-            .nodes
-            .first()
-            .filter(|_| self.services().next().is_some())
-        {
-            let password = admin_dir.join(PASSWORD_FILE);
-            lines.push(format!(
-                "\nLog in to the services as {admin}, with the password in {}:",
-                password.display()
-            ));
-            let url = |service: &Service| {
-                format!(
-                    "  {:<16} {}{}",
-                    service.title,
-                    service.scheme,
-                    node.address(service.port)
-                )
-            };
-            lines.extend(self.services().map(url));
-        }
+        lines.extend(self.service_instructions());
 
         lines.push(format!(
             "\nThe CA can sign for nodes in {}. To allow other hosts, start over with --domain or --ip-range.",
@@ -322,6 +298,52 @@ impl Plan<'_> {
             "Do not store {} on the nodes: it can sign a certificate for any user.",
             key.display()
         ));
+        lines
+    }
+
+    fn start_instructions(&self) -> Vec<String> {
+        let is_local = self.nodes.iter().all(Node::is_loopback);
+        let heading = if is_local {
+            "Start each node:"
+        } else {
+            "Move each node's directory to its machine, and start the node there:"
+        };
+
+        let mut lines = vec![heading.to_owned()];
+        for node in &self.nodes {
+            let config = if is_local {
+                self.config_path(node).display().to_string()
+            } else {
+                format!("{}/server.properties  # {}", node.name(), node.host)
+            };
+            lines.push(format!("  thalweg server --config {config}"));
+        }
+        lines
+    }
+
+    /// Lists the first node's services. Returns no lines if none are enabled.
+    fn service_instructions(&self) -> Vec<String> {
+        let Some(node) = self.nodes.first() else {
+            return Vec::new();
+        };
+        if self.services().next().is_none() {
+            return Vec::new();
+        }
+
+        let admin = self.admin;
+        let password = self.admin_dir().join(PASSWORD_FILE);
+        let mut lines = vec![format!(
+            "\nLog in to the services as {admin}, with the password in {}:",
+            password.display()
+        )];
+
+        for service in self.services() {
+            let address = node.address(service.port);
+            lines.push(format!(
+                "  {:<16} {}{address}",
+                service.title, service.scheme
+            ));
+        }
         lines
     }
 }

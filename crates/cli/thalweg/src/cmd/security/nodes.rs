@@ -75,19 +75,17 @@ impl Node {
     /// Returns the `HOST:PORT` to bind. Unless the host is a loopback address, the node binds all interfaces, because
     /// the host may be the address of a NAT gateway or a load balancer.
     pub(super) fn bind_address(&self, port: Port) -> String {
-        let all = match (KAFKA_PORTS.contains(&port), self.host.contains(':')) {
-            (true, _) => "",
-            (false, true) => "::",
-            (false, false) => "0.0.0.0",
+        let host = if self.is_loopback() {
+            self.canonical_host()
+        } else if KAFKA_PORTS.contains(&port) {
+            ""
+        } else if self.host.contains(':') {
+            "::"
+        } else {
+            "0.0.0.0"
         };
-        format_address(
-            if self.is_loopback() {
-                self.canonical_host()
-            } else {
-                all
-            },
-            self.port(port),
-        )
+
+        format_address(host, self.port(port))
     }
 
     fn canonical_host(&self) -> &str {
@@ -158,13 +156,16 @@ pub(super) fn append_node(
     let previous = nodes
         .iter()
         .rfind(|other| other.canonical_host() == node.canonical_host());
-    let next_port = previous.map(|other| other.client_port.saturating_add(PORT_STEP));
-    node.client_port = port.or(next_port).unwrap_or(node.client_port);
+    if let Some(port) = port {
+        node.client_port = port;
+    } else if let Some(previous) = previous {
+        node.client_port = previous.client_port.saturating_add(PORT_STEP);
+    }
 
-    if nodes
+    let mixes_loopback = nodes
         .iter()
-        .any(|other| other.is_loopback() != node.is_loopback())
-    {
+        .any(|other| other.is_loopback() != node.is_loopback());
+    if mixes_loopback {
         return Err(
             "nodes on other machines cannot reach a loopback address: either all nodes have one, or all have the name \
              of their machine"
@@ -210,15 +211,18 @@ pub(super) fn is_domain_name(text: &str) -> bool {
     text.split('.').all(is_label)
 }
 
+/// Parses `HOST[:PORT]` into a lowercase host without brackets and a port. Rejects a wildcard address.
 fn parse_host(text: &str) -> Option<(String, Option<u16>)> {
-    let has_port = text.parse::<IpAddr>().is_err() && !text.ends_with(']');
-    let (host, port) = match text.rsplit_once(':').filter(|_| has_port) {
-        Some((host, port)) => (host, Some(port.parse().ok()?)),
-        None => (text, None),
+    let is_bare_address = text.parse::<IpAddr>().is_ok() || text.ends_with(']');
+    let (host, port) = match text.rsplit_once(':') {
+        Some((host, port)) if !is_bare_address => (host, Some(port.parse().ok()?)),
+        _ => (text, None),
     };
+
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let is_valid = host
-        .parse::<IpAddr>()
-        .map_or_else(|_| is_domain_name(host), |ip| !ip.is_unspecified());
+    let is_valid = match host.parse::<IpAddr>() {
+        Ok(ip) => !ip.is_unspecified(),
+        Err(_) => is_domain_name(host),
+    };
     is_valid.then(|| (host.to_ascii_lowercase(), port))
 }

@@ -123,14 +123,16 @@ pub(super) fn deliver_to_node(
 
     // A directory that is still here may have been copied to its machine instead of moved.
     let is_delivered = is_here && node.is_loopback();
-    (!is_delivered).then(|| {
-        format!(
-            "Copy {} to {file} of node {} on {}.",
-            source.display(),
-            node.id,
-            node.host
-        )
-    })
+    if is_delivered {
+        return None;
+    }
+
+    Some(format!(
+        "Copy {} to {file} of node {} on {}.",
+        source.display(),
+        node.id,
+        node.host
+    ))
 }
 
 impl<'a> Holder<'a> {
@@ -166,7 +168,11 @@ impl ChangeArgs {
         replacement: &Replacement<'_>,
         next_steps: &[String],
     ) -> Result<(), Failure> {
-        let backup_dir = (!self.dry_run).then(|| replacement.apply()).transpose()?;
+        let backup_dir = if self.dry_run {
+            None
+        } else {
+            Some(replacement.apply()?)
+        };
         let paths = replacement.paths();
 
         let mut lines = vec![match &backup_dir {

@@ -213,16 +213,15 @@ struct Probe {
 impl Probe {
     /// Waits until all Kafka ports of the nodes that `args` does not skip accept the connection.
     fn await_nodes(&self, nodes: &[Node], args: &CheckedStepArgs) -> Result<(), Failure> {
-        if let Some(id) = args
-            .skip_node
-            .iter()
-            .find(|id| nodes.iter().all(|node| node.id != **id))
-        {
-            let state_file = args.change.dir.join(STATE_FILE);
-            return Err(Failure::msg(format!(
-                "--skip-node: {} has no node {id}",
-                state_file.display()
-            )));
+        for id in &args.skip_node {
+            let is_known = nodes.iter().any(|node| node.id == *id);
+            if !is_known {
+                let state_file = args.change.dir.join(STATE_FILE);
+                return Err(Failure::msg(format!(
+                    "--skip-node: {} has no node {id}",
+                    state_file.display()
+                )));
+            }
         }
 
         let options = self.channel_options()?;
