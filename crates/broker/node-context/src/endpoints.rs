@@ -1,27 +1,11 @@
 //! Looks up the network addresses of brokers, controllers and partition leaders.
 
 use crate::NodeContext;
+use crate::node_endpoint::NodeEndpoint;
 use metadata::MetadataImage;
 use network::PeerAddress;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{LeaderEpoch, NodeId, Uuid};
-
-/// The address of one listener of a node.
-#[derive(Clone, Debug)]
-pub struct NodeEndpoint {
-    /// The node's ID.
-    pub node: NodeId,
-    /// The listener's name.
-    pub listener: String,
-    /// The advertised host.
-    pub host: String,
-    /// The advertised port.
-    pub port: i32,
-    /// `broker.rack`.
-    pub rack: Option<String>,
-    /// Whether the controller has fenced the node.
-    pub fenced: bool,
-}
 
 impl NodeContext {
     /// Returns the address of a broker's inter-broker listener.

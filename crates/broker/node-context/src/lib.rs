@@ -8,14 +8,15 @@ mod dynamic_config;
 mod endpoints;
 mod event_loop;
 mod halt;
+mod node_endpoint;
 mod peers;
 mod sharded_lock;
 mod yield_budget;
 
 pub use configs::{BROKER_CONFIGS, TOPIC_CONFIGS, broker_config, quota_window};
 pub use dynamic_config::DynamicConfig;
-pub use endpoints::NodeEndpoint;
 pub use halt::{HaltOnPanic, HaltReason, count_panics, panic_count};
+pub use node_endpoint::NodeEndpoint;
 pub use peers::PeerConnections;
 pub use sharded_lock::{ShardedRwLock, ShardedWriteGuard};
 pub use yield_budget::YieldBudget;
