@@ -41,7 +41,7 @@ pub struct AcquireRequest {
     pub mode: AcquireMode,
     /// The maximum number of records to acquire.
     pub records_max: i64,
-    /// The minimum number of records per acquired range, if enough are available.
+    /// The minimum number of records per acquired range, if enough are available. Values below 1 count as 1.
     pub batch_size: i64,
 }
 
@@ -315,7 +315,8 @@ impl SharePartition {
         first: i64,
         last: i64,
     ) {
-        let batch_size = acquisition.request.batch_size;
+        // The size comes from the client. Below 1, a range would end before it starts.
+        let batch_size = acquisition.request.batch_size.max(1);
         let log = acquisition.log;
         let mut range_first = first;
 

@@ -327,6 +327,36 @@ fn slow_read_does_not_move_the_start_offset_back() {
     );
 }
 
+#[test]
+fn batch_size_below_one_gives_a_range_for_each_batch() {
+    let log = [0, 5].map(|first_offset| LogBatch {
+        first_offset,
+        last_offset_in_batch: first_offset + 4,
+        is_aborted: false,
+    });
+
+    for batch_size in [0, -100] {
+        let mut fixture = SharePartitionFixture::new();
+        fixture.partition.advance_to_log_start(2);
+        let request = AcquireRequest {
+            member: "a".into(),
+            mode: AcquireMode::BatchOptimized,
+            records_max: 10,
+            batch_size,
+        };
+
+        let acquired = fixture
+            .partition
+            .acquire(fixture.now, &fixture.limits, &request, 2, &log);
+
+        let ranges: Vec<_> = acquired
+            .iter()
+            .map(|range| (range.first_offset, range.last_offset))
+            .collect();
+        assert_eq!(ranges, [(2, 4), (5, 9)]);
+    }
+}
+
 /// Checks that under any sequence of events, a record is held by at most one member, is not delivered more often than
 /// the delivery limit allows, and is eventually acknowledged or archived.
 #[test]
