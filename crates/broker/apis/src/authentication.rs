@@ -13,7 +13,7 @@ use auth::{
     AuthError, BearerToken, CredentialStore, MappingRules, Mechanism, ScramCredential, ScramHash,
     Secret, TokenKey, certificate_subject, parse_login_module,
 };
-use config::{Listener, NodeConfig, SecurityProtocol};
+use config::{Listener, NodeConfig, SecurityProtocol, keys};
 use gssapi::GssapiConfig;
 use metadata::MetadataImage;
 use network::{ClientSecurity, ConnectionInfo, StoreFiles, TlsServer, TlsSettings, random_hex};
@@ -116,8 +116,8 @@ impl Authentication {
             }
         }
 
-        let failure_delay_ms = config.get_i64("connection.failed.authentication.delay.ms");
-        let max_receive_bytes = config.get_i64("sasl.server.max.receive.size");
+        let failure_delay_ms = config.get(keys::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS);
+        let max_receive_bytes = config.get(keys::SASL_SERVER_MAX_RECEIVE_SIZE);
 
         Ok(Arc::new(Authentication {
             listeners: ArcSwap::from_pointee(loaded.listeners),
@@ -442,7 +442,7 @@ pub(crate) fn is_security_config(name: &str) -> bool {
 /// Returns the key for delegation tokens, if one is configured.
 pub fn token_key(config: &NodeConfig) -> Option<TokenKey> {
     let key = config
-        .value("delegation.token.secret.key")
+        .text(keys::DELEGATION_TOKEN_SECRET_KEY)
         .filter(|key| !key.is_empty())?;
     Some(TokenKey::new(&Secret::new(key)))
 }
@@ -525,9 +525,7 @@ fn load_mechanism_config(
 
     // Without TLS, PLAIN would expose passwords that SCRAM never sends.
     let accepts_scram_users = config.security_protocol_for(listener).has_tls()
-        && config
-            .value("thalweg.sasl.plain.scram.enable")
-            .is_some_and(|set| set.eq_ignore_ascii_case("true"));
+        && config.get(keys::THALWEG_SASL_PLAIN_SCRAM_ENABLE);
 
     let mut mechanism_config = SaslMechanismConfig {
         passwords: BTreeMap::new(),

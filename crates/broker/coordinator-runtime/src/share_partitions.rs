@@ -15,7 +15,7 @@ pub use hosted_partition::{HostedSharePartition, persist};
 pub use settings::{ShareGroupDefaults, ShareGroupSettings};
 
 use crate::Coordinators;
-use config::NodeConfig;
+use config::{NodeConfig, keys};
 use dead_letters::DeadLetterWriteQueue;
 use metadata::{MetadataChanges, MetadataImage};
 use parking_lot::{Mutex, MutexGuard};
@@ -39,7 +39,7 @@ impl SharePartitionManager {
     /// Creates a manager with no share partitions.
     pub fn new(config: &Arc<NodeConfig>) -> Arc<Self> {
         let sessions_max =
-            usize::try_from(config.get_i64("group.share.max.share.sessions")).unwrap_or(usize::MAX);
+            usize::try_from(config.get(keys::GROUP_SHARE_MAX_SHARE_SESSIONS)).unwrap_or(usize::MAX);
         Arc::new(Self {
             sessions: Mutex::new(Sessions::new(sessions_max)),
             partitions: Mutex::default(),

@@ -2,7 +2,7 @@
 
 use crate::NodeContext;
 use config::{
-    ConfigEntry, ConfigOverrides, NodeConfig, describe_broker, describe_client_metrics,
+    ConfigEntry, ConfigOverrides, Key, NodeConfig, describe_broker, describe_client_metrics,
     describe_group, describe_topic,
 };
 use metadata::MetadataImage;
@@ -38,12 +38,15 @@ fn broker_override(image: &MetadataImage, broker: &str, name: &str) -> Option<St
     }
 }
 
-/// Returns the quota measurement window from the configs whose names start with `prefix`.
-pub fn quota_window(config: &NodeConfig, prefix: &str) -> RateWindow {
-    let number = |name: &str| config.get_i64(&format!("{prefix}quota.window.{name}"));
-    let seconds = u32::try_from(number("size.seconds")).unwrap_or(1);
+/// Returns a quota's measurement window, from the configs with its number of samples and their length in seconds.
+pub fn quota_window(
+    config: &NodeConfig,
+    samples: Key<i64>,
+    sample_seconds: Key<i64>,
+) -> RateWindow {
+    let seconds = u32::try_from(config.get(sample_seconds)).unwrap_or(1);
     RateWindow {
-        num_samples: u32::try_from(number("num")).unwrap_or(1),
+        num_samples: u32::try_from(config.get(samples)).unwrap_or(1),
         sample_ms: seconds.saturating_mul(1_000),
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::NodeContext;
 use crate::node_endpoint::NodeEndpoint;
+use config::keys;
 use metadata::MetadataImage;
 use network::PeerAddress;
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,7 +83,7 @@ impl NodeContext {
     pub fn controller_endpoints(&self) -> Vec<NodeEndpoint> {
         let listener_names = self
             .config
-            .value("controller.listener.names")
+            .text(keys::CONTROLLER_LISTENER_NAMES)
             .unwrap_or_default();
         let Some(listener) = config::list_items(listener_names).next() else {
             // No controller listener is configured, as on a single node that uses only one port.

@@ -8,6 +8,7 @@ mod throttle;
 use crate::ReplicaManager;
 use crate::flush::write_offset_checkpoint;
 use crate::partition::{Partition, VerificationExtent};
+use config::keys;
 use disk_space::{CleanerDiskSpace, NextSegment};
 use log_dirs::WorkerPool;
 use node_context::DynamicConfig;
@@ -53,7 +54,7 @@ pub fn clean_dirtiest_log(
     dir: usize,
     thread: CleanerThreadControl<'_>,
 ) -> bool {
-    let is_disabled = manager.context.config.value("log.cleaner.enable") == Some("false");
+    let is_disabled = !manager.context.config.get(keys::LOG_CLEANER_ENABLE);
     if is_disabled || manager.log_dirs[dir].is_offline() {
         return false;
     }

@@ -7,6 +7,7 @@
 
 use crate::partition::{CheckpointOffsets, FlushReason, Partition};
 use crate::{PartitionRegistry, ReplicaManager};
+use config::keys;
 use log_dirs::{FLUSH_BATCH_LOGS, FlushTasks, LogDirHandle};
 use partition_log::{
     BulkSync, DiskError, OffsetCheckpoint, PendingLogSync, SyncMethod, WriteAheadKey,
@@ -129,7 +130,7 @@ fn start_checkpoint_pass(manager: &ReplicaManager, handle: &LogDirHandle) {
     let interval_ms = manager
         .context
         .config
-        .get_i64("log.flush.offset.checkpoint.interval.ms");
+        .get(keys::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS);
     let duration = Duration::from_millis(interval_ms.unsigned_abs() / 2);
 
     let logs = handle.wal.changes().unflushed.to_vec();

@@ -20,6 +20,7 @@ use super::partition::{
 use crate::ReplicaManager;
 use crate::flush::write_offset_checkpoint;
 use crate::keys::{BEFORE_FIRST, partition_key};
+use config::keys;
 use log_dirs::{DiskWriter, LogDirHandle};
 use node_context::{DynamicConfig, quota_window};
 use parking_lot::Mutex;
@@ -46,8 +47,6 @@ const ASSIGNMENT_RETRY_MS: i64 = 5_000;
 const DISK_FULL_BACKOFF_MS: i64 = 1_000;
 /// How long a move waits for the repair of a corrupt batch before it tries again.
 const REPAIR_BACKOFF_MS: i64 = 1_000;
-/// The prefix of the quota window configs used to measure the combined rate of all moves.
-const WINDOW_PREFIX: &str = "alter.log.dirs.replication.";
 /// The maximum number of preferred log directories remembered for partitions that this node does not host yet.
 const PREFERRED_MAX: usize = 10_000;
 /// The maximum directory name length that file systems support.
@@ -129,7 +128,7 @@ impl LogDirMoves {
 
         let limit = DynamicConfig::new(&manager.context.config, &manager.context.image())
             .log_dir_move_bytes_per_second();
-        let window = quota_window(&manager.context.config, WINDOW_PREFIX);
+        let window = throttle_window(&manager.context.config);
         let delay = self
             .copy_rate
             .lock()
@@ -608,7 +607,7 @@ impl LogDirMoveStep<'_> {
             .space_budget
             .record_write(bytes as u64);
 
-        let window = quota_window(&self.manager.context.config, WINDOW_PREFIX);
+        let window = throttle_window(&self.manager.context.config);
         self.partitions
             .log_dir_moves
             .copy_rate
@@ -848,6 +847,15 @@ pub fn future_dir_name_fits(tp: &TopicPartition) -> bool {
 
 /// How long the replica mover thread sleeps when idle.
 pub const IDLE_SLEEP: Duration = Duration::from_millis(100);
+
+/// Returns the window in which the combined rate of all moves is measured.
+fn throttle_window(config: &config::NodeConfig) -> quota::RateWindow {
+    quota_window(
+        config,
+        keys::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_NUM,
+        keys::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_SIZE_SECONDS,
+    )
+}
 
 #[cfg(test)]
 mod tests {

@@ -8,6 +8,7 @@
 use crate::keys::{BEFORE_FIRST, partition_key};
 use crate::partition::{Partition, VerificationExtent};
 use crate::{PartitionRegistry, ReplicaManager};
+use config::keys;
 use partition_log::SegmentScan;
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
@@ -179,8 +180,8 @@ impl Scrubber {
     pub fn new(manager: &ReplicaManager) -> Scrubber {
         let config = &manager.context.config;
         let now = manager.context.clock.monotonic();
-        let interval_ms = config.get_i64("thalweg.log.scrub.interval.ms");
-        let bytes_per_second = config.get_i64("thalweg.log.scrub.bytes.per.second");
+        let interval_ms = config.get(keys::THALWEG_LOG_SCRUB_INTERVAL_MS);
+        let bytes_per_second = config.get(keys::THALWEG_LOG_SCRUB_BYTES_PER_SECOND);
 
         let has_periodic_passes = interval_ms > 0 && config.roles.broker;
         let first_pass_at = if has_periodic_passes {

@@ -9,6 +9,7 @@ use crate::forgotten_topics::ForgottenTopics;
 use crate::pending_uploads::{PendingUpload, PendingUploads};
 use crate::store_check::run_store_checks;
 use client::{Client, ClientOptions};
+use config::keys;
 use log_dirs::{DiskWriter, SpaceReservation};
 use network::{ChannelOptions, ClientSecurity, PeerTransport};
 use node_context::{DynamicConfig, NodeContext, broker_config};
@@ -79,7 +80,7 @@ pub async fn run(
     cluster: LocalClusterAccess,
 ) {
     let config = &replica_manager.context.config;
-    let interval_ms = config.get_i64("remote.log.manager.task.interval.ms");
+    let interval_ms = config.get(keys::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS);
     let interval = Duration::from_millis(u64::try_from(interval_ms).unwrap_or(1));
 
     tokio::task::spawn_local(run_store_checks(
@@ -127,7 +128,7 @@ fn is_tiering_used(manager: &ReplicaManager) -> bool {
 }
 
 pub(super) fn client_options(context: &NodeContext, cluster: &LocalClusterAccess) -> ClientOptions {
-    let request_timeout_ms = context.config.get_i64("request.timeout.ms").max(1);
+    let request_timeout_ms = context.config.get(keys::REQUEST_TIMEOUT_MS).max(1);
     let channel = ChannelOptions {
         client_id: format!("thalweg-tiers-{}", context.node_id),
         request_timeout: Duration::from_millis(request_timeout_ms.unsigned_abs()),

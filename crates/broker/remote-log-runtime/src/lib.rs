@@ -24,7 +24,7 @@ mod store_check;
 mod undelete;
 
 use backups::BackupStatus;
-use config::NodeConfig;
+use config::{NodeConfig, keys};
 use network::Watched;
 use parking_lot::Mutex;
 use partition::ReplicaManager;
@@ -169,7 +169,7 @@ impl RemoteLogManager {
 
         let store = Arc::new(store);
         let reads_max =
-            usize::try_from(config.get_i64("remote.log.reader.max.pending.tasks")).unwrap_or(1);
+            usize::try_from(config.get(keys::REMOTE_LOG_READER_MAX_PENDING_TASKS)).unwrap_or(1);
         let state_downloads_max = reads_max.div_ceil(READS_PER_STATE_DOWNLOAD);
         let core_count = std::thread::available_parallelism().map_or(1, usize::from);
 

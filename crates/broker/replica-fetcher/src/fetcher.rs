@@ -32,6 +32,7 @@ use super::disk_sync::{FetcherCommitState, FollowerSyncMode};
 use super::{ReplicationRole, disk_sync};
 use crate::ReplicationContext;
 use crate::mailbox::{FetcherMailbox, PartitionChanges};
+use config::{Key, keys};
 use network::{PeerAddress, PeerError, PeerTransport, PendingResponse};
 use partition::keys::partition_key;
 use partition::partition::{FetchPosition, Partition};
@@ -197,22 +198,24 @@ impl Fetcher {
         mailbox: Arc<FetcherMailbox>,
         commit_state: Rc<FetcherCommitState>,
     ) -> Self {
-        let number = |name: &str| deps.context.config.get_i64(name);
-        let duration = |name: &str| Duration::from_millis(number(name).max(1).unsigned_abs());
-        let bytes = |name: &str| usize::try_from(number(name)).unwrap_or(0);
+        let number = |key: Key<i64>| deps.context.config.get(key);
+        let duration = |key: Key<i64>| Duration::from_millis(number(key).max(1).unsigned_abs());
+        let bytes = |key: Key<i64>| usize::try_from(number(key)).unwrap_or(0);
 
         Self {
-            request_timeout: duration("replica.socket.timeout.ms"),
-            max_backoff: duration("replica.fetch.backoff.ms"),
+            request_timeout: duration(keys::REPLICA_SOCKET_TIMEOUT_MS),
+            max_backoff: duration(keys::REPLICA_FETCH_BACKOFF_MS),
             response_limit: ResponseLimit::new(
-                bytes("replica.fetch.min.bytes"),
-                bytes("replica.fetch.max.bytes"),
-                bytes("replica.fetch.response.max.bytes"),
+                bytes(keys::REPLICA_FETCH_MIN_BYTES),
+                bytes(keys::REPLICA_FETCH_MAX_BYTES),
+                bytes(keys::REPLICA_FETCH_RESPONSE_MAX_BYTES),
             ),
-            partition_bytes_max: bytes("replica.fetch.max.bytes").max(1),
-            bytes_min: i32::try_from(number("replica.fetch.min.bytes")).unwrap_or(i32::MAX),
+            partition_bytes_max: bytes(keys::REPLICA_FETCH_MAX_BYTES).max(1),
+            bytes_min: i32::try_from(number(keys::REPLICA_FETCH_MIN_BYTES)).unwrap_or(i32::MAX),
             max_wait: Duration::from_millis(
-                number("replica.fetch.wait.max.ms").max(0).unsigned_abs(),
+                number(keys::REPLICA_FETCH_WAIT_MAX_MS)
+                    .max(0)
+                    .unsigned_abs(),
             ),
             deps,
             leader,

@@ -9,6 +9,7 @@
 //! until one in-sync replica has all of them. If replicas lack different segments, the latest gap is filled first.
 
 use crate::ReplicationContext;
+use config::keys;
 use metadata::PartitionRegistration;
 use partition::partition::Partition;
 use partition_log::{Corruption, PatchOutcome, SegmentStart};
@@ -128,7 +129,7 @@ async fn repair_partition(
         let timeout_ms = deps
             .context
             .config
-            .get_i64("thalweg.unclean.recovery.timeout.ms");
+            .get(keys::THALWEG_UNCLEAN_RECOVERY_TIMEOUT_MS);
         partition.on_repair_source_unavailable(deps.context.clock.monotonic(), timeout_ms);
     }
 }

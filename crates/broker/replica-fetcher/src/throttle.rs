@@ -7,7 +7,7 @@
 //! While automatic balancing is enabled, its rate applies to every other replica that a reassignment is adding. The
 //! balancer therefore sets no config that it would have to remove, or that could overwrite an operator's.
 
-use config::NodeConfig;
+use config::{NodeConfig, keys};
 use metadata::MetadataImage;
 use node_context::{BROKER_CONFIGS, DynamicConfig, TOPIC_CONFIGS, broker_config, quota_window};
 use parking_lot::Mutex;
@@ -66,7 +66,11 @@ impl ReplicationThrottle {
     pub(crate) fn new(config: &NodeConfig) -> Self {
         Self {
             node: NodeId(config.node_id),
-            window: quota_window(config, "replication."),
+            window: quota_window(
+                config,
+                keys::REPLICATION_QUOTA_WINDOW_NUM,
+                keys::REPLICATION_QUOTA_WINDOW_SIZE_SECONDS,
+            ),
             leader: Mutex::default(),
             follower: Mutex::default(),
             is_enabled: AtomicBool::new(false),

@@ -31,7 +31,7 @@ use apis::Broker;
 use apis::request::liveness;
 use apis::request::schemas::RecordSchemas;
 use build::{UnstartedNode, build_node};
-use config::NodeConfig;
+use config::{NodeConfig, keys};
 use log_dirs::{LogDirHandle, RecoveryProgress};
 use network::{ClientSecurity, ConnectionQuotas, ShutdownTrigger};
 use on_demand_threads::OnDemandThread;
@@ -361,7 +361,7 @@ impl Node {
         let context = &self.broker.context;
         let is_single_node = context.quorum.is_sole_voter();
         let has_other_nodes = !is_single_node || liveness::has_other_brokers(&self.broker);
-        if has_other_nodes && context.config.value("controlled.shutdown.enable") == Some("true") {
+        if has_other_nodes && context.config.get(keys::CONTROLLED_SHUTDOWN_ENABLE) {
             self.controlled_shutdown();
         }
 

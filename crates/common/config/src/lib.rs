@@ -13,6 +13,8 @@ mod dynamic_only;
 mod group;
 mod group_bounds;
 mod insecure_listeners;
+mod key;
+pub mod keys;
 mod list;
 mod listener_configs;
 mod listeners;
@@ -46,6 +48,7 @@ pub use describe::{
 };
 pub use descriptions::documentation;
 pub use group::DLQ_AUTHOR_CONFIG;
+pub use key::{DynamicKey, Key, Scalar, Text};
 pub use list::{append_or_subtract, list_items};
 pub use listener_configs::{
     broker_config_def, check_listener_config, has_prefix as is_of_listener, is_sensitive,

@@ -1,6 +1,7 @@
 //! A node's typed configuration, parsed from `server.properties` and validated as a whole.
 
 use crate::certificate_only_users::{CERTIFICATE_ONLY_USERS, find_invalid_entry};
+use crate::key::{DynamicKey, Key, Scalar, Text};
 use crate::list::{has_empty_item, list_items};
 use crate::listener_configs::{self, ListenerConfigs, check_security_config, lookup_key};
 use crate::listeners::{
@@ -155,7 +156,39 @@ impl NodeConfig {
         Ok(ParsedConfig { config, warnings })
     }
 
-    /// Returns a config's value as text: the configured value, or else the default.
+    /// Returns the configured value of a number or a flag, or else its default.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the value does not parse, which the validation at startup rules out.
+    #[must_use]
+    pub fn get<T: Scalar>(&self, key: Key<T>) -> T {
+        self.parsed_value(key.name())
+    }
+
+    /// Returns the configured value of a string or a list, or else its default if it has one.
+    #[must_use]
+    pub fn text(&self, key: Key<Text>) -> Option<&str> {
+        self.value(key.name())
+    }
+
+    /// Returns the value that a dynamic config has unless the metadata overrides it. Use this only for a component that
+    /// applies those overrides itself.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the config is not of type `T`.
+    #[must_use]
+    pub fn file_value<T: Scalar>(&self, key: DynamicKey) -> T {
+        self.parsed_value(key.name())
+    }
+
+    fn parsed_value<T: Scalar>(&self, name: &str) -> T {
+        let value = self.value(name).and_then(|text| text.parse().ok());
+        value.unwrap_or_else(|| panic!("{name} should have a value of the requested type"))
+    }
+
+    /// Like [`NodeConfig::text`], for a name that is known only at run time.
     #[must_use]
     pub fn value(&self, name: &str) -> Option<&str> {
         RawConfigValues { set: &self.set }.get_or_default(name)

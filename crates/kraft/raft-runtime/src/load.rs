@@ -12,7 +12,7 @@ use crate::replay::{LoadError, LogReplay, load_checked_snapshot};
 use crate::salvage::readable_voters;
 use crate::settings::{bootstrap_servers, duration_config, int_config, raft_settings};
 use crate::snapshot_file::{LoadedSnapshot, remove_partial_snapshots};
-use config::NodeConfig;
+use config::{NodeConfig, keys};
 use controller::{Controller, VersionedRecord};
 use log_dirs::RecoveryProgress;
 use metadata::{MetadataImage, MetadataProvenance};
@@ -298,7 +298,7 @@ fn address_book(
     voters: &VoterSet,
 ) -> NodeAddressBook {
     let listeners = config
-        .value("controller.listener.names")
+        .text(keys::CONTROLLER_LISTENER_NAMES)
         .unwrap_or_default();
     let first_listener = config::list_items(listeners).next().unwrap_or_default();
 
@@ -307,9 +307,12 @@ fn address_book(
         node: NodeId(config.node_id),
         directory_id: dir_state.directory_id,
         listener: first_listener.to_uppercase(),
-        timeout: duration_config(config, "controller.quorum.request.timeout.ms"),
-        fetch_bytes_max: int_config(config, "controller.quorum.fetch.max.bytes"),
-        snapshot_chunk_bytes_max: int_config(config, "controller.quorum.fetch.snapshot.max.bytes"),
+        timeout: duration_config(config, keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS),
+        fetch_bytes_max: int_config(config, keys::CONTROLLER_QUORUM_FETCH_MAX_BYTES),
+        snapshot_chunk_bytes_max: int_config(
+            config,
+            keys::CONTROLLER_QUORUM_FETCH_SNAPSHOT_MAX_BYTES,
+        ),
         voters: voters.clone(),
         bootstrap_servers: bootstrap_servers(config),
         discovered_leaders: BTreeMap::new(),
@@ -387,9 +390,9 @@ fn open_log(
     progress: &RecoveryProgress,
 ) -> Result<Log, LogError> {
     let log_config = LogConfig {
-        segment_bytes: u64::try_from(config.get_i64("metadata.log.segment.bytes"))
+        segment_bytes: u64::try_from(config.get(keys::METADATA_LOG_SEGMENT_BYTES))
             .unwrap_or(1 << 30),
-        segment_ms: config.get_i64("metadata.log.segment.ms"),
+        segment_ms: config.get(keys::METADATA_LOG_SEGMENT_MS),
         delete: false,
         ..LogConfig::default()
     };

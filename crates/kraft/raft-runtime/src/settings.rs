@@ -1,7 +1,7 @@
 //! Derives the Raft settings from the node configuration.
 
 use crate::nodes::NodeAddressBook;
-use config::NodeConfig;
+use config::{Key, NodeConfig, keys};
 use network::PeerAddress;
 use raft::{QuorumTimeouts, Settings, VoterSet};
 use record::control::{Voter, VoterEndpoint, Voters};
@@ -12,7 +12,7 @@ use types::{NodeId, Uuid};
 /// Returns the bootstrap addresses used to discover the quorum's leader.
 pub(crate) fn bootstrap_servers(config: &NodeConfig) -> Vec<PeerAddress> {
     let configured = config
-        .value("controller.quorum.bootstrap.servers")
+        .text(keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS)
         .unwrap_or_default();
     let mut servers: Vec<PeerAddress> = config::list_items(configured)
         .filter_map(parse_address)
@@ -54,7 +54,7 @@ pub(crate) fn raft_settings(
     };
 
     let server_count = bootstrap_servers(config).len();
-    let auto_join = config.value("controller.quorum.auto.join.enable") == Some("true");
+    let auto_join = config.get(keys::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE);
 
     Settings {
         seed: u64::from(local_replica.node.0.unsigned_abs()),
@@ -131,26 +131,29 @@ fn is_reachable(endpoint: &VoterEndpoint) -> bool {
 /// Returns the Raft timeouts from the node configuration. Timeouts that have no Kafka config keep their defaults.
 pub(crate) fn raft_timeouts(config: &NodeConfig) -> QuorumTimeouts {
     let defaults = QuorumTimeouts::default();
-    let fetch_timeout = duration_config(config, "controller.quorum.fetch.timeout.ms");
+    let fetch_timeout = duration_config(config, keys::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS);
 
     QuorumTimeouts {
-        election_timeout: duration_config(config, "controller.quorum.election.timeout.ms"),
+        election_timeout: duration_config(config, keys::CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS),
         fetch_timeout,
         // An idle leader must respond well within the fetch timeout, or its followers start an election.
         fetch_wait: defaults.fetch_wait.min(fetch_timeout / 4),
-        fetch_request_timeout: duration_config(config, "controller.quorum.request.timeout.ms"),
-        retry_backoff: duration_config(config, "controller.quorum.retry.backoff.ms")
+        fetch_request_timeout: duration_config(config, keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS),
+        retry_backoff: duration_config(config, keys::CONTROLLER_QUORUM_RETRY_BACKOFF_MS)
             .max(Duration::from_millis(1)),
-        election_backoff_max: duration_config(config, "controller.quorum.election.backoff.max.ms")
-            .max(Duration::from_millis(1)),
+        election_backoff_max: duration_config(
+            config,
+            keys::CONTROLLER_QUORUM_ELECTION_BACKOFF_MAX_MS,
+        )
+        .max(Duration::from_millis(1)),
         ..defaults
     }
 }
 
-pub(crate) fn int_config(config: &NodeConfig, name: &str) -> i32 {
-    i32::try_from(config.get_i64(name)).unwrap_or(i32::MAX)
+pub(crate) fn int_config(config: &NodeConfig, key: Key<i64>) -> i32 {
+    i32::try_from(config.get(key)).unwrap_or(i32::MAX)
 }
 
-pub(crate) fn duration_config(config: &NodeConfig, name: &str) -> Duration {
-    Duration::from_millis(u64::try_from(config.get_i64(name)).unwrap_or(0))
+pub(crate) fn duration_config(config: &NodeConfig, key: Key<i64>) -> Duration {
+    Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0))
 }

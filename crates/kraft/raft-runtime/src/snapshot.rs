@@ -3,7 +3,7 @@
 
 use super::{LockedQuorumState, MetadataQuorum};
 use crate::snapshot_file::{PartialSnapshotFile, read_chunk, snapshot_chunks};
-use config::NodeConfig;
+use config::{NodeConfig, keys};
 use log_dirs::{DiskWriter, OperationTracker};
 use metadata::{MetadataImage, MetadataProvenance};
 use partition_log::{Disk, DiskError, LogError, OpenMode};
@@ -28,12 +28,12 @@ pub struct SnapshotConfig {
 impl SnapshotConfig {
     /// Reads the policy from the node configuration.
     pub fn from_config(config: &NodeConfig) -> SnapshotConfig {
-        let bytes_between = config.get_i64("metadata.log.max.record.bytes.between.snapshots");
+        let bytes_between = config.get(keys::METADATA_LOG_MAX_RECORD_BYTES_BETWEEN_SNAPSHOTS);
         SnapshotConfig {
             interval_bytes: u64::try_from(bytes_between).unwrap_or(u64::MAX),
-            interval_ms: config.get_i64("metadata.log.max.snapshot.interval.ms"),
-            retention_bytes: config.get_i64("metadata.max.retention.bytes"),
-            retention_ms: config.get_i64("metadata.max.retention.ms"),
+            interval_ms: config.get(keys::METADATA_LOG_MAX_SNAPSHOT_INTERVAL_MS),
+            retention_bytes: config.get(keys::METADATA_MAX_RETENTION_BYTES),
+            retention_ms: config.get(keys::METADATA_MAX_RETENTION_MS),
         }
     }
 

@@ -22,6 +22,7 @@ pub(crate) mod txn_offset_commit;
 
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use config::keys;
 use coordinator_core::Effects;
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::coordinators::{GroupCoordinator, ReplyReceiver};
@@ -177,7 +178,7 @@ fn commit_timeout(coordinators: &Coordinators, caller: &Caller) -> Option<Durati
     let timeout_ms = coordinators
         .context
         .config
-        .get_i64("offsets.commit.timeout.ms");
+        .get(keys::OFFSETS_COMMIT_TIMEOUT_MS);
     Some(Duration::from_millis(timeout_ms.unsigned_abs()))
 }
 

@@ -16,7 +16,7 @@ use crate::request::caller::Caller;
 use crate::request::identity::PrincipalAndHost;
 use authorizer::{Operation, Resource};
 use buffer::{AuditBuffer, LineKind};
-use config::NodeConfig;
+use config::{NodeConfig, keys};
 use log_dirs::{DiskWriter, LogDirHandle};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -52,7 +52,7 @@ impl AuditLog {
     /// # Errors
     /// Fails if the file cannot be written, or if no authorizer is configured.
     pub(crate) fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, ConfigError> {
-        let path = config.value("thalweg.audit.log").unwrap_or_default();
+        let path = config.text(keys::THALWEG_AUDIT_LOG).unwrap_or_default();
         if path.is_empty() {
             return Ok(Self(None));
         }
@@ -65,7 +65,7 @@ impl AuditLog {
         }
 
         let allowed = config
-            .value("thalweg.audit.log.allowed")
+            .text(keys::THALWEG_AUDIT_LOG_ALLOWED)
             .unwrap_or_default();
         let audit = EnabledAuditLog {
             path: PathBuf::from(path),

@@ -13,7 +13,7 @@ use authorizer::{
     Acl, Action, AuthorizationResult, Authorizer, Operation, Resource, ResourceType, SuperUsers,
     TopicOrigins,
 };
-use config::{DERIVED_FROM_CONFIG, NodeConfig, list_items};
+use config::{DERIVED_FROM_CONFIG, NodeConfig, keys, list_items};
 use group_coordinator::TopicAuthorizer;
 use metadata::MetadataImage;
 use node_context::TOPIC_CONFIGS;
@@ -48,10 +48,9 @@ struct AuthorizerState {
 impl AuthorizerState {
     /// Creates an authorizer without ACLs.
     fn new(config: &NodeConfig) -> Result<Self, ConfigError> {
-        let super_users = config.value("super.users").unwrap_or_default();
+        let super_users = config.text(keys::SUPER_USERS).unwrap_or_default();
         let super_users = Arc::new(SuperUsers::parse(super_users)?);
-        let allow_everyone_if_no_acl =
-            config.value("allow.everyone.if.no.acl.found") == Some("true");
+        let allow_everyone_if_no_acl = config.get(keys::ALLOW_EVERYONE_IF_NO_ACL_FOUND);
 
         let authorizer = Authorizer::new(Arc::clone(&super_users), allow_everyone_if_no_acl, &[]);
         Ok(Self {

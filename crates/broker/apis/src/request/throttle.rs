@@ -7,7 +7,7 @@
 
 use crate::request::caller::Caller;
 use crate::request::identity::Identity;
-use config::NodeConfig;
+use config::{NodeConfig, keys};
 use metadata::MetadataImage;
 use network::{ConnectionThrottle, OutgoingResponse, Reply};
 use node_context::{ShardedRwLock, quota_window};
@@ -65,8 +65,16 @@ impl ClientQuotaManager {
     /// Creates a quota manager with no quotas.
     pub fn new(config: &NodeConfig) -> Self {
         let meters = QuotaMeters::new(
-            quota_window(config, ""),
-            quota_window(config, "controller."),
+            quota_window(
+                config,
+                keys::QUOTA_WINDOW_NUM,
+                keys::QUOTA_WINDOW_SIZE_SECONDS,
+            ),
+            quota_window(
+                config,
+                keys::CONTROLLER_QUOTA_WINDOW_NUM,
+                keys::CONTROLLER_QUOTA_WINDOW_SIZE_SECONDS,
+            ),
         );
         Self {
             is_enabled: AtomicBool::new(false),

@@ -2,7 +2,7 @@
 
 use super::{Coordinator, CoordinatorStateMachine, CoordinatorWaker};
 use crate::error::InternalTopicError;
-use config::NodeConfig;
+use config::{Key, NodeConfig, keys};
 use coordinator_core::{CurrentTime, Effects};
 use group_coordinator::settings::{
     BoundedConfig, ConsumerSettings, MigrationPolicy, ShareSettings, StreamsSettings,
@@ -123,19 +123,20 @@ impl GroupCoordinator {
     }
 }
 
-/// Extracts the group coordinator settings from the node config.
+/// Extracts the group coordinator settings from the node config. The coordinator itself applies the dynamic overrides of
+/// the assignment intervals.
 pub fn group_settings(config: &NodeConfig) -> Settings {
-    let retention_minutes = config.get_i64("offsets.retention.minutes");
+    let retention_minutes = config.get(keys::OFFSETS_RETENTION_MINUTES);
 
     Settings {
         node_id: config.node_id,
-        classic_session_timeout_min_ms: get_i32(config, "group.min.session.timeout.ms"),
-        classic_session_timeout_max_ms: get_i32(config, "group.max.session.timeout.ms"),
-        classic_initial_rebalance_delay_ms: get_i32(config, "group.initial.rebalance.delay.ms"),
-        classic_size_max: get_usize(config, "group.max.size"),
-        offset_metadata_max: get_usize(config, "offset.metadata.max.bytes"),
+        classic_session_timeout_min_ms: get_i32(config, keys::GROUP_MIN_SESSION_TIMEOUT_MS),
+        classic_session_timeout_max_ms: get_i32(config, keys::GROUP_MAX_SESSION_TIMEOUT_MS),
+        classic_initial_rebalance_delay_ms: get_i32(config, keys::GROUP_INITIAL_REBALANCE_DELAY_MS),
+        classic_size_max: get_usize(config, keys::GROUP_MAX_SIZE),
+        offset_metadata_max: get_usize(config, keys::OFFSET_METADATA_MAX_BYTES),
         offsets_retention_ms: retention_minutes.saturating_mul(60_000),
-        offsets_retention_check_ms: config.get_i64("offsets.retention.check.interval.ms"),
+        offsets_retention_check_ms: config.get(keys::OFFSETS_RETENTION_CHECK_INTERVAL_MS),
         consumer: consumer_settings(config),
         streams: streams_settings(config),
         share: share_group_settings(config),
@@ -143,16 +144,33 @@ pub fn group_settings(config: &NodeConfig) -> Settings {
 }
 
 fn consumer_settings(config: &NodeConfig) -> ConsumerSettings {
-    let assignors = config.value("group.consumer.assignors").unwrap_or_default();
+    let assignors = config
+        .text(keys::GROUP_CONSUMER_ASSIGNORS)
+        .unwrap_or_default();
     let migration = config
-        .value("group.consumer.migration.policy")
+        .text(keys::GROUP_CONSUMER_MIGRATION_POLICY)
         .unwrap_or_default();
 
     ConsumerSettings {
-        session_timeout: get_bounded(config, "consumer", "session.timeout"),
-        heartbeat_interval: get_bounded(config, "consumer", "heartbeat.interval"),
-        assignment_interval: get_bounded(config, "consumer", "assignment.interval"),
-        size_max: get_usize(config, "group.consumer.max.size"),
+        session_timeout: bounded(
+            config,
+            config.get(keys::GROUP_CONSUMER_SESSION_TIMEOUT_MS),
+            keys::GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS,
+            keys::GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS,
+        ),
+        heartbeat_interval: bounded(
+            config,
+            config.get(keys::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS),
+            keys::GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS,
+            keys::GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS,
+        ),
+        assignment_interval: bounded(
+            config,
+            config.file_value(keys::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS),
+            keys::GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS,
+            keys::GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS,
+        ),
+        size_max: get_usize(config, keys::GROUP_CONSUMER_MAX_SIZE),
         assignors: config::consumer_assignor_names(assignors)
             .map(str::to_owned)
             .collect(),
@@ -163,46 +181,76 @@ fn consumer_settings(config: &NodeConfig) -> ConsumerSettings {
 
 fn streams_settings(config: &NodeConfig) -> StreamsSettings {
     let rack_tags = config
-        .value("group.streams.rack.aware.assignment.tags")
+        .text(keys::GROUP_STREAMS_RACK_AWARE_ASSIGNMENT_TAGS)
         .unwrap_or_default();
 
     StreamsSettings {
-        session_timeout: get_bounded(config, "streams", "session.timeout"),
-        heartbeat_interval: get_bounded(config, "streams", "heartbeat.interval"),
-        assignment_interval: get_bounded(config, "streams", "assignment.interval"),
-        initial_rebalance_delay_ms: get_i32(config, "group.streams.initial.rebalance.delay.ms"),
-        size_max: get_usize(config, "group.streams.max.size"),
-        standby_replicas: get_i32(config, "group.streams.num.standby.replicas"),
-        standby_replicas_max: get_i32(config, "group.streams.max.standby.replicas"),
+        session_timeout: bounded(
+            config,
+            config.get(keys::GROUP_STREAMS_SESSION_TIMEOUT_MS),
+            keys::GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS,
+            keys::GROUP_STREAMS_MAX_SESSION_TIMEOUT_MS,
+        ),
+        heartbeat_interval: bounded(
+            config,
+            config.get(keys::GROUP_STREAMS_HEARTBEAT_INTERVAL_MS),
+            keys::GROUP_STREAMS_MIN_HEARTBEAT_INTERVAL_MS,
+            keys::GROUP_STREAMS_MAX_HEARTBEAT_INTERVAL_MS,
+        ),
+        assignment_interval: bounded(
+            config,
+            config.file_value(keys::GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS),
+            keys::GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS,
+            keys::GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS,
+        ),
+        initial_rebalance_delay_ms: get_i32(config, keys::GROUP_STREAMS_INITIAL_REBALANCE_DELAY_MS),
+        size_max: get_usize(config, keys::GROUP_STREAMS_MAX_SIZE),
+        standby_replicas: get_i32(config, keys::GROUP_STREAMS_NUM_STANDBY_REPLICAS),
+        standby_replicas_max: get_i32(config, keys::GROUP_STREAMS_MAX_STANDBY_REPLICAS),
         rack_tags: config::list_items(rack_tags).map(str::to_owned).collect(),
     }
 }
 
 fn share_group_settings(config: &NodeConfig) -> ShareSettings {
     ShareSettings {
-        session_timeout: get_bounded(config, "share", "session.timeout"),
-        heartbeat_interval: get_bounded(config, "share", "heartbeat.interval"),
-        assignment_interval: get_bounded(config, "share", "assignment.interval"),
-        size_max: get_usize(config, "group.share.max.size"),
+        session_timeout: bounded(
+            config,
+            config.get(keys::GROUP_SHARE_SESSION_TIMEOUT_MS),
+            keys::GROUP_SHARE_MIN_SESSION_TIMEOUT_MS,
+            keys::GROUP_SHARE_MAX_SESSION_TIMEOUT_MS,
+        ),
+        heartbeat_interval: bounded(
+            config,
+            config.get(keys::GROUP_SHARE_HEARTBEAT_INTERVAL_MS),
+            keys::GROUP_SHARE_MIN_HEARTBEAT_INTERVAL_MS,
+            keys::GROUP_SHARE_MAX_HEARTBEAT_INTERVAL_MS,
+        ),
+        assignment_interval: bounded(
+            config,
+            config.file_value(keys::GROUP_SHARE_ASSIGNMENT_INTERVAL_MS),
+            keys::GROUP_SHARE_MIN_ASSIGNMENT_INTERVAL_MS,
+            keys::GROUP_SHARE_MAX_ASSIGNMENT_INTERVAL_MS,
+        ),
+        size_max: get_usize(config, keys::GROUP_SHARE_MAX_SIZE),
         ..ShareSettings::default()
     }
 }
 
-/// Reads the default, the minimum and the maximum of a time setting for one `kind` of group.
-fn get_bounded(config: &NodeConfig, kind: &str, setting: &str) -> BoundedConfig {
+/// Returns a time setting's default, with the bounds of the value that a group may set.
+fn bounded(config: &NodeConfig, default_ms: i64, min: Key<i64>, max: Key<i64>) -> BoundedConfig {
     BoundedConfig {
-        default_ms: get_i32(config, &format!("group.{kind}.{setting}.ms")),
-        min_ms: get_i32(config, &format!("group.{kind}.min.{setting}.ms")),
-        max_ms: get_i32(config, &format!("group.{kind}.max.{setting}.ms")),
+        default_ms: i32::try_from(default_ms).unwrap_or(i32::MAX),
+        min_ms: get_i32(config, min),
+        max_ms: get_i32(config, max),
     }
 }
 
-fn get_i32(config: &NodeConfig, name: &str) -> i32 {
-    i32::try_from(config.get_i64(name)).unwrap_or(i32::MAX)
+fn get_i32(config: &NodeConfig, key: Key<i64>) -> i32 {
+    i32::try_from(config.get(key)).unwrap_or(i32::MAX)
 }
 
-fn get_usize(config: &NodeConfig, name: &str) -> usize {
-    usize::try_from(config.get_i64(name)).unwrap_or(usize::MAX)
+fn get_usize(config: &NodeConfig, key: Key<i64>) -> usize {
+    usize::try_from(config.get(key)).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 
 use super::QueuedAction;
 use crate::Coordinators;
+use config::keys;
 use coordinator_core::{ProducerIdAndEpoch, TransactionEnd, TransactionOutcome};
 use group_coordinator::GroupShardState;
 use network::{PeerError, PeerRequest, ResponseBody};
@@ -491,7 +492,7 @@ fn send_markers(
         ..WriteTxnMarkersRequest::default()
     };
     // The receiving node waits for the markers to be replicated.
-    let timeout_ms = context.config.get_i64("request.timeout.ms").max(1);
+    let timeout_ms = context.config.get(keys::REQUEST_TIMEOUT_MS).max(1);
     let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
     let Ok(outbound) = PeerRequest::new(&request, WRITE_MARKERS_VERSION, timeout) else {
         return batch.report_results(None);

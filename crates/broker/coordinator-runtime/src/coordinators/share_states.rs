@@ -2,7 +2,7 @@
 
 use super::{Coordinator, CoordinatorStateMachine, CoordinatorWaker};
 use crate::error::InternalTopicError;
-use config::NodeConfig;
+use config::{NodeConfig, keys};
 use coordinator_core::{CurrentTime, Effects};
 use metadata::MetadataImage;
 use partition::PartitionRegistry;
@@ -66,7 +66,7 @@ impl ShareCoordinator {
 
 /// Extracts the share coordinator settings from the node config.
 pub fn share_settings(config: &NodeConfig) -> Settings {
-    let updates = config.get_i64("share.coordinator.snapshot.update.records.per.snapshot");
+    let updates = config.get(keys::SHARE_COORDINATOR_SNAPSHOT_UPDATE_RECORDS_PER_SNAPSHOT);
     Settings {
         updates_per_snapshot: u32::try_from(updates).unwrap_or(0),
     }

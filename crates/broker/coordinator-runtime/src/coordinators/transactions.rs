@@ -2,7 +2,7 @@
 
 use super::{Coordinator, CoordinatorStateMachine, CoordinatorWaker};
 use crate::error::InternalTopicError;
-use config::NodeConfig;
+use config::{NodeConfig, keys};
 use coordinator_core::{CurrentTime, Effects};
 use metadata::{MetadataImage, TRANSACTION_VERSION};
 use partition::PartitionRegistry;
@@ -112,10 +112,10 @@ impl TransactionCoordinator {
 /// Extracts the transaction coordinator settings from the node config.
 pub fn transaction_settings(config: &NodeConfig) -> Settings {
     Settings {
-        timeout_ms_max: i32::try_from(config.get_i64("transaction.max.timeout.ms"))
+        timeout_ms_max: i32::try_from(config.get(keys::TRANSACTION_MAX_TIMEOUT_MS))
             .unwrap_or(i32::MAX),
-        expiration_ms: config.get_i64("transactional.id.expiration.ms"),
+        expiration_ms: config.get(keys::TRANSACTIONAL_ID_EXPIRATION_MS),
         expiry_check_ms: config
-            .get_i64("transaction.remove.expired.transaction.cleanup.interval.ms"),
+            .get(keys::TRANSACTION_REMOVE_EXPIRED_TRANSACTION_CLEANUP_INTERVAL_MS),
     }
 }

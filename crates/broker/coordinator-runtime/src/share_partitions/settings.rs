@@ -2,7 +2,7 @@
 //! minimum and maximum. If the group sets no value, the broker's default applies.
 
 use super::dead_letters::DeadLetterTarget;
-use config::NodeConfig;
+use config::{Key, NodeConfig, keys};
 use metadata::MetadataImage;
 use partition::partition::Isolation;
 use share_coordinator::SharePartitionConfig;
@@ -22,12 +22,12 @@ struct BoundedConfig {
 }
 
 impl BoundedConfig {
-    fn new(config: &NodeConfig, setting: &str) -> Self {
-        let number = |name: String| i32::try_from(config.get_i64(&name)).unwrap_or(i32::MAX);
+    fn new(config: &NodeConfig, default: Key<i64>, min: Key<i64>, max: Key<i64>) -> Self {
+        let number = |key: Key<i64>| i32::try_from(config.get(key)).unwrap_or(i32::MAX);
         Self {
-            default: number(format!("group.share.{setting}")),
-            min: number(format!("group.share.min.{setting}")),
-            max: number(format!("group.share.max.{setting}")),
+            default: number(default),
+            min: number(min),
+            max: number(max),
         }
     }
 
@@ -88,9 +88,24 @@ pub struct ShareGroupDefaults {
 impl ShareGroupDefaults {
     pub(super) fn new(config: &NodeConfig) -> Self {
         Self {
-            lock_ms: BoundedConfig::new(config, "record.lock.duration.ms"),
-            max_record_locks: BoundedConfig::new(config, "partition.max.record.locks"),
-            delivery_count_limit: BoundedConfig::new(config, "delivery.count.limit"),
+            lock_ms: BoundedConfig::new(
+                config,
+                keys::GROUP_SHARE_RECORD_LOCK_DURATION_MS,
+                keys::GROUP_SHARE_MIN_RECORD_LOCK_DURATION_MS,
+                keys::GROUP_SHARE_MAX_RECORD_LOCK_DURATION_MS,
+            ),
+            max_record_locks: BoundedConfig::new(
+                config,
+                keys::GROUP_SHARE_PARTITION_MAX_RECORD_LOCKS,
+                keys::GROUP_SHARE_MIN_PARTITION_MAX_RECORD_LOCKS,
+                keys::GROUP_SHARE_MAX_PARTITION_MAX_RECORD_LOCKS,
+            ),
+            delivery_count_limit: BoundedConfig::new(
+                config,
+                keys::GROUP_SHARE_DELIVERY_COUNT_LIMIT,
+                keys::GROUP_SHARE_MIN_DELIVERY_COUNT_LIMIT,
+                keys::GROUP_SHARE_MAX_DELIVERY_COUNT_LIMIT,
+            ),
         }
     }
 

@@ -10,7 +10,7 @@ use super::MirrorTask;
 use crate::cluster::{Cluster, MirrorError};
 use client::acl::{Acl, AclFilter, PatternFilter, Permission};
 use client::{Admin, MirrorChange};
-use config::AclFence;
+use config::{AclFence, keys};
 use metadata::{MetadataImage, Mirror, TopicImage};
 use mirror_coordinator::{AclPlan, AclPlanner, TopicRole, TopicRoles, acl_covers, local_acls};
 use protocol::messages::alter_mirror_topics_request::MirrorTopicChange;
@@ -304,7 +304,7 @@ impl MirrorTask {
 
         // With that config, even a missing grant can leave a topic open to everyone.
         let config = &self.manager.replicas.context.config;
-        let is_open_by_default = config.value("allow.everyone.if.no.acl.found") == Some("true");
+        let is_open_by_default = config.get(keys::ALLOW_EVERYONE_IF_NO_ACL_FOUND);
         missing.retain(|acl| is_open_by_default || acl.permission == Permission::Deny);
         if created.is_err() {
             missing.extend(plan.delete_after_creation);

@@ -4,6 +4,7 @@
 
 use crate::cluster::{MirrorError, check_code};
 use crate::{LOCAL_TIMEOUT, MirrorManager};
+use config::keys;
 use metadata::{MIRROR_STATE_TOPIC, MetadataImage};
 use mirror_coordinator::{CopiedState, OtherMirrors, StoredMirror, local_acls, local_settings};
 use node_context::{CREATE_TOPICS_VERSION, NodeContext};
@@ -296,7 +297,7 @@ fn build_batch(id: Uuid, value: Option<&[u8]>, timestamp: Timestamp) -> Vec<u8> 
 /// Creates the state topic. It is no error if another broker has just done so.
 async fn create(context: &NodeContext) -> Result<(), MirrorError> {
     let broker_count = context.image().brokers().count() as i64;
-    let configured_replicas = context.config.get_i64("offsets.topic.replication.factor");
+    let configured_replicas = context.config.get(keys::OFFSETS_TOPIC_REPLICATION_FACTOR);
     let configs = TOPIC_CONFIGS.map(|(name, value)| CreatableTopicConfig {
         name: name.into(),
         value: Some(value.into()),

@@ -15,7 +15,7 @@ use apis::authentication::{Authentication, token_key};
 use apis::request::authorization::Authorization;
 use apis::request::client_telemetry::ClientTelemetryStore;
 use apis::request::sample_history::SampleHistory;
-use config::{Endpoint, Listener, NodeConfig};
+use config::{Endpoint, Listener, NodeConfig, keys};
 use controller::{Controller, DelegationTokenConfig, LogReport, Settings};
 use coordinator_runtime::coordinators::markers::PendingTxnMarkers;
 use coordinator_runtime::coordinators::{
@@ -445,9 +445,9 @@ fn peer_connections(
 
     let controller_security = authentication.controller_security.as_ref();
     let broker_security = authentication.inter_broker_security.as_ref();
-    let controller_timeout = Some("controller.socket.timeout.ms");
+    let controller_timeout = Some(keys::CONTROLLER_SOCKET_TIMEOUT_MS);
     let controllers = || sockets::peer_options(config, controller_security, controller_timeout);
-    let brokers = || sockets::peer_options(config, broker_security, Some("request.timeout.ms"));
+    let brokers = || sockets::peer_options(config, broker_security, Some(keys::REQUEST_TIMEOUT_MS));
     // Quorum requests have their own timeout config, and a forwarded request has its client's timeout.
     let own_timeouts = || sockets::peer_options(config, controller_security, None);
 
@@ -475,13 +475,13 @@ fn peer_connections(
 
 fn client_telemetry_store(config: &NodeConfig) -> ClientTelemetryStore {
     ClientTelemetryStore::new(
-        usize::try_from(config.get_i64("thalweg.metrics.series.max")).unwrap_or(0),
+        usize::try_from(config.get(keys::THALWEG_METRICS_SERIES_MAX)).unwrap_or(0),
     )
 }
 
 fn group_protocols(config: &NodeConfig) -> GroupProtocols {
     let protocols = config
-        .value("group.coordinator.rebalance.protocols")
+        .text(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS)
         .unwrap_or_default();
     let has = |protocol: &str| {
         config::list_items(protocols).any(|name| name.eq_ignore_ascii_case(protocol))
@@ -504,14 +504,14 @@ fn build_controller(
         num_partitions: config.num_partitions,
         default_replication_factor: config.default_replication_factor,
         delete_topic_enable: config.delete_topic_enable,
-        session_timeout_ms: config.get_i64("broker.session.timeout.ms"),
-        unclean_recovery_timeout_ms: config.get_i64("thalweg.unclean.recovery.timeout.ms"),
+        session_timeout_ms: config.get(keys::BROKER_SESSION_TIMEOUT_MS),
+        unclean_recovery_timeout_ms: config.get(keys::THALWEG_UNCLEAN_RECOVERY_TIMEOUT_MS),
         partition_changes_per_batch: environment.partition_changes_per_batch,
         node_configs: config.set.clone(),
         tokens: token_key(config).map(|key| DelegationTokenConfig {
             key,
-            lifetime_ms_max: config.get_i64("delegation.token.max.lifetime.ms"),
-            expiry_time_ms: config.get_i64("delegation.token.expiry.time.ms"),
+            lifetime_ms_max: config.get(keys::DELEGATION_TOKEN_MAX_LIFETIME_MS),
+            expiry_time_ms: config.get(keys::DELEGATION_TOKEN_EXPIRY_TIME_MS),
         }),
     };
     Controller::new(settings, SeededRng::new(rng.next_u64()))
@@ -576,7 +576,7 @@ fn bind_listeners(
     quotas: &Arc<ConnectionQuotas>,
     request_memory: &Arc<RequestMemory>,
 ) -> Result<(BoundListeners, Vec<network::Listener>), StartError> {
-    let idle_ms = config.get_i64("connections.max.idle.ms");
+    let idle_ms = config.get(keys::CONNECTIONS_MAX_IDLE_MS);
     // Use the request memory limit as the limit for buffered responses too.
     let reply_memory = network::ResponseMemory::new(config.request_memory_bytes);
 
@@ -589,7 +589,7 @@ fn bind_listeners(
             options.segment_descriptors = partition_log::segments_open_max();
         }
         options.tls = authentication.tls(&listener.name);
-        let backlog = config.get_i64("socket.listen.backlog.size");
+        let backlog = config.get(keys::SOCKET_LISTEN_BACKLOG_SIZE);
         options.backlog = i32::try_from(backlog).unwrap_or(DEFAULT_LISTEN_BACKLOG);
         options.request_bytes_max = config.request_bytes_max;
         options.request_memory = Arc::clone(request_memory);
@@ -734,7 +734,7 @@ fn broker_registration(
         .filter(|handle| !handle.is_offline())
         .filter_map(|handle| handle.dir.meta().directory_id)
         .collect();
-    let uses_fsync = config.value("log.durability") == Some("fsync");
+    let uses_fsync = config.text(keys::LOG_DURABILITY) == Some("fsync");
 
     BrokerRegistrationRequest {
         broker_id: config.node_id,

@@ -2,7 +2,7 @@
 
 use super::{StartError, all_log_dirs_failed_error};
 use crate::node::environment::NodeEnvironment;
-use config::NodeConfig;
+use config::{NodeConfig, keys};
 use log_dirs::LogDirHandle;
 use partition::{FoundPartitionDir, FoundPartitionDirs, LeftoverFutureLog};
 use partition_log::{
@@ -225,7 +225,7 @@ fn new_handle(
     dir: LogDir,
     rng: &mut SeededRng,
 ) -> LogDirHandle {
-    let tail_bytes = config.get_i64("thalweg.log.tail.cache.bytes");
+    let tail_bytes = config.get(keys::THALWEG_LOG_TAIL_CACHE_BYTES);
     let tail_bytes_per_dir =
         usize::try_from(tail_bytes).unwrap_or(usize::MAX) / config.log_dirs.len().max(1);
 

@@ -4,6 +4,7 @@
 use super::background_requests::BackgroundRequests;
 use super::interval::IntervalTimer;
 use apis::Broker;
+use config::keys;
 use controller::{DiskReport, LogDirReport};
 use log_dirs::{LogDirHandle, SyncTotals};
 use metadata::{Demotion, DemotionReason, MetadataImage};
@@ -38,7 +39,7 @@ pub(super) struct DiskReporter {
 impl DiskReporter {
     pub(super) fn new(context: &NodeContext) -> Self {
         let now = context.clock.monotonic();
-        let threshold_ms = context.config.get_i64("thalweg.disk.slow.threshold.ms");
+        let threshold_ms = context.config.get(keys::THALWEG_DISK_SLOW_THRESHOLD_MS);
 
         Self {
             slow_threshold: Duration::from_millis(threshold_ms.unsigned_abs()),

@@ -7,6 +7,7 @@
 //! directory that is reported as offline (KIP-858) could not come back without a restart.
 
 use apis::Broker;
+use config::keys;
 use log_dirs::{LogDirHandle, StallDetector, StallEvent};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -26,7 +27,7 @@ pub(super) struct DiskStallMonitor {
 impl DiskStallMonitor {
     pub(super) fn new(broker: &Broker) -> Self {
         let context = &broker.context;
-        let timeout_ms = context.config.get_i64("thalweg.disk.stall.timeout.ms");
+        let timeout_ms = context.config.get(keys::THALWEG_DISK_STALL_TIMEOUT_MS);
         let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
 
         let detectors = if timeout.is_zero() {

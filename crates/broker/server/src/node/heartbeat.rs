@@ -13,6 +13,7 @@ use super::lifecycle::{BrokerLifecycle, RegistrationRequests};
 use super::pending_listeners::PendingListeners;
 use super::unclean_recovery::{LogReportSender, recover_partitions};
 use apis::Broker;
+use config::{Key, keys};
 use controller::{Controller, MAX_ELECTIONS_PER_PASS, VersionedRecord};
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use std::sync::Arc;
@@ -50,22 +51,22 @@ impl HeartbeatThreadState {
     ) -> Self {
         let now = broker.context.clock.monotonic();
         let config = &broker.context.config;
-        let every = |name: &str| IntervalTimer::new(now, config.get_i64(name));
+        let every = |key: Key<i64>| IntervalTimer::new(now, config.get(key));
 
         let controller_tasks: [(IntervalTimer, ControllerTask); 2] = [
-            (every("metadata.max.idle.interval.ms"), |controller, _| {
-                vec![controller.no_op_record()]
-            }),
             (
-                every("delegation.token.expiry.check.interval.ms"),
+                every(keys::METADATA_MAX_IDLE_INTERVAL_MS),
+                |controller, _| vec![controller.no_op_record()],
+            ),
+            (
+                every(keys::DELEGATION_TOKEN_EXPIRY_CHECK_INTERVAL_MS),
                 Controller::remove_expired_tokens,
             ),
         ];
 
         // An interval of zero disables the timer.
-        let rebalance_interval_ms = if config.value("auto.leader.rebalance.enable") == Some("true")
-        {
-            let seconds = config.get_i64("leader.imbalance.check.interval.seconds");
+        let rebalance_interval_ms = if config.get(keys::AUTO_LEADER_REBALANCE_ENABLE) {
+            let seconds = config.get(keys::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS);
             seconds.saturating_mul(1_000)
         } else {
             0

@@ -4,6 +4,7 @@
 
 use super::interval::IntervalTimer;
 use apis::Broker;
+use config::{Key, keys};
 use log_dirs::{DiskWriter, LogDirHandle};
 use node_context::{DynamicConfig, lifecycle_stage};
 use partition::IsrChecker;
@@ -114,16 +115,16 @@ impl HousekeepingState {
     pub(crate) fn new(broker: Arc<Broker>) -> Self {
         let now = broker.context.clock.monotonic();
         let config = &broker.context.config;
-        let every = |name: &str| IntervalTimer::new(now, config.get_i64(name));
-        let isr_check_interval_ms = config.get_i64("replica.lag.time.max.ms") / 2;
+        let every = |key: Key<i64>| IntervalTimer::new(now, config.get(key));
+        let isr_check_interval_ms = config.get(keys::REPLICA_LAG_TIME_MAX_MS) / 2;
 
         Self {
             is_starting: !broker.context.was_ever_unfenced(),
             started_at: now,
-            retention: every("log.retention.check.interval.ms"),
+            retention: every(keys::LOG_RETENTION_CHECK_INTERVAL_MS),
             producers_expired_at: now,
-            hw_checkpoint_interval: every("replica.high.watermark.checkpoint.interval.ms"),
-            recovery_points: every("log.flush.offset.checkpoint.interval.ms"),
+            hw_checkpoint_interval: every(keys::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS),
+            recovery_points: every(keys::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS),
             wal_retire_interval: IntervalTimer::new(now, WAL_RETIRE_INTERVAL_MS),
             tail_expiration_interval: IntervalTimer::new(now, TAIL_EXPIRATION_INTERVAL_MS),
             memory_release_interval: IntervalTimer::new(now, MEMORY_RELEASE_INTERVAL_MS),
@@ -242,7 +243,7 @@ impl HousekeepingState {
         let partitions = &self.broker.replica_manager.partitions;
         if !self.is_starting && (is_retention_due || partitions.has_unchecked_strays()) {
             let config = &self.broker.context.config;
-            let retention_ms = config.get_i64("thalweg.stray.replica.retention.ms");
+            let retention_ms = config.get(keys::THALWEG_STRAY_REPLICA_RETENTION_MS);
             partitions.expire_strays(wall, now.since(self.started_at), retention_ms);
         }
     }
@@ -319,7 +320,7 @@ impl HousekeepingState {
     /// Proposes removing from the ISR the followers that have lagged for too long.
     fn maybe_shrink_isrs(&mut self, now: MonotonicTime) {
         let broker = &self.broker;
-        let lag_max_ms = broker.context.config.get_i64("replica.lag.time.max.ms");
+        let lag_max_ms = broker.context.config.get(keys::REPLICA_LAG_TIME_MAX_MS);
         let queue = &broker.replicas.alter_partition_queue;
 
         self.isr_checker

@@ -20,6 +20,7 @@ mod registration_deadlines;
 use crate::node::background_requests::BackgroundRequests;
 use crate::node::pending_listeners::PendingListeners;
 use apis::Broker;
+use config::keys;
 use controller_registrar::{ControllerRegistrar, register_controller};
 use metadata::BrokerRegistration;
 use node_context::lifecycle_stage;
@@ -109,7 +110,7 @@ impl BrokerLifecycle {
         Self {
             stage,
             next: context.clock.monotonic(),
-            interval_ms: context.config.get_i64("broker.heartbeat.interval.ms"),
+            interval_ms: context.config.get(keys::BROKER_HEARTBEAT_INTERVAL_MS),
             reported_offline_dir_count: 0,
             reported_metadata_offset: -1,
             last_error: None,
@@ -225,7 +226,7 @@ impl BrokerLifecycle {
             Some(
                 context
                     .config
-                    .get_i64("initial.broker.registration.timeout.ms"),
+                    .get(keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS),
             )
         } else {
             None

@@ -9,6 +9,7 @@ mod mirrors;
 mod process;
 
 use apis::Broker;
+use config::keys;
 use metadata::{MetadataImage, PartitionCondition, PartitionRegistration, TopicImage};
 use std::fmt::Display;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ pub(crate) async fn render_all(broker: &Arc<Broker>, services: &[ServiceStatus])
     let context = &broker.context;
     let image = context.image();
     let series_max =
-        usize::try_from(context.config.get_i64("thalweg.metrics.series.max")).unwrap_or(0);
+        usize::try_from(context.config.get(keys::THALWEG_METRICS_SERIES_MAX)).unwrap_or(0);
     let mut out = PrometheusWriter::new(series_max);
 
     process::write_process_metrics(&mut out);

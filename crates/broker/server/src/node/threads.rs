@@ -10,6 +10,7 @@ use super::worker_pools::PoolSchedule;
 use super::{Node, StartError, thread_priority};
 use apis::Broker;
 use apis::api::service::NodeService;
+use config::keys;
 use coordinator_runtime::coordinators::CoordinatorStateMachine;
 use coordinator_runtime::lag;
 use group_coordinator::GroupShardState;
@@ -159,7 +160,7 @@ impl Node {
     /// (`Flusher`). Prepares further disk sync threads, which start once commits could run concurrently.
     pub(super) fn start_committers(&mut self) -> std::io::Result<()> {
         let config = &self.broker.context.config;
-        let threads_per_dir = config.get_i64("thalweg.log.sync.threads.per.data.dir");
+        let threads_per_dir = config.get(keys::THALWEG_LOG_SYNC_THREADS_PER_DATA_DIR);
         let threads_per_dir = usize::try_from(threads_per_dir).unwrap_or(1);
 
         for dir_index in 0..self.broker.replica_manager.log_dirs.len() {
@@ -272,7 +273,7 @@ impl Node {
     /// shutdown it is asked to exit instead of being canceled, because it must first save the lag history.
     pub(super) fn register_lag_sampler_thread(&mut self) {
         let config = &self.broker.context.config;
-        if !config.roles.broker || config.value("thalweg.group.lag.history") != Some("true") {
+        if !config.roles.broker || !config.get(keys::THALWEG_GROUP_LAG_HISTORY) {
             return;
         }
 
@@ -434,7 +435,7 @@ impl Node {
     /// interval if that is shorter.
     fn short_tick_interval(&self) -> Duration {
         let config = &self.broker.context.config;
-        let heartbeat_ms = config.get_i64("broker.heartbeat.interval.ms").max(1);
+        let heartbeat_ms = config.get(keys::BROKER_HEARTBEAT_INTERVAL_MS).max(1);
         SHORT_TICK_INTERVAL.min(Duration::from_millis(heartbeat_ms.unsigned_abs()))
     }
 

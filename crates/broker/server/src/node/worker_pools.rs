@@ -3,6 +3,7 @@
 
 use super::{Node, thread_priority};
 use apis::Broker;
+use config::{Key, keys};
 use coordinator_runtime::coordinators::{Coordinator, CoordinatorStateMachine};
 use node_context::DynamicConfig;
 use partition::cleaner;
@@ -22,17 +23,17 @@ impl Node {
         let coordinators = &self.broker.coordinators;
         self.start_loaders(
             "group-loader",
-            "group.coordinator.threads",
+            keys::GROUP_COORDINATOR_THREADS,
             &coordinators.groups,
         );
         self.start_loaders(
             "txn-loader",
-            "group.coordinator.threads",
+            keys::GROUP_COORDINATOR_THREADS,
             &coordinators.transactions,
         );
         self.start_loaders(
             "share-loader",
-            "share.coordinator.threads",
+            keys::SHARE_COORDINATOR_THREADS,
             &coordinators.share_states,
         );
     }
@@ -77,12 +78,12 @@ impl Node {
     fn start_loaders<M: CoordinatorStateMachine>(
         &self,
         name: &str,
-        size_config: &str,
+        size_config: Key<i64>,
         shards: &Arc<Coordinator<M>>,
     ) {
         let context = Arc::clone(&self.broker.context);
         let coordinator = Arc::clone(shards);
-        let threads = usize::try_from(context.config.get_i64(size_config)).unwrap_or(1);
+        let threads = usize::try_from(context.config.get(size_config)).unwrap_or(1);
 
         shards.loaders.start(name.to_owned(), threads, move || {
             let _panic_guard = context.halt.panic_guard("a coordinator's loader thread");

@@ -5,6 +5,7 @@
 use crate::Broker;
 use crate::request::caller::Caller;
 use crate::request::client_telemetry::{PushTelemetryError, Subscription};
+use config::keys;
 use metadata::MetadataImage;
 use network::{ClientSoftware, Reply};
 use protocol::messages::get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;
@@ -51,7 +52,7 @@ pub(crate) fn handle_get_subscriptions(
         broker.context.clock.monotonic(),
     );
 
-    let bytes_max = broker.context.config.get_i64("telemetry.max.bytes");
+    let bytes_max = broker.context.config.get(keys::TELEMETRY_MAX_BYTES);
     caller.reply_now(&GetTelemetrySubscriptionsResponse {
         client_instance_id,
         subscription_id: subscription.id(),
@@ -128,7 +129,7 @@ fn decompress_metrics(
     broker: &Broker,
     request: &PushTelemetryRequest<'_>,
 ) -> Result<Vec<u8>, ApiError> {
-    let bytes_max = broker.context.config.get_i64("telemetry.max.bytes");
+    let bytes_max = broker.context.config.get(keys::TELEMETRY_MAX_BYTES);
     let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
     if request.metrics.len() > bytes_max {
         let reason = "the metrics payload is longer than telemetry.max.bytes";

@@ -6,6 +6,7 @@ use crate::api::forwarding::send_to_controller;
 use crate::request::caller::Caller;
 use crate::request::liveness::{has_suspect_brokers, reply_without_suspects};
 use authorizer::{Operation, Resource};
+use config::{Key, keys};
 use coordinator_runtime::coordinators::{
     CoordinatorStateMachine, GroupCoordinator, ShareCoordinator, TransactionCoordinator,
 };
@@ -45,6 +46,13 @@ pub(crate) enum CoordinatorType {
     Groups,
     Transactions,
     Share,
+}
+
+/// The broker configs that define a coordinator's internal topic.
+struct InternalTopicKeys {
+    partitions: Key<i64>,
+    replication_factor: Key<i64>,
+    segment_bytes: Key<i64>,
 }
 
 impl CoordinatorType {
@@ -88,12 +96,23 @@ impl CoordinatorType {
         }
     }
 
-    /// Returns the prefix of the broker configs that define the internal topic.
-    fn config_prefix(self) -> &'static str {
+    fn config_keys(self) -> InternalTopicKeys {
         match self {
-            CoordinatorType::Groups => "offsets.topic",
-            CoordinatorType::Transactions => "transaction.state.log",
-            CoordinatorType::Share => "share.coordinator.state.topic",
+            CoordinatorType::Groups => InternalTopicKeys {
+                partitions: keys::OFFSETS_TOPIC_NUM_PARTITIONS,
+                replication_factor: keys::OFFSETS_TOPIC_REPLICATION_FACTOR,
+                segment_bytes: keys::OFFSETS_TOPIC_SEGMENT_BYTES,
+            },
+            CoordinatorType::Transactions => InternalTopicKeys {
+                partitions: keys::TRANSACTION_STATE_LOG_NUM_PARTITIONS,
+                replication_factor: keys::TRANSACTION_STATE_LOG_REPLICATION_FACTOR,
+                segment_bytes: keys::TRANSACTION_STATE_LOG_SEGMENT_BYTES,
+            },
+            CoordinatorType::Share => InternalTopicKeys {
+                partitions: keys::SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS,
+                replication_factor: keys::SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR,
+                segment_bytes: keys::SHARE_COORDINATOR_STATE_TOPIC_SEGMENT_BYTES,
+            },
         }
     }
 
@@ -306,18 +325,20 @@ async fn create_topic(
         return Ok(());
     }
 
-    let prefix = kind.config_prefix();
-    let reason =
-        format!("{message} (the replication factor is set by {prefix}.replication.factor)");
+    let config_name = kind.config_keys().replication_factor.name();
+    let reason = format!("{message} (the replication factor is set by {config_name})");
     Err(ApiError::new(code, reason))
 }
 
 /// Returns the definition of a coordinator's topic, from the broker configs with that coordinator's prefix.
 fn topic_definition(broker: &Broker, kind: CoordinatorType) -> CreatableTopic<'static> {
-    let prefix = kind.config_prefix();
-    let setting = |name: &str| broker.context.config.get_i64(&format!("{prefix}.{name}"));
+    let topic_keys = kind.config_keys();
+    let setting = |key: Key<i64>| broker.context.config.get(key);
 
-    let mut configs = vec![topic_config("segment.bytes", setting("segment.bytes"))];
+    let mut configs = vec![topic_config(
+        "segment.bytes",
+        setting(topic_keys.segment_bytes),
+    )];
     match kind {
         CoordinatorType::Groups => configs.extend([
             topic_config("cleanup.policy", "compact"),
@@ -326,22 +347,29 @@ fn topic_definition(broker: &Broker, kind: CoordinatorType) -> CreatableTopic<'s
         CoordinatorType::Transactions => configs.extend([
             topic_config("cleanup.policy", "compact"),
             topic_config("compression.type", "uncompressed"),
-            topic_config("min.insync.replicas", setting("min.isr")),
+            topic_config(
+                "min.insync.replicas",
+                setting(keys::TRANSACTION_STATE_LOG_MIN_ISR),
+            ),
             topic_config("unclean.leader.election.enable", "false"),
         ]),
         // The share coordinator's topic is not compacted, because that coordinator deletes obsolete records itself.
         CoordinatorType::Share => configs.extend([
             topic_config("cleanup.policy", "delete"),
             topic_config("compression.type", "producer"),
-            topic_config("min.insync.replicas", setting("min.isr")),
+            topic_config(
+                "min.insync.replicas",
+                setting(keys::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR),
+            ),
             topic_config("retention.ms", "-1"),
         ]),
     }
 
     CreatableTopic {
         name: Cow::Borrowed(kind.topic()),
-        num_partitions: i32::try_from(setting("num.partitions")).unwrap_or(i32::MAX),
-        replication_factor: i16::try_from(setting("replication.factor")).unwrap_or(i16::MAX),
+        num_partitions: i32::try_from(setting(topic_keys.partitions)).unwrap_or(i32::MAX),
+        replication_factor: i16::try_from(setting(topic_keys.replication_factor))
+            .unwrap_or(i16::MAX),
         configs,
         ..CreatableTopic::default()
     }

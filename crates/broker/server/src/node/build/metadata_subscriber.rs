@@ -9,7 +9,7 @@ use apis::request::broker_watches::BrokerWatches;
 use apis::request::recently_fenced::RecentlyFencedBrokers;
 use apis::request::throttle;
 use apis::request::throttle::ClientQuotaManager;
-use config::NodeConfig;
+use config::{NodeConfig, keys};
 use coordinator_runtime::coordinators::{
     GroupCoordinator, ShareCoordinator, TransactionCoordinator,
 };
@@ -60,7 +60,7 @@ impl MetadataDerivedSettings {
 
         let recently_fenced = Arc::new(RecentlyFencedBrokers::new(
             Arc::clone(clock),
-            config.get_i64("broker.session.timeout.ms"),
+            config.get(keys::BROKER_SESSION_TIMEOUT_MS),
         ));
         let broker_watches = Arc::new(BrokerWatches::new(
             NodeId(config.node_id),
@@ -279,7 +279,11 @@ fn connection_limits(
             rate => rate as f64,
         },
         creation_rates: throttle::build_quota_table(image),
-        window: node_context::quota_window(config, ""),
+        window: node_context::quota_window(
+            config,
+            keys::QUOTA_WINDOW_NUM,
+            keys::QUOTA_WINDOW_SIZE_SECONDS,
+        ),
     })
 }
 

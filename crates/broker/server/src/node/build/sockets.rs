@@ -1,6 +1,6 @@
 //! Applies the socket and timeout configs to the node's listeners and to its connections to other nodes.
 
-use config::{Listener, NodeConfig};
+use config::{Key, Listener, NodeConfig, keys};
 use network::{ClientSecurity, ListenerOptions, ListenerRole, PeerOptions};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use std::time::Duration;
 pub(super) fn peer_options(
     config: &NodeConfig,
     security: Option<&Arc<ClientSecurity>>,
-    timeout_config: Option<&str>,
+    timeout_config: Option<Key<i64>>,
 ) -> PeerOptions {
-    let duration = |name: &str| Duration::from_millis(config.get_i64(name).max(1).unsigned_abs());
+    let duration = |key: Key<i64>| Duration::from_millis(config.get(key).max(1).unsigned_abs());
     PeerOptions {
         security: security.cloned(),
-        connect_timeout: duration("socket.connection.setup.timeout.ms"),
-        connect_timeout_max: duration("socket.connection.setup.timeout.max.ms"),
+        connect_timeout: duration(keys::SOCKET_CONNECTION_SETUP_TIMEOUT_MS),
+        connect_timeout_max: duration(keys::SOCKET_CONNECTION_SETUP_TIMEOUT_MAX_MS),
         request_timeout_max: timeout_config.map(duration),
         send_buffer_bytes: None,
         receive_buffer_bytes: None,
@@ -28,7 +28,7 @@ pub(super) fn fetcher_options(
     config: &NodeConfig,
     security: Option<&Arc<ClientSecurity>>,
 ) -> PeerOptions {
-    let receive_buffer_bytes = buffer_bytes(config, "replica.socket.receive.buffer.bytes");
+    let receive_buffer_bytes = buffer_bytes(config, keys::REPLICA_SOCKET_RECEIVE_BUFFER_BYTES);
     PeerOptions {
         receive_buffer_bytes,
         ..peer_options(config, security, None)
@@ -41,8 +41,8 @@ pub(super) fn configure_listener(
     listener: &Listener,
     options: &mut ListenerOptions,
 ) {
-    options.send_buffer_bytes = buffer_bytes(config, "socket.send.buffer.bytes");
-    options.receive_buffer_bytes = buffer_bytes(config, "socket.receive.buffer.bytes");
+    options.send_buffer_bytes = buffer_bytes(config, keys::SOCKET_SEND_BUFFER_BYTES);
+    options.receive_buffer_bytes = buffer_bytes(config, keys::SOCKET_RECEIVE_BUFFER_BYTES);
 
     let has_other_broker_listener = config
         .listeners
@@ -60,8 +60,8 @@ pub(super) fn configure_listener(
 }
 
 /// Returns a configured socket buffer size, or `None` (-1) if the kernel sizes the buffer.
-fn buffer_bytes(config: &NodeConfig, name: &str) -> Option<usize> {
-    usize::try_from(config.get_i64(name))
+fn buffer_bytes(config: &NodeConfig, key: Key<i64>) -> Option<usize> {
+    usize::try_from(config.get(key))
         .ok()
         .filter(|bytes| *bytes > 0)
 }

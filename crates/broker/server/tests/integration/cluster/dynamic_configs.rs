@@ -446,11 +446,11 @@ async fn every_dynamic_broker_config_takes_effect() {
     }
 }
 
-/// A component that reads a dynamic config from `NodeConfig` sees only the value in the properties file.
+/// A component that reads a dynamic config from `NodeConfig` sees only the value in the properties file. The
+/// compiler rules that out for typed keys, so this test looks for reads by name.
 #[test]
 fn no_broker_component_reads_a_dynamic_config_from_the_properties_file() {
-    let reads = dynamic_rows()
-        .flat_map(|row| ["config.value", "get_i64"].map(|get| format!("{get}(\"{}\")", row.name)));
+    let reads = dynamic_rows().map(|row| format!("config.value(\"{}\")", row.name));
     let reads: Vec<String> = reads.collect();
     let (mut paths, mut file_count) = (vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("..")], 0);
     while let Some(path) = paths.pop() {

@@ -2,6 +2,7 @@
 
 use crate::Broker;
 use crate::api::records::fetch::plan::{ClientLocation, FetchPlan, FetchTarget};
+use config::keys;
 use partition::partition::{FollowerFetch, Partition, ReadOutcome, ReadRequest, ReadWatch};
 use replica_fetcher::{ReplicationRole, THROTTLED_FETCH_BYTES_MAX};
 use replication::{FetchMode, FetchPurpose, SessionTopic};
@@ -250,7 +251,7 @@ impl<'a> PartitionReader<'a> {
         };
 
         let context = &self.broker.context;
-        let lag_max_ms = context.config.get_i64("replica.lag.time.max.ms");
+        let lag_max_ms = context.config.get(keys::REPLICA_LAG_TIME_MAX_MS);
         self.broker.replicas.alter_partition_queue.maybe_propose(
             (topic_id, index),
             partition,
