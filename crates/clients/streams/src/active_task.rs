@@ -40,13 +40,13 @@ struct QueuedRecord {
 
 impl QueuedRecord {
     fn new(record: &RecordView<'_>) -> QueuedRecord {
-        let (key, value) = (
-            record.key.unwrap_or_default(),
-            record.value.unwrap_or_default(),
-        );
+        let key = record.key.unwrap_or_default();
+        let value = record.value.unwrap_or_default();
+
         let mut bytes = Vec::with_capacity(key.len() + value.len());
         bytes.extend_from_slice(key);
         bytes.extend_from_slice(value);
+
         QueuedRecord {
             offset: record.offset.0,
             timestamp: record.timestamp,
@@ -66,14 +66,15 @@ impl QueuedRecord {
         kind: FailureKind,
     ) -> DeadLetter {
         let InputRecord { key, value, .. } = self.as_input_record(self.timestamp);
-        let (key, value) = (key.map(<[u8]>::to_vec), value.map(<[u8]>::to_vec));
-        let (offset, timestamp_ms) = (self.offset, self.timestamp.0);
+        let key = key.map(<[u8]>::to_vec);
+        let value = value.map(<[u8]>::to_vec);
+
         DeadLetter {
             kind,
             topic,
             partition,
-            offset,
-            timestamp_ms,
+            offset: self.offset,
+            timestamp_ms: self.timestamp.0,
             key,
             value,
             headers: self.headers,
@@ -83,12 +84,12 @@ impl QueuedRecord {
 
     fn as_input_record(&self, timestamp: Timestamp) -> InputRecord<'_> {
         let (key, value) = self.bytes.split_at(self.key.unwrap_or(0));
-        let (key, value) = (self.key.map(|_| key), self.has_value.then_some(value));
+
         InputRecord {
             offset: Offset(self.offset),
             timestamp,
-            key,
-            value,
+            key: self.key.is_some().then_some(key),
+            value: self.has_value.then_some(value),
             headers: &self.headers,
         }
     }
@@ -111,17 +112,15 @@ fn count_skips(
     keeps_late_records: bool,
 ) -> Option<(String, FailureKind)> {
     counts.merge(&skipped.counts.once_each());
-    let is_late = keeps_late_records && skipped.counts.get(SkipReason::Late) > 0;
-    let late = || {
-        (
-            "the record is late: the grace period of its window has ended".to_owned(),
-            FailureKind::Late,
-        )
-    };
-    skipped
-        .decode_error
-        .map(|error| (error, FailureKind::Decoding))
-        .or_else(|| is_late.then(late))
+
+    if let Some(error) = skipped.decode_error {
+        return Some((error, FailureKind::Decoding));
+    }
+    if keeps_late_records && skipped.counts.get(SkipReason::Late) > 0 {
+        let reason = "the record is late: the grace period of its window has ended";
+        return Some((reason.to_owned(), FailureKind::Late));
+    }
+    None
 }
 
 /// Copies a record's headers. Most records have none.
@@ -160,19 +159,17 @@ impl InputPartition {
         position: i64,
         committed: i64,
     ) -> InputPartition {
-        let (next, fetch_position) = (position, position);
-        let (is_fully_fetched, is_paused) = (false, false);
         InputPartition {
             topic,
             name,
             buffered_records: 0,
             buffered_bytes: 0,
-            next,
-            fetch_position,
+            next: position,
+            fetch_position: position,
             committed,
             purgeable: 0,
-            is_fully_fetched,
-            is_paused,
+            is_fully_fetched: false,
+            is_paused: false,
         }
     }
 
@@ -220,14 +217,14 @@ pub(crate) struct ActiveTask {
 impl ActiveTask {
     pub(crate) fn new(id: TaskId, task: Task, inputs: Vec<InputPartition>) -> ActiveTask {
         let changelog_end_offsets = task.changelog_offsets().collect();
-        let (queue, last_changelog_deliveries) = (PartitionGroup::default(), BTreeMap::new());
+
         ActiveTask {
             id,
             task,
             inputs,
-            queue,
+            queue: PartitionGroup::default(),
             changelog_end_offsets,
-            last_changelog_deliveries,
+            last_changelog_deliveries: BTreeMap::new(),
             is_dirty: false,
             dead_letters: Vec::new(),
             keeps_late_records: false,
@@ -320,7 +317,7 @@ impl ActiveTask {
         globals: &GlobalStores,
         now: Timestamp,
         limit: usize,
-        skipped: &FailedRecords,
+        records_to_skip: &FailedRecords,
     ) -> Result<usize, Error> {
         let mut count = 0;
         while count < limit
@@ -330,49 +327,24 @@ impl ActiveTask {
             let Some((topic, timestamp, record)) = self.queue.take_next() else {
                 break;
             };
-            let (offset, bytes) = (record.offset, record.bytes.len());
-            let failure = skipped.get(self.last_processed.insert((
-                topic,
-                self.id.partition,
-                offset,
-            )));
-            let reason = match (failure, &record.timestamp_error) {
-                (Some(reason), _) => Some(reason.clone()),
-                (None, Some(reason)) => Some(reason.to_string()),
-                (None, None) => {
-                    match self
-                        .task
-                        .process(globals, topic, record.as_input_record(timestamp), now)
-                    {
-                        Ok(()) => None,
-                        Err(TaskError::Record(reason)) => Some(reason.to_string()),
-                        Err(error) => return Err(self.task_error(error)),
-                    }
-                }
-            };
-            let kind = if failure.is_some() {
-                FailureKind::Processing
+            let offset = record.offset;
+            let size_bytes = record.bytes.len();
+            let position = (topic, self.id.partition, offset);
+            self.last_processed = Some(position);
+
+            let failure = if let Some(reason) = records_to_skip.get(&position) {
+                Some((reason.clone(), FailureKind::Processing))
             } else {
-                FailureKind::Decoding
+                self.process_record(globals, topic, &record, timestamp, now)?
             };
-            if let Some((reason, kind)) =
-                self.count_skipped_record(reason.map(|reason| (reason, kind)))
-            {
-                let topic = topology.topics()[topic].to_string();
-                self.dead_letters.push(record.into_dead_letter(
-                    topic,
-                    self.id.partition,
-                    reason,
-                    kind,
-                ));
+            if let Some((reason, kind)) = self.count_skipped_record(failure) {
+                let topic_name = topology.topics()[topic].to_string();
+                let dead_letter =
+                    record.into_dead_letter(topic_name, self.id.partition, reason, kind);
+                self.dead_letters.push(dead_letter);
             }
-            let input = self
-                .inputs
-                .iter_mut()
-                .find(|input| input.topic == topic)
-                .expect("a queued record belongs to one of the task's inputs");
-            (input.next, input.buffered_records) = (offset + 1, input.buffered_records - 1);
-            input.buffered_bytes -= bytes;
+
+            self.advance_input(topic, offset, size_bytes);
             count += 1;
         }
 
@@ -386,6 +358,40 @@ impl ActiveTask {
         Ok(count)
     }
 
+    /// Passes a record to the operators. Returns the reason and kind of the failure if it cannot be decoded.
+    fn process_record(
+        &mut self,
+        globals: &GlobalStores,
+        topic: usize,
+        record: &QueuedRecord,
+        timestamp: Timestamp,
+        now: Timestamp,
+    ) -> Result<Option<(String, FailureKind)>, Error> {
+        if let Some(reason) = &record.timestamp_error {
+            return Ok(Some((reason.to_string(), FailureKind::Decoding)));
+        }
+
+        let input = record.as_input_record(timestamp);
+        match self.task.process(globals, topic, input, now) {
+            Ok(()) => Ok(None),
+            Err(TaskError::Record(reason)) => Ok(Some((reason.to_string(), FailureKind::Decoding))),
+            Err(error) => Err(self.task_error(error)),
+        }
+    }
+
+    /// Moves the position of an input partition past a record that has left the queue.
+    fn advance_input(&mut self, topic: usize, offset: i64, size_bytes: usize) {
+        let input = self
+            .inputs
+            .iter_mut()
+            .find(|input| input.topic == topic)
+            .expect("a queued record belongs to one of the task's inputs");
+
+        input.next = offset + 1;
+        input.buffered_records -= 1;
+        input.buffered_bytes -= size_bytes;
+    }
+
     /// Counts the skips of the record that was just processed. `failure` is set if the task rejected the record.
     /// Returns the reason and kind of the record's dead letter, if it needs one.
     fn count_skipped_record(
@@ -393,14 +399,14 @@ impl ActiveTask {
         failure: Option<(String, FailureKind)>,
     ) -> Option<(String, FailureKind)> {
         let skipped = self.task.output().take_skipped();
-        if let Some((_, kind)) = &failure {
-            self.skipped.add(
-                SkipReason::Unreadable,
-                u64::from(*kind == FailureKind::Decoding),
-            );
-            return failure;
+        let Some((_, kind)) = &failure else {
+            return count_skips(&mut self.skipped, skipped?, self.keeps_late_records);
+        };
+
+        if *kind == FailureKind::Decoding {
+            self.skipped.add(SkipReason::Unreadable, 1);
         }
-        count_skips(&mut self.skipped, skipped?, self.keeps_late_records)
+        failure
     }
 
     /// Calls [`Task::release_buffered`], and handles skipped records in the same way as unbuffered ones.
@@ -413,6 +419,7 @@ impl ActiveTask {
         now: Timestamp,
     ) -> Result<usize, TaskError> {
         self.count_deferred_skips();
+
         self.task
             .release_buffered(globals, until, limit, now, &mut |topic, record, skipped| {
                 let Some((reason, kind)) =
@@ -420,6 +427,7 @@ impl ActiveTask {
                 else {
                     return;
                 };
+
                 self.dead_letters.push(DeadLetter {
                     kind,
                     topic: topology.topics()[topic].to_string(),
@@ -485,20 +493,21 @@ impl ActiveTask {
         for (changelog, delivery) in std::mem::take(&mut self.last_changelog_deliveries) {
             // The broker returns no offset for a duplicate batch, so the store's changelog offset is not advanced in
             // that case. This is harmless: the records are just replayed after a restart.
-            if let Some((Ok(at), _)) = delivery
-                .try_result()
-                .filter(|(at, _)| at.as_ref().is_ok_and(|at| at.offset >= 0))
+            if let Some((Ok(written), _)) = delivery.try_result()
+                && written.offset >= 0
             {
                 self.changelog_end_offsets
-                    .insert(changelog, Offset(at.offset + 1));
+                    .insert(changelog, Offset(written.offset + 1));
             }
         }
-        let ends = &self.changelog_end_offsets;
+
+        let end_offsets = &self.changelog_end_offsets;
         self.task
-            .commit(|changelog| ends.get(&changelog).copied().unwrap_or_default());
-        self.inputs
-            .iter_mut()
-            .for_each(|input| input.committed = input.committable_offset());
+            .commit(|changelog| end_offsets.get(&changelog).copied().unwrap_or_default());
+
+        for input in &mut self.inputs {
+            input.committed = input.committable_offset();
+        }
         self.is_dirty = false;
     }
 }

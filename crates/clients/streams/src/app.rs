@@ -14,7 +14,7 @@ use crate::worker::SharedAppState;
 use crate::worker::global_tables::GlobalTables;
 use crate::worker::handle::Handle;
 use crate::worker::remote_queries::RemoteQueryChannel;
-use client::{Admin, Client};
+use client::{Admin, Client, ClusterMetadata};
 use parking_lot::Mutex;
 use std::future::Future;
 use std::pin::pin;
@@ -101,10 +101,9 @@ impl App {
                 Error::State(format!("failed to install signal handlers: {error}"))
             })
         };
-        let (mut terminate, mut interrupt) = (
-            listen(SignalKind::terminate())?,
-            listen(SignalKind::interrupt())?,
-        );
+        let mut terminate = listen(SignalKind::terminate())?;
+        let mut interrupt = listen(SignalKind::interrupt())?;
+
         self.run_until(async move {
             tokio::select! {
                 _ = terminate.recv() => {}
@@ -168,22 +167,16 @@ impl App {
         stop: impl Future<Output = ()>,
         run: impl AsyncFn(Arc<SharedAppState>, watch::Sender<bool>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let App {
-            application,
-            topology,
-            options,
-            handle,
-        } = self;
-        let (patterns, state, mut stop) = (
-            PatternResolver {
-                application,
-                topology,
-                options,
-                client,
-            },
-            self.open_state()?,
-            pin!(stop),
-        );
+        let handle = &self.handle;
+        let patterns = PatternResolver {
+            application: &self.application,
+            topology: &self.topology,
+            options: &self.options,
+            client,
+        };
+        let state = self.open_state()?;
+        let mut stop = pin!(stop);
+
         loop {
             // Box the setup future. It is needed only briefly, but would otherwise enlarge this function's future for
             // as long as the application runs.
@@ -193,13 +186,15 @@ impl App {
                 () = &mut stop => return Ok(()),
             };
             handle.mark_started(&shared);
-            let (running, stopping) = (shared.topology.clone(), watch::Sender::new(false));
+
+            let running_topology = shared.topology.clone();
+            let stopping = watch::Sender::new(false);
             let mut work = pin!(run(shared, stopping.clone()));
             let is_last = tokio::select! {
                 biased;
-                end = &mut work => return end,
+                outcome = &mut work => return outcome,
                 () = &mut stop => true,
-                () = patterns.wait_for_change(&running) => false,
+                () = patterns.wait_for_change(&running_topology) => false,
             };
 
             if is_last {
@@ -224,34 +219,20 @@ impl App {
         patterns: &PatternResolver<'_>,
         state: &LocalState,
     ) -> Result<SharedAppState, Error> {
-        let (topology, client) = (patterns.resolve().await?, patterns.client);
-        let topics: Vec<&str> = (0..topology.topics().len())
-            .filter(|index| !topology.is_placeholder(*index))
-            .map(|at| &*topology.topics()[at])
-            .collect();
-        let known = client.refresh_topics(&topics).await?;
-        let resolved_topology = ResolvedTopology::new(&topology, |topic| {
-            known
-                .topics
-                .get(topic)
-                .and_then(|topic| i32::try_from(topic.partitions.len()).ok())
+        let client = patterns.client;
+        let topology = patterns.resolve().await?;
+        let metadata = client.refresh_topics(&topic_names(&topology)).await?;
+        let resolved_topology = ResolvedTopology::new(&topology, |name| {
+            let topic = metadata.topics.get(name)?;
+            i32::try_from(topic.partitions.len()).ok()
         })?;
-        let sources = resolved_topology
-            .subtopology_by_source
-            .keys()
-            .filter(|topic| !topology.is_internal(**topic));
-        let inherited = known.replication_factor(sources.map(|topic| &*topology.topics()[*topic]));
-        let replication_factor = self.options.replication_factor.or(inherited);
-        let options = StreamsOptions {
-            replication_factor,
-            ..self.options.clone()
-        };
+        let options = self.options_for_cluster(&topology, &resolved_topology, &metadata);
 
-        let source_topic_ids = SourceTopicIds::new(&topology, &resolved_topology, &known);
+        let source_topic_ids = SourceTopicIds::new(&topology, &resolved_topology, &metadata);
         source_topic_ids
             .check_original(
                 &options.original_topic_ids,
-                &known,
+                &metadata,
                 client,
                 &self.application,
             )
@@ -259,23 +240,25 @@ impl App {
 
         let admin = Admin::new(client.clone());
         let internal =
-            topics::ensure_topics(&admin, &known, &resolved_topology.internal, &options).await?;
+            topics::ensure_topics(&admin, &metadata, &resolved_topology.internal, &options).await?;
         if options.shared_state_dir.is_none() {
             source_topic_ids.check_and_save(state.state_dir.path(), &internal)?;
         }
+
+        let global_tables = GlobalTables::open(
+            client,
+            &topology,
+            &resolved_topology,
+            &state.stores,
+            options.isolation(),
+        )
+        .await?;
 
         Ok(SharedAppState {
             application: self.application.clone(),
             internal,
             source_topic_ids,
-            global_tables: GlobalTables::open(
-                client,
-                &topology,
-                &resolved_topology,
-                &state.stores,
-                options.isolation(),
-            )
-            .await?,
+            global_tables,
             topology,
             resolved_topology,
             stores: state.stores.clone(),
@@ -289,6 +272,26 @@ impl App {
         })
     }
 
+    /// Returns the options, with the replication factor of the source topics unless one is configured.
+    fn options_for_cluster(
+        &self,
+        topology: &Topology,
+        resolved_topology: &ResolvedTopology,
+        metadata: &ClusterMetadata,
+    ) -> StreamsOptions {
+        let source_topics = resolved_topology
+            .subtopology_by_source
+            .keys()
+            .filter(|&&topic| !topology.is_internal(topic))
+            .map(|&topic| &*topology.topics()[topic]);
+        let inherited = metadata.replication_factor(source_topics);
+
+        StreamsOptions {
+            replication_factor: self.options.replication_factor.or(inherited),
+            ..self.options.clone()
+        }
+    }
+
     fn open_state(&self) -> Result<LocalState, Error> {
         if let Some(shared_dir) = &self.options.shared_state_dir {
             return Ok(LocalState {
@@ -296,6 +299,7 @@ impl App {
                 state_dir: shared_dir.state_dir(),
             });
         }
+
         let dir = StateDir::lock_first_free(&self.options.state_dir, &self.application)?;
         let stores = match self.options.state_storage {
             StateStorage::Disk => {
@@ -303,11 +307,20 @@ impl App {
             }
             StateStorage::Memory => StoreManager::in_memory(),
         };
+
         Ok(LocalState {
             stores: Arc::new(stores),
             state_dir: Arc::new(dir),
         })
     }
+}
+
+/// Returns the names of a topology's topics, without its placeholders.
+fn topic_names(topology: &Topology) -> Vec<&str> {
+    (0..topology.topics().len())
+        .filter(|&topic| !topology.is_placeholder(topic))
+        .map(|topic| &*topology.topics()[topic])
+        .collect()
 }
 
 /// The local state of an application: its stores and its state directory. The stores are declared first so that they

@@ -47,28 +47,25 @@ impl TaskAssignor {
         num_standby_replicas: usize,
         subscription: SubscriptionInfo,
     ) -> TaskAssignor {
-        let with_tasks = layout
-            .subtopologies
-            .iter()
-            .enumerate()
-            .filter(|(_, subtopology)| !subtopology.is_global);
-        let stateful_subtopologies = with_tasks
-            .clone()
-            .filter(|(_, subtopology)| !subtopology.stores.is_empty())
-            .map(|(id, _)| id);
-        let stateful_subtopologies = stateful_subtopologies.collect();
-        let topics = |(id, subtopology): (usize, &streams_dsl::Subtopology)| {
-            (
-                id,
-                subtopology
-                    .sources
-                    .iter()
-                    .map(|&topic| names[topic].clone())
-                    .collect(),
-            )
-        };
+        let mut source_topics = BTreeMap::new();
+        let mut stateful_subtopologies = BTreeSet::new();
+        for (id, subtopology) in layout.subtopologies.iter().enumerate() {
+            if subtopology.is_global {
+                continue;
+            }
+
+            let topics = subtopology
+                .sources
+                .iter()
+                .map(|&topic| names[topic].clone());
+            source_topics.insert(id, topics.collect());
+            if !subtopology.stores.is_empty() {
+                stateful_subtopologies.insert(id);
+            }
+        }
+
         TaskAssignor {
-            source_topics: with_tasks.map(topics).collect(),
+            source_topics,
             stateful_subtopologies,
             num_standby_replicas,
             subscription,
@@ -76,19 +73,55 @@ impl TaskAssignor {
     }
 
     fn all_task_ids(&self, counts: &BTreeMap<String, i32>) -> Vec<TaskId> {
-        let count = |topic: &Arc<str>| counts.get(&**topic).copied().unwrap_or(0);
-        let tasks_for = |(&subtopology, topics): (&usize, &Vec<Arc<str>>)| {
-            let partitions = topics.iter().map(count).max().unwrap_or(0);
-            (0..partitions).map(move |partition| TaskId {
-                subtopology,
-                partition,
-            })
-        };
-        let mut tasks: Vec<TaskId> = self.source_topics.iter().flat_map(tasks_for).collect();
+        let mut tasks = Vec::new();
+        for (&subtopology, topics) in &self.source_topics {
+            let partition_counts = topics
+                .iter()
+                .map(|topic| counts.get(&**topic).copied().unwrap_or(0));
+            for partition in 0..partition_counts.max().unwrap_or(0) {
+                tasks.push(TaskId {
+                    subtopology,
+                    partition,
+                });
+            }
+        }
+
         // Sort by partition first, so that each subtopology's tasks are spread across the members. This balances the
         // load, because tasks of the same subtopology do similar amounts of work.
         tasks.sort_by_key(|task| (task.partition, task.subtopology));
         tasks
+    }
+
+    /// Converts a member's active tasks to their input partitions, and its standby tasks to user data.
+    fn to_assignment(
+        &self,
+        member: &MemberAssignment<'_>,
+        counts: &BTreeMap<String, i32>,
+    ) -> Assignment {
+        let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+        for task in &member.tasks {
+            for topic in &self.source_topics[&task.subtopology] {
+                if let Some(&count) = counts.get(&**topic)
+                    && task.partition < count
+                {
+                    partitions
+                        .entry(topic.to_string())
+                        .or_default()
+                        .push(task.partition);
+                }
+            }
+        }
+
+        let standbys = member.standby_tasks.iter().map(|&task| (task, 0));
+        let user_data = encode_subscription_info(&SubscriptionInfo {
+            process: Uuid::ZERO,
+            stored: standbys.collect_map(),
+        });
+
+        Assignment {
+            partitions,
+            user_data,
+        }
     }
 }
 
@@ -114,62 +147,24 @@ impl Assignor for TaskAssignor {
         members: &BTreeMap<String, Subscription>,
         counts: &BTreeMap<String, i32>,
     ) -> BTreeMap<String, Assignment> {
-        let member = |(id, subscription): (&'_ String, &Subscription)| {
-            (
-                id.clone(),
-                decode_subscription_info(&subscription.user_data),
-            )
-        };
-        let subscription: Vec<(String, SubscriptionInfo)> = members.iter().map(member).collect();
-        let members = subscription
-            .iter()
-            .map(|(id, subscription)| MemberAssignment::new(id, subscription.clone()));
-        let tasks = self.all_task_ids(counts);
-        let mut shared = distribute_tasks(members.collect(), &tasks);
-        for task in tasks
-            .iter()
-            .filter(|task| self.stateful_subtopologies.contains(&task.subtopology))
-        {
-            assign_standbys(&mut shared, *task, self.num_standby_replicas);
+        let mut unassigned = Vec::new();
+        for (id, subscription) in members {
+            let subscription = decode_subscription_info(&subscription.user_data);
+            unassigned.push(MemberAssignment::new(id, subscription));
         }
-        let assignment = |member: MemberAssignment<'_>| {
-            let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-            for TaskId {
-                subtopology,
-                partition,
-            } in member.tasks
-            {
-                let topics = &self.source_topics[&subtopology];
-                let read = topics.iter().filter(|topic| {
-                    counts
-                        .get(&***topic)
-                        .is_some_and(|count| partition < *count)
-                });
-                read.for_each(|topic| {
-                    partitions
-                        .entry(topic.to_string())
-                        .or_default()
-                        .push(partition)
-                });
+
+        let tasks = self.all_task_ids(counts);
+        let mut assigned = distribute_tasks(unassigned, &tasks);
+        for task in tasks {
+            if self.stateful_subtopologies.contains(&task.subtopology) {
+                assign_standbys(&mut assigned, task, self.num_standby_replicas);
             }
-            let standbys = member
-                .standby_tasks
-                .into_iter()
-                .map(|task| (task, 0))
-                .collect_map();
-            let user_data = encode_subscription_info(&SubscriptionInfo {
-                process: Uuid::ZERO,
-                stored: standbys,
-            });
-            (
-                member.id.to_owned(),
-                Assignment {
-                    partitions,
-                    user_data,
-                },
-            )
-        };
-        shared.into_iter().map(assignment).collect()
+        }
+
+        assigned
+            .iter()
+            .map(|member| (member.id.to_owned(), self.to_assignment(member, counts)))
+            .collect()
     }
 }
 
@@ -181,6 +176,18 @@ impl<'m> MemberAssignment<'m> {
             tasks: Vec::new(),
             standby_tasks: Vec::new(),
         }
+    }
+
+    fn task_count_in(&self, subtopology: usize) -> usize {
+        self.tasks
+            .iter()
+            .filter(|task| task.subtopology == subtopology)
+            .count()
+    }
+
+    /// Returns the sum of the changelog offsets of the member's local state for `task`, or `None` if it has none.
+    fn offset_sum(&self, task: TaskId) -> Option<i64> {
+        self.subscription.stored.get(&task).copied()
     }
 }
 
@@ -202,69 +209,62 @@ fn distribute_tasks<'m>(
     if members.is_empty() {
         return members;
     }
-    let least = tasks.len() / members.len();
+
+    let fair_share = tasks.len() / members.len();
     // The tasks may not divide evenly. This is the number of members that get one extra task.
-    let mut larger = tasks.len() % members.len();
-    let mut rest = Vec::new();
-    for task in tasks {
-        let has_capacity = |member: &&mut MemberAssignment<'_>| {
-            member.subscription.stored.contains_key(task)
-                && (member.tasks.len() < least || (member.tasks.len() == least && larger > 0))
+    let mut extra_tasks = tasks.len() % members.len();
+
+    let mut unassigned = Vec::new();
+    for &task in tasks {
+        let task_limit = if extra_tasks > 0 {
+            fair_share + 1
+        } else {
+            fair_share
         };
-        let holder = members.iter_mut().filter(has_capacity);
-        match holder.min_by_key(|member| {
-            (
-                Reverse(member.subscription.stored[task]),
-                member.tasks.len(),
-            )
-        }) {
-            Some(member) => {
-                larger -= usize::from(member.tasks.len() == least);
-                member.tasks.push(*task);
-            }
-            None => rest.push(*task),
-        }
-    }
-    for task in rest {
-        let same_subtopology = |member: &MemberAssignment<'_>| {
-            member
-                .tasks
-                .iter()
-                .filter(|has| has.subtopology == task.subtopology)
-                .count()
-        };
-        let fewest = members
+        let most_up_to_date = members
             .iter_mut()
-            .min_by_key(|member| (member.tasks.len(), same_subtopology(member)));
-        fewest
-            .expect("the group has at least one member")
-            .tasks
-            .push(task);
+            .filter(|member| member.offset_sum(task).is_some() && member.tasks.len() < task_limit)
+            .min_by_key(|member| (Reverse(member.offset_sum(task)), member.tasks.len()));
+        let Some(member) = most_up_to_date else {
+            unassigned.push(task);
+            continue;
+        };
+
+        if member.tasks.len() == fair_share {
+            extra_tasks -= 1;
+        }
+        member.tasks.push(task);
     }
+
+    for task in unassigned {
+        let least_loaded = members
+            .iter_mut()
+            .min_by_key(|member| (member.tasks.len(), member.task_count_in(task.subtopology)))
+            .expect("the group has at least one member");
+        least_loaded.tasks.push(task);
+    }
+
     members
 }
 
 /// Assigns a task's standby replicas to processes other than the one that runs the task. Prefers the member with the
 /// most up-to-date state, and breaks ties by the fewest standby tasks.
 fn assign_standbys(members: &mut [MemberAssignment<'_>], task: TaskId, standbys: usize) {
-    let has = |member: &MemberAssignment<'_>| {
-        member.tasks.contains(&task) || member.standby_tasks.contains(&task)
-    };
     for _ in 0..standbys {
         let used_processes: BTreeSet<Uuid> = members
             .iter()
-            .filter(|member| has(member))
+            .filter(|member| member.tasks.contains(&task) || member.standby_tasks.contains(&task))
             .map(|member| member.subscription.process)
             .collect();
-        let others = members
+
+        let best_candidate = members
             .iter_mut()
-            .filter(|member| !used_processes.contains(&member.subscription.process));
-        let stored =
-            |member: &MemberAssignment<'_>| Reverse(member.subscription.stored.get(&task).copied());
-        let Some(member) = others.min_by_key(|member| (stored(member), member.standby_tasks.len()))
-        else {
+            .filter(|member| !used_processes.contains(&member.subscription.process))
+            .min_by_key(|member| (Reverse(member.offset_sum(task)), member.standby_tasks.len()));
+        let Some(member) = best_candidate else {
             return;
         };
+
         member.standby_tasks.push(task);
     }
 }
@@ -291,24 +291,24 @@ fn decode_subscription_info(bytes: &[u8]) -> SubscriptionInfo {
         return SubscriptionInfo::default();
     };
     let (entries, _) = entries.as_chunks::<ENTRY_BYTES>();
-    let entry = |entry: &[u8; ENTRY_BYTES]| {
-        let number = |at: usize| {
-            i32::from_be_bytes([entry[at], entry[at + 1], entry[at + 2], entry[at + 3]])
-        };
-        let (_, offset) = entry.split_last_chunk::<8>()?;
-        let subtopology = usize::try_from(number(0)).ok()?;
-        Some((
-            TaskId {
-                subtopology,
-                partition: number(4),
-            },
-            i64::from_be_bytes(*offset),
-        ))
-    };
+
     SubscriptionInfo {
         process: Uuid::from_bytes(*process),
-        stored: entries.iter().filter_map(entry).collect(),
+        stored: entries.iter().filter_map(decode_entry).collect(),
     }
+}
+
+/// Decodes a task and its offset sum. Returns `None` if the subtopology is negative.
+fn decode_entry(entry: &[u8; ENTRY_BYTES]) -> Option<(TaskId, i64)> {
+    let (subtopology, rest) = entry.split_first_chunk::<4>()?;
+    let (partition, rest) = rest.split_first_chunk::<4>()?;
+    let offset_sum = rest.first_chunk::<8>()?;
+
+    let task = TaskId {
+        subtopology: usize::try_from(i32::from_be_bytes(*subtopology)).ok()?,
+        partition: i32::from_be_bytes(*partition),
+    };
+    Some((task, i64::from_be_bytes(*offset_sum)))
 }
 
 #[cfg(test)]

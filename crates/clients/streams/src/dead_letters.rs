@@ -103,31 +103,33 @@ impl DeadLetter {
         topic: &str,
         copies_record: bool,
     ) -> Result<(), Error> {
-        let (partition, offset) = (self.partition.to_string(), self.offset.to_string());
-        let reason: String = self.reason.chars().take(REASON_CHARS_MAX).collect();
-        let omitted = self.cause_of_omission(copies_record);
-        let reasons = [
-            ("__streams.errors.message", reason.as_str()),
-            ("__streams.errors.topic", self.topic.as_str()),
-            ("__streams.errors.partition", partition.as_str()),
-            ("__streams.errors.offset", offset.as_str()),
-        ];
-        let reasons = reasons
-            .into_iter()
-            .chain(omitted.map(|cause| (OMITTED_HEADER, cause)));
-        let reasons = reasons.map(|(key, value)| Header {
-            key,
-            value: Some(value.as_bytes()),
-        });
-        let (key, value, original) = match omitted {
+        let omission_cause = self.cause_of_omission(copies_record);
+        let (key, value, original_headers) = match omission_cause {
             None => (self.key.as_deref(), self.value.as_deref(), &self.headers),
             Some(_) => (None, None, Headers::NONE),
         };
-        let original = original.0.iter().map(|(key, value)| Header {
-            key,
-            value: value.as_deref(),
-        });
-        let headers: Vec<Header<'_>> = original.chain(reasons).collect();
+
+        let mut headers = Vec::new();
+        for (key, value) in &original_headers.0 {
+            headers.push(Header {
+                key,
+                value: value.as_deref(),
+            });
+        }
+
+        let partition = self.partition.to_string();
+        let offset = self.offset.to_string();
+        let reason: String = self.reason.chars().take(REASON_CHARS_MAX).collect();
+        headers.extend([
+            text_header("__streams.errors.message", &reason),
+            text_header("__streams.errors.topic", &self.topic),
+            text_header("__streams.errors.partition", &partition),
+            text_header("__streams.errors.offset", &offset),
+        ]);
+        if let Some(cause) = omission_cause {
+            headers.push(text_header(OMITTED_HEADER, cause));
+        }
+
         let dead_letter = ProducerRecord {
             partition: None,
             key,
@@ -141,18 +143,24 @@ impl DeadLetter {
 
     /// Returns why the original key, value and headers are not copied, or `None` if they are.
     fn cause_of_omission(&self, copies_record: bool) -> Option<&'static str> {
-        let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
-        let headers = self
-            .headers
-            .0
-            .iter()
-            .map(|(name, value)| name.len() + length(value) + HEADER_OVERHEAD_BYTES);
-        let size = length(&self.key) + length(&self.value) + headers.sum::<usize>();
-        if copies_record {
-            (size > CONTENT_BYTES_MAX).then_some("too large")
-        } else {
-            Some("copying is disabled")
+        if !copies_record {
+            return Some("copying is disabled");
         }
+
+        let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
+        let mut size_bytes = length(&self.key) + length(&self.value);
+        for (name, value) in &self.headers.0 {
+            size_bytes += name.len() + length(value) + HEADER_OVERHEAD_BYTES;
+        }
+
+        (size_bytes > CONTENT_BYTES_MAX).then_some("too large")
+    }
+}
+
+fn text_header<'a>(key: &'a str, value: &'a str) -> Header<'a> {
+    Header {
+        key,
+        value: Some(value.as_bytes()),
     }
 }
 

@@ -148,9 +148,11 @@ impl Error {
             RebalanceInProgress, StaleMemberEpoch, TransactionAbortable,
             TransactionCoordinatorFenced, UnknownMemberId, UnknownProducerId,
         };
+
         let Error::Client(error) = self else {
             return self.is_serde_outage();
         };
+
         let is_replaced = matches!(
             error.code(),
             Some(
@@ -170,6 +172,7 @@ impl Error {
                     | UnknownProducerId
             )
         );
+
         is_replaced || error.is_retriable() || matches!(error, client::Error::Deadline { .. })
     }
 }

@@ -16,82 +16,87 @@ const CLOCK_ENTRY_PREFIX: &str = "t";
 /// The name of the metadata entry that stores how many operator timestamps the task has. If the stored count is not the
 /// expected one, the metadata was written by a different topology.
 const CLOCK_COUNT_ENTRY_NAME: &str = "clocks";
+/// The value of a timestamp that is not known.
+pub(crate) const NO_CLOCK: i64 = -1;
 
 /// Encodes a task's operator timestamps as offset commit metadata. The first element of `clocks` is the stream time.
 pub(crate) fn encode_clocks(clocks: &[i64]) -> String {
-    let set = clocks
-        .iter()
-        .enumerate()
-        .skip(1)
-        .filter(|(_, clock)| **clock >= 0);
-    let mut numbers: Vec<(String, i64)> = set
-        .map(|(index, clock)| (format!("{CLOCK_ENTRY_PREFIX}{index}"), *clock))
-        .collect();
-    if !numbers.is_empty() {
-        numbers.push((CLOCK_COUNT_ENTRY_NAME.to_owned(), clocks.len() as i64));
+    let stream_time = clocks.first().copied().unwrap_or(NO_CLOCK);
+
+    let mut entries = Vec::new();
+    for (index, &clock) in clocks.iter().enumerate().skip(1) {
+        if clock >= 0 {
+            entries.push((format!("{CLOCK_ENTRY_PREFIX}{index}"), clock));
+        }
     }
+    if !entries.is_empty() {
+        entries.push((CLOCK_COUNT_ENTRY_NAME.to_owned(), clocks.len() as i64));
+    }
+
     let mut bytes = vec![METADATA_FORMAT_VERSION];
-    bytes.extend_from_slice(&clocks.first().copied().unwrap_or(-1).to_be_bytes());
-    bytes.extend_from_slice(&(numbers.len() as i32).to_be_bytes());
-    for (name, number) in numbers {
+    bytes.extend_from_slice(&stream_time.to_be_bytes());
+    bytes.extend_from_slice(&(entries.len() as i32).to_be_bytes());
+    for (name, value) in entries {
         bytes.extend_from_slice(&(name.len() as i32).to_be_bytes());
         bytes.extend_from_slice(name.as_bytes());
-        bytes.extend_from_slice(&number.to_be_bytes());
+        bytes.extend_from_slice(&value.to_be_bytes());
     }
+
     STANDARD.encode(bytes)
 }
 
 /// Decodes `count` tracked timestamps from offset commit metadata. A missing timestamp is returned as -1, and is set
 /// again as the task processes new records.
 pub(crate) fn decode_clocks(text: &str, count: usize) -> Vec<i64> {
-    let mut clocks = vec![-1; count];
+    let mut clocks = vec![NO_CLOCK; count];
     let Ok(bytes) = STANDARD.decode(text) else {
         return clocks;
     };
-    let Some((version, rest)) = bytes.split_first() else {
+    let Some((1..=METADATA_FORMAT_VERSION, rest)) = bytes.split_first() else {
         return clocks;
     };
-    let Some((time, rest)) = rest
-        .split_first_chunk::<8>()
-        .filter(|_| (1..=METADATA_FORMAT_VERSION).contains(version))
-    else {
+    let Some((stream_time, rest)) = rest.split_first_chunk::<8>() else {
         return clocks;
     };
+
     if let Some(first) = clocks.first_mut() {
-        *first = i64::from_be_bytes(*time);
+        *first = i64::from_be_bytes(*stream_time);
     }
-    let numbers = decode_named_values(rest);
-    if numbers.get(CLOCK_COUNT_ENTRY_NAME) == Some(&(count as i64)) {
+
+    let entries = decode_named_values(rest);
+    let is_same_topology = entries.get(CLOCK_COUNT_ENTRY_NAME) == Some(&(count as i64));
+    if is_same_topology {
         for (index, clock) in clocks.iter_mut().enumerate().skip(1) {
-            *clock = numbers
-                .get(&*format!("{CLOCK_ENTRY_PREFIX}{index}"))
-                .copied()
-                .unwrap_or(-1);
+            let name = format!("{CLOCK_ENTRY_PREFIX}{index}");
+            *clock = entries.get(name.as_str()).copied().unwrap_or(NO_CLOCK);
         }
     }
+
     clocks
 }
 
 /// Decodes the list of name-value entries, stopping at the first corrupt one.
 fn decode_named_values(bytes: &[u8]) -> BTreeMap<&str, i64> {
-    let mut numbers = BTreeMap::new();
-    let Some((_, mut rest)) = bytes.split_first_chunk::<4>() else {
-        return numbers;
+    let mut entries = BTreeMap::new();
+    let Some((_entry_count, mut rest)) = bytes.split_first_chunk::<4>() else {
+        return entries;
     };
-    while let Some((length, after)) = rest.split_first_chunk::<4>() {
-        let length = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(usize::MAX);
-        let Some((name, after)) = after.split_at_checked(length) else {
-            break;
-        };
-        let (Ok(name), Some((number, after))) =
-            (std::str::from_utf8(name), after.split_first_chunk::<8>())
-        else {
-            break;
-        };
-        numbers.insert(name, i64::from_be_bytes(*number));
-        rest = after;
+
+    while let Some((name, value)) = take_named_value(&mut rest) {
+        entries.insert(name, value);
     }
-    numbers
+    entries
+}
+
+/// Decodes the first entry and advances `bytes` past it. Returns `None` if it is missing or corrupt.
+fn take_named_value<'a>(bytes: &mut &'a [u8]) -> Option<(&'a str, i64)> {
+    let (length, rest) = bytes.split_first_chunk::<4>()?;
+    let length = usize::try_from(i32::from_be_bytes(*length)).ok()?;
+    let (name, rest) = rest.split_at_checked(length)?;
+    let (value, rest) = rest.split_first_chunk::<8>()?;
+
+    *bytes = rest;
+    Some((std::str::from_utf8(name).ok()?, i64::from_be_bytes(*value)))
 }
 
 #[cfg(test)]

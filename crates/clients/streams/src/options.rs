@@ -225,7 +225,8 @@ impl StreamsOptions {
     /// Rejects invalid options.
     pub(crate) fn validate(&self) -> Result<(), Error> {
         if self.memory_bytes_max < memory::BYTES_MIN {
-            let (configured, least) = (self.memory_bytes_max, memory::BYTES_MIN);
+            let configured = self.memory_bytes_max;
+            let least = memory::BYTES_MIN;
             return Err(Error::Invalid(format!(
                 "memory.max.bytes is {configured}, but must be at least {least}"
             )));
@@ -244,6 +245,7 @@ impl StreamsOptions {
         } else {
             return Ok(self.group_protocol);
         };
+
         match self.group_protocol {
             GroupProtocol::Streams => {
                 return Err(Error::Invalid(format!(
@@ -276,6 +278,7 @@ impl StreamsOptions {
         let invalid =
             |expected: &str| Error::Invalid(format!("{name} is `{value}`, but must be {expected}"));
         let number = || value.parse::<u64>().map_err(|_| invalid("a number"));
+
         match name {
             "bootstrap.servers" => value.clone_into(&mut self.bootstrap),
             "processing.guarantee" => {
@@ -302,7 +305,7 @@ impl StreamsOptions {
             "state.dir" => self.state_dir = PathBuf::from(value),
             "replication.factor" => {
                 let factor: i16 = value.parse().map_err(|_| invalid("a number of replicas"))?;
-                self.replication_factor = Some(factor).filter(|factor| *factor > 0);
+                self.replication_factor = (factor > 0).then_some(factor);
             }
             "auto.offset.reset" => {
                 self.start = match value {
@@ -341,9 +344,7 @@ impl StreamsOptions {
                 self.serve_remote_queries = value.parse().map_err(|_| invalid("true or false"))?
             }
             // Security settings are parsed together elsewhere.
-            _ if ["security.", "sasl.", "ssl.", "config.providers"]
-                .iter()
-                .any(|prefix| name.starts_with(prefix)) => {}
+            _ if is_security_config(name) => {}
             _ => match name.strip_prefix("topic.") {
                 Some(config) => {
                     self.topic_configs
@@ -354,6 +355,12 @@ impl StreamsOptions {
         }
         Ok(())
     }
+}
+
+fn is_security_config(name: &str) -> bool {
+    ["security.", "sasl.", "ssl.", "config.providers"]
+        .iter()
+        .any(|prefix| name.starts_with(prefix))
 }
 
 /// Converts the class name of a Kafka Streams deserialization exception handler to an `ErrorPolicy`. If the class is

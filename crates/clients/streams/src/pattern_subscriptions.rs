@@ -23,18 +23,20 @@ impl PatternResolver<'_> {
         if self.topology.patterns().next().is_none() {
             return Ok(self.topology.clone());
         }
+
         loop {
-            let found = self.match_topics().await?;
-            let Some(unmatched) = found
+            let topology = self.match_topics().await?;
+            let unmatched = topology
                 .patterns()
-                .find(|&pattern| found.expand_pattern(pattern).is_empty())
-            else {
-                return Ok(found);
+                .find(|&pattern| topology.expand_pattern(pattern).is_empty());
+            let Some(unmatched) = unmatched else {
+                return Ok(topology);
             };
+
             tracing::warn!(
                 "{} is waiting for a topic that matches {}",
                 self.application,
-                found.topics()[unmatched]
+                topology.topics()[unmatched]
             );
             tokio::time::sleep(self.options.metadata_max_age).await;
         }
@@ -46,15 +48,18 @@ impl PatternResolver<'_> {
         if self.topology.patterns().next().is_none() {
             return std::future::pending().await;
         }
+
         loop {
             tokio::time::sleep(self.options.metadata_max_age).await;
+
             match Box::pin(self.match_topics()).await {
-                Ok(found) if found.topics() == running.topics() => {}
+                Ok(latest) if latest.topics() == running.topics() => {}
                 Ok(_) => {
-                    return tracing::info!(
+                    tracing::info!(
                         "application {}: the set of topics matching its source patterns has changed",
                         self.application
                     );
+                    return;
                 }
                 Err(error) => {
                     tracing::warn!(%error, "{} failed to check for new topics", self.application)
@@ -65,30 +70,25 @@ impl PatternResolver<'_> {
 
     async fn match_topics(&self) -> Result<Arc<Topology>, Error> {
         let cluster = self.client.refresh_all().await?;
+
         // A pattern must not match the application's dead-letter topics, because failed records would be reprocessed
         // forever. It must not match the topic used for remote queries either, because that is not input data.
-        let [unreadable, failed] = [&self.options.on_decode_error, &self.options.failed]
-            .map(|policy| policy.dead_letter_topic(self.application));
-        let late = self
-            .options
-            .on_late_record
-            .as_ref()
-            .and_then(|policy| policy.dead_letter_topic(self.application));
-        let app_topics = [
-            unreadable,
-            failed,
-            late,
-            Some(remote_queries::query_topic_name(self.application)),
-        ];
-        let topics = cluster.topics.values().filter(|topic| {
-            !topic.internal
-                && !app_topics
-                    .iter()
-                    .flatten()
-                    .any(|app_topics| *app_topics == topic.name)
-        });
-        Ok(self
-            .topology
-            .with_matching_topics(topics.map(|topic| &*topic.name)))
+        let mut excluded = vec![remote_queries::query_topic_name(self.application)];
+        excluded.extend(
+            self.options
+                .on_decode_error
+                .dead_letter_topic(self.application),
+        );
+        excluded.extend(self.options.failed.dead_letter_topic(self.application));
+        if let Some(policy) = &self.options.on_late_record {
+            excluded.extend(policy.dead_letter_topic(self.application));
+        }
+
+        let candidates = cluster
+            .topics
+            .values()
+            .filter(|topic| !topic.internal && !excluded.contains(&topic.name))
+            .map(|topic| &*topic.name);
+        Ok(self.topology.with_matching_topics(candidates))
     }
 }

@@ -55,51 +55,43 @@ impl ResolvedTopology {
     ) -> Result<ResolvedTopology, Error> {
         let subtopologies = topology.subtopologies();
         let counts = PartitionCounts::for_source_topics(topology, &subtopologies, count)?;
+
         let mut internal = Vec::new();
-        for (&topic, &partitions) in counts
-            .0
-            .iter()
-            .filter(|(topic, _)| topology.is_internal(**topic))
-        {
-            internal.push(InternalTopic {
-                name: topology.topics()[topic].clone(),
-                partitions,
-                configs: repartition_configs(),
-            });
-        }
-        let mut subtopology_by_changelog = BTreeMap::new();
-        for (id, subtopology) in subtopologies
-            .iter()
-            .enumerate()
-            .filter(|(_, subtopology)| !subtopology.is_global)
-        {
-            for store in &subtopology.stores {
-                let name = topology.topics()[store.changelog].clone();
-                let (partitions, configs) = (
-                    counts.task_count(subtopology),
-                    changelog_configs(store.kind),
-                );
+        for (&topic, &partitions) in &counts.by_topic {
+            if topology.is_internal(topic) {
                 internal.push(InternalTopic {
-                    name,
+                    name: topology.topics()[topic].clone(),
                     partitions,
-                    configs,
+                    configs: repartition_configs(),
+                });
+            }
+        }
+
+        let mut tasks = Vec::new();
+        let mut subtopology_by_source = BTreeMap::new();
+        let mut subtopology_by_changelog = BTreeMap::new();
+        for (id, subtopology) in subtopologies.iter().enumerate() {
+            let task_count = counts.task_count(subtopology);
+            tasks.push(task_count);
+            for &topic in &subtopology.sources {
+                subtopology_by_source.insert(topic, id);
+            }
+
+            if subtopology.is_global {
+                continue;
+            }
+            for store in &subtopology.stores {
+                internal.push(InternalTopic {
+                    name: topology.topics()[store.changelog].clone(),
+                    partitions: task_count,
+                    configs: changelog_configs(store.kind),
                 });
                 subtopology_by_changelog.insert(store.changelog, id);
             }
         }
-        let tasks = subtopologies
-            .iter()
-            .map(|subtopology| counts.task_count(subtopology))
-            .collect();
-        let reads = |(id, subtopology): (usize, &Subtopology)| {
-            subtopology
-                .sources
-                .iter()
-                .map(|&topic| (topic, id))
-                .collect::<Vec<_>>()
-        };
+
         Ok(ResolvedTopology {
-            subtopology_by_source: subtopologies.iter().enumerate().flat_map(reads).collect(),
+            subtopology_by_source,
             topic_indexes: topology.topics().iter().cloned().zip(0..).collect(),
             subtopologies,
             subtopology_by_changelog,
@@ -110,18 +102,16 @@ impl ResolvedTopology {
 
     /// Returns all tasks of the application.
     pub(crate) fn all_tasks(&self) -> BTreeSet<TaskId> {
-        let tasks_for = |(subtopology, &count): (usize, &i32)| {
-            (0..count).map(move |partition| TaskId {
-                subtopology,
-                partition,
-            })
-        };
-        let with_tasks = self
-            .tasks
-            .iter()
-            .enumerate()
-            .filter(|(id, _)| !self.subtopologies[*id].is_global);
-        with_tasks.flat_map(tasks_for).collect()
+        let mut tasks = BTreeSet::new();
+        for (subtopology, &count) in self.tasks.iter().enumerate() {
+            if !self.subtopologies[subtopology].is_global {
+                tasks.extend((0..count).map(|partition| TaskId {
+                    subtopology,
+                    partition,
+                }));
+            }
+        }
+        tasks
     }
 
     /// Returns whether the task exists in the current topology and has stores. This can be false for a task found on
@@ -141,13 +131,14 @@ impl ResolvedTopology {
         topology: &Topology,
         tasks: &BTreeSet<TaskId>,
     ) -> Result<(), Error> {
-        let is_new = |task: &&TaskId| {
-            task.partition >= self.tasks[task.subtopology]
-                && !self.subtopologies[task.subtopology].stores.is_empty()
-        };
-        let Some(task) = tasks.iter().find(is_new) else {
+        let added_task = tasks.iter().find(|task| {
+            let is_stateful = !self.subtopologies[task.subtopology].stores.is_empty();
+            is_stateful && task.partition >= self.task_count(task.subtopology)
+        });
+        let Some(task) = added_task else {
             return Ok(());
         };
+
         let topics = self.subtopologies[task.subtopology]
             .sources
             .iter()
@@ -162,12 +153,12 @@ impl ResolvedTopology {
     /// Finds the key-value store with this name. Returns the ID of the subtopology that owns it, and that subtopology's
     /// number of tasks.
     pub(crate) fn find_store(&self, name: &str) -> Option<(usize, usize)> {
-        let has = |subtopology: &Subtopology| {
+        let owns_store = |subtopology: &Subtopology| {
             let mut stores = subtopology.stores.iter();
             !subtopology.is_global
                 && stores.any(|store| store.name == name && store.kind == StoreKind::KeyValue)
         };
-        let subtopology = self.subtopologies.iter().position(has)?;
+        let subtopology = self.subtopologies.iter().position(owns_store)?;
         Some((subtopology, usize::try_from(self.tasks[subtopology]).ok()?))
     }
 
@@ -177,7 +168,9 @@ impl ResolvedTopology {
 }
 
 /// The partition count of each source topic.
-struct PartitionCounts(BTreeMap<usize, i32>);
+struct PartitionCounts {
+    by_topic: BTreeMap<usize, i32>,
+}
 
 impl PartitionCounts {
     fn for_source_topics(
@@ -185,39 +178,45 @@ impl PartitionCounts {
         subtopologies: &[Subtopology],
         count: impl Fn(&str) -> Option<i32>,
     ) -> Result<PartitionCounts, Error> {
-        let mut counts = PartitionCounts(BTreeMap::new());
-        let (mut missing, mut unknown) = (Vec::new(), BTreeSet::new());
+        let mut by_topic = BTreeMap::new();
+        let mut missing = Vec::new();
+        let mut to_derive = BTreeSet::new();
         for &topic in subtopologies
             .iter()
             .flat_map(|subtopology| &subtopology.sources)
         {
             let name = &topology.topics()[topic];
+            let is_internal = topology.is_internal(topic);
             // With watermarks, any number of tasks can feed a repartition topic. An existing one therefore keeps its
             // partitions, and the state behind it stays valid when partitions are added to a source topic.
+            let keeps_existing_count = !is_internal || topology.tracks_event_time();
+
             if topology.has_single_partition(topic) {
-                counts.0.insert(topic, 1);
-            } else if topology.is_internal(topic)
-                && !(topology.tracks_event_time() && count(name).is_some())
-            {
-                unknown.insert(topic);
-            } else if let Some(count) = count(name) {
-                counts.0.insert(topic, count);
+                by_topic.insert(topic, 1);
+            } else if keeps_existing_count && let Some(count) = count(name) {
+                by_topic.insert(topic, count);
+            } else if is_internal {
+                to_derive.insert(topic);
             } else {
                 missing.push(&**name);
             }
         }
+
         if !missing.is_empty() {
             let topics = missing.join(", ");
             return Err(Error::Invalid(format!(
                 "the application reads topics that do not exist; create them: {topics}"
             )));
         }
-        counts.derive_repartition_counts(topology, subtopologies, unknown)?;
+
+        let mut counts = PartitionCounts { by_topic };
+        counts.derive_repartition_counts(topology, subtopologies, to_derive)?;
         for subtopology in subtopologies {
             for together in &subtopology.copartitioned {
                 counts.enforce_copartitioning(topology, together)?;
             }
         }
+
         Ok(counts)
     }
 
@@ -229,35 +228,28 @@ impl PartitionCounts {
         mut unknown: BTreeSet<usize>,
     ) -> Result<(), Error> {
         while !unknown.is_empty() {
-            let from_above = |topic: &usize, needs_all: bool| {
-                let writers = subtopologies
-                    .iter()
-                    .filter(|subtopology| subtopology.sinks.contains(topic));
-                let sources = writers
-                    .flat_map(|writer| &writer.sources)
-                    .filter(|source| *source != topic);
-                let sizes: Vec<Option<i32>> =
-                    sources.map(|source| self.0.get(source).copied()).collect();
-                let largest = sizes
-                    .iter()
-                    .flatten()
-                    .max()
-                    .filter(|_| !needs_all || !sizes.contains(&None))?;
-                Some((*topic, *largest))
-            };
-            let mut found: Vec<(usize, i32)> = unknown
-                .iter()
-                .filter_map(|topic| from_above(topic, true))
-                .collect();
-            if found.is_empty() {
-                // A foreign-key join's subscription topic and response topic depend on each other, so neither partition
-                // count can be resolved first. Break the cycle by deriving each count from the topic's other inputs.
-                found = unknown
-                    .iter()
-                    .filter_map(|topic| from_above(topic, false))
-                    .collect();
+            let mut complete = Vec::new();
+            let mut partial = Vec::new();
+            for &topic in &unknown {
+                let upstream = self.upstream_counts(subtopologies, topic);
+                let Some(&largest) = upstream.iter().flatten().max() else {
+                    continue;
+                };
+                if upstream.contains(&None) {
+                    partial.push((topic, largest));
+                } else {
+                    complete.push((topic, largest));
+                }
             }
-            if found.is_empty() {
+
+            // A foreign-key join's subscription topic and response topic depend on each other, so neither partition
+            // count can be resolved first. Break the cycle by deriving each count from the topic's other inputs.
+            let derived = if complete.is_empty() {
+                partial
+            } else {
+                complete
+            };
+            if derived.is_empty() {
                 let names: Vec<&str> = unknown
                     .iter()
                     .map(|&topic| &*topology.topics()[topic])
@@ -267,12 +259,28 @@ impl PartitionCounts {
                     "cannot determine the partition count of these topics: {names}"
                 )));
             }
-            for (topic, count) in found {
+
+            for (topic, count) in derived {
                 unknown.remove(&topic);
-                self.0.insert(topic, count);
+                self.by_topic.insert(topic, count);
             }
         }
         Ok(())
+    }
+
+    /// Returns the partition counts of the other topics that the writers of `topic` read, with `None` for each count
+    /// that is not known yet.
+    fn upstream_counts(&self, subtopologies: &[Subtopology], topic: usize) -> Vec<Option<i32>> {
+        let writers = subtopologies
+            .iter()
+            .filter(|subtopology| subtopology.sinks.contains(&topic));
+        let upstream_topics = writers
+            .flat_map(|writer| &writer.sources)
+            .filter(|&&source| source != topic);
+
+        upstream_topics
+            .map(|source| self.by_topic.get(source).copied())
+            .collect()
     }
 
     /// Enforces co-partitioning of joined topics. Internal topics adopt the partition count of the user's topics.
@@ -281,29 +289,35 @@ impl PartitionCounts {
         topology: &Topology,
         together: &[usize],
     ) -> Result<(), Error> {
-        let (ours, external): (Vec<usize>, Vec<usize>) = together
+        let (internal, external): (Vec<usize>, Vec<usize>) = together
             .iter()
             .partition(|&&topic| topology.is_internal(topic));
-        let numbers: BTreeSet<i32> = external.iter().map(|topic| self.0[topic]).collect();
-        if numbers.len() > 1 {
-            let each =
-                |topic: &usize| format!("{} has {}", topology.topics()[*topic], self.0[topic]);
-            let each: Vec<String> = external.iter().map(each).collect();
+
+        let external_counts: BTreeSet<i32> =
+            external.iter().map(|topic| self.by_topic[topic]).collect();
+        if external_counts.len() > 1 {
+            let descriptions: Vec<String> = external
+                .iter()
+                .map(|topic| format!("{} has {}", topology.topics()[*topic], self.by_topic[topic]))
+                .collect();
             let problem = format!(
                 "joined topics must have the same number of partitions, but {}",
-                each.join(", ")
+                descriptions.join(", ")
             );
             return Err(Error::Partitioning {
                 problem,
                 remedy: "call `repartition()` before the join",
             });
         }
-        let number = numbers
-            .first()
-            .copied()
-            .or_else(|| ours.iter().map(|topic| self.0[topic]).max());
-        if let Some(number) = number {
-            self.0.extend(ours.into_iter().map(|topic| (topic, number)));
+
+        let common_count = match external_counts.first() {
+            Some(&count) => Some(count),
+            None => internal.iter().map(|topic| self.by_topic[topic]).max(),
+        };
+        if let Some(count) = common_count {
+            for topic in internal {
+                self.by_topic.insert(topic, count);
+            }
         }
         Ok(())
     }
@@ -313,7 +327,7 @@ impl PartitionCounts {
         subtopology
             .sources
             .iter()
-            .map(|topic| self.0[topic])
+            .map(|topic| self.by_topic[topic])
             .max()
             .unwrap_or(0)
     }
@@ -331,27 +345,25 @@ fn repartition_configs() -> BTreeMap<&'static str, String> {
 }
 
 fn changelog_configs(kind: StoreKind) -> BTreeMap<&'static str, String> {
-    let longer = |millis: i64| {
-        millis
-            .saturating_add(EXTRA_CHANGELOG_RETENTION_MS)
-            .to_string()
-    };
-    let (policy, more) = match kind {
-        StoreKind::KeyValue | StoreKind::Suppressed => ("compact", None),
-        StoreKind::Versioned { history_ms } => (
-            "compact",
-            Some(("min.compaction.lag.ms", longer(history_ms))),
-        ),
-        StoreKind::Windowed { retention_ms } => (
-            "compact,delete",
-            Some(("retention.ms", longer(retention_ms))),
-        ),
-    };
-    let always = [
-        ("cleanup.policy", policy.to_owned()),
+    let mut configs = BTreeMap::from([
+        ("cleanup.policy", "compact".to_owned()),
         ("message.timestamp.type", "CreateTime".to_owned()),
-    ];
-    always.into_iter().chain(more).collect()
+    ]);
+
+    match kind {
+        StoreKind::KeyValue | StoreKind::Suppressed => {}
+        StoreKind::Versioned { history_ms } => {
+            let lag_ms = history_ms.saturating_add(EXTRA_CHANGELOG_RETENTION_MS);
+            configs.insert("min.compaction.lag.ms", lag_ms.to_string());
+        }
+        StoreKind::Windowed { retention_ms } => {
+            let retention_ms = retention_ms.saturating_add(EXTRA_CHANGELOG_RETENTION_MS);
+            configs.insert("cleanup.policy", "compact,delete".to_owned());
+            configs.insert("retention.ms", retention_ms.to_string());
+        }
+    }
+
+    configs
 }
 
 #[cfg(test)]

@@ -24,37 +24,42 @@ impl StateDir {
     pub(crate) fn lock_first_free(root: &Path, application: &str) -> Result<StateDir, Error> {
         for number in 0..MAX_PROCESSES {
             let path = root.join(application).join(number.to_string());
-            let failed = |error: std::io::Error| {
+            let locked = StateDir::try_lock(&path).map_err(|error| {
                 Error::State(format!(
                     "cannot store state in {}: {error}; set state.dir to another directory",
                     path.display()
                 ))
-            };
-            std::fs::create_dir_all(&path).map_err(failed)?;
-            let lock = File::options()
-                .create(true)
-                .truncate(false)
-                .write(true)
-                .open(path.join("lock"))
-                .map_err(failed)?;
-            match lock.try_lock() {
-                Ok(()) => {
-                    let process = process_id(&path.join("process")).map_err(failed)?;
-                    return Ok(StateDir {
-                        path,
-                        process,
-                        _lock: lock,
-                    });
-                }
-                Err(TryLockError::WouldBlock) => {}
-                Err(TryLockError::Error(error)) => return Err(failed(error)),
+            })?;
+            if let Some(state_dir) = locked {
+                return Ok(state_dir);
             }
         }
+
         let root = root.join(application);
         Err(Error::State(format!(
             "{MAX_PROCESSES} processes already store state in {}, which is the limit",
             root.display()
         )))
+    }
+
+    /// Creates and locks the directory. Returns `None` if another process holds its lock.
+    fn try_lock(path: &Path) -> std::io::Result<Option<StateDir>> {
+        std::fs::create_dir_all(path)?;
+        let lock = File::options()
+            .create(true)
+            .truncate(false)
+            .write(true)
+            .open(path.join("lock"))?;
+
+        match lock.try_lock() {
+            Ok(()) => Ok(Some(StateDir {
+                path: path.to_owned(),
+                process: process_id(&path.join("process"))?,
+                _lock: lock,
+            })),
+            Err(TryLockError::WouldBlock) => Ok(None),
+            Err(TryLockError::Error(error)) => Err(error),
+        }
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -80,6 +85,7 @@ fn process_id(path: &Path) -> std::io::Result<Uuid> {
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
+
     let mut seed = [0; 8];
     File::open("/dev/urandom")?.read_exact(&mut seed)?;
     let id = Uuid::random(&mut SeededRng::new(u64::from_ne_bytes(seed)));

@@ -77,18 +77,20 @@ impl StoreManager {
         end: Offset,
     ) -> Result<Box<dyn StateStore>, Error> {
         match &self.backend {
-            StoreBackend::Disk(disk) => Ok(Box::new(disk.open_store(
-                &format!("{task}/{store}"),
-                changelog,
-                &[end],
-            )?)),
+            StoreBackend::Disk(disk) => {
+                let name = format!("{task}/{store}");
+                Ok(Box::new(disk.open_store(&name, changelog, &[end])?))
+            }
             StoreBackend::Memory(stores) => {
                 let mut stores = stores.lock();
-                let (id, existing) = stores.entry((task, store.to_owned())).or_default();
-                if *id != changelog || existing.changelog() > end {
-                    (*id, *existing) = (changelog, SharedStore::default());
+                let (stored_changelog, rows) = stores.entry((task, store.to_owned())).or_default();
+
+                let is_stale = *stored_changelog != changelog || rows.changelog() > end;
+                if is_stale {
+                    *stored_changelog = changelog;
+                    *rows = SharedStore::default();
                 }
-                Ok(Box::new(existing.clone()))
+                Ok(Box::new(rows.clone()))
             }
         }
     }
@@ -102,14 +104,14 @@ impl StoreManager {
         topic: Uuid,
         ends: &[Offset],
     ) -> Result<GlobalStore, Error> {
-        Ok(GlobalStore(match &self.backend {
-            StoreBackend::Disk(disk) => GlobalStoreBackend::Disk(disk.open_store(
-                &format!("global/{store}"),
-                topic,
-                ends,
-            )?),
+        let backend = match &self.backend {
+            StoreBackend::Disk(disk) => {
+                let name = format!("global/{store}");
+                GlobalStoreBackend::Disk(disk.open_store(&name, topic, ends)?)
+            }
             StoreBackend::Memory(_) => GlobalStoreBackend::Memory(SharedStore::default()),
-        }))
+        };
+        Ok(GlobalStore(backend))
     }
 
     /// Flushes the stores' buffered changes to disk.

@@ -9,6 +9,7 @@ use crate::shared_state_dir::SharedStateDir;
 use crate::task_id::TaskId;
 use client::{Client, Consumer, ConsumerOptions, Isolation, PartitionRecords, Start};
 use parking_lot::Mutex;
+use record::RecordView;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::{Bound, ControlFlow};
@@ -78,30 +79,29 @@ impl TableReplica {
     ) -> Result<TableReplica, Error> {
         let described = client.refresh_topic(topic, false).await?;
         let stores = shared_dir.stores_for_application(name);
+
         // Pass a random ID instead of the real topic ID when opening the stores. A store discards its contents when the
         // topic ID changes, so this clears any data from earlier runs.
-        let run = Uuid::random(&mut SeededRng::new(crate::time::now().0.unsigned_abs()));
-        let open = |partition| {
+        let run_id = Uuid::random(&mut SeededRng::new(crate::time::now().0.unsigned_abs()));
+        let partition_count = i32::try_from(described.partitions.len()).unwrap_or(i32::MAX);
+        let mut partitions = Vec::new();
+        let mut log_start_offsets = Vec::new();
+        for partition in 0..partition_count {
             let task = TaskId {
                 subtopology: 0,
                 partition,
             };
-            stores
-                .open(task, "copy", run, Offset(i64::MAX))
-                .map(Mutex::new)
-        };
-        let partitions =
-            (0..i32::try_from(described.partitions.len()).unwrap_or(i32::MAX)).map(open);
+            let store = stores.open(task, "copy", run_id, Offset(i64::MAX))?;
+            partitions.push(Mutex::new(store));
+            log_start_offsets.push(AtomicI64::new(0));
+        }
+
         Ok(TableReplica {
             topic: topic.to_owned(),
             topic_id: described.id,
-            log_start_offsets: described
-                .partitions
-                .iter()
-                .map(|_| AtomicI64::new(0))
-                .collect(),
+            log_start_offsets,
             lookup_key: Box::new(form),
-            partitions: partitions.collect::<Result<_, _>>()?,
+            partitions,
             is_read: watch::Sender::new(false),
         })
     }
@@ -123,15 +123,17 @@ impl TableReplica {
             ..ConsumerOptions::default()
         };
         let mut consumer = Consumer::new(client.clone(), options);
+
         let mut behind = Vec::new();
         for (partition, store) in (0..).zip(&self.partitions) {
-            let known = store.lock().changelog().0;
-            let start = if known > 0 {
-                Start::Offset(known)
+            let resume_offset = store.lock().changelog().0;
+            let start = if resume_offset > 0 {
+                Start::Offset(resume_offset)
             } else {
                 Start::Earliest
             };
             let start_offset = consumer.assign(&self.topic, partition, start).await?;
+
             let (_, end) = client
                 .offset_range(&self.topic, partition, isolation)
                 .await?;
@@ -139,17 +141,20 @@ impl TableReplica {
                 behind.push((partition, end));
             }
         }
+
         loop {
             if behind.is_empty() {
                 self.is_read.send_replace(true);
             }
+
             for records in consumer.poll().await.map_err(Error::from_poll)? {
                 self.apply_records(&records)?;
             }
+
             behind.retain(|(partition, end)| {
                 consumer
                     .position(&self.topic, *partition)
-                    .is_some_and(|at| at < *end)
+                    .is_some_and(|position| position < *end)
             });
         }
     }
@@ -198,10 +203,11 @@ impl TableReplica {
     }
 
     /// Returns whether the topic has deleted the record of a stored row.
-    fn is_below_log_start(&self, (partition, _, row): &StoredRow) -> bool {
-        let log_start_offset = &self.log_start_offsets[partition.unsigned_abs() as usize];
+    fn is_below_log_start(&self, row: &StoredRow) -> bool {
+        let log_start_offset = &self.log_start_offsets[row.partition.unsigned_abs() as usize];
 
-        decode_offset(row).is_some_and(|offset| offset < log_start_offset.load(Ordering::Relaxed))
+        decode_offset(&row.bytes)
+            .is_some_and(|offset| offset < log_start_offset.load(Ordering::Relaxed))
     }
 
     /// Returns whether a deletion of `key` in `partition` must be stored, because it may hide a row in another one.
@@ -214,46 +220,45 @@ impl TableReplica {
     }
 
     fn apply_records(&self, records: &PartitionRecords) -> Result<(), Error> {
-        let Some(store) = usize::try_from(records.partition)
-            .ok()
-            .and_then(|at| self.partitions.get(at))
-        else {
+        let Ok(partition) = usize::try_from(records.partition) else {
             return Ok(());
         };
+        let Some(store) = self.partitions.get(partition) else {
+            return Ok(());
+        };
+
         let mut changes = StoreChanges::default();
         records.for_each(&mut |record| {
-            if let Some((record_key, key)) = record
-                .key
-                .and_then(|record_key| Some((record_key, (self.lookup_key)(record_key)?)))
-            {
-                let record_key = if record_key == key { &[] } else { record_key };
-                let row = |value: &[u8]| {
-                    let mut row = Vec::with_capacity(HEADER_BYTES + record_key.len() + value.len());
-                    row.extend_from_slice(&record.timestamp.0.to_be_bytes());
-                    row.extend_from_slice(&record.offset.0.to_be_bytes());
-                    row.extend_from_slice(&(record_key.len() as u32).to_be_bytes());
-                    row.push(u8::from(record.headers().next().is_some()));
-                    row.extend_from_slice(record_key);
-                    row.extend_from_slice(value);
-                    row
-                };
-                let deletion = || {
-                    self.must_store_deletion(records.partition, &key)
-                        .then(|| record.timestamp.0.to_be_bytes().to_vec())
-                };
-                changes
-                    .rows
-                    .insert(&key, record.value.map(row).or_else(deletion).as_deref());
-            }
+            self.add_change(&mut changes, records.partition, record);
             if changes.rows.len() >= MAX_APPLY_BATCH {
-                store
-                    .lock()
-                    .apply(std::mem::take(&mut changes), Offset(record.offset.0 + 1));
+                let batch = std::mem::take(&mut changes);
+                store.lock().apply(batch, Offset(record.offset.0 + 1));
             }
             ControlFlow::Continue(())
         })?;
+
         store.lock().apply(changes, Offset(records.next_offset()));
         Ok(())
+    }
+
+    /// Adds a record's row or deletion to `changes`, unless it has no lookup key.
+    fn add_change(&self, changes: &mut StoreChanges, partition: i32, record: &RecordView<'_>) {
+        let Some(record_key) = record.key else {
+            return;
+        };
+        let Some(key) = (self.lookup_key)(record_key) else {
+            return;
+        };
+
+        let stored = match record.value {
+            Some(value) if record_key == key => Some(encode_row(record, &[], value)),
+            Some(value) => Some(encode_row(record, record_key, value)),
+            None if self.must_store_deletion(partition, &key) => {
+                Some(record.timestamp.0.to_be_bytes().to_vec())
+            }
+            None => None,
+        };
+        changes.rows.insert(&key, stored.as_deref());
     }
 
     /// Returns the rows for `key`. If `more` is 0, the stored key must equal `key`. Otherwise this returns every row
@@ -262,49 +267,77 @@ impl TableReplica {
     /// If a key has records in several partitions, such as after partitions were added, the newest one applies.
     #[must_use]
     pub fn rows(&self, key: &[u8], more: usize) -> Vec<TableRow> {
-        let mut found: Vec<StoredRow> = Vec::new();
+        let mut rows = Vec::new();
         for (partition, store) in (0..).zip(&self.partitions) {
             let store = store.lock();
+
             if more == 0 {
-                found.extend(
-                    store
-                        .get(key)
-                        .map(|row| (partition, key.to_vec(), row.into_owned())),
-                );
+                if let Some(bytes) = store.get(key) {
+                    rows.push(StoredRow {
+                        partition,
+                        key: key.to_vec(),
+                        bytes: bytes.into_owned(),
+                    });
+                }
                 continue;
             }
-            let rows = store
-                .scan(Bound::Included(key))
-                .take_while(|(found, _)| found.starts_with(key));
-            let rows = rows.filter(|(found, _)| found.len() == key.len() + more);
-            found.extend(rows.map(|(key, row)| (partition, key.into_owned(), row.into_owned())));
+
+            for (stored_key, bytes) in store.scan(Bound::Included(key)) {
+                if !stored_key.starts_with(key) {
+                    break;
+                }
+                if stored_key.len() == key.len() + more {
+                    rows.push(StoredRow {
+                        partition,
+                        key: stored_key.into_owned(),
+                        bytes: bytes.into_owned(),
+                    });
+                }
+            }
         }
 
-        found.retain(|row| !self.is_below_log_start(row));
-        newest_rows(found)
+        rows.retain(|row| !self.is_below_log_start(row));
+        newest_rows(rows)
     }
 }
 
-/// The partition, lookup key and stored bytes of a row or a deletion.
-type StoredRow = (i32, Vec<u8>, Vec<u8>);
+/// A row or a deletion, as a partition's store holds it.
+struct StoredRow {
+    partition: i32,
+    /// The lookup key.
+    key: Vec<u8>,
+    bytes: Vec<u8>,
+}
 
 /// Returns the row with the highest timestamp for each key, or the one in the highest partition if there is a tie.
-fn newest_rows(mut found: Vec<StoredRow>) -> Vec<TableRow> {
-    found.sort_by_key(|(partition, _, row)| {
-        (
-            row.first_chunk().copied().map(i64::from_be_bytes),
-            *partition,
-        )
+fn newest_rows(mut rows: Vec<StoredRow>) -> Vec<TableRow> {
+    rows.sort_by_key(|row| {
+        let timestamp = row.bytes.first_chunk().copied().map(i64::from_be_bytes);
+        (timestamp, row.partition)
     });
+
     let mut newest = BTreeMap::new();
-    for (partition, key, row) in found {
-        newest.insert(key, (partition, row));
+    for row in &rows {
+        newest.insert(&row.key, row);
     }
-    let rows = newest
-        .iter()
-        .filter(|(_, (_, row))| row.len() != DELETION_BYTES);
-    rows.filter_map(|(key, (partition, row))| decode_row(*partition, key, row))
+
+    newest
+        .into_values()
+        .filter(|row| row.bytes.len() != DELETION_BYTES)
+        .filter_map(|row| decode_row(row.partition, &row.key, &row.bytes))
         .collect()
+}
+
+/// Encodes a row in the format that [`HEADER_BYTES`] describes.
+fn encode_row(record: &RecordView<'_>, record_key: &[u8], value: &[u8]) -> Vec<u8> {
+    let mut row = Vec::with_capacity(HEADER_BYTES + record_key.len() + value.len());
+    row.extend_from_slice(&record.timestamp.0.to_be_bytes());
+    row.extend_from_slice(&record.offset.0.to_be_bytes());
+    row.extend_from_slice(&(record_key.len() as u32).to_be_bytes());
+    row.push(u8::from(record.headers().next().is_some()));
+    row.extend_from_slice(record_key);
+    row.extend_from_slice(value);
+    row
 }
 
 /// Returns the offset of a stored row, or `None` for a deletion.
@@ -337,17 +370,22 @@ fn decode_row(partition: i32, key: &[u8], row: &[u8]) -> Option<TableRow> {
 
 #[cfg(test)]
 mod tests {
-    use super::{HEADER_BYTES, newest_rows};
+    use super::{HEADER_BYTES, StoredRow, newest_rows};
 
     #[test]
     fn newest_record_of_a_key_applies_across_partitions() {
         let deletion = |timestamp: i64| timestamp.to_be_bytes().to_vec();
         let row = |timestamp: i64| [deletion(timestamp), vec![0; HEADER_BYTES - 8]].concat();
+        let stored = |partition, key: &[u8], bytes| StoredRow {
+            partition,
+            key: key.to_vec(),
+            bytes,
+        };
         let found = vec![
-            (0, b"moved".to_vec(), row(9)),
-            (0, b"deleted".to_vec(), row(1)),
-            (3, b"moved".to_vec(), row(2)),
-            (3, b"deleted".to_vec(), deletion(5)),
+            stored(0, b"moved", row(9)),
+            stored(0, b"deleted", row(1)),
+            stored(3, b"moved", row(2)),
+            stored(3, b"deleted", deletion(5)),
         ];
         let rows: Vec<(Vec<u8>, i32)> = newest_rows(found)
             .into_iter()

@@ -24,28 +24,38 @@ pub(crate) async fn run_on_dedicated_threads(
     shared: Arc<SharedAppState>,
     stopping: watch::Sender<bool>,
 ) -> Result<(), Error> {
-    let workers = (0..shared.options.threads.max(1)).map(ThreadRole::Worker);
-    let parts: Vec<ThreadRole> = workers
-        .chain(has_background_work(&shared).then_some(ThreadRole::Background))
+    let mut roles: Vec<ThreadRole> = (0..shared.options.threads.max(1))
+        .map(ThreadRole::Worker)
         .collect();
-    let (ended, mut ends) = mpsc::channel(parts.len());
-    let start = |part| start_thread(part, shared.clone(), stopping.subscribe(), ended.clone());
-    let threads: Vec<JoinHandle<()>> = parts.into_iter().map(start).collect::<Result<_, _>>()?;
-    drop(ended);
+    if has_background_work(&shared) {
+        roles.push(ThreadRole::Background);
+    }
+
+    let (exit_tx, mut exit_rx) = mpsc::channel(roles.len());
+    let mut threads = Vec::new();
+    for role in roles {
+        let thread = start_thread(role, shared.clone(), stopping.subscribe(), exit_tx.clone())?;
+        threads.push(thread);
+    }
+    drop(exit_tx);
+
+    // The first exit stops the other threads, and the first error is returned.
     let mut outcome = Ok(());
-    while let Some(end) = ends.recv().await {
-        if end.is_err() {
+    while let Some(thread_outcome) = exit_rx.recv().await {
+        if thread_outcome.is_err() {
             shared.state_tracker.on_shutdown();
         }
-        outcome = outcome.and(end);
+        if outcome.is_ok() {
+            outcome = thread_outcome;
+        }
         stopping.send_replace(true);
     }
+
     let has_panicked = threads.into_iter().any(|thread| thread.join().is_err());
-    outcome.and(if has_panicked {
-        Err(Error::State("a thread panicked".to_owned()))
-    } else {
-        Ok(())
-    })
+    if has_panicked && outcome.is_ok() {
+        return Err(Error::State("a thread panicked".to_owned()));
+    }
+    outcome
 }
 
 /// Runs one worker on the calling thread, together with the global table updates and remote queries.
@@ -54,30 +64,32 @@ pub(crate) async fn run_on_this_thread(
     client: Client,
     stopping: watch::Sender<bool>,
 ) -> Result<(), Error> {
-    let work = async {
-        let end = run_worker(&shared, 0, client.clone(), stopping.subscribe()).await;
+    let worker = async {
+        let outcome = run_worker(&shared, 0, client.clone(), stopping.subscribe()).await;
         stopping.send_replace(true);
-        end
+        outcome
     };
-    let follow = async {
+
+    let background = async {
         if !has_background_work(&shared) {
             return Ok(());
         }
-        let end = Box::pin(run_background(
+        let outcome = Box::pin(run_background(
             &shared,
             client.clone(),
             stopping.subscribe(),
         ))
         .await;
         stopping.send_replace(true);
-        end
+        outcome
     };
-    let (worked, followed) = tokio::join!(biased; work, follow);
-    worked.and(followed)
+
+    let (worker_outcome, background_outcome) = tokio::join!(biased; worker, background);
+    worker_outcome.and(background_outcome)
 }
 
 fn start_thread(
-    part: ThreadRole,
+    role: ThreadRole,
     shared: Arc<SharedAppState>,
     stop: watch::Receiver<bool>,
     exit_tx: mpsc::Sender<Result<(), Error>>,
@@ -87,29 +99,38 @@ fn start_thread(
         .enable_all()
         .build()
         .map_err(failed)?;
-    let name = match part {
+    let name = match role {
         ThreadRole::Worker(number) => format!("streams-{number}"),
         ThreadRole::Background => "streams-global".to_owned(),
     };
+
     let run = move || {
-        let mut report = ThreadExitGuard {
+        let mut exit_guard = ThreadExitGuard {
             exit_tx,
             end: Err(Error::State("a thread panicked".to_owned())),
         };
-        report.end = tokio::task::LocalSet::new().block_on(&runtime, async move {
-            // Create a separate client on each thread, because a connection is tied to the runtime that opened it.
-            let client =
-                Client::connect(&shared.options.bootstrap, shared.options.client.clone()).await?;
-            match part {
-                ThreadRole::Worker(number) => run_worker(&shared, number, client, stop).await,
-                ThreadRole::Background => run_background(&shared, client, stop).await,
-            }
-        });
+        exit_guard.end =
+            tokio::task::LocalSet::new().block_on(&runtime, run_role(role, shared, stop));
     };
+
     std::thread::Builder::new()
         .name(name)
         .spawn(run)
         .map_err(failed)
+}
+
+async fn run_role(
+    role: ThreadRole,
+    shared: Arc<SharedAppState>,
+    stop: watch::Receiver<bool>,
+) -> Result<(), Error> {
+    // Create a separate client on each thread, because a connection is tied to the runtime that opened it.
+    let client = Client::connect(&shared.options.bootstrap, shared.options.client.clone()).await?;
+
+    match role {
+        ThreadRole::Worker(number) => run_worker(&shared, number, client, stop).await,
+        ThreadRole::Background => run_background(&shared, client, stop).await,
+    }
 }
 
 /// Reports a thread's exit, even after a panic, so that the other threads stop too.
@@ -160,6 +181,7 @@ async fn run_background(
             None => std::future::pending().await,
         }
     };
+
     tokio::select! {
         biased;
         () = wait_for_stop(&mut stop) => Ok(()),

@@ -79,18 +79,21 @@ async fn create_internal_topic(
         assignments: BTreeMap::new(),
         configs: topic.configs_with_overrides(&options.topic_configs),
     };
+
     if options.accepts_future_timestamps {
         let mut unlimited = new.clone();
         unlimited
             .configs
             .entry(TIMESTAMP_LIMIT_CONFIG.to_owned())
             .or_insert_with(|| i64::MAX.to_string());
+
         match create_if_missing(admin, &unlimited).await {
             // Brokers before Kafka 3.6 have neither the config nor the limit.
             Err(Error::Client(error)) if error.code() == Some(ErrorCode::InvalidConfig) => {}
             created => return created,
         }
     }
+
     create_if_missing(admin, &new).await
 }
 

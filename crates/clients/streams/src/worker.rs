@@ -43,10 +43,10 @@ use standbys::StandbyTasks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use streams_dsl::{GlobalStores, Topology};
+use streams_dsl::{GlobalStores, TaskError, Topology};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use types::Uuid;
+use types::{Timestamp, Uuid};
 
 /// Number of records that a task processes before the next task runs.
 const RECORDS_PER_TIME_SLICE: usize = 1_000;
@@ -95,15 +95,12 @@ pub(crate) struct SharedAppState {
 impl SharedAppState {
     /// Returns the options common to all of the application's consumers.
     pub(crate) fn consumer_options(&self) -> ConsumerOptions {
-        let (isolation, max_bytes) = (
-            self.options.isolation(),
-            self.options.memory_budget().fetch_bytes(),
-        );
-        let max_decompressed_bytes = self.options.memory_budget().decompressed_bytes();
+        let budget = self.options.memory_budget();
+
         ConsumerOptions {
-            isolation,
-            max_bytes,
-            max_decompressed_bytes,
+            isolation: self.options.isolation(),
+            max_bytes: budget.fetch_bytes(),
+            max_decompressed_bytes: budget.decompressed_bytes(),
             ..ConsumerOptions::default()
         }
     }
@@ -185,20 +182,21 @@ impl Worker {
             .global_tables
             .wait_until_restored(&shared.topology)
             .await;
+
         let offset_reset = match shared.options.start {
             None => OffsetResetPolicy::Fail,
             Some(Start::Latest) => OffsetResetPolicy::Latest,
             Some(_) => OffsetResetPolicy::Earliest,
         };
-        let shared_long_poll = shared.options.shared_state_dir.is_some();
-        let consumer = ConsumerOptions {
+        let consumer_options = ConsumerOptions {
             offset_reset,
-            shared_long_poll,
+            shared_long_poll: shared.options.shared_state_dir.is_some(),
             ..shared.consumer_options()
         };
+
         Ok(Box::new(Worker {
             membership: ThreadMembership::new(&shared, &client, thread_index)?,
-            consumer: Consumer::new(client.clone(), consumer),
+            consumer: Consumer::new(client.clone(), consumer_options),
             producer,
             global_stores,
             tasks: BTreeMap::new(),
@@ -238,21 +236,7 @@ impl Worker {
                     .on_thread_rebalancing(self.thread_index),
                 Ok(ExitReason::Stopped) => return Box::pin(self.membership.leave()).await,
                 Err(error) if self.failure_tracker.can_recover_from(&error) => {
-                    tracing::warn!(%error, "thread {} is resuming from its last commit", self.thread_index);
-                    self.shared
-                        .state_tracker
-                        .on_thread_rebalancing(self.thread_index);
-                    self.drop_tasks();
-                    self.membership.recover_if_fenced(&error);
-                    self.shared.counters.recoveries.add(1);
-                    self.is_producer_broken = true;
-
-                    let backoff = if error.is_serde_outage() {
-                        SERDE_OUTAGE_BACKOFF
-                    } else {
-                        RECOVERY_BACKOFF
-                    };
-                    tokio::time::sleep(backoff).await;
+                    self.recover_from(&error).await;
                 }
                 Err(error) => {
                     if let Err(error) = Box::pin(self.abort_and_leave()).await {
@@ -262,6 +246,25 @@ impl Worker {
                 }
             }
         }
+    }
+
+    /// Discards the uncommitted work and backs off, so that the thread can resume from its last commit.
+    async fn recover_from(&mut self, error: &Error) {
+        tracing::warn!(%error, "thread {} is resuming from its last commit", self.thread_index);
+        self.shared
+            .state_tracker
+            .on_thread_rebalancing(self.thread_index);
+        self.drop_tasks();
+        self.membership.recover_if_fenced(error);
+        self.shared.counters.recoveries.add(1);
+        self.is_producer_broken = true;
+
+        let backoff = if error.is_serde_outage() {
+            SERDE_OUTAGE_BACKOFF
+        } else {
+            RECOVERY_BACKOFF
+        };
+        tokio::time::sleep(backoff).await;
     }
 
     async fn abort_and_leave(self: Box<Self>) -> Result<(), Error> {
@@ -305,27 +308,31 @@ impl Worker {
         if self.is_producer_broken {
             Box::pin(self.renew_producer()).await?;
         }
-        let Some(share) = Box::pin(self.find_share(stop)).await? else {
+
+        let Some(assignment) = Box::pin(self.find_assignment(stop)).await? else {
             return Ok(ExitReason::Stopped);
         };
-        Box::pin(self.open_assigned_tasks(&share)).await?;
+        Box::pin(self.open_assigned_tasks(&assignment)).await?;
         Box::pin(self.start_event_time()).await?;
-        if !Box::pin(self.restore_stores(stop)).await? {
+
+        let is_restored = Box::pin(self.restore_stores(stop)).await?;
+        if !is_restored {
             self.drop_tasks();
-            return Ok(if *stop.borrow() {
-                ExitReason::Stopped
-            } else {
-                ExitReason::Rebalance
-            });
+            if *stop.borrow() {
+                return Ok(ExitReason::Stopped);
+            }
+            return Ok(ExitReason::Rebalance);
         }
+
         self.shared.running_tasks.lock().extend(self.tasks.keys());
         self.shared
             .state_tracker
             .on_thread_running(self.thread_index);
-        let left = self.run_poll_loop(stop).await?;
+        let exit_reason = self.run_poll_loop(stop).await?;
+
         Box::pin(self.commit()).await?;
         self.drop_tasks();
-        Ok(left)
+        Ok(exit_reason)
     }
 
     async fn run_poll_loop(
@@ -338,12 +345,12 @@ impl Worker {
         }
 
         loop {
-            if Instant::now() >= self.membership.next_heartbeat_at()
-                && !Box::pin(self.membership.heartbeat()).await?
-            {
+            let owns_tasks = self.heartbeat_if_due().await?;
+            if !owns_tasks {
                 return Ok(ExitReason::Rebalance);
             }
             self.flush_stores_if_due();
+
             if *self.paused_rx.borrow_and_update() {
                 Box::pin(self.commit()).await?;
                 tokio::select! {
@@ -354,6 +361,7 @@ impl Worker {
                 }
                 continue;
             }
+
             // Processing may have been interrupted to send a heartbeat. Finish the buffered records before fetching
             // more.
             let has_work = self.tasks.values().any(|task| task.is_processable());
@@ -373,21 +381,30 @@ impl Worker {
                 }
                 () = self.membership.sleep_until_due(wake) => {}
             }
+
             // The application may have been paused during the poll. Its records then stay buffered.
             if *self.paused_rx.borrow() {
                 continue;
             }
+
             // The `select!` above is biased, so it never polls the standby tasks while input records keep arriving.
             // Apply their fetched records here so that they are not starved.
             Box::pin(self.standbys.apply_fetched(&self.shared)).await?;
-            if self
-                .next_progress_poll()
-                .is_some_and(|at| at <= Instant::now())
+            if let Some(due_at) = self.next_progress_poll()
+                && due_at <= Instant::now()
             {
                 Box::pin(self.poll_progress()).await?;
             }
             Box::pin(self.process_ready()).await?;
         }
+    }
+
+    /// Sends a heartbeat if one is due. Returns whether the thread still owns its tasks.
+    async fn heartbeat_if_due(&mut self) -> Result<bool, Error> {
+        if Instant::now() < self.membership.next_heartbeat_at() {
+            return Ok(true);
+        }
+        Box::pin(self.membership.heartbeat()).await
     }
 
     /// Returns when to check the tasks again if no record arrives.
@@ -422,10 +439,13 @@ impl Worker {
                 subtopology: layout.subtopology_by_source[&topic],
                 partition: records.partition,
             };
-            if let Some(task) = self.tasks.get_mut(&id)
-                && let Some(offset) =
-                    task.add_records(&self.shared.topology, topic, &records, &mut budget_bytes)?
-            {
+            let Some(task) = self.tasks.get_mut(&id) else {
+                continue;
+            };
+
+            let first_left_out =
+                task.add_records(&self.shared.topology, topic, &records, &mut budget_bytes)?;
+            if let Some(offset) = first_left_out {
                 self.consumer
                     .rewind(&records.topic, records.partition, offset);
             }
@@ -436,82 +456,71 @@ impl Worker {
     /// Processes all records that are ready, and commits when due.
     async fn process_ready(&mut self) -> Result<(), Error> {
         self.mark_inputs_at_end();
+
         let ids: Vec<TaskId> = self.tasks.keys().copied().collect();
         loop {
             let mut count = 0;
             for id in &ids {
                 count += self.process_task(*id).await?;
             }
+
             if self.is_commit_due() {
                 self.commit().await?;
             }
+
             if count == 0 || Instant::now() >= self.membership.next_heartbeat_at() {
                 break;
             }
             // Yield so that the next records can arrive.
             tokio::task::yield_now().await;
         }
+
         self.pause_full_inputs();
         self.purge_repartition_topics();
         Ok(())
     }
 
+    /// Runs one time slice of a task and sends its output. Returns the number of records processed or released.
     async fn process_task(&mut self, id: TaskId) -> Result<usize, Error> {
         let Some(task) = self.tasks.get_mut(&id) else {
             return Ok(0);
         };
-        let options = &self.shared.options;
-        task.keeps_late_records = options.on_late_record.is_some();
-        // Earlier records may have left this much output when a record's processing starts.
-        let output_max = options
-            .results_bytes_max
-            .map(|bytes| bytes.saturating_add(PENDING_OUTPUT_BYTES_MAX));
-        task.task.output().set_size_limit(output_max);
+        task.keeps_late_records = self.shared.options.on_late_record.is_some();
         let now = time::now();
-        let globals = &self.global_stores;
-        let dropped = task.task.dropped_records();
-        let (limit, skipped) = (
-            RECORDS_PER_TIME_SLICE.min(self.failure_tracker.records_left_before_commit()),
-            &self.failure_tracker.records_to_skip,
+        let dropped_before = task.task.dropped_records();
+
+        let processed = self.failure_tracker.process_time_slice(
+            &self.shared,
+            task,
+            &self.global_stores,
+            now,
+        )?;
+
+        let output_count_before = task.task.output().records().len();
+        let advanced = advance_clocks(
+            task,
+            self.event_time.as_deref_mut(),
+            &self.shared.topology,
+            &self.global_stores,
+            now,
         );
-        let outcome = self.failure_tracker.catch_panic(id, || {
-            task.process(&self.shared.topology, globals, now, limit, skipped)
-        });
-        self.failure_tracker
-            .record_outcome(&outcome, task.last_processed);
-        // The limit applies to the results of one record. A watermark may close any number of windows.
-        task.task.output().set_size_limit(None);
-        let count = outcome?;
-        let written = task.task.output().records().len();
-        let released = match &mut self.event_time {
-            Some(progress) => progress.advance_task(
-                task,
-                &self.shared.topology,
-                globals,
-                RECORDS_PER_TIME_SLICE,
-                now,
-            ),
-            None => Ok(0),
-        };
-        let advanced = released.and_then(|released| {
-            task.task
-                .advance_wall_clock(globals, now)
-                .map(|()| released)
-        });
-        let advanced = advanced.map_err(|error| task.task_error(error));
-        self.failure_tracker.has_clock_results |=
-            advanced.is_err() || task.task.output().records().len() > written;
-        let released = advanced?;
-        self.shared.counters.processed.add(count as u64);
-        self.shared
-            .counters
-            .dropped
-            .add(task.task.dropped_records() - dropped);
-        match task.task.cached_change_count() > self.shared.options.cache_entries_max {
-            true => self.flush_task(id).await?,
-            false => self.send_task_output(id).await?,
+        if advanced.is_err() || task.task.output().records().len() > output_count_before {
+            self.failure_tracker.has_clock_results = true;
         }
-        Ok(count + released)
+        let released = advanced.map_err(|error| task.task_error(error))?;
+
+        let counters = &self.shared.counters;
+        counters.processed.add(processed as u64);
+        counters
+            .dropped
+            .add(task.task.dropped_records() - dropped_before);
+
+        if task.task.cached_change_count() > self.shared.options.cache_entries_max {
+            self.flush_task(id).await?;
+        } else {
+            self.send_task_output(id).await?;
+        }
+        Ok(processed + released)
     }
 
     /// Updates `is_fully_fetched` for each input partition, by comparing the consumer's position with the partition's
@@ -520,12 +529,13 @@ impl Worker {
         for task in self.tasks.values_mut() {
             let partition = task.id.partition;
             for input in &mut task.inputs {
-                let (at, end) = (
-                    self.consumer.position(&input.name, partition),
-                    self.consumer.end(&input.name, partition),
-                );
-                input.is_fully_fetched =
-                    matches!((at, end), (Some(at), Some(end)) if end >= 0 && at >= end);
+                let position = self.consumer.position(&input.name, partition);
+                let end_offset = self.consumer.end(&input.name, partition);
+
+                input.is_fully_fetched = match (position, end_offset) {
+                    (Some(position), Some(end_offset)) => end_offset >= 0 && position >= end_offset,
+                    _ => false,
+                };
             }
         }
     }
@@ -535,19 +545,70 @@ impl Worker {
     fn pause_full_inputs(&mut self) {
         let inputs: usize = self.tasks.values().map(|task| task.inputs.len()).sum();
         let bytes_max = self.shared.options.memory_budget().input_buffer_bytes() / inputs.max(1);
+
         for task in self.tasks.values_mut() {
-            let (partition, is_blocked) = (task.id.partition, !task.is_processable());
+            let is_blocked = !task.is_processable();
             for input in &mut task.inputs {
-                let is_full = is_blocked
-                    && (input.buffered_records() > MAX_BUFFERED_RECORDS
-                        || input.buffered_bytes() > bytes_max);
-                if is_full != input.is_paused {
-                    self.consumer.set_paused(&input.name, partition, is_full);
-                    input.is_paused = is_full;
+                let is_full = input.buffered_records() > MAX_BUFFERED_RECORDS
+                    || input.buffered_bytes() > bytes_max;
+                let should_pause = is_blocked && is_full;
+
+                if should_pause != input.is_paused {
+                    self.consumer
+                        .set_paused(&input.name, task.id.partition, should_pause);
+                    input.is_paused = should_pause;
                 }
             }
         }
     }
+}
+
+impl FailureTracker {
+    /// Processes a time slice of a task's records, and records the outcome. Returns the number of records processed.
+    fn process_time_slice(
+        &mut self,
+        shared: &SharedAppState,
+        task: &mut ActiveTask,
+        globals: &GlobalStores,
+        now: Timestamp,
+    ) -> Result<usize, Error> {
+        // Earlier records may have left this much output when a record's processing starts.
+        let output_bytes_max = shared
+            .options
+            .results_bytes_max
+            .map(|bytes| bytes.saturating_add(PENDING_OUTPUT_BYTES_MAX));
+        task.task.output().set_size_limit(output_bytes_max);
+
+        let limit = RECORDS_PER_TIME_SLICE.min(self.records_left_before_commit());
+        let outcome = self.catch_panic(task.id, || {
+            task.process(&shared.topology, globals, now, limit, &self.records_to_skip)
+        });
+        self.record_outcome(&outcome, task.last_processed);
+
+        // The limit applies to the results of one record. A watermark may close any number of windows.
+        task.task.output().set_size_limit(None);
+        outcome
+    }
+}
+
+/// Advances a task's event time, if it is tracked, and then its wall clock. Returns the number of buffered records
+/// that were released.
+fn advance_clocks(
+    task: &mut ActiveTask,
+    event_time: Option<&mut event_time::EventTimeProgress>,
+    topology: &Topology,
+    globals: &GlobalStores,
+    now: Timestamp,
+) -> Result<usize, TaskError> {
+    let released = match event_time {
+        Some(progress) => {
+            progress.advance_task(task, topology, globals, RECORDS_PER_TIME_SLICE, now)?
+        }
+        None => 0,
+    };
+
+    task.task.advance_wall_clock(globals, now)?;
+    Ok(released)
 }
 
 /// Waits until the application is asked to stop.

@@ -57,16 +57,15 @@ impl StateDatabase {
 
     /// Deletes all stores whose names start with `prefix`.
     pub(crate) fn delete_stores_with_prefix(&self, prefix: &str) -> Result<(), Error> {
-        let forget = |name: &str| {
-            self.database
-                .delete_keyspace(self.database.keyspace(name, keyspace_options)?)
-        };
-        let names = self.database.list_keyspace_names();
-        let forgotten = names
-            .iter()
-            .filter(|name| name.starts_with(prefix))
-            .try_for_each(|name| forget(name));
-        forgotten.map_err(|error| disk_error(&self.dir, &error))
+        for name in self.database.list_keyspace_names() {
+            if name.starts_with(prefix) {
+                self.database
+                    .keyspace(&name, keyspace_options)
+                    .and_then(|rows| self.database.delete_keyspace(rows))
+                    .map_err(|error| disk_error(&self.dir, &error))?;
+            }
+        }
+        Ok(())
     }
 
     /// Opens a store's keyspace and returns it with the store's changelog offsets. Existing rows are deleted if they
@@ -79,12 +78,13 @@ impl StateDatabase {
     ) -> fjall::Result<(Keyspace, ChangelogProgress)> {
         let mut rows = self.database.keyspace(name, keyspace_options)?;
         let mut progress = match ChangelogProgress::read(&rows)? {
-            Some(known) if known.is_valid_for(topic, ends) => known,
+            Some(stored) if stored.is_valid_for(topic, ends) => stored,
             _ => ChangelogProgress {
                 topic,
                 offsets: Vec::new(),
             },
         };
+
         if progress.offsets.is_empty() && !rows.is_empty()? {
             tracing::info!(
                 "state store {name} does not match its changelog; rebuilding it from the changelog"
@@ -92,6 +92,7 @@ impl StateDatabase {
             self.database.delete_keyspace(rows)?;
             rows = self.database.keyspace(name, keyspace_options)?;
         }
+
         progress.offsets.resize(ends.len(), Offset(0));
         Ok((rows, progress))
     }
@@ -134,6 +135,7 @@ impl DiskStores {
             .files
             .open_keyspace(&name, topic, ends)
             .map_err(|error| disk_error(dir, &error))?;
+
         let store = SharedStore::new(DiskStore::new(
             rows,
             progress,
@@ -143,6 +145,7 @@ impl DiskStores {
         ));
         budget.register_store(store.downgrade());
         self.open.lock().insert(name, store.downgrade());
+
         Ok(OpenStore {
             store,
             partition: 0,

@@ -63,23 +63,30 @@ impl<S: StateStore + Sync> StateStore for SharedStore<S> {
     }
 
     fn scan<'a>(&'a self, from: Bound<&[u8]>) -> RowIter<'a> {
-        let mut from = Some(from.map(<[u8]>::to_vec));
-        let (mut rows, mut count) = (VecDeque::<Row>::new(), FIRST_SCAN_BATCH_ROWS);
+        let mut next_batch_start = Some(from.map(<[u8]>::to_vec));
+        let mut batch_size = FIRST_SCAN_BATCH_ROWS;
+        let mut batch = VecDeque::<Row>::new();
+
         Box::new(std::iter::from_fn(move || {
-            if rows.is_empty()
-                && let Some(next) = from.take()
-            {
+            if batch.is_empty() {
+                let start = next_batch_start.take()?;
                 let store = self.0.read();
-                let read = store.scan(next.as_ref().map(|key| &key[..])).take(count);
-                rows.extend(read.map(|(key, value)| (key.into_owned(), value.into_owned())));
-                from = rows
-                    .back()
-                    .filter(|_| rows.len() == count)
-                    .map(|(key, _)| Bound::Excluded(key.clone()));
-                count = SCAN_BATCH_ROWS;
+                let rows = store
+                    .scan(start.as_ref().map(|key| &key[..]))
+                    .take(batch_size);
+                batch.extend(rows.map(|(key, value)| (key.into_owned(), value.into_owned())));
+
+                // Only a full batch can be followed by more rows.
+                if batch.len() == batch_size
+                    && let Some((last_key, _)) = batch.back()
+                {
+                    next_batch_start = Some(Bound::Excluded(last_key.clone()));
+                }
+                batch_size = SCAN_BATCH_ROWS;
             }
-            rows.pop_front()
-                .map(|(key, value)| (Cow::Owned(key), Cow::Owned(value)))
+
+            let (key, value) = batch.pop_front()?;
+            Some((Cow::Owned(key), Cow::Owned(value)))
         }))
     }
 

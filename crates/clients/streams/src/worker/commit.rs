@@ -39,6 +39,7 @@ impl SharedAppState {
             }),
             ProcessingGuarantee::AtLeastOnce => None,
         };
+
         let buffer_bytes = self.options.memory_budget().producer_bytes();
         let options = ProducerOptions {
             transactional,
@@ -70,20 +71,31 @@ impl Worker {
         let Some(task) = self.tasks.get_mut(&id) else {
             return Ok(());
         };
+
         task.count_deferred_skips();
         task.collect_rejected_rows(time::now());
         if task.task.output().records().len() == 0 && task.dead_letters.is_empty() {
             return Ok(());
         }
+
         // Check for disk errors before sending, because the output may have been computed from a failed store read.
         self.shared.stores.check_disk_error()?;
         self.route_task_output(id).await?;
         self.begin_txn_if_needed()?;
         self.send_dead_letters(id).await?;
+
+        self.send_output_records(id).await
+    }
+
+    /// Produces a task's output records, and remembers the last delivery to each changelog.
+    async fn send_output_records(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else {
             return Ok(());
         };
-        let (topics, now) = (self.shared.topology.topics(), time::now());
+        let topics = self.shared.topology.topics();
+        let changelogs = &self.shared.resolved_topology.subtopology_by_changelog;
+        let now = time::now();
+
         for record in task.task.output().records() {
             let topic = record.dynamic_topic.unwrap_or(&topics[record.topic]);
             let headers = record.headers.0.iter().map(|(key, value)| Header {
@@ -98,6 +110,7 @@ impl Worker {
                 }
                 timestamp => timestamp,
             };
+
             let to_send = ProducerRecord {
                 partition: record.partition.map(|partition| partition.0),
                 key: record.key,
@@ -106,16 +119,13 @@ impl Worker {
                 timestamp_ms: Some(timestamp.0),
             };
             let delivery = self.producer.send(topic, &to_send).await?;
-            if self
-                .shared
-                .resolved_topology
-                .subtopology_by_changelog
-                .contains_key(&record.topic)
-            {
+
+            if changelogs.contains_key(&record.topic) {
                 task.last_changelog_deliveries
                     .insert(record.topic, delivery);
             }
         }
+
         task.task.output().clear();
         task.is_dirty = true;
         Ok(())
@@ -126,12 +136,14 @@ impl Worker {
         let Some(task) = self.tasks.get_mut(&id) else {
             return Ok(());
         };
+
         let dropped = task.task.dropped_records();
         self.failure_tracker.catch_panic(id, || {
             task.task
                 .flush(&self.global_stores, time::now())
                 .map_err(|error| task.task_error(error))
         })?;
+
         self.shared
             .counters
             .dropped
@@ -167,6 +179,7 @@ impl Worker {
         let Some(task) = self.tasks.get_mut(&id) else {
             return Ok(());
         };
+
         let shared = Arc::clone(&self.shared);
         let SharedAppState {
             application,
@@ -190,41 +203,53 @@ impl Worker {
                     .as_ref()
                     .unwrap_or(&ErrorPolicy::Skip),
             };
-            let DeadLetter {
-                topic,
-                partition,
-                offset,
-                reason: message,
-                ..
-            } = &dead_letter;
-            if *policy == ErrorPolicy::Stop {
-                let (topic, message) = (topic.clone(), message.clone());
-                return Err(Error::Record {
-                    topic,
-                    partition: *partition,
-                    offset: *offset,
-                    message,
-                });
-            }
-            let destination = match policy.dead_letter_topic(application) {
-                Some(name) => self.ensure_dead_letter_topic(&name).await?.then_some(name),
-                None => None,
-            };
-            let Some(name) = destination else {
-                tracing::warn!(
-                    "skipping the record in {topic}-{partition} at offset {offset}: {message}"
-                );
-                continue;
-            };
-            tracing::warn!(
-                "sending the record in {topic}-{partition} at offset {offset} to dead-letter topic {name}: {message}"
-            );
-            let dead_letter = shared.with_readable_value(dead_letter);
-            dead_letter
-                .send(&self.producer, &name, options.dead_letters.copies_records)
+
+            self.apply_error_policy(policy, application, dead_letter)
                 .await?;
         }
         Ok(())
+    }
+
+    /// Stops the application, skips the record or sends it to a dead-letter topic, as `policy` requires.
+    async fn apply_error_policy(
+        &mut self,
+        policy: &ErrorPolicy,
+        application: &str,
+        dead_letter: DeadLetter,
+    ) -> Result<(), Error> {
+        let DeadLetter {
+            topic,
+            partition,
+            offset,
+            reason: message,
+            ..
+        } = &dead_letter;
+        if *policy == ErrorPolicy::Stop {
+            return Err(Error::Record {
+                topic: topic.clone(),
+                partition: *partition,
+                offset: *offset,
+                message: message.clone(),
+            });
+        }
+
+        let destination = match policy.dead_letter_topic(application) {
+            Some(name) => self.ensure_dead_letter_topic(&name).await?.then_some(name),
+            None => None,
+        };
+        let Some(name) = destination else {
+            tracing::warn!(
+                "skipping the record in {topic}-{partition} at offset {offset}: {message}"
+            );
+            return Ok(());
+        };
+
+        tracing::warn!(
+            "sending the record in {topic}-{partition} at offset {offset} to dead-letter topic {name}: {message}"
+        );
+        let copies_record = self.shared.options.dead_letters.copies_records;
+        let dead_letter = self.shared.with_readable_value(dead_letter);
+        dead_letter.send(&self.producer, &name, copies_record).await
     }
 
     /// Creates a dead-letter topic on first use. Returns `false` if the topic is optional and the cluster refused to
@@ -233,16 +258,12 @@ impl Worker {
         if let Some(exists) = self.dead_letter_topics.get(name) {
             return Ok(*exists);
         }
+
         let options = &self.shared.options;
         let configs = &options.dead_letters.topic_configs;
-        let exists = match topics::ensure_single_partition_topic(
-            &self.client,
-            name,
-            configs,
-            options,
-        )
-        .await
-        {
+        let created =
+            topics::ensure_single_partition_topic(&self.client, name, configs, options).await;
+        let exists = match created {
             Ok(()) => true,
             Err(error) if options.dead_letters.is_topic_optional && !error.is_recoverable() => {
                 tracing::warn!(%error, "failed to create dead-letter topic {name}; skipped records are only logged");
@@ -250,6 +271,7 @@ impl Worker {
             }
             Err(error) => return Err(error),
         };
+
         self.dead_letter_topics.insert(name.to_owned(), exists);
         Ok(exists)
     }
@@ -269,11 +291,11 @@ impl Worker {
             .sum();
         let is_full = bytes > self.shared.options.memory_budget().max_uncommitted_bytes()
             || self.failure_tracker.records_left_before_commit() == 0;
-        (is_full
-            || self
-                .last_committed_at
-                .is_none_or(|at| at.elapsed() >= interval))
-            && self.tasks.values().any(|task| task.is_dirty)
+        let has_interval_elapsed = self
+            .last_committed_at
+            .is_none_or(|committed_at| committed_at.elapsed() >= interval);
+
+        (is_full || has_interval_elapsed) && self.tasks.values().any(|task| task.is_dirty)
     }
 
     /// Commits all processed records.
@@ -287,10 +309,12 @@ impl Worker {
         if dirty.is_empty() {
             return Ok(());
         }
+
         for &id in &dirty {
             self.flush_task(id).await?;
         }
         self.shared.stores.check_disk_error()?;
+
         let offsets = self.offsets_to_commit(&dirty);
         let member = self.membership.metadata(&self.shared);
         match self.shared.options.guarantee {
@@ -308,15 +332,16 @@ impl Worker {
                     .await?;
             }
         }
-        self.tasks
-            .values_mut()
-            .filter(|task| task.is_dirty)
-            .for_each(|task| task.commit_local_state());
-        if let Some(counters) = &self.shared.options.skip_counters {
-            self.tasks
-                .values_mut()
-                .for_each(|task| counters.merge(&task.take_skip_counts()));
+
+        for task in self.tasks.values_mut().filter(|task| task.is_dirty) {
+            task.commit_local_state();
         }
+        if let Some(counters) = &self.shared.options.skip_counters {
+            for task in self.tasks.values_mut() {
+                counters.merge(&task.take_skip_counts());
+            }
+        }
+
         self.failure_tracker.on_commit(&self.tasks);
         self.shared.counters.commits.add(1);
         self.last_committed_at = Some(Instant::now());

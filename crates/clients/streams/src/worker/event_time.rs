@@ -39,6 +39,17 @@ struct Barrier {
     release_until: Timestamp,
 }
 
+impl Barrier {
+    /// Returns whether the task has read each of the barrier's topics up to its end offset.
+    fn is_reached_by(&self, task: &ActiveTask) -> bool {
+        self.ends.iter().all(|&(topic, end)| {
+            task.inputs
+                .iter()
+                .any(|input| input.topic == topic && input.committable_offset() >= end)
+        })
+    }
+}
+
 #[derive(Default)]
 struct TaskBarriers {
     pending: VecDeque<Barrier>,
@@ -72,26 +83,18 @@ impl EventTimeProgress {
                 watermark,
                 complete_until,
             } = bounds[task.id.subtopology];
-            let newest =
+            let previous_newest =
                 std::mem::replace(&mut barriers.newest_buffered, task.task.newest_buffered());
-            let snapshot = self.tracker.snapshot();
-            let internal = task
-                .inputs
-                .iter()
-                .map(|input| input.topic)
-                .filter(|&topic| is_internal(topic));
-            let ends: Option<Vec<(usize, i64)>> = internal
-                .map(|topic| Some((topic, snapshot.get(&(topic, task.id.partition))?.end)))
-                .collect();
-            if let Some(ends) = ends {
-                barriers.pending.truncate(MAX_BARRIERS - 1);
-                let release_until = complete_until.min(newest.unwrap_or(Timestamp::NONE));
-                barriers.pending.push_back(Barrier {
-                    ends,
-                    watermark,
-                    release_until,
-                });
-            }
+            let Some(ends) = repartition_end_offsets(&self.tracker, task, &is_internal) else {
+                continue;
+            };
+
+            barriers.pending.truncate(MAX_BARRIERS - 1);
+            barriers.pending.push_back(Barrier {
+                ends,
+                watermark,
+                release_until: complete_until.min(previous_newest.unwrap_or(Timestamp::NONE)),
+            });
         }
     }
 
@@ -110,19 +113,17 @@ impl EventTimeProgress {
             .inputs
             .iter()
             .any(|input| input.committable_offset() > input.committed);
+
         let Some(barriers) = self.tasks.get_mut(&task.id) else {
             return Ok(0);
         };
+
         let mut released = 0;
         while let Some(barrier) = barriers.pending.front() {
-            let is_read = |&(topic, end): &(usize, i64)| {
-                task.inputs
-                    .iter()
-                    .any(|input| input.topic == topic && input.committable_offset() >= end)
-            };
-            if !barrier.ends.iter().all(is_read) {
+            if !barrier.is_reached_by(task) {
                 break;
             }
+
             released += task.release_buffered(
                 topology,
                 globals,
@@ -133,14 +134,33 @@ impl EventTimeProgress {
             if released == limit {
                 break;
             }
-            task.is_dirty |= task
+
+            let has_advanced = task
                 .task
                 .advance_watermark(globals, barrier.watermark, now)?;
+            task.is_dirty |= has_advanced;
             barriers.pending.pop_front();
         }
+
         task.is_dirty |= released > 0;
         Ok(released)
     }
+}
+
+/// Returns the end offsets of a task's repartition topics, or `None` if the tracker's snapshot lacks one of them.
+fn repartition_end_offsets(
+    tracker: &ProgressTracker,
+    task: &ActiveTask,
+    is_internal: impl Fn(usize) -> bool,
+) -> Option<Vec<(usize, i64)>> {
+    let mut ends = Vec::new();
+    for input in &task.inputs {
+        if is_internal(input.topic) {
+            let progress = tracker.snapshot().get(&(input.topic, task.id.partition))?;
+            ends.push((input.topic, progress.end));
+        }
+    }
+    Some(ends)
 }
 
 impl Worker {
@@ -150,56 +170,60 @@ impl Worker {
         if !self.shared.topology.tracks_event_time() || self.tasks.is_empty() {
             return Ok(());
         }
+
         let counts = self.input_partition_counts().await?;
         let count = |topic: usize| counts.get(&topic).copied().unwrap_or(0);
         let Some(tracker) = ProgressTracker::new(&self.shared.topology, count) else {
             return Ok(());
         };
+
         for task in self.tasks.values_mut() {
             task.task
                 .track_event_time(tracker.is_single_partition(task.id.subtopology));
         }
-        if tracker.is_needed() {
-            let following = self
-                .tasks
-                .keys()
-                .filter(|id| tracker.has_watermark(id.subtopology));
-            let (tasks, now) = (
-                following
-                    .map(|id| (*id, TaskBarriers::default()))
-                    .collect_map(),
-                Instant::now(),
-            );
-            let progress = EventTimeProgress {
-                tracker,
-                tasks,
-                started_at: now,
-                polled_at: now,
-                changed_at: now,
-            };
-            self.event_time = Some(Box::new(progress));
+        if !tracker.is_needed() {
+            return Ok(());
         }
+
+        let tasks = self
+            .tasks
+            .keys()
+            .filter(|id| tracker.has_watermark(id.subtopology))
+            .map(|id| (*id, TaskBarriers::default()))
+            .collect_map();
+        let now = Instant::now();
+        self.event_time = Some(Box::new(EventTimeProgress {
+            tracker,
+            tasks,
+            started_at: now,
+            polled_at: now,
+            changed_at: now,
+        }));
         Ok(())
     }
 
     /// Returns when the next snapshot is due, or `None` if no task of this thread needs one.
     pub(super) fn next_progress_poll(&self) -> Option<Instant> {
-        let progress = self
-            .event_time
-            .as_ref()
-            .filter(|progress| !progress.tasks.is_empty())?;
-        let has_changed = self
-            .last_committed_at
-            .is_some_and(|at| at > progress.polled_at)
-            || progress.polled_at.duration_since(progress.changed_at) < SETTLING_TIME;
-        let interval = match self
+        let progress = self.event_time.as_ref()?;
+        if progress.tasks.is_empty() {
+            return None;
+        }
+
+        let has_buffered_records = self
             .tasks
             .values()
-            .any(|task| task.task.newest_buffered().is_some())
-        {
-            true => BUFFERED_INTERVAL,
-            false if has_changed => ACTIVE_INTERVAL,
-            false => IDLE_INTERVAL,
+            .any(|task| task.task.newest_buffered().is_some());
+        let has_committed_since_poll = self
+            .last_committed_at
+            .is_some_and(|committed_at| committed_at > progress.polled_at);
+        let is_settling = progress.polled_at.duration_since(progress.changed_at) < SETTLING_TIME;
+
+        let interval = if has_buffered_records {
+            BUFFERED_INTERVAL
+        } else if has_committed_since_poll || is_settling {
+            ACTIVE_INTERVAL
+        } else {
+            IDLE_INTERVAL
         };
         Some(progress.polled_at + interval)
     }
@@ -210,10 +234,12 @@ impl Worker {
         let Some(progress) = &mut self.event_time else {
             return Ok(());
         };
+
         progress.polled_at = Instant::now();
         if snapshot != *progress.tracker.snapshot() {
             progress.changed_at = progress.polled_at;
         }
+
         let now_ms = i64::try_from(progress.started_at.elapsed().as_millis()).unwrap_or(i64::MAX);
         let bounds = progress.tracker.update(snapshot, now_ms);
         let topology = &self.shared.topology;
@@ -225,30 +251,26 @@ impl Worker {
 
     /// Returns the current partition count of each source and repartition topic, by topic index.
     async fn input_partition_counts(&self) -> Result<BTreeMap<usize, usize>, Error> {
-        let (layout, topics) = (
-            &self.shared.resolved_topology,
-            self.shared.topology.topics(),
-        );
-        let with_tasks = layout
-            .subtopologies
-            .iter()
-            .filter(|subtopology| !subtopology.is_global);
-        let inputs: Vec<usize> = with_tasks
-            .flat_map(|subtopology| subtopology.sources.iter().copied())
-            .collect();
+        let mut inputs = Vec::new();
+        for subtopology in &self.shared.resolved_topology.subtopologies {
+            if !subtopology.is_global {
+                inputs.extend_from_slice(&subtopology.sources);
+            }
+        }
+
+        let topics = self.shared.topology.topics();
         let names: Vec<&str> = inputs.iter().map(|&topic| &*topics[topic]).collect();
         let metadata = self.client.refresh_topics(&names).await?;
+
         let mut counts = BTreeMap::new();
         for (&topic, name) in inputs.iter().zip(names) {
             let count = match metadata.topics.get(name) {
-                Some(found) => found.partitions.len(),
+                Some(described) => described.partitions.len(),
                 // Leaving the topic out would let the watermark overtake it.
-                None => self
-                    .client
-                    .refresh_topic(name, false)
-                    .await?
-                    .partitions
-                    .len(),
+                None => {
+                    let described = self.client.refresh_topic(name, false).await?;
+                    described.partitions.len()
+                }
             };
             counts.insert(topic, count);
         }
@@ -258,44 +280,73 @@ impl Worker {
     async fn fetch_progress(&self) -> Result<BTreeMap<InputPartitionId, PartitionProgress>, Error> {
         let topology = &self.shared.topology;
         let counts = self.input_partition_counts().await?;
+
         // The last completed commit is a valid lower bound, so there is no need to wait for pending ones.
         let admin = Admin::new(self.client.clone());
         let committed = admin
             .group_offsets(&self.shared.application, Isolation::ReadUncommitted)
             .await?;
-        let mut snapshot = BTreeMap::new();
+
         // A repartition topic is listed up to its high watermark, because the commit of a transaction's offsets can
         // become visible before that of its records.
-        for (is_internal, isolation) in [
-            (true, Isolation::ReadUncommitted),
-            (false, self.shared.options.isolation()),
-        ] {
-            let mut ids: Vec<InputPartitionId> = Vec::new();
-            for (&topic, &count) in counts
-                .iter()
-                .filter(|(topic, _)| topology.is_internal(**topic) == is_internal)
-            {
-                ids.extend((0..).take(count).map(|partition| (topic, partition)));
-            }
-            let named: Vec<(&str, i32)> = ids
-                .iter()
-                .map(|id| (&*topology.topics()[id.0], id.1))
-                .collect();
-            let ends = self
-                .client
-                .list_offsets(&named, LATEST_TIMESTAMP, isolation)
-                .await?;
-            for (id, partition) in ids.iter().zip(&named) {
-                let known = committed.get(&(partition.0.to_owned(), partition.1));
-                let metadata = known.map_or("", |known| known.metadata.as_str());
-                let progress = PartitionProgress {
-                    committed: known.map_or(0, |known| known.offset),
-                    end: ends[partition],
-                    clocks: offset_metadata::decode_clocks(metadata, topology.clock_count()),
-                };
-                snapshot.insert(*id, progress);
-            }
+        let repartition_ends = self
+            .list_end_offsets(
+                &counts,
+                |topic| topology.is_internal(topic),
+                Isolation::ReadUncommitted,
+            )
+            .await?;
+        let source_ends = self
+            .list_end_offsets(
+                &counts,
+                |topic| !topology.is_internal(topic),
+                self.shared.options.isolation(),
+            )
+            .await?;
+
+        let mut snapshot = BTreeMap::new();
+        for ((topic, partition), end) in repartition_ends.into_iter().chain(source_ends) {
+            let name = topology.topics()[topic].to_string();
+            let (offset, metadata) = match committed.get(&(name, partition)) {
+                Some(commit) => (commit.offset, commit.metadata.as_str()),
+                None => (0, ""),
+            };
+
+            let progress = PartitionProgress {
+                committed: offset,
+                end,
+                clocks: offset_metadata::decode_clocks(metadata, topology.clock_count()),
+            };
+            snapshot.insert((topic, partition), progress);
         }
         Ok(snapshot)
+    }
+
+    /// Returns the end offset of each partition of the selected topics. `counts` has each topic's partition count.
+    async fn list_end_offsets(
+        &self,
+        counts: &BTreeMap<usize, usize>,
+        is_selected: impl Fn(usize) -> bool,
+        isolation: Isolation,
+    ) -> Result<Vec<(InputPartitionId, i64)>, Error> {
+        let mut ids: Vec<InputPartitionId> = Vec::new();
+        for (&topic, &count) in counts {
+            if is_selected(topic) {
+                ids.extend((0..).take(count).map(|partition| (topic, partition)));
+            }
+        }
+
+        let topics = self.shared.topology.topics();
+        let partitions: Vec<(&str, i32)> = ids
+            .iter()
+            .map(|&(topic, partition)| (&*topics[topic], partition))
+            .collect();
+        let ends = self
+            .client
+            .list_offsets(&partitions, LATEST_TIMESTAMP, isolation)
+            .await?;
+
+        let ends_in_order = partitions.iter().map(|partition| ends[partition]);
+        Ok(ids.into_iter().zip(ends_in_order).collect())
     }
 }

@@ -61,15 +61,19 @@ impl FailureTracker {
         if self.stop_on_failure {
             return run();
         }
+
         // Any state that the operators left inconsistent is dropped with the task.
         catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
-            let text = panic
-                .downcast_ref::<String>()
-                .map(String::as_str)
-                .or_else(|| panic.downcast_ref().copied());
+            let message = if let Some(message) = panic.downcast_ref::<String>() {
+                message.as_str()
+            } else if let Some(message) = panic.downcast_ref::<&str>() {
+                message
+            } else {
+                "no panic message"
+            };
             Err(Error::Panic {
                 task,
-                message: text.unwrap_or("no panic message").to_owned(),
+                message: message.to_owned(),
             })
         })
     }
@@ -90,19 +94,23 @@ impl FailureTracker {
         match outcome {
             Ok(0) => {}
             Ok(count) => {
-                (self.uncommitted_record_count, self.last_uncommitted_record) =
-                    (self.uncommitted_record_count + count, last)
+                self.uncommitted_record_count += count;
+                self.last_uncommitted_record = last;
             }
-            Err(_) => (self.uncommitted_record_count, self.last_uncommitted_record) = (1, last),
+            Err(_) => {
+                self.uncommitted_record_count = 1;
+                self.last_uncommitted_record = last;
+            }
         }
     }
 
     /// Updates the tracker after a successful commit. A record that was marked to be skipped is forgotten once its task
     /// has moved past it.
     pub(super) fn on_commit(&mut self, tasks: &ActiveTasks) {
-        (self.uncommitted_record_count, self.max_records_per_commit) =
-            (0, self.max_records_per_commit.saturating_mul(2));
+        self.uncommitted_record_count = 0;
+        self.max_records_per_commit = self.max_records_per_commit.saturating_mul(2);
         self.has_clock_results = false;
+
         self.records_to_skip.retain(|position, _| {
             tasks
                 .values()
@@ -120,24 +128,31 @@ impl FailureTracker {
 
     /// Returns whether the thread can resume from its last commit after this error.
     pub(super) fn can_recover_from(&mut self, error: &Error) -> bool {
-        let last = self
-            .last_uncommitted_record
-            .filter(|_| !self.has_clock_results);
-        self.has_clock_results = false;
-        match (std::mem::take(&mut self.uncommitted_record_count), last) {
+        let suspect_count = std::mem::take(&mut self.uncommitted_record_count);
+        let had_clock_results = std::mem::take(&mut self.has_clock_results);
+
+        if error.is_serde_outage() {
             // Each retry meets the same outage. Small commits keep it from repeating the output of the other tasks.
-            _ if error.is_serde_outage() => {
-                self.max_records_per_commit = 1;
-                true
-            }
-            _ if error.is_recoverable() => true,
-            _ if self.stop_on_failure || !error.is_record_error() => false,
-            (1, Some(last)) => self.skip_record(last, error),
-            (suspects, _) => {
-                self.max_records_per_commit = (suspects / 2).max(1);
-                suspects > 1
-            }
+            self.max_records_per_commit = 1;
+            return true;
         }
+        if error.is_recoverable() {
+            return true;
+        }
+        if self.stop_on_failure || !error.is_record_error() {
+            return false;
+        }
+
+        if suspect_count == 1
+            && !had_clock_results
+            && let Some(position) = self.last_uncommitted_record
+        {
+            return self.skip_record(position, error);
+        }
+
+        // Narrow the search for the failing record.
+        self.max_records_per_commit = (suspect_count / 2).max(1);
+        suspect_count > 1
     }
 
     /// Marks a record to be skipped. Returns `false` if too many consecutive records have been skipped. Also returns
@@ -145,15 +160,24 @@ impl FailureTracker {
     /// be written.
     fn skip_record(&mut self, position: RecordPosition, error: &Error) -> bool {
         let (topic, partition, offset) = position;
-        let (before, count) = self.rows.entry((topic, partition)).or_insert((offset, 0));
+        let (last_offset, failure_count) =
+            self.rows.entry((topic, partition)).or_insert((offset, 0));
+
         // Offsets that differ by 2 also count as consecutive, because a transaction marker may lie between the two
         // records.
-        (*before, *count) = (offset, if offset - *before <= 2 { *count + 1 } else { 1 });
-        *count <= MAX_CONSECUTIVE_FAILURES
-            && self
-                .records_to_skip
-                .insert(position, error.to_string())
-                .is_none()
+        let is_consecutive = offset - *last_offset <= 2;
+        *failure_count = if is_consecutive {
+            *failure_count + 1
+        } else {
+            1
+        };
+        *last_offset = offset;
+        if *failure_count > MAX_CONSECUTIVE_FAILURES {
+            return false;
+        }
+
+        let earlier_failure = self.records_to_skip.insert(position, error.to_string());
+        earlier_failure.is_none()
     }
 }
 

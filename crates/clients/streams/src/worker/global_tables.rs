@@ -45,24 +45,28 @@ impl GlobalTables {
         isolation: Isolation,
     ) -> Result<GlobalTables, Error> {
         let mut tables = BTreeMap::new();
-        for part in layout.subtopologies.iter().filter(|part| part.is_global) {
-            let (topic, name) = (
-                topology.topics()[part.sources[0]].clone(),
-                &part.stores[0].name,
-            );
+        for subtopology in layout
+            .subtopologies
+            .iter()
+            .filter(|subtopology| subtopology.is_global)
+        {
+            let topic = topology.topics()[subtopology.sources[0]].clone();
+            let name = &subtopology.stores[0].name;
+
             let described = client.refresh_topic(&topic, false).await?;
             let partitions: Vec<(&str, i32)> = described
                 .partitions
                 .iter()
-                .map(|one| (&*topic, one.partition))
+                .map(|metadata| (&*topic, metadata.partition))
                 .collect();
-            let startup_end_offsets = client
+            let ends = client
                 .list_offsets(&partitions, LATEST_TIMESTAMP, isolation)
                 .await?;
             let startup_end_offsets: Vec<Offset> = partitions
                 .iter()
-                .map(|tp| Offset(startup_end_offsets[tp]))
+                .map(|partition| Offset(ends[partition]))
                 .collect();
+
             let store = stores.open_global(name, described.id, &startup_end_offsets)?;
             tables.insert(
                 name.clone(),
@@ -73,6 +77,7 @@ impl GlobalTables {
                 },
             );
         }
+
         Ok(GlobalTables {
             is_read: watch::Sender::new(tables.is_empty()),
             tables,
@@ -117,31 +122,30 @@ pub(crate) async fn update_global_tables(
         ..shared.consumer_options()
     };
     let mut consumer = Consumer::new(client, options);
+
     let mut behind = Vec::new();
-    for GlobalTable {
-        topic,
-        store,
-        startup_end_offsets,
-    } in shared.global_tables.tables.values()
-    {
-        for ((at, end), partition) in startup_end_offsets.iter().enumerate().zip(0..) {
-            let start = Some(store.resume_offset(at).0)
-                .filter(|offset| *offset > 0)
-                .map_or(Start::Earliest, Start::Offset);
-            consumer.assign(topic, partition, start).await?;
-            behind.push((topic, partition, end.0));
+    for table in shared.global_tables.tables.values() {
+        for (partition, end) in (0_i32..).zip(&table.startup_end_offsets) {
+            let start = match table.store.resume_offset(partition.unsigned_abs() as usize) {
+                Offset(offset) if offset > 0 => Start::Offset(offset),
+                _ => Start::Earliest,
+            };
+            consumer.assign(&table.topic, partition, start).await?;
+            behind.push((&table.topic, partition, end.0));
         }
     }
-    let mut writers = BTreeMap::new();
+
+    let mut stores_by_partition = BTreeMap::new();
     loop {
         behind.retain(|(topic, partition, end)| {
             consumer
                 .position(topic, *partition)
-                .is_some_and(|at| at < *end)
+                .is_some_and(|position| position < *end)
         });
         if behind.is_empty() {
             shared.global_tables.is_read.send_replace(true);
         }
+
         for records in poll_with_retries(&mut consumer).await? {
             if is_from_new_topic(&records) {
                 return Err(Error::State(format!(
@@ -150,17 +154,15 @@ pub(crate) async fn update_global_tables(
                 )));
             }
 
-            let open = || {
-                shared.global_tables.stores_for_partition(
-                    &shared.topology,
-                    records.partition.unsigned_abs() as usize,
-                )
-            };
-            apply_records(
-                shared,
-                writers.entry(records.partition).or_insert_with(open),
-                &records,
-            )?;
+            let stores = stores_by_partition
+                .entry(records.partition)
+                .or_insert_with(|| {
+                    let partition = records.partition.unsigned_abs() as usize;
+                    shared
+                        .global_tables
+                        .stores_for_partition(&shared.topology, partition)
+                });
+            apply_records(shared, stores, &records)?;
         }
     }
 }
@@ -183,23 +185,22 @@ fn apply_records(
     stores: &mut GlobalStores,
     records: &PartitionRecords,
 ) -> Result<(), Error> {
-    let (topic, mut count) = (shared.resolved_topology.topic_indexes[&records.topic], 0);
+    let topic = shared.resolved_topology.topic_indexes[&records.topic];
+
+    let mut count = 0;
     records.for_each(&mut |record| {
-        let (offset, timestamp, key, value) =
-            (record.offset, record.timestamp, record.key, record.value);
-        stores.process(
-            topic,
-            InputRecord {
-                offset,
-                timestamp,
-                key,
-                value,
-                headers: &copy_headers(record),
-            },
-        );
+        let input = InputRecord {
+            offset: record.offset,
+            timestamp: record.timestamp,
+            key: record.key,
+            value: record.value,
+            headers: &copy_headers(record),
+        };
+        stores.process(topic, input);
         count += 1;
         ControlFlow::Continue(())
     })?;
+
     shared.counters.restored.add(count);
     shared.stores.check_disk_error()
 }

@@ -223,36 +223,40 @@ impl Handle {
         store: &str,
         key: &K,
     ) -> Result<Option<V>, Error> {
-        let until = Instant::now() + self.running_app()?.options.client.api_timeout;
+        let deadline = Instant::now() + self.running_app()?.options.client.api_timeout;
         loop {
             match self.get(store, key) {
-                Err(Error::TaskNotLocal { .. }) if Instant::now() < until => {}
-                known => return known,
+                Err(Error::TaskNotLocal { .. }) if Instant::now() < deadline => {}
+                outcome => return outcome,
             }
-            let sender = self
-                .running_app()?
-                .remote_queries
-                .as_ref()
-                .map(|channel| channel.sender.clone());
-            let off = || {
-                Error::Invalid(
-                    "querying other instances requires store.queries.enable=true on all instances"
-                        .into(),
-                )
-            };
-            let (sender, (response_tx, response_rx)) =
-                (sender.ok_or_else(off)?, oneshot::channel());
-            let question = RemoteQuery {
+
+            let sender = self.remote_query_sender()?;
+            let (response_tx, response_rx) = oneshot::channel();
+            let query = RemoteQuery {
                 store: store.to_owned(),
                 key: encode_key(key),
                 response_tx,
             };
-            let again = Instant::now() + QUERY_RETRY_INTERVAL;
-            let exchange = async { sender.send(question).await.ok().and(response_rx.await.ok()) };
-            match tokio::time::timeout_at(again, exchange).await {
+
+            let retry_at = Instant::now() + QUERY_RETRY_INTERVAL;
+            let exchange = async {
+                sender.send(query).await.ok()?;
+                response_rx.await.ok()
+            };
+            match tokio::time::timeout_at(retry_at, exchange).await {
                 Ok(Some(row)) => return decode_row(store, row),
-                _ => tokio::time::sleep_until(again).await,
+                Ok(None) | Err(_) => tokio::time::sleep_until(retry_at).await,
             }
+        }
+    }
+
+    fn remote_query_sender(&self) -> Result<tokio::sync::mpsc::Sender<RemoteQuery>, Error> {
+        match &self.running_app()?.remote_queries {
+            Some(channel) => Ok(channel.sender.clone()),
+            None => Err(Error::Invalid(
+                "querying other instances requires store.queries.enable=true on all instances"
+                    .into(),
+            )),
         }
     }
 
@@ -316,14 +320,11 @@ fn range_of_local_tasks<K: Datum, V: Datum>(
     let mut local = Vec::new();
     let mut missing_partitions = Vec::new();
     for partition in 0..shared.resolved_topology.task_count(subtopology) {
-        match local_rows(
-            shared,
-            TaskId {
-                subtopology,
-                partition,
-            },
-            store,
-        ) {
+        let task = TaskId {
+            subtopology,
+            partition,
+        };
+        match local_rows(shared, task, store) {
             Some(rows) => local.push(rows),
             None => missing_partitions.push(partition),
         }

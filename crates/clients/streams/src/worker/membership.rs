@@ -122,18 +122,22 @@ impl SharedAppState {
         number: usize,
     ) -> Result<Option<Producer>, Error> {
         let producer = self.new_producer(client, self.sole_member_txn_id()).await?;
-        let (admin, thread_id) = (Admin::new(client.clone()), self.thread_id(number));
+        let admin = Admin::new(client.clone());
+        let thread_id = self.thread_id(number);
+
         for _ in 0..MAX_JOIN_RECEIVED_CHECKS {
             match admin.describe_group(&self.application, false).await {
                 Ok(group) if !group.members.is_empty() => {
-                    let is_own = |member: &GroupMember| {
+                    let is_this_thread = |member: &GroupMember| {
                         *member.instance_id.as_ref().unwrap_or(&member.id) == thread_id
                     };
-                    return Ok(group.members.iter().all(is_own).then_some(producer));
+                    let is_sole_member = group.members.iter().all(is_this_thread);
+                    return Ok(is_sole_member.then_some(producer));
                 }
                 Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => {
                     return Err(error.into());
                 }
+                // The coordinator has not received this thread's JoinGroup request yet.
                 _ => tokio::time::sleep(JOIN_CHECK_INTERVAL).await,
             }
         }
@@ -240,43 +244,50 @@ impl ThreadMembership {
 
 impl Worker {
     /// Returns the thread's current assignment, or `None` if the application is stopping.
-    pub(super) async fn find_share(
+    pub(super) async fn find_assignment(
         &mut self,
         stop: &mut watch::Receiver<bool>,
     ) -> Result<Option<ThreadAssignment>, Error> {
         if !self.membership.is_classic {
-            let share = tokio::select! {
+            let assignment = tokio::select! {
                 biased;
-                share = self.join_streams_group() => share?,
+                assignment = self.join_streams_group() => assignment?,
                 () = wait_for_stop(stop) => return Ok(None),
             };
-            if share.is_some() {
-                return Ok(share);
+            if assignment.is_some() {
+                return Ok(assignment);
             }
+
+            // The thread must use a classic group instead.
             if self.membership.is_sole_streams_member {
                 self.renew_producer().await?;
             }
             self.membership.is_classic = true;
         }
-        self.find_classic_share(stop).await
+
+        self.find_classic_assignment(stop).await
     }
 
-    async fn find_classic_share(
+    /// Returns the thread's assignment in a classic group, or `None` if the application is stopping. A new thread that
+    /// is the only member gets all tasks, while its JoinGroup request continues in the background.
+    async fn find_classic_assignment(
         &mut self,
         stop: &mut watch::Receiver<bool>,
     ) -> Result<Option<ThreadAssignment>, Error> {
-        if std::mem::take(&mut self.membership.is_new) {
+        if self.membership.is_new {
+            self.membership.is_new = false;
+            let membership = self
+                .shared
+                .new_classic_membership(&self.client, self.thread_index)?;
             let join = self
                 .membership
                 .background_join
-                .insert(BackgroundJoin::start(
-                    self.shared
-                        .new_classic_membership(&self.client, self.thread_index)?,
-                ));
+                .insert(BackgroundJoin::start(membership));
+
             let producer = tokio::select! {
                 biased;
                 () = join.wait_for_response() => None,
-                found = self.shared.sole_member_producer(&self.client, self.thread_index) => found,
+                producer = self.shared.sole_member_producer(&self.client, self.thread_index) => producer,
                 () = wait_for_stop(stop) => return Ok(None),
             };
             if let Some(producer) = producer {
@@ -284,6 +295,7 @@ impl Worker {
                 return Ok(Some(ThreadAssignment::All));
             }
         }
+
         if let Some(join) = &self.membership.background_join {
             tokio::select! {
                 biased;
@@ -295,17 +307,19 @@ impl Worker {
             let (membership, joined) = join.finish().await?;
             self.membership.membership = membership;
             self.renew_producer().await?;
+
             match joined {
+                // `join_group` below waits for the incompatible members to leave.
                 Err(error) if error.code() == Some(ErrorCode::InconsistentGroupProtocol) => {}
                 joined => return Ok(Some(ThreadAssignment::Assigned(joined?))),
             }
         }
-        self.membership
-            .membership
-            .set_assignor(self.shared.assignor()?);
+
+        let assignor = self.shared.assignor()?;
+        self.membership.membership.set_assignor(assignor);
         tokio::select! {
             biased;
-            share = self.join_group() => share.map(Some),
+            assignment = self.join_group() => assignment.map(Some),
             () = wait_for_stop(stop) => Ok(None),
         }
     }
@@ -316,27 +330,28 @@ impl Worker {
         let started = Instant::now();
         loop {
             match self.membership.membership.join().await {
-                Err(error) if error.code() == Some(ErrorCode::InconsistentGroupProtocol) => {
-                    let group = &self.shared.application;
-                    if started.elapsed() > PROTOCOL_SWITCH_TIMEOUT {
-                        return Err(Error::Invalid(format!(
-                            "group {group} has incompatible members, such as Kafka Streams instances or instances \
-                             with a different topology or group.protocol: stop them first"
-                        )));
-                    }
-                    tracing::info!(
-                        "group {group} has incompatible members; waiting for their sessions to expire"
-                    );
-                    tokio::time::sleep(PROTOCOL_SWITCH_BACKOFF).await;
-                    if self.shared.options.group_protocol == GroupProtocol::Auto {
-                        self.membership.is_classic = false;
-                        match self.join_streams_group().await? {
-                            Some(share) => return Ok(share),
-                            None => self.membership.is_classic = true,
-                        }
-                    }
-                }
+                Err(error) if error.code() == Some(ErrorCode::InconsistentGroupProtocol) => {}
                 joined => return Ok(ThreadAssignment::Assigned(joined?)),
+            }
+
+            let group = &self.shared.application;
+            if started.elapsed() > PROTOCOL_SWITCH_TIMEOUT {
+                return Err(Error::Invalid(format!(
+                    "group {group} has incompatible members, such as Kafka Streams instances or instances \
+                     with a different topology or group.protocol: stop them first"
+                )));
+            }
+            tracing::info!(
+                "group {group} has incompatible members; waiting for their sessions to expire"
+            );
+            tokio::time::sleep(PROTOCOL_SWITCH_BACKOFF).await;
+
+            if self.shared.options.group_protocol == GroupProtocol::Auto {
+                self.membership.is_classic = false;
+                if let Some(assignment) = self.join_streams_group().await? {
+                    return Ok(assignment);
+                }
+                self.membership.is_classic = true;
             }
         }
     }
@@ -369,12 +384,13 @@ impl BackgroundJoin {
     fn start(mut membership: Membership) -> BackgroundJoin {
         let (responded_tx, responded_rx) = watch::channel(false);
         let cancel = Arc::new(Notify::new());
-        let give_up = Arc::clone(&cancel);
+        let canceled = Arc::clone(&cancel);
+
         let join_task = tokio::task::spawn_local(async move {
             let joined = tokio::select! {
                 biased;
                 joined = membership.join() => joined,
-                () = give_up.notified() => {
+                () = canceled.notified() => {
                     if let Err(error) = membership.leave().await {
                         tracing::warn!(%error, "a thread exited without leaving its group");
                     }
@@ -384,6 +400,7 @@ impl BackgroundJoin {
             responded_tx.send_replace(true);
             Some((membership, joined))
         });
+
         BackgroundJoin {
             join_task,
             has_response: responded_rx,
@@ -396,7 +413,7 @@ impl BackgroundJoin {
     async fn wait_for_response(&self) {
         let mut responded_rx = self.has_response.clone();
         // An error means that the join task has ended, so there is nothing to wait for.
-        let _ = responded_rx.wait_for(|responded_rx| *responded_rx).await;
+        let _ = responded_rx.wait_for(|has_response| *has_response).await;
     }
 
     async fn finish(mut self) -> Result<JoinOutcome, Error> {

@@ -23,9 +23,9 @@ impl Worker {
     /// Opens the active and standby tasks of an assignment.
     pub(super) async fn open_assigned_tasks(
         &mut self,
-        share: &ThreadAssignment,
+        assignment: &ThreadAssignment,
     ) -> Result<(), Error> {
-        let (tasks, standbys) = match share {
+        let (tasks, standbys) = match assignment {
             ThreadAssignment::All => (self.shared.resolved_topology.all_tasks(), BTreeSet::new()),
             ThreadAssignment::Tasks { active, standbys } => {
                 self.fence_sole_member().await?;
@@ -42,33 +42,26 @@ impl Worker {
         self.shared
             .resolved_topology
             .check_added_partitions(&self.shared.topology, &tasks)?;
+
         // Fetching the committed offsets waits for transactions that other members left open, because the offsets are
         // not final until those transactions end.
         let admin = Admin::new(self.client.clone());
         let committed = admin
             .group_offsets(&self.shared.application, self.shared.options.isolation())
             .await?;
-        let ends = self.changelog_end_offsets(&(&tasks | &standbys)).await?;
+        let all_tasks = &tasks | &standbys;
+        let ends = self.changelog_end_offsets(&all_tasks).await?;
+
         for id in tasks {
-            let inputs = self.assign_input_partitions(id, &committed).await?;
-            let clocks = self.committed_clocks(&inputs, id, &committed);
-            let mut task = self.open_task(id, &clocks, inputs, &ends)?;
-            if self.shared.options.cache_entries_max > 0 {
-                task.task.enable_record_cache();
-            }
-
-            // Without a committed offset, a restart could not tell that records were deleted before they were read.
-            task.is_dirty = task.inputs.iter().any(|input| {
-                let is_source = !self.shared.topology.is_internal(input.topic);
-                is_source && !committed.contains_key(&(input.name.to_string(), id.partition))
-            });
-
+            let task = self.open_active_task(id, &committed, &ends).await?;
             self.tasks.insert(id, Box::new(task));
         }
+
         for id in standbys {
             let task = self.open_task(id, &[], Vec::new(), &ends)?;
             self.standbys.add(&self.shared, task).await?;
         }
+
         if !self.tasks.is_empty() {
             let names: Vec<String> = self.tasks.keys().map(TaskId::to_string).collect();
             tracing::info!(
@@ -80,27 +73,55 @@ impl Worker {
         Ok(())
     }
 
+    /// Opens a task at its committed offsets and starts reading its input partitions.
+    async fn open_active_task(
+        &mut self,
+        id: TaskId,
+        committed: &CommittedOffsets,
+        ends: &ChangelogEndOffsets,
+    ) -> Result<ActiveTask, Error> {
+        let inputs = self.assign_input_partitions(id, committed).await?;
+        let clocks = self.committed_clocks(&inputs, id, committed);
+        let mut task = self.open_task(id, &clocks, inputs, ends)?;
+        if self.shared.options.cache_entries_max > 0 {
+            task.task.enable_record_cache();
+        }
+
+        // Without a committed offset, a restart could not tell that records were deleted before they were read.
+        task.is_dirty = task.inputs.iter().any(|input| {
+            let is_source = !self.shared.topology.is_internal(input.topic);
+            is_source && !committed.contains_key(&(input.name.to_string(), id.partition))
+        });
+
+        Ok(task)
+    }
+
     fn assigned_tasks(&self, assigned: &Assignment) -> Result<BTreeSet<TaskId>, Error> {
-        let layout = &self.shared.resolved_topology;
         let mut tasks = BTreeSet::new();
         for (topic, partitions) in &assigned.partitions {
-            let reader = layout
-                .topic_indexes
-                .get(&**topic)
-                .and_then(|topic| layout.subtopology_by_source.get(topic));
-            // The group leader may have assigned a topic that matches a source pattern but that this process has not
-            // discovered yet.
-            let reader = reader
-                .copied()
-                .or_else(|| self.shared.topology.subtopology_matching(topic));
-            let subtopology =
-                reader.ok_or_else(|| topology_mismatch_error(&self.shared.application, topic))?;
+            let Some(subtopology) = self.subtopology_reading(topic) else {
+                return Err(topology_mismatch_error(&self.shared.application, topic));
+            };
+
             tasks.extend(partitions.iter().map(|&partition| TaskId {
                 subtopology,
                 partition,
             }));
         }
         Ok(tasks)
+    }
+
+    fn subtopology_reading(&self, topic: &str) -> Option<usize> {
+        let layout = &self.shared.resolved_topology;
+        if let Some(index) = layout.topic_indexes.get(topic)
+            && let Some(&subtopology) = layout.subtopology_by_source.get(index)
+        {
+            return Some(subtopology);
+        }
+
+        // The group leader may have assigned a topic that matches a source pattern but that this process has not
+        // discovered yet.
+        self.shared.topology.subtopology_matching(topic)
     }
 
     fn open_task(
@@ -116,6 +137,7 @@ impl Worker {
                 .remove(name)
                 .expect("the subtopology should list all of its stores")
         };
+
         let task = Task::new(
             &self.shared.topology,
             id.subtopology,
@@ -132,21 +154,18 @@ impl Worker {
         tasks: &BTreeSet<TaskId>,
     ) -> Result<ChangelogEndOffsets, Error> {
         let topics = self.shared.topology.topics();
-        let changelogs = tasks.iter().flat_map(|task| {
-            let stores = &self.shared.resolved_topology.subtopologies[task.subtopology].stores;
-            stores
-                .iter()
-                .map(|store| (topics[store.changelog].clone(), task.partition))
-        });
-        let changelogs: Vec<(Arc<str>, i32)> = changelogs.collect();
-        let partitions: Vec<(&str, i32)> = changelogs
-            .iter()
-            .map(|(topic, partition)| (&**topic, *partition))
-            .collect();
+        let mut partitions: Vec<(&str, i32)> = Vec::new();
+        for task in tasks {
+            for store in &self.shared.resolved_topology.subtopologies[task.subtopology].stores {
+                partitions.push((&topics[store.changelog], task.partition));
+            }
+        }
+
         let ends = self
             .client
             .list_offsets(&partitions, LATEST_TIMESTAMP, Isolation::ReadUncommitted)
             .await?;
+
         Ok(ends
             .into_iter()
             .map(|((topic, partition), end)| ((Arc::from(topic), partition), Offset(end)))
@@ -165,23 +184,27 @@ impl Worker {
             let described = self.client.refresh_topic(&name, false).await?;
             self.shared.source_topic_ids.check_id(&name, described.id)?;
 
-            if usize::try_from(id.partition)
-                .is_ok_and(|partition| partition >= described.partitions.len())
-            {
+            let is_partition_missing = usize::try_from(id.partition)
+                .is_ok_and(|partition| partition >= described.partitions.len());
+            if is_partition_missing {
                 continue;
             }
-            let known = committed.get(&(name.to_string(), id.partition));
-            let start_position = match self.shared.topology.is_internal(topic) {
-                true => Start::Earliest,
-                false => self.shared.options.start.unwrap_or(Start::Earliest),
+
+            let committed_offset = committed
+                .get(&(name.to_string(), id.partition))
+                .map(|commit| commit.offset);
+            let start = match committed_offset {
+                Some(offset) => Start::Offset(offset),
+                None if self.shared.topology.is_internal(topic) => Start::Earliest,
+                None => self.shared.options.start.unwrap_or(Start::Earliest),
             };
-            let start = known.map_or(start_position, |known| Start::Offset(known.offset));
+
             let position = self.consumer.assign(&name, id.partition, start).await?;
             inputs.push(InputPartition::new(
                 topic,
                 name,
                 position,
-                known.map_or(0, |known| known.offset),
+                committed_offset.unwrap_or(0),
             ));
         }
         Ok(inputs)
@@ -197,18 +220,19 @@ impl Worker {
         committed: &CommittedOffsets,
     ) -> Vec<i64> {
         let count = self.shared.topology.clock_count();
-        let known = inputs
-            .iter()
-            .filter_map(|input| committed.get(&(input.name.to_string(), id.partition)));
-        known
-            .map(|known| offset_metadata::decode_clocks(&known.metadata, count))
-            .fold(vec![-1; count], |clocks, others| {
-                clocks
-                    .into_iter()
-                    .zip(others)
-                    .map(|(clock, other)| clock.max(other))
-                    .collect()
-            })
+        let mut clocks = vec![offset_metadata::NO_CLOCK; count];
+
+        for input in inputs {
+            let Some(commit) = committed.get(&(input.name.to_string(), id.partition)) else {
+                continue;
+            };
+            let input_clocks = offset_metadata::decode_clocks(&commit.metadata, count);
+            for (clock, input_clock) in clocks.iter_mut().zip(input_clocks) {
+                *clock = input_clock.max(*clock);
+            }
+        }
+
+        clocks
     }
 
     fn open_stores(
@@ -216,20 +240,19 @@ impl Worker {
         id: TaskId,
         ends: &ChangelogEndOffsets,
     ) -> Result<BTreeMap<String, Box<dyn StateStore>>, Error> {
-        let stores = &self.shared.resolved_topology.subtopologies[id.subtopology].stores;
-        let open = |store: &streams_dsl::Store| {
+        let mut stores = BTreeMap::new();
+        for store in &self.shared.resolved_topology.subtopologies[id.subtopology].stores {
             let changelog = &self.shared.topology.topics()[store.changelog];
+            let history_id = self.shared.internal[changelog];
             let end = ends
                 .get(&(changelog.clone(), id.partition))
                 .copied()
                 .unwrap_or_default();
-            let opened =
-                self.shared
-                    .stores
-                    .open(id, &store.name, self.shared.internal[changelog], end)?;
-            Ok((store.name.clone(), opened))
-        };
-        stores.iter().map(open).collect()
+
+            let opened = self.shared.stores.open(id, &store.name, history_id, end)?;
+            stores.insert(store.name.clone(), opened);
+        }
+        Ok(stores)
     }
 }
 

@@ -13,6 +13,7 @@ use client::{
     Client, Consumer, ConsumerOptions, OffsetResetPolicy, Producer, ProducerOptions,
     ProducerRecord, Start,
 };
+use record::RecordView;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -79,89 +80,144 @@ async fn serve_until_error(
 ) -> Result<Infallible, Error> {
     let topic = query_topic_name(&shared.application);
     topics::ensure_single_partition_topic(client, &topic, &TOPIC_CONFIGS, &shared.options).await?;
-    let producer = Producer::new(
-        client.clone(),
-        ProducerOptions {
-            linger: Duration::ZERO,
-            ..Default::default()
-        },
-    )
-    .await?;
+
+    let producer_options = ProducerOptions {
+        linger: Duration::ZERO,
+        ..Default::default()
+    };
+    let producer = Producer::new(client.clone(), producer_options).await?;
     let options = ConsumerOptions {
         offset_reset: OffsetResetPolicy::Latest,
         ..ConsumerOptions::default()
     };
     let mut consumer = Consumer::new(client.clone(), options);
     let start_offset = consumer.assign(&topic, 0, Start::Latest).await?;
+
     let id_prefix = [
         &shared.state_dir.process_id().to_bytes()[..],
         &start_offset.to_be_bytes(),
     ]
     .concat();
-    let (mut waiting, mut number) = (
-        BTreeMap::<Vec<u8>, oneshot::Sender<RawQueryResult>>::new(),
-        0_u64,
-    );
+    let mut exchange = QueryExchange {
+        id_prefix,
+        sequence: 0,
+        waiting: BTreeMap::new(),
+        to_send: Vec::new(),
+    };
+
     loop {
-        let mut to_send: Vec<(Vec<u8>, Option<Vec<u8>>)> = Vec::new();
         tokio::select! {
             biased;
-            Some(RemoteQuery { store, key, response_tx }) = unsent.recv() => {
-                number += 1;
-                let id = [&id_prefix[..], &number.to_be_bytes(), store.as_bytes(), &[0], &key].concat();
-                if waiting.len() == MAX_PENDING_QUERIES {
-                    waiting.retain(|_, response_tx| !response_tx.is_closed());
-                }
-                if waiting.len() < MAX_PENDING_QUERIES {
-                    waiting.insert(id.clone(), response_tx);
-                    to_send.push((id, None));
-                }
-            }
+            Some(query) = unsent.recv() => exchange.start_query(query),
             polled = consumer.poll() => for records in polled? {
                 records.for_each(&mut |record| {
-                    match (record.key, record.value) {
-                        (Some(id), None) => to_send.extend(respond_to_query(shared, id).map(|row| (id.to_vec(), Some(row)))),
-                        (Some(id), Some(row)) => {
-                            // An empty value means that the key was not found. Ignore send errors, because the caller
-                            // may have timed out and stopped waiting.
-                            let row = Some(row.to_vec()).filter(|row| !row.is_empty());
-                            drop(waiting.remove(id).map(|response_tx| response_tx.send(row)));
-                        }
-                        (None, _) => {}
-                    }
+                    exchange.on_record(shared, record);
                     ControlFlow::Continue(())
                 })?;
             },
         }
-        for (id, value) in to_send {
-            match producer
-                .send(
-                    &topic,
-                    &ProducerRecord {
-                        key: Some(&id),
-                        value: value.as_deref(),
-                        // The broker sets the time, and reading the clock would make simulations nondeterministic.
-                        timestamp_ms: Some(0),
-                        ..ProducerRecord::default()
-                    },
-                )
-                .await
-            {
-                Err(error) if error.code() == Some(ErrorCode::MessageTooLarge) => {
-                    tracing::warn!(%error, "a key or row is too large to send to another instance");
+
+        for (id, value) in std::mem::take(&mut exchange.to_send) {
+            send_record(&producer, &topic, &id, value.as_deref()).await?;
+        }
+    }
+}
+
+/// This process's side of the query topic.
+struct QueryExchange {
+    /// The start of this process's query IDs. See [`ID_BYTES`].
+    id_prefix: Vec<u8>,
+    sequence: u64,
+    /// The queries that wait for a response, by record key.
+    waiting: BTreeMap<Vec<u8>, oneshot::Sender<RawQueryResult>>,
+    /// The keys and values of the records to produce.
+    to_send: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+}
+
+impl QueryExchange {
+    /// Queues a query for sending, or drops it if too many are waiting for a response.
+    fn start_query(&mut self, query: RemoteQuery) {
+        self.sequence += 1;
+        let id = [
+            &self.id_prefix[..],
+            &self.sequence.to_be_bytes(),
+            query.store.as_bytes(),
+            &[0],
+            &query.key,
+        ]
+        .concat();
+
+        if self.waiting.len() == MAX_PENDING_QUERIES {
+            self.waiting
+                .retain(|_, response_tx| !response_tx.is_closed());
+        }
+        if self.waiting.len() < MAX_PENDING_QUERIES {
+            self.waiting.insert(id.clone(), query.response_tx);
+            self.to_send.push((id, None));
+        }
+    }
+
+    /// Responds to a query, or passes a response to the caller that waits for it.
+    fn on_record(&mut self, shared: &SharedAppState, record: &RecordView<'_>) {
+        let Some(id) = record.key else {
+            return;
+        };
+
+        match record.value {
+            None => {
+                if let Some(row) = respond_to_query(shared, id) {
+                    self.to_send.push((id.to_vec(), Some(row)));
                 }
-                sent => drop(sent?),
+            }
+            Some(row) => {
+                if let Some(response_tx) = self.waiting.remove(id) {
+                    // An empty value means that the key was not found.
+                    let row = if row.is_empty() {
+                        None
+                    } else {
+                        Some(row.to_vec())
+                    };
+                    // Ignore send errors, because the caller may have timed out and stopped waiting.
+                    let _ = response_tx.send(row);
+                }
             }
         }
+    }
+}
+
+/// Produces a query or a response. One that is too large is only logged.
+async fn send_record(
+    producer: &Producer,
+    topic: &str,
+    id: &[u8],
+    value: Option<&[u8]>,
+) -> Result<(), Error> {
+    let record = ProducerRecord {
+        key: Some(id),
+        value,
+        // The broker sets the time, and reading the clock would make simulations nondeterministic.
+        timestamp_ms: Some(0),
+        ..ProducerRecord::default()
+    };
+
+    match producer.send(topic, &record).await {
+        Ok(_) => Ok(()),
+        Err(error) if error.code() == Some(ErrorCode::MessageTooLarge) => {
+            tracing::warn!(%error, "a key or row is too large to send to another instance");
+            Ok(())
+        }
+        Err(error) => Err(error.into()),
     }
 }
 
 /// Looks up the key that a query from another instance asks for. Returns the stored value, or an empty vector if the
 /// key is absent. Returns `None` if this instance does not own the key and should not respond.
 fn respond_to_query(shared: &SharedAppState, id: &[u8]) -> Option<Vec<u8>> {
-    let named = id.get(ID_BYTES..)?;
-    let (store, key) = named.split_at(named.iter().position(|byte| *byte == 0)?);
-    read_committed_row(shared, str::from_utf8(store).ok()?, &key[1..])
-        .ok()
-        .map(Option::unwrap_or_default)
+    let store_and_key = id.get(ID_BYTES..)?;
+    let separator = store_and_key.iter().position(|byte| *byte == 0)?;
+    let store = str::from_utf8(&store_and_key[..separator]).ok()?;
+    let key = &store_and_key[separator + 1..];
+
+    let row = read_committed_row(shared, store, key).ok()?;
+    Some(row.unwrap_or_default())
 }

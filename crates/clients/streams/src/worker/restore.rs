@@ -14,6 +14,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use types::Offset;
 
+/// The ListOffsets timestamp for the end of a log.
+const LATEST_TIMESTAMP: i64 = -1;
+
 /// The changelog partitions still being restored, each with its end offset.
 type RestoringChangelogs = BTreeMap<(Arc<str>, i32), i64>;
 
@@ -34,7 +37,9 @@ impl Worker {
         if behind.is_empty() {
             return Ok(true);
         }
-        let (started, mut count) = (Instant::now(), 0);
+
+        let started = Instant::now();
+        let mut count = 0;
         while !behind.is_empty() {
             tokio::select! {
                 biased;
@@ -42,21 +47,14 @@ impl Worker {
                 polled = consumer.poll() => count += apply_changelog_records(&self.shared, &mut self.tasks, polled?)?,
                 () = self.membership.sleep_until_due(self.membership.next_heartbeat_at()) => {}
             }
-            if Instant::now() >= self.membership.next_heartbeat_at()
-                && !self.membership.heartbeat().await?
-            {
+
+            let owns_tasks = self.heartbeat_if_due().await?;
+            if !owns_tasks {
                 return Ok(false);
             }
-            behind.retain(|(topic, partition), end| {
-                let is_behind = consumer
-                    .position(topic, *partition)
-                    .is_some_and(|position| position < *end);
-                if !is_behind {
-                    consumer.unassign(topic, *partition);
-                }
-                is_behind
-            });
+            unassign_restored(&mut consumer, &mut behind);
         }
+
         self.shared.stores.check_disk_error()?;
         tracing::info!(
             "restored {count} changelog records in {} ms",
@@ -70,32 +68,49 @@ impl Worker {
         consumer: &mut Consumer,
     ) -> Result<RestoringChangelogs, Error> {
         let topics = self.shared.topology.topics();
-        let changelogs = self.tasks.values().flat_map(|task| {
-            task.changelog_end_offsets
-                .iter()
-                .map(|(&changelog, from)| ((topics[changelog].clone(), task.id.partition), from.0))
-        });
-        let changelogs: Vec<((Arc<str>, i32), i64)> = changelogs.collect();
-        let partitions: Vec<(&str, i32)> = changelogs
-            .iter()
-            .map(|((topic, partition), _)| (&**topic, *partition))
-            .collect();
+        let mut partitions: Vec<(&str, i32)> = Vec::new();
+        for task in self.tasks.values() {
+            for &changelog in task.changelog_end_offsets.keys() {
+                partitions.push((&topics[changelog], task.id.partition));
+            }
+        }
+
         // Restore up to the high watermark rather than the last stable offset. A transaction that is still being
         // completed may contain state changes, so restoration must wait for its outcome.
         let ends = self
             .client
-            .list_offsets(&partitions, -1, Isolation::ReadUncommitted)
+            .list_offsets(&partitions, LATEST_TIMESTAMP, Isolation::ReadUncommitted)
             .await?;
+
         let mut behind = RestoringChangelogs::new();
-        for (tp, from) in &changelogs {
-            let end = ends[&(&*tp.0, tp.1)];
-            if *from < end {
-                consumer.assign(&tp.0, tp.1, Start::Offset(*from)).await?;
-                behind.insert(tp.clone(), end);
+        for task in self.tasks.values() {
+            let partition = task.id.partition;
+            for (&changelog, &Offset(store_offset)) in &task.changelog_end_offsets {
+                let topic = &topics[changelog];
+                let end = ends[&(&**topic, partition)];
+                if store_offset < end {
+                    consumer
+                        .assign(topic, partition, Start::Offset(store_offset))
+                        .await?;
+                    behind.insert((topic.clone(), partition), end);
+                }
             }
         }
         Ok(behind)
     }
+}
+
+/// Stops reading the changelog partitions that have reached their end offsets, and removes them from `behind`.
+fn unassign_restored(consumer: &mut Consumer, behind: &mut RestoringChangelogs) {
+    behind.retain(|(topic, partition), end| {
+        let is_behind = consumer
+            .position(topic, *partition)
+            .is_some_and(|position| position < *end);
+        if !is_behind {
+            consumer.unassign(topic, *partition);
+        }
+        is_behind
+    });
 }
 
 /// Applies changelog records to their tasks' stores and returns the number of records.
@@ -114,22 +129,18 @@ pub(super) fn apply_changelog_records(
         let Some(task) = tasks.get_mut(&id) else {
             continue;
         };
+
         let mut outcome = Ok(());
         records.for_each(&mut |record| {
-            let headers = &copy_headers(record);
-            let (offset, timestamp, key, value) =
-                (record.offset, record.timestamp, record.key, record.value);
+            let input = InputRecord {
+                offset: record.offset,
+                timestamp: record.timestamp,
+                key: record.key,
+                value: record.value,
+                headers: &copy_headers(record),
+            };
             count += 1;
-            outcome = task.task.restore(
-                changelog,
-                InputRecord {
-                    offset,
-                    timestamp,
-                    key,
-                    value,
-                    headers,
-                },
-            );
+            outcome = task.task.restore(changelog, input);
             if outcome.is_ok() {
                 ControlFlow::Continue(())
             } else {
@@ -137,10 +148,12 @@ pub(super) fn apply_changelog_records(
             }
         })?;
         outcome.map_err(|error| task.task_error(error))?;
+
         task.changelog_end_offsets
             .insert(changelog, Offset(records.next_offset()));
         task.commit_local_state();
     }
+
     shared.counters.restored.add(count);
     Ok(count)
 }

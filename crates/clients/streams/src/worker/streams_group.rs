@@ -25,49 +25,49 @@ impl Worker {
             }
             assigned => assigned?,
         };
+
         let is_delayed = self
             .membership
             .streams
             .as_ref()
             .is_some_and(|member| member.is_assignment_delayed());
-        if std::mem::take(&mut self.membership.is_new)
+        let is_first_join = std::mem::take(&mut self.membership.is_new);
+        if is_first_join
             && is_delayed
             && let Some(producer) = self
                 .shared
                 .sole_member_producer(&self.client, self.thread_index)
                 .await
         {
-            (self.producer, self.membership.is_sole_streams_member) = (producer, true);
+            self.producer = producer;
+            self.membership.is_sole_streams_member = true;
             return Ok(Some(ThreadAssignment::All));
         }
+
         if self.membership.is_sole_streams_member {
             self.renew_producer().await?;
         }
-        let copies = assigned.standby.union(&assigned.warmup);
+
+        let standbys = assigned.standby.union(&assigned.warmup);
         Ok(Some(ThreadAssignment::Tasks {
             active: self.task_ids(assigned.active.iter())?,
-            standbys: self.task_ids(copies)?,
+            standbys: self.task_ids(standbys)?,
         }))
     }
 
     async fn request_assignment(&mut self) -> Result<StreamsAssignment, Error> {
-        let named = |(task, offset): (TaskId, i64)| {
-            ((task.subtopology.to_string(), task.partition), offset)
-        };
-        let stored = self
-            .shared
-            .stores
-            .task_offset_sums()?
-            .into_iter()
-            .filter(|(task, _)| self.shared.resolved_topology.has_state(*task));
-        let stored: BTreeMap<StreamsTask, i64> = stored.map(named).collect();
-        let new = || {
-            Box::new(StreamsMembership::new(
-                self.client.clone(),
-                self.shared.membership_options(self.thread_index),
-            ))
-        };
-        let member = self.membership.streams.get_or_insert_with(new);
+        let mut stored: BTreeMap<StreamsTask, i64> = BTreeMap::new();
+        for (task, offset_sum) in self.shared.stores.task_offset_sums()? {
+            if self.shared.resolved_topology.has_state(task) {
+                stored.insert((task.subtopology.to_string(), task.partition), offset_sum);
+            }
+        }
+
+        let member = self.membership.streams.get_or_insert_with(|| {
+            let options = self.shared.membership_options(self.thread_index);
+            Box::new(StreamsMembership::new(self.client.clone(), options))
+        });
+
         match member.join(&stored).await {
             // The coordinator rejects a join if another member has a different topology. The other member may be this
             // process's own earlier run, which was killed and had the same member ID. Leave the group to remove that
@@ -102,25 +102,29 @@ impl Worker {
         &self,
         tasks: impl Iterator<Item = &'t StreamsTask>,
     ) -> Result<BTreeSet<TaskId>, Error> {
-        let known = |(name, partition): &StreamsTask| {
-            let subtopology = name
-                .parse()
-                .ok()
-                .filter(|id| *id < self.shared.resolved_topology.subtopologies.len());
-            let unknown = || {
-                let group = &self.shared.application;
-                Error::Invalid(format!(
-                    "group {group} assigned a task of subtopology {name}, which does not exist in this application's \
-                     topology; run the earlier topology, or use a new application ID. Resetting the group instead \
-                     discards its offsets and state"
-                ))
-            };
-            Ok(TaskId {
-                subtopology: subtopology.ok_or_else(unknown)?,
+        let mut ids = BTreeSet::new();
+        for (name, partition) in tasks {
+            ids.insert(TaskId {
+                subtopology: self.parse_subtopology(name)?,
                 partition: *partition,
-            })
-        };
-        tasks.map(known).collect()
+            });
+        }
+        Ok(ids)
+    }
+
+    fn parse_subtopology(&self, name: &str) -> Result<usize, Error> {
+        if let Ok(id) = name.parse::<usize>()
+            && id < self.shared.resolved_topology.subtopologies.len()
+        {
+            return Ok(id);
+        }
+
+        let group = &self.shared.application;
+        Err(Error::Invalid(format!(
+            "group {group} assigned a task of subtopology {name}, which does not exist in this application's \
+             topology; run the earlier topology, or use a new application ID. Resetting the group instead \
+             discards its offsets and state"
+        )))
     }
 }
 
@@ -179,18 +183,23 @@ impl TopologyDescriber<'_> {
     }
 
     fn describe_subtopology(&self, id: usize, part: &Subtopology) -> wire::Subtopology<'static> {
-        let (ours, external): (Vec<usize>, Vec<usize>) = self
+        let (internal, external): (Vec<usize>, Vec<usize>) = self
             .sorted_by_name(part.sources.iter().copied())
             .partition(|&topic| self.topology.is_internal(topic));
         let sinks = self
             .sorted_by_name(part.sinks.iter().copied())
             .filter(|&topic| self.topology.is_internal(topic));
         let changelogs = self.sorted_by_name(part.stores.iter().map(|store| store.changelog));
-        let copartitioned = |together: &Vec<usize>| wire::CopartitionGroup {
-            source_topics: indexes_of_selected(&external, together),
-            repartition_source_topics: indexes_of_selected(&ours, together),
-            ..wire::CopartitionGroup::default()
-        };
+
+        let mut copartition_groups = Vec::new();
+        for topics in &part.copartitioned {
+            copartition_groups.push(wire::CopartitionGroup {
+                source_topics: indexes_of_selected(&external, topics),
+                repartition_source_topics: indexes_of_selected(&internal, topics),
+                ..wire::CopartitionGroup::default()
+            });
+        }
+
         wire::Subtopology {
             subtopology_id: Cow::Owned(id.to_string()),
             source_topics: external
@@ -201,11 +210,11 @@ impl TopologyDescriber<'_> {
                 .map(|topic| self.describe_internal_topic(topic))
                 .collect(),
             repartition_sink_topics: sinks.map(|topic| self.topic_name(topic)).collect(),
-            repartition_source_topics: ours
+            repartition_source_topics: internal
                 .iter()
                 .map(|&topic| self.describe_internal_topic(topic))
                 .collect(),
-            copartition_groups: part.copartitioned.iter().map(copartitioned).collect(),
+            copartition_groups,
             ..wire::Subtopology::default()
         }
     }
@@ -223,23 +232,28 @@ impl TopologyDescriber<'_> {
             .iter()
             .find(|internal| *internal.name == *name);
         let internal = internal.expect("the resolved topology should list every internal topic");
-        let configs = internal.configs_with_overrides(&self.options.topic_configs);
+
         let is_repartition_topic = self
             .resolved_topology
             .subtopology_by_source
             .contains_key(&topic);
         let is_fixed = self.topology.has_single_partition(topic)
-            || is_repartition_topic && self.topology.tracks_event_time();
-        let config = |(key, value): (String, String)| wire::KeyValue {
-            key: Cow::Owned(key),
-            value: Cow::Owned(value),
-            ..wire::KeyValue::default()
-        };
+            || (is_repartition_topic && self.topology.tracks_event_time());
+
+        let mut topic_configs = Vec::new();
+        for (key, value) in internal.configs_with_overrides(&self.options.topic_configs) {
+            topic_configs.push(wire::KeyValue {
+                key: Cow::Owned(key),
+                value: Cow::Owned(value),
+                ..wire::KeyValue::default()
+            });
+        }
+
         wire::TopicInfo {
             name,
             partitions: if is_fixed { internal.partitions } else { 0 },
             replication_factor: self.options.replication_factor.unwrap_or(-1),
-            topic_configs: configs.into_iter().map(config).collect(),
+            topic_configs,
             ..wire::TopicInfo::default()
         }
     }

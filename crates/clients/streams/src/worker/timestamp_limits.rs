@@ -14,8 +14,13 @@ const CLOCK_SKEW_MS: i64 = 60_000;
 /// The limit of each topic that has received a record with a future timestamp.
 #[derive(Default)]
 pub(super) struct TimestampLimits {
-    /// The limit in milliseconds, and whether exceeding it has been logged.
-    topics: BTreeMap<String, (i64, bool)>,
+    topics: BTreeMap<String, TopicLimit>,
+}
+
+struct TopicLimit {
+    limit_ms: i64,
+    /// Whether a record that exceeds the limit has been logged.
+    is_logged: bool,
 }
 
 impl TimestampLimits {
@@ -28,19 +33,24 @@ impl TimestampLimits {
         now: Timestamp,
     ) -> Timestamp {
         if !self.topics.contains_key(topic) {
-            self.topics.insert(
-                topic.to_owned(),
-                (describe_limit(client, topic).await, false),
-            );
+            let limit = TopicLimit {
+                limit_ms: describe_limit(client, topic).await,
+                is_logged: false,
+            };
+            self.topics.insert(topic.to_owned(), limit);
         }
-        let (limit_ms, is_logged) = self
+        let limit = self
             .topics
             .get_mut(topic)
             .expect("the topic's limit was just stored");
-        if timestamp.0 - now.0 <= limit_ms.saturating_sub(CLOCK_SKEW_MS) {
+
+        let ahead_ms = timestamp.0 - now.0;
+        if ahead_ms <= limit.limit_ms.saturating_sub(CLOCK_SKEW_MS) {
             return timestamp;
         }
-        if !std::mem::replace(is_logged, true) {
+
+        if !limit.is_logged {
+            limit.is_logged = true;
             tracing::warn!(
                 topic,
                 timestamp_ms = timestamp.0,
@@ -53,22 +63,21 @@ impl TimestampLimits {
 }
 
 async fn describe_limit(client: &Client, topic: &str) -> i64 {
-    match Admin::new(client.clone())
-        .describe_configs(&ConfigResource::Topic(topic.to_owned()))
-        .await
-    {
-        Ok(configs) => {
-            let limit = configs
-                .into_iter()
-                .find(|config| config.name == TIMESTAMP_LIMIT_CONFIG);
-            // Brokers before Kafka 3.6 do not have this limit.
-            limit
-                .and_then(|config| config.value?.parse().ok())
-                .unwrap_or(i64::MAX)
-        }
+    let admin = Admin::new(client.clone());
+    let resource = ConfigResource::Topic(topic.to_owned());
+    let configs = match admin.describe_configs(&resource).await {
+        Ok(configs) => configs,
         Err(error) => {
             tracing::warn!(topic, %error, "failed to read {TIMESTAMP_LIMIT_CONFIG}; assuming the default");
-            DEFAULT_LIMIT_MS
+            return DEFAULT_LIMIT_MS;
         }
-    }
+    };
+
+    let limit = configs
+        .into_iter()
+        .find(|config| config.name == TIMESTAMP_LIMIT_CONFIG);
+    // Brokers before Kafka 3.6 do not have this limit.
+    limit
+        .and_then(|config| config.value?.parse().ok())
+        .unwrap_or(i64::MAX)
 }

@@ -47,8 +47,12 @@ impl StoreMemoryBudget {
                 .iter()
                 .filter_map(WeakSharedStore::upgrade)
                 .collect();
-            let largest = open.iter().max_by_key(|store| store.read().memory_bytes());
-            if !largest.is_some_and(|store| store.write().free_memory()) {
+            let Some(largest) = open.iter().max_by_key(|store| store.read().memory_bytes()) else {
+                return;
+            };
+
+            let has_freed_memory = largest.write().free_memory();
+            if !has_freed_memory {
                 return;
             }
         }

@@ -38,19 +38,21 @@ pub(super) struct ChangelogProgress {
 impl ChangelogProgress {
     /// Reads the stored progress, or returns `None` if nothing has been flushed yet.
     pub(super) fn read(rows: &Keyspace) -> fjall::Result<Option<ChangelogProgress>> {
-        let bytes = rows.get(CHANGELOG_PROGRESS_KEY)?;
-        Ok(bytes
-            .as_ref()
-            .and_then(|bytes| bytes.split_first_chunk())
-            .map(|(topic, offsets)| ChangelogProgress {
-                topic: Uuid::from_bytes(*topic),
-                offsets: offsets
-                    .as_chunks()
-                    .0
-                    .iter()
-                    .map(|offset| Offset(i64::from_be_bytes(*offset)))
-                    .collect(),
-            }))
+        let Some(bytes) = rows.get(CHANGELOG_PROGRESS_KEY)? else {
+            return Ok(None);
+        };
+        let Some((topic, rest)) = bytes.split_first_chunk() else {
+            return Ok(None);
+        };
+        let (offsets, _) = rest.as_chunks();
+
+        Ok(Some(ChangelogProgress {
+            topic: Uuid::from_bytes(*topic),
+            offsets: offsets
+                .iter()
+                .map(|offset| Offset(i64::from_be_bytes(*offset)))
+                .collect(),
+        }))
     }
 
     fn to_bytes(&self) -> Vec<u8> {
@@ -65,9 +67,12 @@ impl ChangelogProgress {
     /// exceed its end offsets `ends`.
     pub(super) fn is_valid_for(&self, topic: Uuid, ends: &[Offset]) -> bool {
         self.topic == topic
-            && (0..)
-                .zip(&self.offsets)
-                .all(|(at, offset)| ends.get(at).is_some_and(|end| offset <= end))
+            && self.offsets.len() <= ends.len()
+            && self
+                .offsets
+                .iter()
+                .zip(ends)
+                .all(|(offset, end)| offset <= end)
     }
 
     pub(super) fn offset_sum(&self) -> i64 {
@@ -144,14 +149,15 @@ impl DiskStore {
         if deleted_below > self.deleted_below {
             self.deleted_below = deleted_below;
         }
+
         for (key, value) in rows.iter() {
             self.unflushed_changes.insert(key, value);
             self.applied_bytes += key.len() + value.map_or(0, <[u8]>::len);
         }
         self.progress.offsets[partition] = offset;
-        if self.progress.offset_sum() - self.flushed_progress.offset_sum() > MAX_UNFLUSHED_RECORDS
-            || self.applied_bytes > MAX_UNFLUSHED_BYTES
-        {
+
+        let unflushed_records = self.progress.offset_sum() - self.flushed_progress.offset_sum();
+        if unflushed_records > MAX_UNFLUSHED_RECORDS || self.applied_bytes > MAX_UNFLUSHED_BYTES {
             self.flush();
         }
         self.count_memory();
@@ -162,20 +168,23 @@ impl DiskStore {
         if self.read_cache.is_empty() {
             self.flush();
         }
-        let known = std::mem::take(&mut self.read_cache);
+
+        let freed = std::mem::take(&mut self.read_cache);
         self.count_memory();
-        !known.is_empty()
+        !freed.is_empty()
     }
 
     /// Atomically writes the unflushed changes and the changelog offsets to disk. If the write fails, the changes stay
     /// in memory.
     pub(super) fn flush(&mut self) {
-        if (self.unflushed_changes.is_empty() && self.progress == self.flushed_progress)
-            || self.disk_error.get().is_some()
-        {
+        let is_flushed =
+            self.unflushed_changes.is_empty() && self.progress == self.flushed_progress;
+        if is_flushed || self.disk_error.get().is_some() {
             return;
         }
-        if self.ok_or_record_error(self.ingest_unflushed()).is_some() {
+
+        let ingested = self.ingest_unflushed();
+        if self.ok_or_record_error(ingested).is_some() {
             self.read_cache = std::mem::take(&mut self.unflushed_changes);
             self.applied_bytes = 0;
             self.flushed_progress.clone_from(&self.progress);
@@ -200,16 +209,21 @@ impl DiskStore {
 
         // Skip deletions of keys that exceed the maximum key length. Such a key can never have been written to disk, so
         // it needs no tombstone.
-        let counts = |(key, value): &(&[u8], Option<_>)| {
+        let must_be_written = |(key, value): &(&[u8], Option<_>)| {
             *key >= &self.deleted_below[..] && (value.is_some() || key.len() <= KEY_BYTES_MAX)
         };
-        let mut changes: Vec<_> = self.unflushed_changes.iter().filter(counts).collect();
+        let mut changes: Vec<_> = self
+            .unflushed_changes
+            .iter()
+            .filter(must_be_written)
+            .collect();
         changes.sort_unstable_by_key(|(key, _)| *key);
+
         let mut files = self.rows.start_ingestion()?;
         if self.deleted_below > self.flushed_deleted_below {
-            for row in self.rows.range(
-                encode_row_key(&self.flushed_deleted_below)?..encode_row_key(&self.deleted_below)?,
-            ) {
+            let start = encode_row_key(&self.flushed_deleted_below)?;
+            let end = encode_row_key(&self.deleted_below)?;
+            for row in self.rows.range(start..end) {
                 files.write_tombstone(row.key()?)?;
             }
         }
@@ -234,9 +248,9 @@ impl DiskStore {
     }
 
     fn count_memory(&mut self) {
-        let now = self.unflushed_changes.memory_bytes() + self.read_cache.memory_bytes();
-        self.budget
-            .record_usage(std::mem::replace(&mut self.memory_bytes, now), now);
+        let current_bytes = self.unflushed_changes.memory_bytes() + self.read_cache.memory_bytes();
+        self.budget.record_usage(self.memory_bytes, current_bytes);
+        self.memory_bytes = current_bytes;
     }
 
     /// Unwraps the result of a disk operation. If the operation failed, saves the error so that it is reported before
@@ -277,6 +291,7 @@ impl StateStore for DiskStore {
         if key < &self.deleted_below[..] {
             return None;
         }
+
         if let Some(value) = self
             .unflushed_changes
             .get(key)
@@ -284,6 +299,7 @@ impl StateStore for DiskStore {
         {
             return value.map(Cow::Borrowed);
         }
+
         if key.len() > KEY_BYTES_MAX {
             return None;
         }
@@ -293,27 +309,24 @@ impl StateStore for DiskStore {
     }
 
     fn scan<'a>(&'a self, from: Bound<&[u8]>) -> RowIter<'a> {
-        let (from, key) = match from {
-            Bound::Included(key) | Bound::Excluded(key) if key >= &self.deleted_below[..] => {
-                (from, key)
-            }
-            _ => (
-                Bound::Included(&self.deleted_below[..]),
-                &self.deleted_below[..],
-            ),
+        let deleted_below = &self.deleted_below[..];
+        let (from, first_key) = match from {
+            Bound::Included(key) | Bound::Excluded(key) if key >= deleted_below => (from, key),
+            _ => (Bound::Included(deleted_below), deleted_below),
         };
-        let Some(first) = self.ok_or_record_error(encode_row_key(key)) else {
+        let Some(first_row_key) = self.ok_or_record_error(encode_row_key(first_key)) else {
             return Box::new(std::iter::empty());
         };
-        let written = self.rows.range::<&[u8], _>((
-            from.map(|_| &first[..]),
-            Bound::Excluded(CHANGELOG_PROGRESS_KEY),
-        ));
-        let written = written.map_while(|row| {
-            let (key, value) = self.ok_or_record_error(row.into_inner())?;
-            Some((Cow::Owned(key[1..].to_vec()), Cow::Owned(value.to_vec())))
+
+        let start = from.map(|_| &first_row_key[..]);
+        let end = Bound::Excluded(CHANGELOG_PROGRESS_KEY);
+        let flushed_rows = self.rows.range::<&[u8], _>((start, end)).map_while(|row| {
+            let (row_key, value) = self.ok_or_record_error(row.into_inner())?;
+            let key = &row_key[size_of_val(&ROW_KEY_PREFIX)..];
+            Some((Cow::Owned(key.to_vec()), Cow::Owned(value.to_vec())))
         });
-        Box::new(overlay(written, &self.unflushed_changes, from))
+
+        Box::new(overlay(flushed_rows, &self.unflushed_changes, from))
     }
 
     fn apply(&mut self, changes: StoreChanges, changelog: Offset) {
