@@ -78,24 +78,17 @@ impl BoundedResources {
         options: &QueryOptions,
         spill_dir: PathBuf,
     ) -> Result<BoundedResources, Error> {
-        let emptied = if spill_dir.exists() {
-            std::fs::remove_dir_all(&spill_dir)
-        } else {
-            Ok(())
+        recreate_dir(&spill_dir).map_err(|error| {
+            Error::other(format!(
+                "failed to prepare the spill directory {}: {error}",
+                spill_dir.display()
+            ))
+        })?;
+
+        let export_store = match &options.export_config_file {
+            Some(file) => Some(open_export_store(file)?),
+            None => None,
         };
-        emptied
-            .and_then(|()| std::fs::create_dir_all(&spill_dir))
-            .map_err(|error| {
-                Error::other(format!(
-                    "failed to prepare the spill directory {}: {error}",
-                    spill_dir.display()
-                ))
-            })?;
-        let export_store = options
-            .export_config_file
-            .as_deref()
-            .map(open_export_store)
-            .transpose()?;
         Ok(BoundedResources::new(options, spill_dir, export_store))
     }
 
@@ -164,6 +157,14 @@ impl BoundedResources {
     }
 }
 
+/// Creates an empty directory, and deletes the existing one first.
+fn recreate_dir(dir: &Path) -> std::io::Result<()> {
+    if dir.exists() {
+        std::fs::remove_dir_all(dir)?;
+    }
+    std::fs::create_dir_all(dir)
+}
+
 fn open_export_store(file: &Path) -> Result<ExportStore, Error> {
     let failed = |reason: String| {
         Error::other(format!(
@@ -171,6 +172,7 @@ fn open_export_store(file: &Path) -> Result<ExportStore, Error> {
             file.display()
         ))
     };
+
     let text = std::fs::read_to_string(file).map_err(|error| failed(error.to_string()))?;
     let properties = config::Properties::parse(&text);
     let configs = properties

@@ -21,25 +21,29 @@ use crate::interrupt::{interruptible, run_for_user};
 use crate::permissions::User;
 use crate::session::Session;
 use http_server::{BusyGuard, ConnectionStream, LimitError, Listener, ListenerLimits};
-use login::HandshakeOutcome;
 pub use login::PostgresLogin;
+use login::{HandshakeOutcome, VerifiedLogin};
 use output::Wire;
-use pgwire::{CancelKey, Catalog, FrontendRequest, Settings};
+use pgwire::{CancelKey, Catalog, Connection, FrontendRequest, Settings};
 use relay::{Cancellation, PIPE_BYTES, relay};
 use session_statements::{SavedSettings, Transaction};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use system_catalogs::CatalogVersion;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 
 /// Maximum number of concurrent sessions. Matches the default of PostgreSQL's `max_connections`.
 const SESSIONS_MAX: usize = 100;
 
 /// Maximum number of bytes of pipelined client messages that are buffered while a statement runs.
 const MAX_PIPELINED_BYTES: usize = 1 << 20;
+
+/// Size of the buffer into which a client's messages are read.
+const READ_BUFFER_BYTES: usize = 16 * 1024;
 
 /// Derives the connection limits of a Postgres listener from the HTTP limits. One IP address can use at most half of
 /// the allowed sessions.
@@ -113,6 +117,7 @@ impl PostgresServer {
     ) -> Result<BusyGuard, LimitError> {
         let mut sessions = self.sessions.borrow_mut();
         sessions.retain(|_, session| session.cancel.strong_count() > 0);
+
         let user_sessions = sessions
             .values()
             .filter(|session| user.is_some() && session.user.as_deref() == user)
@@ -125,6 +130,7 @@ impl PostgresServer {
                 ),
             });
         }
+
         stream.connection().mark_busy()
     }
 
@@ -132,75 +138,85 @@ impl PostgresServer {
         let host = stream.connection().address();
         // Generate the session's cancellation key. Clients treat `id` as a backend process ID and expect it to be
         // positive, so its sign bit is cleared below.
-        let [id, secret] =
-            [network::random_bytes(), network::random_bytes()].map(i32::from_be_bytes);
+        let id = i32::from_be_bytes(network::random_bytes());
+        let secret = i32::from_be_bytes(network::random_bytes());
         let key = (id & i32::MAX, secret);
+
         match self.login.perform_handshake(stream, key).await? {
-            HandshakeOutcome::Session(mut stream, mut connection, login) => {
-                let _busy = match self.admit_session(&stream, connection.user()) {
-                    Ok(busy) => busy,
-                    Err(rejected) => {
-                        connection.output_buffer().clear();
-                        connection.send_error("53300", &rejected.message, None);
-                        return stream.write_all(connection.output_buffer()).await;
-                    }
-                };
-                let cancelled = Arc::new(Cancellation::default());
-                let open = OpenSession {
-                    user: connection.user().map(str::to_owned),
-                    cancel: Arc::downgrade(&cancelled),
-                };
-                self.sessions.borrow_mut().insert(key, open);
-                let user = User {
-                    principal: format!("User:{}", connection.user().unwrap_or("ANONYMOUS")),
-                    host,
-                };
-                let session = match self.source.open(user).await {
-                    Ok(session) => session,
-                    Err(error) => {
-                        connection.output_buffer().clear();
-                        connection.send_error("57P03", &error.to_string(), None);
-                        return stream.write_all(connection.output_buffer()).await;
-                    }
-                };
-
-                let account = session.account();
-                let (pipe, session_end) = tokio::io::duplex(PIPE_BYTES);
-                let (reader, socket) = tokio::io::split(session_end);
-                let client = PostgresClient {
-                    startup_catalog: session.catalog.clone(),
-                    wire: Wire {
-                        connection: *connection,
-                        socket,
-                        reservation: session.cursor_reservation(),
-                    },
-                    session,
-                    catalog: None,
-                    settings: Settings::default(),
-                    startup_settings: SavedSettings::default(),
-                    transaction: None,
-                };
-
-                let session = run_for_user(account, client.serve(reader, cancelled));
-                tokio::select! {
-                    served = relay(stream, pipe, session) => served,
-                    () = self.login.revoked(login) => Ok(()),
-                }
+            HandshakeOutcome::Session(stream, connection, login) => {
+                self.serve_session(stream, connection, login, key, host)
+                    .await
             }
             HandshakeOutcome::Cancel(key) => {
-                if let Some(cancelled) = self
-                    .sessions
-                    .borrow()
-                    .get(&key)
-                    .and_then(|session| session.cancel.upgrade())
-                {
-                    cancelled.request();
-                }
+                self.cancel_statement(key);
                 Ok(())
             }
             HandshakeOutcome::Closed => Ok(()),
         }
     }
+
+    /// Admits an authenticated client, and serves it until it disconnects or its login is revoked.
+    async fn serve_session(
+        &self,
+        stream: ConnectionStream,
+        connection: Box<Connection>,
+        login: Option<VerifiedLogin>,
+        key: CancelKey,
+        host: IpAddr,
+    ) -> io::Result<()> {
+        let _busy = match self.admit_session(&stream, connection.user()) {
+            Ok(busy) => busy,
+            Err(rejected) => return reject(stream, connection, "53300", &rejected.message).await,
+        };
+
+        let cancelled = Arc::new(Cancellation::default());
+        let open = OpenSession {
+            user: connection.user().map(str::to_owned),
+            cancel: Arc::downgrade(&cancelled),
+        };
+        self.sessions.borrow_mut().insert(key, open);
+
+        let user = User {
+            principal: format!("User:{}", connection.user().unwrap_or("ANONYMOUS")),
+            host,
+        };
+        let session = match self.source.open(user).await {
+            Ok(session) => session,
+            Err(error) => return reject(stream, connection, "57P03", &error.to_string()).await,
+        };
+
+        let account = session.account();
+        let (pipe, session_end) = tokio::io::duplex(PIPE_BYTES);
+        let (reader, socket) = tokio::io::split(session_end);
+        let client = PostgresClient::new(session, *connection, socket);
+
+        let session = run_for_user(account, client.serve(reader, cancelled));
+        tokio::select! {
+            served = relay(stream, pipe, session) => served,
+            () = self.login.revoked(login) => Ok(()),
+        }
+    }
+
+    /// Cancels the running statement of the session with this key, if there is one.
+    fn cancel_statement(&self, key: CancelKey) {
+        if let Some(session) = self.sessions.borrow().get(&key)
+            && let Some(cancellation) = session.cancel.upgrade()
+        {
+            cancellation.request();
+        }
+    }
+}
+
+/// Replaces the last messages of a successful handshake with an error, and sends it.
+async fn reject(
+    mut stream: ConnectionStream,
+    mut connection: Box<Connection>,
+    sqlstate: &str,
+    message: &str,
+) -> io::Result<()> {
+    connection.output_buffer().clear();
+    connection.send_error(sqlstate, message, None);
+    stream.write_all(connection.output_buffer()).await
 }
 
 /// A connected Postgres client.
@@ -231,6 +247,26 @@ async fn read_until_closed(
 }
 
 impl PostgresClient {
+    fn new(
+        session: Session,
+        connection: Connection,
+        socket: WriteHalf<DuplexStream>,
+    ) -> PostgresClient {
+        PostgresClient {
+            startup_catalog: session.catalog.clone(),
+            wire: Wire {
+                connection,
+                socket,
+                reservation: session.cursor_reservation(),
+            },
+            session,
+            catalog: None,
+            settings: Settings::default(),
+            startup_settings: SavedSettings::default(),
+            transaction: None,
+        }
+    }
+
     async fn serve(
         mut self,
         mut reader: ReadHalf<DuplexStream>,
@@ -241,26 +277,29 @@ impl PostgresClient {
             self.report_error(&error, "");
             return self.wire.flush().await;
         }
-        let (mut bytes, mut pipelined) = (vec![0; 16 * 1024], Vec::new());
+
+        let mut bytes = vec![0; READ_BUFFER_BYTES];
+        let mut pipelined = Vec::new();
         loop {
-            while let Some(demand) = self
+            while let Some(request) = self
                 .wire
                 .connection
                 .next_request()
                 .map_err(io::Error::other)?
             {
-                let is_script = matches!(demand, FrontendRequest::SimpleQuery(_));
+                let is_script = matches!(request, FrontendRequest::SimpleQuery(_));
                 let cancel_requested = cancelled.requested.notified();
-                let request =
-                    interruptible(cancelled.start_statement(), self.handle_request(demand));
+                let handling =
+                    interruptible(cancelled.start_statement(), self.handle_request(request));
 
                 // Dropping the request's future stops its query.
                 let is_cancelled = tokio::select! {
                     biased;
-                    () = request => false,
+                    () = handling => false,
                     () = cancel_requested => true,
                     closed = read_until_closed(&mut reader, &mut pipelined) => return closed,
                 };
+
                 if is_cancelled {
                     self.wire.connection.send_error(
                         "57014",
@@ -274,18 +313,20 @@ impl PostgresClient {
                 self.wire.flush().await?;
                 self.wire.release_rows();
             }
+
             self.wire.flush().await?;
             self.wire.release_rows();
+
             let connection = &mut self.wire.connection;
-            if !pipelined.is_empty() && !connection.is_terminated() {
+            if connection.is_terminated() {
+                return Ok(());
+            }
+            if !pipelined.is_empty() {
                 connection.receive(&std::mem::take(&mut pipelined));
                 continue;
             }
-            let length = if connection.is_terminated() {
-                0
-            } else {
-                reader.read(&mut bytes).await?
-            };
+
+            let length = reader.read(&mut bytes).await?;
             if length == 0 {
                 return Ok(());
             }
@@ -293,23 +334,9 @@ impl PostgresClient {
         }
     }
 
-    async fn handle_request(&mut self, demand: FrontendRequest) {
-        match demand {
-            FrontendRequest::SimpleQuery(text) => {
-                let statements = sql_planner::split_statements(&text);
-                if statements.is_empty() {
-                    self.wire.connection.send_empty_query();
-                }
-                for (_, statement) in statements {
-                    if !self.run_and_respond(statement, true).await
-                        || self.wire.flush_if_full().await.is_err()
-                    {
-                        break;
-                    }
-                    // Let the other sessions run between the statements of a long script.
-                    tokio::task::yield_now().await;
-                }
-            }
+    async fn handle_request(&mut self, request: FrontendRequest) {
+        match request {
+            FrontendRequest::SimpleQuery(text) => self.run_script(&text).await,
             FrontendRequest::Execute(text) => {
                 if sql_planner::split_statements(&text).is_empty() {
                     self.wire.connection.send_empty_query();
@@ -323,6 +350,27 @@ impl PostgresClient {
                 self.describe_and_respond(&text).await;
             }
             FrontendRequest::Describe(text) => self.describe_and_respond(&text).await,
+        }
+    }
+
+    /// Runs the statements of a simple query in order, until one fails or the client disconnects.
+    async fn run_script(&mut self, text: &str) {
+        let statements = sql_planner::split_statements(text);
+        if statements.is_empty() {
+            self.wire.connection.send_empty_query();
+        }
+
+        for (_, statement) in statements {
+            let has_succeeded = self.run_and_respond(statement, true).await;
+            if !has_succeeded {
+                break;
+            }
+            if self.wire.flush_if_full().await.is_err() {
+                break;
+            }
+
+            // Let the other sessions run between the statements of a long script.
+            tokio::task::yield_now().await;
         }
     }
 
@@ -347,9 +395,11 @@ impl PostgresClient {
 
     fn report_error(&mut self, error: &Error, text: &str) {
         let connection = &mut self.wire.connection;
+
         match error {
             Error::Query { sqlstate, message } => connection.send_error(sqlstate, message, None),
             Error::InvalidStatement(invalid) => {
+                // Postgres counts characters, starting at 1.
                 let position = text
                     .get(..invalid.pos)
                     .map(|before| before.chars().count() + 1);

@@ -60,60 +60,66 @@ impl CopyStatement {
         if !tokens.eat("TO") {
             return Err(syntax_error("expected TO; use INSERT to write rows"));
         }
+
         let mut copy = CopyStatement {
             query,
+            object: parse_destination(&mut tokens)?,
             ..CopyStatement::default()
         };
-        if !tokens.eat("STDOUT") {
-            tokens.eat("STORE");
-            let name = tokens.eat_kind(ScriptTokenKind::Text);
-            copy.object = Some(
-                name.ok_or_else(|| syntax_error("expected STDOUT or a name in single quotes"))?,
-            );
+        copy.parse_options(&mut tokens)?;
+        if !tokens.is_at_end() {
+            return Err(syntax_error("unexpected text after the options"));
         }
+
+        if copy.format.is_none()
+            && let Some(object) = &copy.object
+            && let Some((_, extension)) = object.rsplit_once('.')
+        {
+            copy.format = OutputFormat::from_name(extension);
+        }
+
+        copy.validate()?;
+        Ok(copy)
+    }
+
+    fn validate(&self) -> Result<(), Error> {
+        let query = Tokens::new(&self.query);
+        if !query.is_query() || !query.is_bounded_query() {
+            return Err(syntax_error("the query must be a SELECT that ends"));
+        }
+
+        if self.object.is_some() && self.format.is_none() {
+            return Err(syntax_error(
+                "the name has no known extension, so add FORMAT",
+            ));
+        }
+        if self.overwrites && self.object.is_none() {
+            return Err(syntax_error("OVERWRITE does not apply to STDOUT"));
+        }
+
+        let has_csv_options = self.has_header || self.delimiter.is_some();
+        if has_csv_options && self.format != Some(OutputFormat::Csv) {
+            return Err(syntax_error("HEADER and DELIMITER require FORMAT csv"));
+        }
+        Ok(())
+    }
+
+    fn parse_options(&mut self, tokens: &mut Tokens<'_>) -> Result<(), Error> {
         tokens.eat("WITH");
-        let mut options = tokens
-            .eat_parenthesized()
-            .map(Tokens::new)
-            .unwrap_or_else(|| {
-                // PostgreSQL's older syntax has no parentheses.
-                std::mem::replace(&mut tokens, Tokens::new(""))
-            });
+        let mut options = match tokens.eat_parenthesized() {
+            Some(list) => Tokens::new(list),
+            // PostgreSQL's older syntax has no parentheses.
+            None => std::mem::replace(tokens, Tokens::new("")),
+        };
+
         while let Some(option) = options.advance() {
-            copy.parse_option(option.text, &mut options)?;
+            self.parse_option(option.text, &mut options)?;
             options.eat(",");
         }
-        let extension = copy
-            .object
-            .as_deref()
-            .and_then(|name| name.rsplit_once('.'));
-        copy.format = copy
-            .format
-            .or(extension.and_then(|(_, extension)| OutputFormat::from_name(extension)));
-        let query = Tokens::new(&copy.query);
-        let problem = match () {
-            () if !tokens.is_at_end() => "unexpected text after the options",
-            () if !query.is_query() || !query.is_bounded_query() => {
-                "the query must be a SELECT that ends"
-            }
-            () if copy.object.is_some() && copy.format.is_none() => {
-                "the name has no known extension, so add FORMAT"
-            }
-            () if copy.overwrites && copy.object.is_none() => "OVERWRITE does not apply to STDOUT",
-            () if (copy.has_header || copy.delimiter.is_some())
-                && copy.format != Some(OutputFormat::Csv) =>
-            {
-                "HEADER and DELIMITER require FORMAT csv"
-            }
-            () => return Ok(copy),
-        };
-        Err(syntax_error(problem))
+        Ok(())
     }
 
     fn parse_option(&mut self, name: &str, tokens: &mut Tokens<'_>) -> Result<(), Error> {
-        let flag = |tokens: &mut Tokens<'_>| {
-            tokens.eat_any(&["TRUE", "ON"]) || !tokens.eat_any(&["FALSE", "OFF"])
-        };
         match name.to_uppercase().as_str() {
             "FORMAT" => {
                 let format = tokens
@@ -122,25 +128,9 @@ impl CopyStatement {
                 self.format = Some(format.ok_or_else(|| syntax_error("unknown FORMAT"))?);
             }
             "CSV" | "BINARY" => self.format = OutputFormat::from_name(name),
-            "HEADER" => self.has_header = flag(tokens),
-            "OVERWRITE" => self.overwrites = flag(tokens),
-            "DELIMITER" => {
-                tokens.eat("AS");
-                self.delimiter = match tokens
-                    .advance()
-                    .map(|token| token.unquoted())
-                    .unwrap_or_default()
-                    .as_bytes()
-                {
-                    br"E'\t'" | br"e'\t'" => Some(b'\t'),
-                    [byte] if !b"\"\r\n".contains(byte) => Some(*byte),
-                    _ => {
-                        return Err(syntax_error(
-                            "DELIMITER must be one ASCII character other than a quote or a line break",
-                        ));
-                    }
-                };
-            }
+            "HEADER" => self.has_header = parse_flag(tokens),
+            "OVERWRITE" => self.overwrites = parse_flag(tokens),
+            "DELIMITER" => self.delimiter = Some(parse_delimiter(tokens)?),
             _ => return Err(syntax_error(&format!("the option {name} is not supported"))),
         }
         Ok(())
@@ -168,21 +158,62 @@ fn parse_source(tokens: &mut Tokens<'_>) -> Option<String> {
     if let Some(query) = tokens.eat_parenthesized() {
         return Some(query.to_owned());
     }
-    let mut name = String::new();
-    while name.is_empty() || tokens.eat(".") {
-        let part = tokens.advance().filter(|part| {
-            matches!(
-                part.kind,
-                ScriptTokenKind::Word | ScriptTokenKind::QuotedName
-            )
-        })?;
-        name = format!("{name}.{}", part.text);
+
+    let mut parts = Vec::new();
+    loop {
+        let part = tokens.advance()?;
+        if !matches!(
+            part.kind,
+            ScriptTokenKind::Word | ScriptTokenKind::QuotedName
+        ) {
+            return None;
+        }
+        parts.push(part.text);
+        if !tokens.eat(".") {
+            break;
+        }
     }
-    Some(format!(
-        "SELECT {} FROM {}",
-        tokens.eat_parenthesized().unwrap_or("*"),
-        &name[1..]
-    ))
+
+    let columns = tokens.eat_parenthesized().unwrap_or("*");
+    Some(format!("SELECT {columns} FROM {}", parts.join(".")))
+}
+
+/// Parses `STDOUT` or `[STORE] 'name'`, and returns the name.
+fn parse_destination(tokens: &mut Tokens<'_>) -> Result<Option<String>, Error> {
+    if tokens.eat("STDOUT") {
+        return Ok(None);
+    }
+
+    tokens.eat("STORE");
+    match tokens.eat_kind(ScriptTokenKind::Text) {
+        Some(name) => Ok(Some(name)),
+        None => Err(syntax_error("expected STDOUT or a name in single quotes")),
+    }
+}
+
+/// Parses the value of a Boolean option, which is true if it is omitted.
+fn parse_flag(tokens: &mut Tokens<'_>) -> bool {
+    if tokens.eat_any(&["FALSE", "OFF"]) {
+        return false;
+    }
+    tokens.eat_any(&["TRUE", "ON"]);
+    true
+}
+
+fn parse_delimiter(tokens: &mut Tokens<'_>) -> Result<u8, Error> {
+    tokens.eat("AS");
+    let text = tokens
+        .advance()
+        .map(|token| token.unquoted())
+        .unwrap_or_default();
+
+    match text.as_bytes() {
+        br"E'\t'" | br"e'\t'" => Ok(b'\t'),
+        [byte] if !b"\"\r\n".contains(byte) => Ok(*byte),
+        _ => Err(syntax_error(
+            "DELIMITER must be one ASCII character other than a quote or a line break",
+        )),
+    }
 }
 
 #[cfg(test)]

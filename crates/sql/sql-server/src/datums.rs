@@ -55,9 +55,10 @@ pub(crate) fn batch_to_rows(
         .map(|_| Vec::with_capacity(batch.num_columns()))
         .collect();
     for array in batch.columns() {
-        rows.iter_mut()
-            .zip(array_to_datums(array.as_ref(), is_iso_8601)?)
-            .for_each(|(row, value)| row.push(value));
+        let values = array_to_datums(array.as_ref(), is_iso_8601)?;
+        for (row, value) in rows.iter_mut().zip(values) {
+            row.push(value);
+        }
     }
     Ok(rows)
 }
@@ -92,17 +93,8 @@ fn primitives<T: ArrowPrimitiveType>(
     ))
 }
 
+/// Converts an array to values of the type that [`pg_type_of`] returns for it.
 fn array_to_datums(array: &dyn Array, is_iso_8601: bool) -> Result<Vec<Datum>, Error> {
-    const MICROS: TimeUnit = TimeUnit::Microsecond;
-    const MICROS_PER_DAY: i64 = 86_400_000_000;
-    let interval = |months, days, micros| {
-        Datum::Interval(Interval {
-            months,
-            days,
-            micros,
-            is_iso_8601,
-        })
-    };
     let ty = array.data_type();
     match (ty, pg_type_of(ty)) {
         (DataType::Dictionary(_, value), _) => {
@@ -131,56 +123,86 @@ fn array_to_datums(array: &dyn Array, is_iso_8601: bool) -> Result<Vec<Datum>, E
             cast(array, &DataType::Binary)?.as_binary::<i32>().iter(),
             |bytes: &[u8]| Datum::Bytes(bytes.into()),
         )),
-        (_, PgType::DATE) => primitives::<Date32Type>(array, &DataType::Date32, Datum::Date),
-        (_, PgType::TIME) => {
+        (
+            _,
+            PgType::DATE
+            | PgType::TIME
+            | PgType::TIMESTAMP
+            | PgType::TIMESTAMPTZ
+            | PgType::INTERVAL,
+        ) => temporals(array, is_iso_8601),
+        (_, PgType::TEXT | PgType::JSON) => texts(array),
+        (
+            DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _),
+            _,
+        ) => lists(array, item.data_type(), is_iso_8601),
+        _ => Err(unsupported_type(ty)),
+    }
+}
+
+/// Converts dates, times, timestamps, durations and intervals, with microsecond precision.
+fn temporals(array: &dyn Array, is_iso_8601: bool) -> Result<Vec<Datum>, Error> {
+    const MICROS: TimeUnit = TimeUnit::Microsecond;
+    const MICROS_PER_DAY: i64 = 86_400_000_000;
+    let interval = |months, days, micros| {
+        Datum::Interval(Interval {
+            months,
+            days,
+            micros,
+            is_iso_8601,
+        })
+    };
+
+    match array.data_type() {
+        DataType::Date32 | DataType::Date64 => {
+            primitives::<Date32Type>(array, &DataType::Date32, Datum::Date)
+        }
+        DataType::Time32(_) | DataType::Time64(_) => {
             primitives::<Time64MicrosecondType>(array, &DataType::Time64(MICROS), Datum::Time)
         }
-        (DataType::Timestamp(_, zone), _) => {
+        DataType::Timestamp(_, zone) => {
             let convert: fn(i64) -> Datum = if zone.is_some() {
                 Datum::Timestamp
             } else {
                 Datum::LocalTimestamp
             };
-            primitives::<TimestampMicrosecondType>(
-                array,
-                &DataType::Timestamp(MICROS, zone.clone()),
-                convert,
-            )
+            let target = DataType::Timestamp(MICROS, zone.clone());
+            primitives::<TimestampMicrosecondType>(array, &target, convert)
         }
-        (DataType::Duration(_), _) => {
+        DataType::Duration(_) => {
             primitives::<DurationMicrosecondType>(array, &DataType::Duration(MICROS), |micros| {
                 interval(0, (micros / MICROS_PER_DAY) as i32, micros % MICROS_PER_DAY)
             })
         }
-        (DataType::Interval(_), _) => primitives::<IntervalMonthDayNanoType>(
+        DataType::Interval(_) => primitives::<IntervalMonthDayNanoType>(
             array,
             &DataType::Interval(IntervalUnit::MonthDayNano),
             |value| interval(value.months, value.days, value.nanoseconds / 1000),
         ),
-        (_, PgType::TEXT | PgType::JSON) => texts(array),
-        (
-            DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _),
-            _,
-        ) => {
-            let lists = cast(
-                array,
-                &DataType::List(Arc::new(Field::new_list_field(
-                    item.data_type().clone(),
-                    true,
-                ))),
-            )?;
-            let convert = |list: Option<ArrayRef>| match list {
-                Some(items) => array_to_datums(items.as_ref(), is_iso_8601)
-                    .map(|items| Datum::Array(items.into())),
-                None => Ok(Datum::Null),
-            };
-            lists.as_list::<i32>().iter().map(convert).collect()
-        }
-        _ => Err(Error::query(
-            "0A000",
-            format!("values of type {ty} cannot be sent; cast them to text"),
-        )),
+        other => Err(unsupported_type(other)),
     }
+}
+
+/// Converts lists of scalars to arrays.
+fn lists(array: &dyn Array, item_type: &DataType, is_iso_8601: bool) -> Result<Vec<Datum>, Error> {
+    let item = Field::new_list_field(item_type.clone(), true);
+    let lists = cast(array, &DataType::List(Arc::new(item)))?;
+
+    let mut datums = Vec::with_capacity(lists.len());
+    for list in lists.as_list::<i32>().iter() {
+        datums.push(match list {
+            Some(items) => Datum::Array(array_to_datums(items.as_ref(), is_iso_8601)?.into()),
+            None => Datum::Null,
+        });
+    }
+    Ok(datums)
+}
+
+fn unsupported_type(ty: &DataType) -> Error {
+    Error::query(
+        "0A000",
+        format!("values of type {ty} cannot be sent; cast them to text"),
+    )
 }
 
 /// Converts strings to text, and nested values to the JSON that the HTTP endpoints return for them.

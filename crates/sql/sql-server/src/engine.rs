@@ -77,6 +77,7 @@ impl Engine {
             query_options,
             state_dir.path().join("spill"),
         )?);
+
         let count = std::thread::available_parallelism().map_or(1, usize::from);
         let identity = match authorizer {
             Some(_) => BrokerIdentity::User,
@@ -96,6 +97,7 @@ impl Engine {
         options.shared_state_dir = Some(state_dir.clone());
         let queries = QueryRunner::for_engine(threads.spawner(), options);
         let reporter = StatusReporter::new(state_dir.process_id());
+
         let shared = Arc::new(SharedEngineState {
             materialized_tables: MaterializedTables::new(
                 state_dir.clone(),
@@ -303,6 +305,7 @@ async fn run_engine_loop(
 
         following.abort();
     };
+
     tokio::select! {
         () = work => {}
         _ = stopped.wait_for(|stopped| *stopped) => {}

@@ -49,20 +49,20 @@ pub(crate) async fn partition_standalone_query(
         Partitioning::SinglePartition => format!("{application}_1"),
         Partitioning::Repartitioned => format!("{application}_n"),
     };
-    let (admin, mut chosen) = (
-        Admin::new(client.clone()),
-        choose_partitioning(client, query).await?,
-    );
+
+    let admin = Admin::new(client.clone());
+    let mut partitioning = choose_partitioning(client, query).await?;
     for earlier in [Partitioning::Assumed, Partitioning::SinglePartition] {
-        if !admin
+        let offsets = admin
             .group_offsets(&application_for(earlier), Isolation::ReadCommitted)
-            .await?
-            .is_empty()
-        {
-            chosen = earlier;
+            .await?;
+        if !offsets.is_empty() {
+            partitioning = earlier;
         }
     }
-    let (query, application) = (query.with_partitioning(chosen), application_for(chosen));
+
+    let query = query.with_partitioning(partitioning);
+    let application = application_for(partitioning);
     check_internal_topic_names(&query, &application)?;
     Ok((Arc::new(query), application))
 }
@@ -92,15 +92,15 @@ pub(crate) async fn check_result_is_writable(
     if query.into.key_column_count() > 0 {
         return Ok(());
     }
+
     let topic = &query.into.topic;
-    let configs = match Admin::new(client.clone())
-        .describe_configs(&ConfigResource::Topic(topic.clone()))
-        .await
-    {
+    let resource = ConfigResource::Topic(topic.clone());
+    let configs = match Admin::new(client.clone()).describe_configs(&resource).await {
         // Writing to a topic does not require the permission to describe its configs.
         Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => return Ok(()),
         configs => configs?,
     };
+
     let policy = configs
         .into_iter()
         .find(|config| config.name == "cleanup.policy")

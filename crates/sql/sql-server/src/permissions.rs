@@ -100,11 +100,11 @@ impl Permissions {
         let allowed = choices
             .iter()
             .find(|(operation, resource)| self.allows(*operation, *resource));
-        allowed
-            .or(choices.first())
-            .map_or(Ok(()), |(operation, resource)| {
-                self.require(*operation, *resource)
-            })
+
+        match allowed.or(choices.first()) {
+            Some(&(operation, resource)) => self.require(operation, resource),
+            None => Ok(()),
+        }
     }
 
     /// Returns whether the user may manage the declarations of all users.

@@ -107,41 +107,40 @@ pub(crate) async fn sample_latest_records(
         ..ConsumerOptions::default()
     };
     let mut consumer = Consumer::new(client.clone(), options);
-    let mut ends = BTreeMap::new();
-    for partition in &topic.partitions {
+
+    let mut end_offsets = BTreeMap::new();
+    for metadata in &topic.partitions {
+        let partition = metadata.partition;
         let (start, end) = client
-            .offset_range(&topic.name, partition.partition, Isolation::ReadUncommitted)
+            .offset_range(&topic.name, partition, Isolation::ReadUncommitted)
             .await?;
         if start < end {
+            let first_sample = start.max(end - SAMPLES_PER_PARTITION);
             consumer
-                .assign(
-                    &topic.name,
-                    partition.partition,
-                    Start::Offset(start.max(end - SAMPLES_PER_PARTITION)),
-                )
+                .assign(&topic.name, partition, Start::Offset(first_sample))
                 .await?;
-            ends.insert(partition.partition, end);
+            end_offsets.insert(partition, end);
         }
     }
+
     let mut samples = Vec::new();
-    while !ends.is_empty() {
+    while !end_offsets.is_empty() {
         let polled = consumer
             .poll_with_timeout(fetch_timeout)
             .await
             .map_err(|_| Error::other("timed out waiting for records"))??;
         for records in polled {
             records.for_each(&mut |record| {
-                samples.push((
-                    record.key.map(<[u8]>::to_vec),
-                    record.value.map(<[u8]>::to_vec),
-                ));
+                let key = record.key.map(<[u8]>::to_vec);
+                let value = record.value.map(<[u8]>::to_vec);
+                samples.push((key, value));
                 ControlFlow::Continue(())
             })?;
-            if ends
-                .get(&records.partition)
-                .is_some_and(|end| records.next_offset() >= *end)
+
+            if let Some(&end) = end_offsets.get(&records.partition)
+                && records.next_offset() >= end
             {
-                ends.remove(&records.partition);
+                end_offsets.remove(&records.partition);
                 consumer.unassign(&topic.name, records.partition);
             }
         }
@@ -171,19 +170,20 @@ impl<'a> TransientQueryFeed<'a> {
             partition_indexes: BTreeMap::new(),
             processor: Processor::new(query, memory_limit_bytes, memory)?,
         };
+
         for name in query.topics() {
             let topic = client.refresh_topic(&name, false).await?;
-            feed.assign_new_partitions(&topic, starts_late && !query.is_lookup_only(&name))
-                .await?;
+            let starts_at_end = starts_late && !query.is_lookup_only(&name);
+            feed.assign_new_partitions(&topic, starts_at_end).await?;
         }
-        let read = feed
-            .processor
-            .partitions
+
+        let Processor {
+            local, partitions, ..
+        } = &mut feed.processor;
+        let inputs = partitions
             .iter()
             .map(|state| (state.topic, state.partition));
-        feed.processor
-            .local
-            .track_event_time(read, crate::time::now_millis);
+        local.track_event_time(inputs, crate::time::now_millis);
         Ok(feed)
     }
 
@@ -197,16 +197,19 @@ impl<'a> TransientQueryFeed<'a> {
         let Some(topic) = self.processor.local.topic_index(name) else {
             return Ok(());
         };
+
         for partition in &metadata.partitions {
             let partition = partition.partition;
             if self.consumer.position(name, partition).is_some() {
                 continue;
             }
+
             let (start, end) = self.client.offset_range(name, partition, ISOLATION).await?;
             let start = if starts_at_end { end } else { start };
             self.consumer
                 .assign(name, partition, Start::Offset(start))
                 .await?;
+
             let index = self.processor.add_partition(topic, partition, start, end);
             self.partition_indexes
                 .insert((Arc::from(name), partition), index);
@@ -226,12 +229,14 @@ impl<'a> TransientQueryFeed<'a> {
                 }
             }
         }
+
         let Processor {
             local, partitions, ..
         } = &mut self.processor;
         for state in &partitions[known_count..] {
             local.track_added_partition(state.topic, state.partition);
         }
+
         if partitions.len() > known_count {
             // Keys have moved, so the unread records of the old partitions must not follow those of the new ones.
             for ((topic, partition), &index) in &self.partition_indexes {
@@ -239,11 +244,12 @@ impl<'a> TransientQueryFeed<'a> {
                     .client
                     .offset_range(topic, *partition, ISOLATION)
                     .await?;
+                let position = self.consumer.position(topic, *partition);
                 partitions[index].end = end;
-                partitions[index].is_at_end =
-                    self.consumer.position(topic, *partition) >= Some(end);
+                partitions[index].is_at_end = position.is_some_and(|position| position >= end);
             }
         }
+
         self.next_metadata_refresh = Instant::now() + METADATA_INTERVAL;
         Ok(())
     }
@@ -260,41 +266,60 @@ impl<'a> TransientQueryFeed<'a> {
             let Some(polled) = self.poll(timeouts.push_idle_timeout).await? else {
                 break;
             };
-            for records in &polled {
-                let mut from_offset = 0;
-                while let Some(next_offset) = self.accept_records(records, from_offset)? {
-                    if !self.deliver(rows).await? {
-                        return Ok(());
-                    }
-                    from_offset = next_offset;
-                }
+            let wants_more = self.process_polled(&polled, rows).await?;
+            if !wants_more {
+                return Ok(());
+            }
 
-                if self.processor.results.is_full() && !self.deliver(rows).await? {
-                    return Ok(());
-                }
-            }
-            while !self.processor.process_in_time_order(time_slice())? {
-                if !self.deliver(rows).await? {
-                    return Ok(());
-                }
-            }
             self.advance_watermark()?;
             for ((topic, partition), &index) in &self.partition_indexes {
                 self.consumer
                     .set_paused(topic, *partition, self.processor.is_ahead(index));
             }
+
             if self.query.skipped() != logged {
                 logged = self.query.skipped();
                 tracing::warn!(topics = ?self.query.topics(), total = %logged, "push query skipped records");
             }
+
             // Deliver rows as soon as they arrive.
             self.deliver(rows).await?;
         }
+
         let Processor { local, results, .. } = &mut self.processor;
         local
             .flush(&mut |result| results.push(result))
             .map_err(Error::other)?;
         self.deliver(rows).await.map(drop)
+    }
+
+    /// Processes fetched records, and delivers results whenever their buffer is full or a time slice ends. Returns
+    /// false if the query has reached its `LIMIT`.
+    async fn process_polled(
+        &mut self,
+        polled: &[PartitionRecords],
+        rows: &mut impl RowSink,
+    ) -> Result<bool, Error> {
+        for records in polled {
+            let mut from_offset = 0;
+            while let Some(next_offset) = self.accept_records(records, from_offset)? {
+                if !self.deliver(rows).await? {
+                    return Ok(false);
+                }
+                from_offset = next_offset;
+            }
+
+            if self.processor.results.is_full() && !self.deliver(rows).await? {
+                return Ok(false);
+            }
+        }
+
+        while !self.processor.process_in_time_order(time_slice())? {
+            if !self.deliver(rows).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Sends the pending results. Returns false if the query has reached its `LIMIT`.
@@ -340,6 +365,7 @@ impl<'a> TransientQueryFeed<'a> {
                 first_rejected = Some(record.offset.0);
                 return ControlFlow::Break(());
             }
+
             let event = SourceRecord {
                 partition: records.partition,
                 offset: record.offset.0,
@@ -378,16 +404,19 @@ impl<'a> TransientQueryFeed<'a> {
             if Instant::now() >= self.next_metadata_refresh {
                 self.discover_partitions().await?;
             }
+
             let wait = timeout.map_or(WATERMARK_INTERVAL, |timeout| {
                 timeout.min(WATERMARK_INTERVAL)
             });
             if let Ok(polled) = self.consumer.poll_with_timeout(wait).await {
                 return Ok(Some(polled?));
             }
+
             timeout = timeout.map(|timeout| timeout - wait);
             if timeout == Some(Duration::ZERO) {
                 return Ok(None);
             }
+
             self.advance_watermark()?;
             if !self.processor.results.is_empty() {
                 return Ok(Some(Vec::new()));
@@ -406,15 +435,22 @@ impl<'a> TransientQueryFeed<'a> {
         if !local.has_watermark() {
             return Ok(());
         }
+
         let mut caught_up = std::collections::BTreeSet::new();
         for ((topic, partition), &index) in &self.partition_indexes {
-            let (state, end) = (&partitions[index], self.consumer.end(topic, *partition));
+            let state = &partitions[index];
+            let position = self.consumer.position(topic, *partition);
             // After a rewind, the end offset is unknown until the next fetch.
-            let is_read = end >= Some(0) && self.consumer.position(topic, *partition) >= end;
-            if state.is_at_end && state.buffered_bytes == 0 && is_read {
+            let is_fully_fetched = match (position, self.consumer.end(topic, *partition)) {
+                (Some(position), Some(end)) => end >= 0 && position >= end,
+                _ => false,
+            };
+
+            if state.is_at_end && state.buffered_bytes == 0 && is_fully_fetched {
                 caught_up.insert((state.topic, *partition));
             }
         }
+
         let is_caught_up = |topic, partition| caught_up.contains(&(topic, partition));
         local
             .advance_watermark(is_caught_up, &mut |result| results.push(result))

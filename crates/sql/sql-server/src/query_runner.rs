@@ -191,17 +191,16 @@ impl QueryRunner {
     ) -> Result<QueryRunner, Error> {
         let clients = UserClients::new(cluster.clone(), BrokerIdentity::Server, CLIENT_ID);
         let threads = QueryThreadPool::start(1, &clients).map_err(Error::other)?;
-        let spawner = threads.spawner();
-        let (on_failure, auto_restart, _threads) = (Arc::new(on_failure), false, Some(threads));
+
         Ok(QueryRunner {
             running: BTreeMap::new(),
             held: BTreeMap::new(),
             stopping: BTreeMap::new(),
             options,
-            report: on_failure,
-            auto_restart,
-            spawner,
-            _threads,
+            report: Arc::new(on_failure),
+            auto_restart: false,
+            spawner: threads.spawner(),
+            _threads: Some(threads),
         })
     }
 
@@ -274,16 +273,14 @@ impl QueryRunner {
                 .extend([derived_from_config(&query)]);
         }
 
-        let desired_state = watch::Sender::new(if is_paused {
-            DesiredQueryState::Pause
+        let (desired_state, initial_state) = if is_paused {
+            (DesiredQueryState::Pause, QueryState::Paused)
         } else {
-            DesiredQueryState::Run
-        });
-        let (state, states) = watch::channel(if is_paused {
-            QueryState::Paused
-        } else {
-            QueryState::Running
-        });
+            (DesiredQueryState::Run, QueryState::Running)
+        };
+        let desired_state = watch::Sender::new(desired_state);
+        let (state_tx, state_rx) = watch::channel(initial_state);
+
         let work = PersistentQueryTask {
             identity: identity.clone(),
             query: Arc::clone(&query),
@@ -293,7 +290,7 @@ impl QueryRunner {
             report: Arc::clone(&self.report),
             auto_restart: self.auto_restart,
             desired_state: desired_state.subscribe(),
-            state,
+            state: state_tx,
             skipped: Arc::clone(&skipped),
         };
 
@@ -308,7 +305,7 @@ impl QueryRunner {
             query,
             application: identity.application,
             desired_state,
-            state: states,
+            state: state_rx,
             skipped,
         };
         self.running.insert(identity.id, running);
@@ -364,28 +361,33 @@ impl QueryRunner {
         action: QueryControl,
         id: Option<&str>,
     ) -> Result<Vec<String>, Error> {
-        let is_match = |known: &String| id.is_none_or(|id| id.eq_ignore_ascii_case(known));
-        let ids: Vec<String> = self
-            .running
-            .keys()
-            .filter(|known| is_match(known))
-            .cloned()
-            .collect();
-        if let Some(id) = id.filter(|_| ids.is_empty()) {
-            return Err(query_not_found(id));
+        let mut ids: Vec<String> = self.running.keys().cloned().collect();
+        if let Some(requested) = id {
+            ids.retain(|id| id.eq_ignore_ascii_case(requested));
+            if ids.is_empty() {
+                return Err(query_not_found(requested));
+            }
         }
+
         for id in &ids {
-            let desired = match action {
-                QueryControl::Pause => DesiredQueryState::Pause,
-                QueryControl::Resume => DesiredQueryState::Run,
+            match action {
+                QueryControl::Pause => {
+                    self.running[id]
+                        .desired_state
+                        .send_replace(DesiredQueryState::Pause);
+                }
+                QueryControl::Resume => {
+                    self.running[id]
+                        .desired_state
+                        .send_replace(DesiredQueryState::Run);
+                }
                 QueryControl::Terminate => {
                     let mut state = self.running[id].state.clone();
                     self.terminate_and_purge(id).await;
+                    // The channel closes when the query has finished.
                     while state.changed().await.is_ok() {}
-                    continue;
                 }
-            };
-            self.running[id].desired_state.send_replace(desired);
+            }
         }
         Ok(ids)
     }
@@ -415,6 +417,7 @@ impl QueryRunner {
                 .desired_state
                 .send_replace(DesiredQueryState::Terminate);
         }
+
         if let Some((identity, _)) = self.held.remove(id) {
             let options = self.options.clone();
             let account = identity.user.account();
@@ -465,20 +468,18 @@ impl QueryRunner {
 
     /// Returns the live status of each query.
     pub(crate) fn states(&self) -> BTreeMap<String, LocalQueryStatus> {
-        let failed = self
-            .held
-            .iter()
-            .map(|(id, (_, status))| (id.clone(), status.clone()));
-        let running = self.running.iter().map(|(id, running)| {
-            (
-                id.clone(),
-                LocalQueryStatus {
-                    state: running.state.clone(),
-                    skipped: Arc::clone(&running.skipped),
-                },
-            )
-        });
-        running.chain(failed).collect()
+        let mut states = BTreeMap::new();
+        for (id, running) in &self.running {
+            let status = LocalQueryStatus {
+                state: running.state.clone(),
+                skipped: Arc::clone(&running.skipped),
+            };
+            states.insert(id.clone(), status);
+        }
+        for (id, (_, status)) in &self.held {
+            states.insert(id.clone(), status.clone());
+        }
+        states
     }
 
     /// Describes a query's plan, topology and state stores.
@@ -487,16 +488,18 @@ impl QueryRunner {
     ///
     /// Fails if there is no query with this ID.
     pub fn explain(&self, id: &str) -> Result<String, Error> {
-        let found = self
+        let (_, running) = self
             .running
             .iter()
-            .find(|(known, _)| known.eq_ignore_ascii_case(id));
-        let query = &found.ok_or_else(|| query_not_found(id))?.1.query;
-        Ok(format!(
-            "{}\n{}",
-            query.describe_plan(),
-            query.describe_state_layout().map_err(Error::other)?
-        ))
+            .find(|(running_id, _)| running_id.eq_ignore_ascii_case(id))
+            .ok_or_else(|| query_not_found(id))?;
+
+        let plan = running.query.describe_plan();
+        let layout = running
+            .query
+            .describe_state_layout()
+            .map_err(Error::other)?;
+        Ok(format!("{plan}\n{layout}"))
     }
 
     /// Waits until each currently running query has stopped, or has failed and will not be restarted.
@@ -507,6 +510,7 @@ impl QueryRunner {
             .map(|running| running.state.clone())
             .collect();
         let retries = self.auto_restart;
+
         async move {
             for mut state in states {
                 // Ignore the error. `wait_for` fails only if the state channel is closed, which means that the query
@@ -530,6 +534,7 @@ impl QueryRunner {
         for running in self.running.values_mut() {
             while running.state.changed().await.is_ok() {}
         }
+
         let has_failed =
             |running: &&RunningQuery| matches!(*running.state.borrow(), QueryState::Failed(_));
         match self.running.values().filter(has_failed).count() {
@@ -561,34 +566,44 @@ struct PersistentQueryTask {
 
 impl PersistentQueryTask {
     async fn run(self, clients: Rc<UserClients>) {
-        let (mut pause, mut desired) = (INITIAL_BACKOFF, self.desired_state.clone());
+        self.run_with_restarts(&clients).await;
+
+        if *self.desired_state.borrow() == DesiredQueryState::Terminate {
+            Box::pin(purge_application(&clients, &self.identity, &self.options)).await;
+        }
+    }
+
+    /// Runs the query until it is asked to stop, and restarts it after each failure.
+    async fn run_with_restarts(&self, clients: &UserClients) {
+        let mut desired = self.desired_state.clone();
+        let mut backoff = INITIAL_BACKOFF;
+
         loop {
             let started = Instant::now();
-            let Err(error) = self.run_once(&clients).await else {
-                break;
+            let Err(error) = self.run_once(clients).await else {
+                return;
             };
+
             (self.report)(&self.identity.id, &error);
             self.state
                 .send_replace(QueryState::Failed(error.to_string()));
             if desired.borrow_and_update().is_terminal() {
-                break;
+                return;
             }
+
             if started.elapsed() > MAX_BACKOFF {
-                pause = INITIAL_BACKOFF;
+                backoff = INITIAL_BACKOFF;
             }
             tokio::select! {
-                () = tokio::time::sleep(pause), if self.auto_restart => {}
+                () = tokio::time::sleep(backoff), if self.auto_restart => {}
                 // Also wake up if the desired state changes, for example because the user resumes the query before the
                 // backoff ends.
-                wished = desired.changed() => if wished.is_err() { break },
+                changed = desired.changed() => if changed.is_err() { return },
             }
             if desired.borrow_and_update().is_terminal() {
-                break;
+                return;
             }
-            pause = (pause * 2).min(MAX_BACKOFF);
-        }
-        if *self.desired_state.borrow() == DesiredQueryState::Terminate {
-            Box::pin(purge_application(&clients, &self.identity, &self.options)).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 
@@ -608,25 +623,29 @@ impl PersistentQueryTask {
             |builder| self.query.define_topology(builder),
             self.options.clone(),
         )?;
-        let (handle, mut revoked) = (app.handle(), None);
-        let until = async {
+
+        let handle = app.handle();
+        let mut revocation = None;
+        let stop = async {
             tokio::select! {
                 () = self.forward_control_requests(handle) => {}
-                error = self.wait_for_revocation(), if self.permissions.is_some() => revoked = Some(error),
+                error = self.wait_for_revocation(), if self.permissions.is_some() => revocation = Some(error),
             }
         };
-        supervise(
-            app.run_on_current_thread((*client).clone(), until),
-            &self.skipped,
-        )
-        .await?;
-        revoked.map_or(Ok(()), Err)
+        let application = app.run_on_current_thread((*client).clone(), stop);
+        supervise(application, &self.skipped).await?;
+
+        match revocation {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 
     fn authorize(&self) -> Result<(), Error> {
-        self.permissions
-            .as_ref()
-            .map_or(Ok(()), |author| author.require_to_run(&self.query))
+        match &self.permissions {
+            Some(author) => author.require_to_run(&self.query),
+            None => Ok(()),
+        }
     }
 
     /// Waits until the user who created the query loses a permission that the query needs, and returns the resulting
@@ -656,6 +675,7 @@ impl PersistentQueryTask {
                 }
                 DesiredQueryState::Stop | DesiredQueryState::Terminate => return,
             };
+
             // Report the new state only after the application has started. Otherwise, a query that fails on every start
             // would appear to be running between attempts.
             let report_state = async {
@@ -665,7 +685,7 @@ impl PersistentQueryTask {
             };
             tokio::select! {
                 // If the sender of the desired state was dropped, nothing controls the query anymore, so stop it.
-                wished = desired.changed() => if wished.is_err() { return },
+                changed = desired.changed() => if changed.is_err() { return },
                 never = report_state => match never {},
             }
         }
@@ -695,24 +715,22 @@ async fn supervise(
 async fn purge_application(clients: &UserClients, query: &QueryIdentity, options: &StreamsOptions) {
     let application = &query.application;
 
-    if let Some(Err(error)) = options
-        .shared_state_dir
-        .as_ref()
-        .map(|state_dir| state_dir.delete_state(application))
+    if let Some(state_dir) = &options.shared_state_dir
+        && let Err(error) = state_dir.delete_state(application)
     {
         tracing::warn!(%error, "failed to delete the local state of {application}");
     }
 
     let started = Instant::now();
-    let mut pause = INITIAL_BACKOFF;
+    let mut backoff = INITIAL_BACKOFF;
     while let Err(error) = delete_group_and_topics(clients, query).await {
         let is_denied = matches!(error, Error::Forbidden(_));
         if is_denied || started.elapsed() >= PURGE_TIMEOUT {
             tracing::warn!(%error, "failed to delete the group {application} and its topics; delete them manually");
             return;
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(MAX_BACKOFF);
+        tokio::time::sleep(backoff).await;
+        backoff = (backoff * 2).min(MAX_BACKOFF);
     }
 }
 

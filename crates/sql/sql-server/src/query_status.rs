@@ -84,9 +84,9 @@ impl ClusterQueryStatus {
     pub(crate) fn skipped(&self, query: &str) -> SkipCounts {
         let mut total = SkipCounts::default();
         if let Some(engines) = self.0.lock().get(query) {
-            engines
-                .values()
-                .for_each(|record| total.merge(&record.counts()));
+            for record in engines.values() {
+                total.merge(&record.counts());
+            }
         }
         total
     }
@@ -115,11 +115,8 @@ impl ReplayState for ClusterQueryStatus {
     fn apply(&self, records: &PartitionRecords) -> Result<BTreeSet<i64>, client::Error> {
         records.for_each(&mut |record| {
             let key = String::from_utf8_lossy(record.key.unwrap_or_default());
-            match record
-                .value
-                .map(serde_json::from_slice::<StatusRecord>)
-                .transpose()
-            {
+            let parsed = record.value.map(serde_json::from_slice::<StatusRecord>);
+            match parsed.transpose() {
                 Ok(status) => self.update(&key, status),
                 Err(error) => {
                     tracing::warn!(%error, "skipping offset {} of {STATUS_TOPIC}", record.offset.0)
@@ -139,11 +136,25 @@ struct OwnStatus {
     /// The counts from before `counters` were created.
     earlier: SkipCounts,
     written: StatusRecord,
-    /// The counts that were last logged, and the time of that log line in milliseconds since the Unix epoch.
-    logged: (SkipCounts, i64),
+    /// The counts that were last logged.
+    logged_counts: SkipCounts,
+    /// The time of that log line, in milliseconds since the Unix epoch.
+    logged_ms: i64,
 }
 
 impl OwnStatus {
+    /// Continues from `written`, the record that this engine last wrote for the query.
+    fn new(counters: Arc<SkipCounters>, written: StatusRecord) -> OwnStatus {
+        let earlier = written.counts();
+        OwnStatus {
+            counters,
+            earlier,
+            written,
+            logged_counts: earlier,
+            logged_ms: 0,
+        }
+    }
+
     fn counts(&self) -> SkipCounts {
         let mut counts = self.counters.counts();
         counts.merge(&self.earlier);
@@ -176,27 +187,39 @@ impl StatusReporter {
     ) {
         let topic = StateTopic::new(client.clone(), STATUS_TOPIC);
         let position = topic.watch_position();
+
         let report = async {
-            let (mut producer, mut pending) = (None, BTreeMap::new());
+            let mut producer = None;
+            let mut pending = BTreeMap::new();
             loop {
                 tokio::time::sleep(REPORT_INTERVAL).await;
+
                 // The counts continue from those in the topic, so it must have been read first.
                 let is_loaded = *position.borrow() >= 0;
-                let Some(local) = local().filter(|_| is_loaded) else {
+                let Some(local) = local() else {
                     continue;
                 };
+                if !is_loaded {
+                    continue;
+                }
+
                 pending.extend(self.updates(cluster, &local, now_millis()));
                 if pending.is_empty() {
                     continue;
                 }
+
                 match write_updates(&client, producer.take(), &pending).await {
-                    Ok(reusable) => (producer, pending) = (Some(reusable), BTreeMap::new()),
+                    Ok(reusable) => {
+                        producer = Some(reusable);
+                        pending.clear();
+                    }
                     Err(error) => {
                         tracing::warn!(%error, "failed to write to {STATUS_TOPIC}; will retry")
                     }
                 }
             }
         };
+
         tokio::select! {
             () = topic.replay_forever(cluster) => {}
             () = report => {}
@@ -210,29 +233,27 @@ impl StatusReporter {
         local: &BTreeMap<String, LocalQueryStatus>,
         now_ms: i64,
     ) -> Vec<StatusUpdate> {
-        let (known, mut updates) = (cluster.0.lock(), Vec::new());
+        let in_topic = cluster.0.lock();
         self.queries.retain(|id, _| local.contains_key(id));
+
+        let mut updates = Vec::new();
         for (id, status) in local {
             let own = self.queries.entry(id.clone()).or_insert_with(|| {
-                let written = known
+                let written = in_topic
                     .get(id)
-                    .and_then(|engines| engines.get(&self.engine))
-                    .cloned()
-                    .unwrap_or_default();
-                let earlier = written.counts();
-                OwnStatus {
-                    counters: Arc::clone(&status.skipped),
-                    earlier,
-                    written,
-                    logged: (earlier, 0),
-                }
+                    .and_then(|engines| engines.get(&self.engine));
+                OwnStatus::new(
+                    Arc::clone(&status.skipped),
+                    written.cloned().unwrap_or_default(),
+                )
             });
             if let Some(record) = next_record(id, own, status, now_ms) {
                 updates.push((format!("{}/{id}", self.engine), Some(record)));
             }
         }
+
         // Another engine's recent record may belong to a query that this engine has not learned of yet.
-        for (id, engines) in known.iter().filter(|(id, _)| !local.contains_key(*id)) {
+        for (id, engines) in in_topic.iter().filter(|(id, _)| !local.contains_key(*id)) {
             for (engine, record) in engines {
                 if *engine == self.engine || record.age_ms(now_ms) >= EXPIRY_MS {
                     updates.push((format!("{engine}/{id}"), None));
@@ -250,22 +271,29 @@ fn next_record(
     status: &LocalQueryStatus,
     now_ms: i64,
 ) -> Option<StatusRecord> {
-    if !Arc::ptr_eq(&own.counters, &status.skipped) {
-        (own.earlier, own.counters) = (own.counts(), Arc::clone(&status.skipped));
+    let has_restarted = !Arc::ptr_eq(&own.counters, &status.skipped);
+    if has_restarted {
+        own.earlier = own.counts();
+        own.counters = Arc::clone(&status.skipped);
     }
+
     let counts = own.counts();
-    if counts != own.logged.0 && now_ms - own.logged.1 >= LOG_INTERVAL_MS {
+    if counts != own.logged_counts && now_ms - own.logged_ms >= LOG_INTERVAL_MS {
         tracing::warn!(query = id, total = %counts, "query skipped records or failed to evaluate expressions");
-        own.logged = (counts, now_ms);
+        own.logged_counts = counts;
+        own.logged_ms = now_ms;
     }
+
     let error: Option<String> = match &*status.state.borrow() {
         QueryState::Failed(error) => Some(error.chars().take(ERROR_CHARS_MAX).collect()),
         QueryState::Running | QueryState::Paused | QueryState::ReadOnly(_) => None,
     };
     let is_refresh_due = error.is_some() && own.written.age_ms(now_ms) >= ERROR_REFRESH_MS;
-    if !is_refresh_due && error == own.written.error && counts == own.written.counts() {
+    let has_changed = error != own.written.error || counts != own.written.counts();
+    if !has_changed && !is_refresh_due {
         return None;
     }
+
     let skipped = SkipReason::ALL
         .into_iter()
         .map(|reason| (reason.name().to_owned(), counts.get(reason)))
@@ -292,6 +320,7 @@ async fn write_updates(
         Some(producer) => producer,
         None => Producer::new(client.clone(), options).await?,
     };
+
     let mut deliveries = Vec::new();
     for (key, status) in updates {
         let value = status
@@ -306,6 +335,7 @@ async fn write_updates(
         };
         deliveries.push(producer.send(STATUS_TOPIC, &record).await?);
     }
+
     producer.flush().await?;
     for delivery in deliveries {
         delivery.wait().await?;

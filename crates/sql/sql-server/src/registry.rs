@@ -43,19 +43,23 @@ impl ParsedSchemaCache {
         id: i32,
         fetch: impl FnOnce() -> Result<Option<Schema>, FormatError>,
     ) -> Result<Option<Arc<Schema>>, FormatError> {
-        if let Some(known) = self.parsed.get(&id) {
-            return Ok(Some(Arc::clone(known)));
+        if let Some(schema) = self.parsed.get(&id) {
+            return Ok(Some(Arc::clone(schema)));
         }
+
         if !self.unknown.should_look_up(id, Instant::now()) {
             return Ok(None);
         }
         let Some(fetched) = fetch().transpose() else {
             return Ok(None);
         };
+
+        // `should_look_up` has marked the ID as unknown, which must not outlast a successful or failed fetch.
         self.unknown.ids.remove(&id);
         if self.parsed.len() == MAX_PARSED_SCHEMAS {
             self.parsed.clear();
         }
+
         let schema = Arc::new(fetched?);
         self.parsed.insert(id, Arc::clone(&schema));
         Ok(Some(schema))

@@ -142,12 +142,14 @@ impl RestError {
         RestError { status, body }
     }
 
+    fn bad_request(message: impl ToString) -> RestError {
+        RestError::new(400, ERROR_CODE_BAD_REQUEST, message)
+    }
+
     /// Creates the response for a failed statement. `done` holds the results of the preceding statements.
     fn for_statement(error: &Error, statement: &str, done: Vec<Json>) -> RestError {
         let message = match error {
-            Error::InvalidStatement(to_rest_error) => {
-                to_rest_error.with_statement_text(statement).to_string()
-            }
+            Error::InvalidStatement(invalid) => invalid.with_statement_text(statement).to_string(),
             other => other.to_string(),
         };
         let (status, code) = if matches!(error, Error::Forbidden(_)) {
@@ -155,6 +157,7 @@ impl RestError {
         } else {
             (400, ERROR_CODE_BAD_STATEMENT)
         };
+
         let mut body = json!({
             "@type": "statement_error",
             "error_code": code,
@@ -166,6 +169,7 @@ impl RestError {
             body["position"] = json!(invalid.pos);
             body["reason"] = json!(invalid.message);
         }
+
         RestError { status, body }
     }
 }
@@ -195,35 +199,30 @@ struct StatementRequestBody {
 
 impl StatementRequestBody {
     fn parse(body: &[u8]) -> Result<StatementRequestBody, RestError> {
-        let bad_request = |reason: &str| RestError::new(400, ERROR_CODE_BAD_REQUEST, reason);
         let body: Json = serde_json::from_slice(body).map_err(|error| {
-            bad_request(&format!("the request body is not valid JSON: {error}"))
+            RestError::bad_request(format!("the request body is not valid JSON: {error}"))
         })?;
-        let first = |names: &[&str]| {
-            names
-                .iter()
-                .map(|name| &body[*name])
-                .find(|value| !value.is_null())
-                .cloned()
+
+        let Json::String(statement) = first_present(&body, &["ksql", "sql"]) else {
+            return Err(RestError::bad_request(
+                "the request body must contain a statement: {\"ksql\": \"SHOW STREAMS;\"}",
+            ));
         };
-        let statement = first(&["ksql", "sql"]).and_then(|text| text.as_str().map(str::to_owned));
+        let has_text_cells = match &body["cells"] {
+            Json::Null => false,
+            cells if cells.as_str() == Some("text") => true,
+            _ => {
+                return Err(RestError::bad_request(
+                    "the field \"cells\" must be \"text\" or absent",
+                ));
+            }
+        };
+
         Ok(StatementRequestBody {
-            statement: statement.ok_or_else(|| {
-                bad_request(
-                    "the request body must contain a statement: {\"ksql\": \"SHOW STREAMS;\"}",
-                )
-            })?,
-            settings: first(&["streamsProperties", "properties"]).unwrap_or_default(),
-            variables: first(&["sessionVariables"]).unwrap_or_default(),
-            has_text_cells: match &body["cells"] {
-                Json::Null => false,
-                cells if cells.as_str() == Some("text") => true,
-                _ => {
-                    return Err(bad_request(
-                        "the field \"cells\" must be \"text\" or absent",
-                    ));
-                }
-            },
+            statement,
+            settings: first_present(&body, &["streamsProperties", "properties"]),
+            variables: body["sessionVariables"].clone(),
+            has_text_cells,
         })
     }
 
@@ -233,6 +232,7 @@ impl StatementRequestBody {
                 .as_str()
                 .map_or_else(|| value.to_string(), str::to_owned)
         };
+
         for (name, value) in self.settings.as_object().into_iter().flatten() {
             session.catalog.set_property(name, &text(value));
         }
@@ -240,6 +240,15 @@ impl StatementRequestBody {
             session.catalog.define_variable(name, &text(value));
         }
     }
+}
+
+/// Returns the first of the fields `names` that is not null, or null if there is none.
+fn first_present(object: &Json, names: &[&str]) -> Json {
+    let mut values = names.iter().map(|name| &object[*name]);
+    values
+        .find(|value| !value.is_null())
+        .cloned()
+        .unwrap_or_default()
 }
 
 impl SqlRestServer {
@@ -268,6 +277,7 @@ impl SqlRestServer {
         };
         let has_statements = self.entry.is_read();
         let failed_queries = self.entry.failed_query_count().await;
+
         // A failed query does not change the status code. Otherwise a load balancer would remove every node.
         let can_serve = has_cluster && has_statements;
         let detail = |is_healthy: bool| json!({ "isHealthy": is_healthy });
@@ -280,6 +290,7 @@ impl SqlRestServer {
                 "queries": { "isHealthy": failed_queries == 0, "failedCount": failed_queries },
             },
         });
+
         Ok(json_response(if can_serve { 200 } else { 503 }, &body))
     }
 
@@ -306,6 +317,7 @@ impl SqlRestServer {
         let request = StatementRequestBody::parse(&call.body)?;
         let mut session = self.session(&call).await?;
         request.apply_to_session(&mut session);
+
         let mut done = Vec::new();
         for (_, statement) in sql_planner::split_statements(&request.statement) {
             let statement = statement.trim();
@@ -336,64 +348,61 @@ impl SqlRestServer {
     async fn stream_query(
         self: Arc<Self>,
         call: RestRequest,
-        form: RowOutputFormat,
+        format: RowOutputFormat,
     ) -> Result<Response, RestError> {
         let request = StatementRequestBody::parse(&call.body)?;
         let mut session = self.session(&call).await?;
         request.apply_to_session(&mut session);
+
         let to_rest_error =
             |error: Error| RestError::for_statement(&error, &request.statement, Vec::new());
-        let PlannedStatement::Rows(query) = session
+        let planned = session
             .plan(&request.statement)
             .await
-            .map_err(to_rest_error)?
-        else {
+            .map_err(to_rest_error)?;
+        let PlannedStatement::Rows(query) = planned else {
             let message = "only SELECT and PRINT return rows; send other statements to POST /ksql or /statement";
             return Err(to_rest_error(Error::other(message)));
         };
-        self.stream_result(&call.user, session, StatementResult::Rows(query), form)
+
+        self.stream_result(&call.user, session, StatementResult::Rows(query), format)
             .await
             .map_err(to_rest_error)
     }
 
     /// Handles `POST /close-query`: terminates a push query.
     async fn close_query(self: Arc<Self>, call: RestRequest) -> Result<Response, RestError> {
-        let id = serde_json::from_slice::<Json>(&call.body)
-            .ok()
-            .and_then(|body| body["queryId"].as_str().map(str::to_owned));
-        let id = id.ok_or_else(|| {
-            RestError::new(
-                400,
-                ERROR_CODE_BAD_REQUEST,
+        let body: Json = serde_json::from_slice(&call.body).unwrap_or_default();
+        let Some(id) = body["queryId"].as_str() else {
+            return Err(RestError::bad_request(
                 "the request body must specify a query: {\"queryId\": \"..\"}",
-            )
-        })?;
-        match self
-            .push_queries
-            .lock()
-            .remove(&(call.user.to_string(), id.clone()))
-        {
-            Some(_) => Ok(json_response(200, &json!({}))),
-            None => Err(RestError::new(
-                400,
-                ERROR_CODE_BAD_REQUEST,
-                format!("query {id} is not running"),
-            )),
+            ));
+        };
+
+        // Dropping the query's sender terminates it.
+        let key = (call.user.to_string(), id.to_owned());
+        let was_running = self.push_queries.lock().remove(&key).is_some();
+        if !was_running {
+            return Err(RestError::bad_request(format!("query {id} is not running")));
         }
+        Ok(json_response(200, &json!({})))
     }
 }
 
 /// Runs one statement of a `/ksql` request and returns its entry in the JSON response, which ksqlDB calls an entity.
 /// Returns `None` if the statement has no entry.
 async fn run_statement(session: &mut Session, statement: &str) -> Result<Option<Json>, Error> {
-    let has_rows =
+    let wrong_endpoint =
         || Error::other("use POST /query-stream or /statement for statements that return rows");
-    Ok(Some(match session.plan(statement).await? {
+
+    let entity = match session.plan(statement).await? {
         PlannedStatement::Change => {
-            entities::command_entity(&session.submit_command(statement).await?, statement)
+            let result = session.submit_command(statement).await?;
+            entities::command_entity(&result, statement)
         }
         PlannedStatement::Other(StatementOutcome::Insert(records)) => {
-            return session.insert(&records).await.map(|()| None);
+            session.insert(&records).await?;
+            return Ok(None);
         }
         PlannedStatement::Other(outcome) => {
             entities::read_only_statement_entity(session, outcome, statement).await?
@@ -403,15 +412,17 @@ async fn run_statement(session: &mut Session, statement: &str) -> Result<Option<
             StatementResult::Done {
                 message, warnings, ..
             } => entities::status_entity(&message, &warnings, statement),
-            _ => return Err(has_rows()),
+            _ => return Err(wrong_endpoint()),
         },
         PlannedStatement::Rows(query) if Tokens::new(statement).next_is_any(&["EXPLAIN"]) => {
             let mut lines = PlanLines(Vec::new());
             let warnings = query.run(&mut lines).await?;
             entities::status_entity(&lines.0.join("\n"), &warnings, statement)
         }
-        PlannedStatement::Rows(_) => return Err(has_rows()),
-    }))
+        PlannedStatement::Rows(_) => return Err(wrong_endpoint()),
+    };
+
+    Ok(Some(entity))
 }
 
 /// Collects the rows of an `EXPLAIN` as lines of text.

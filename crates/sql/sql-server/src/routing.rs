@@ -28,13 +28,10 @@ impl<'a> Tokens<'a> {
 
     /// Returns the text from the first to the last of `tokens`.
     pub(crate) fn text_of(&self, tokens: &[ScriptToken<'a>]) -> &'a str {
-        let text = self.text;
-        tokens
-            .first()
-            .zip(tokens.last())
-            .map_or("", |(first, last)| {
-                &text[first.pos..last.pos + last.text.len()]
-            })
+        let (Some(first), Some(last)) = (tokens.first(), tokens.last()) else {
+            return "";
+        };
+        &self.text[first.pos..last.pos + last.text.len()]
     }
 
     pub(crate) fn is_at_end(&self) -> bool {
@@ -60,7 +57,7 @@ impl<'a> Tokens<'a> {
         let is_next = phrase
             .split(' ')
             .enumerate()
-            .all(|(at, word)| rest.get(at).is_some_and(|token| token.is(word)));
+            .all(|(index, word)| rest.get(index).is_some_and(|token| token.is(word)));
         if is_next {
             self.next += phrase.split(' ').count();
         }
@@ -74,16 +71,18 @@ impl<'a> Tokens<'a> {
 
     /// Consumes the next token if it is of this kind, and returns its content.
     pub(crate) fn eat_kind(&mut self, kind: ScriptTokenKind) -> Option<String> {
-        self.rest().first().filter(|token| token.kind == kind)?;
+        if self.rest().first()?.kind != kind {
+            return None;
+        }
         self.advance().map(|token| token.unquoted())
     }
 
     /// Consumes a name and returns it in PostgreSQL's spelling: in lowercase, unless it is quoted.
     pub(crate) fn eat_name(&mut self) -> Option<String> {
-        let word = self
-            .eat_kind(ScriptTokenKind::Word)
-            .map(|word| word.to_lowercase());
-        word.or_else(|| self.eat_kind(ScriptTokenKind::QuotedName))
+        match self.eat_kind(ScriptTokenKind::Word) {
+            Some(word) => Some(word.to_lowercase()),
+            None => self.eat_kind(ScriptTokenKind::QuotedName),
+        }
     }
 
     /// Consumes a pair of parentheses and returns the text between them.
@@ -91,11 +90,17 @@ impl<'a> Tokens<'a> {
         if !self.next_is_any(&["("]) {
             return None;
         }
+
         let mut depth = 0;
         let end = self.rest().iter().position(|token| {
-            depth += i32::from(token.is("(")) - i32::from(token.is(")"));
+            if token.is("(") {
+                depth += 1;
+            } else if token.is(")") {
+                depth -= 1;
+            }
             depth == 0
         })?;
+
         let inner = self.text_of(&self.rest()[1..end]);
         self.next += end + 1;
         Some(inner)
@@ -131,10 +136,9 @@ impl<'a> Tokens<'a> {
     pub(crate) fn command_tag(&self) -> String {
         let words = self.rest().iter().map(|token| token.text.to_uppercase());
         let mut words = words.filter(|word| !["OR", "REPLACE", "SOURCE"].contains(&word.as_str()));
-        let (verb, object) = (
-            words.next().unwrap_or_default(),
-            words.next().unwrap_or_default(),
-        );
+        let verb = words.next().unwrap_or_default();
+        let object = words.next().unwrap_or_default();
+
         match (verb.as_str(), object.as_str()) {
             ("CREATE" | "DROP" | "ALTER" | "REFRESH", "MATERIALIZED") => {
                 format!("{verb} MATERIALIZED VIEW")

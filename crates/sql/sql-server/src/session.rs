@@ -182,19 +182,20 @@ impl Session {
 
     /// Returns the deadline of a statement that starts now.
     pub(crate) fn deadline(&self) -> Result<Deadline, Error> {
-        self.catalog
-            .setting_value(STATEMENT_TIMEOUT)
-            .map_or(Ok(None), settings::parse_timeout)
-            .map(Deadline::after)
+        let timeout = match self.catalog.setting_value(STATEMENT_TIMEOUT) {
+            Some(value) => settings::parse_timeout(value)?,
+            None => None,
+        };
+        Ok(Deadline::after(timeout))
     }
 
     /// Returns the memory limit of a statement, in bytes.
     pub(crate) fn memory_limit_bytes(&self) -> Result<usize, Error> {
         let max_bytes = self.max_statement_bytes();
-        let value = self.catalog.setting_value(STATEMENT_MEMORY_LIMIT);
-        value.map_or(Ok(max_bytes), |value| {
-            settings::parse_memory_limit(value, max_bytes)
-        })
+        match self.catalog.setting_value(STATEMENT_MEMORY_LIMIT) {
+            Some(value) => settings::parse_memory_limit(value, max_bytes),
+            None => Ok(max_bytes),
+        }
     }
 
     fn max_statement_bytes(&self) -> usize {
@@ -257,15 +258,15 @@ impl Session {
             return;
         };
         let stored = engine.shared.stored_state().await;
-        let is_fresh =
-            |since: &Instant| self.permissions.is_none() || since.elapsed() < RECHECK_INTERVAL;
-        if engine
-            .cached_state
-            .as_ref()
-            .is_some_and(|(known, since)| Arc::ptr_eq(known, &stored) && is_fresh(since))
-        {
-            return;
+
+        if let Some((cached, loaded_at)) = &engine.cached_state {
+            let is_recheck_due =
+                self.permissions.is_some() && loaded_at.elapsed() >= RECHECK_INTERVAL;
+            if Arc::ptr_eq(cached, &stored) && !is_recheck_due {
+                return;
+            }
         }
+
         self.catalog = stored.catalog.with_session_settings(&self.catalog);
         if let Some(permissions) = &self.permissions {
             restrict_catalog(
@@ -275,6 +276,7 @@ impl Session {
                 ForeignPrivateNames::Hidden,
             );
         }
+
         engine.cached_state = Some((stored, Instant::now()));
         engine.version += 1;
     }
@@ -340,34 +342,36 @@ impl Session {
         from_beginning: bool,
         limit: Option<usize>,
     ) -> Result<Query, Error> {
-        let found = find_topic(&self.client, topic).await?;
-        let found = found
-            .filter(|found| may_describe(self.permissions.as_ref(), &found.name))
-            .ok_or_else(|| {
-                Error::other(format!(
+        let metadata = match find_topic(&self.client, topic).await? {
+            Some(metadata) if may_describe(self.permissions.as_ref(), &metadata.name) => metadata,
+            _ => {
+                return Err(Error::other(format!(
                     "topic {topic} does not exist; use SHOW TOPICS to list topics"
-                ))
-            })?;
-        let topic = &found.name;
+                )));
+            }
+        };
+        let topic = &metadata.name;
         self.require_read(std::slice::from_ref(topic))?;
+
         let samples =
-            query_feed::sample_latest_records(&self.client, &found, INFERENCE_TIMEOUT).await?;
+            query_feed::sample_latest_records(&self.client, &metadata, INFERENCE_TIMEOUT).await?;
         let samples: Vec<sql_planner::SampleRecord<'_>> = samples
             .iter()
             .map(|(key, value)| (key.as_deref(), value.as_deref()))
             .collect();
         let mut catalog = self.catalog.clone();
         catalog.infer_stream(topic, topic, &samples)?;
-        catalog.set_property(
-            "auto.offset.reset",
-            if from_beginning { "earliest" } else { "latest" },
-        );
-        let limit = limit
-            .map(|limit| format!(" LIMIT {limit}"))
-            .unwrap_or_default();
+
+        let offset_reset = if from_beginning { "earliest" } else { "latest" };
+        catalog.set_property("auto.offset.reset", offset_reset);
+        let limit = match limit {
+            Some(limit) => format!(" LIMIT {limit}"),
+            None => String::new(),
+        };
         let query = format!(
             "SELECT ROWTIME, ROWPARTITION, ROWOFFSET, * FROM `{topic}` EMIT CHANGES{limit}"
         );
+
         match catalog.execute(&query)? {
             StatementOutcome::RunTransientQuery(transient) => {
                 self.continuous_query(transient, &catalog, self.deadline()?)
@@ -500,6 +504,7 @@ pub(crate) async fn infer_stream(
         }
         permissions.require(Operation::Read, Resource::topic(&topic.name))?;
     }
+
     let samples = query_feed::sample_latest_records(client, &topic, INFERENCE_TIMEOUT).await?;
     if samples.is_empty() {
         return Err(Error::other(format!(
@@ -507,6 +512,7 @@ pub(crate) async fn infer_stream(
             topic.name
         )));
     }
+
     let samples: Vec<sql_planner::SampleRecord<'_>> = samples
         .iter()
         .map(|(key, value)| (key.as_deref(), value.as_deref()))

@@ -35,37 +35,60 @@ impl Assignment {
         if !is_reset && !tokens.eat("SET") {
             return None;
         }
+
         let is_local = !tokens.eat("SESSION") && tokens.eat("LOCAL");
         let is_time_zone = tokens.eat("TIME ZONE");
-        let name = match is_time_zone {
-            true => "timezone".to_owned(),
-            false => match tokens.eat_kind(ScriptTokenKind::Text) {
-                Some(name) => Some(name).filter(|name| LIMIT_SETTINGS.contains(&name.as_str()))?,
-                None => tokens.eat_name()?.to_lowercase(),
-            },
+        let name = if is_time_zone {
+            "timezone".to_owned()
+        } else {
+            parse_setting_name(&mut tokens)?
         };
-        if !is_reset && !is_time_zone && !tokens.eat_any(&["=", "TO"]) {
-            return None;
-        }
-        let part = |token: &ScriptToken<'_>| {
-            if token.is(",") {
-                ", ".to_owned()
-            } else {
-                token.unquoted()
+
+        let value = if is_reset {
+            if !tokens.is_at_end() {
+                return None;
+            }
+            None
+        } else {
+            // `SET TIME ZONE` has no `=` or `TO` before its value.
+            if !is_time_zone && !tokens.eat_any(&["=", "TO"]) {
+                return None;
+            }
+            match tokens.rest() {
+                [] => return None,
+                [only] if only.is("DEFAULT") => None,
+                parts => Some(join_value(parts)),
             }
         };
-        let value = match (is_reset, tokens.rest()) {
-            (true, []) => None,
-            (true, _) | (false, []) => return None,
-            (false, [only]) if only.is("DEFAULT") => None,
-            (false, parts) => Some(parts.iter().map(part).collect()),
-        };
+
         Some(Assignment {
             name,
             value,
             is_local,
         })
     }
+}
+
+/// Consumes the name of a setting. Only the name of a limit may be in single quotes.
+fn parse_setting_name(tokens: &mut Tokens<'_>) -> Option<String> {
+    match tokens.eat_kind(ScriptTokenKind::Text) {
+        Some(name) if LIMIT_SETTINGS.contains(&name.as_str()) => Some(name),
+        Some(_) => None,
+        None => Some(tokens.eat_name()?.to_lowercase()),
+    }
+}
+
+/// Joins the tokens of a value, without their quotes and with a space after each comma.
+fn join_value(parts: &[ScriptToken<'_>]) -> String {
+    let mut value = String::new();
+    for part in parts {
+        if part.is(",") {
+            value.push_str(", ");
+        } else {
+            value.push_str(&part.unquoted());
+        }
+    }
+    value
 }
 
 /// Parses a number with one of `units`, and returns it multiplied by the unit's factor.
@@ -89,11 +112,13 @@ pub(crate) fn parse_timeout(value: &str) -> Result<Option<Duration>, Error> {
         ("h", 3_600.0),
         ("d", 86_400.0),
     ];
+
     let timeout =
         parse_quantity(value, &units).and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    match timeout.filter(|timeout| *timeout <= MAX_TIMEOUT) {
-        Some(timeout) => Ok((!timeout.is_zero()).then_some(timeout)),
-        None => Err(Error::query(
+    match timeout {
+        Some(Duration::ZERO) => Ok(None),
+        Some(timeout) if timeout <= MAX_TIMEOUT => Ok(Some(timeout)),
+        _ => Err(Error::query(
             "22023",
             format!("invalid {STATEMENT_TIMEOUT} '{value}'; use a time such as '30s', up to '24d'"),
         )),
@@ -109,19 +134,22 @@ pub(crate) fn parse_memory_limit(value: &str, max_bytes: usize) -> Result<usize,
         ("MB", 1_048_576.0),
         ("GB", 1_073_741_824.0),
     ];
+
     let bytes = parse_quantity(value, &units).map(|bytes| bytes as usize);
-    bytes
-        .filter(|bytes| (MIN_MEMORY_BYTES..=max_bytes).contains(bytes))
-        .ok_or_else(|| {
-            let range = format!(
-                "between 1MB and the server's limit of {}MB",
-                max_bytes >> 20
-            );
-            Error::query(
-                "22023",
-                format!("invalid {STATEMENT_MEMORY_LIMIT} '{value}'; use a size {range}"),
-            )
-        })
+    if let Some(bytes) = bytes
+        && (MIN_MEMORY_BYTES..=max_bytes).contains(&bytes)
+    {
+        return Ok(bytes);
+    }
+
+    let range = format!(
+        "between 1MB and the server's limit of {}MB",
+        max_bytes >> 20
+    );
+    Err(Error::query(
+        "22023",
+        format!("invalid {STATEMENT_MEMORY_LIMIT} '{value}'; use a size {range}"),
+    ))
 }
 
 /// The time at which a statement exceeds its `statement_timeout`, if it has one.

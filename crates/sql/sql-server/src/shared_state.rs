@@ -125,20 +125,15 @@ impl SharedEngineState {
     /// Waits until the SQL state includes every change that any engine has acknowledged. If the command topic is
     /// unavailable, logs a warning and returns, so that statements such as `SHOW QUERIES` still work.
     pub(crate) async fn catch_up(&self) {
-        let CatchUpRequests {
-            requested,
-            request_count,
-            served_count,
-        } = &self.catch_up_requests;
-        let number = request_count.fetch_add(1, Ordering::SeqCst) + 1;
-        requested.notify_one();
-        let mut served_count = served_count.subscribe();
-        if tokio::time::timeout(
-            CATCH_UP_TIMEOUT,
-            served_count.wait_for(|count| *count >= number),
-        )
-        .await
-        .is_err()
+        let requests = &self.catch_up_requests;
+        let request_number = requests.request_count.fetch_add(1, Ordering::SeqCst) + 1;
+        requests.requested.notify_one();
+
+        let mut served_count = requests.served_count.subscribe();
+        let served = served_count.wait_for(|count| *count >= request_number);
+        if tokio::time::timeout(CATCH_UP_TIMEOUT, served)
+            .await
+            .is_err()
         {
             tracing::warn!(
                 "timed out reading {COMMAND_TOPIC}; using the last known streams, tables and queries"
@@ -148,27 +143,31 @@ impl SharedEngineState {
 
     /// Returns the persistent queries, each with its state in the cluster.
     pub(crate) async fn queries(&self) -> Vec<(Arc<StoredQuery>, QueryState)> {
-        let (stored, now_ms) = (self.stored_state().await, now_millis());
-        let state_of = |query: &Arc<StoredQuery>| {
-            if let Some(error) = self.cluster_status.error(&query.id, now_ms) {
-                return QueryState::Failed(error);
-            }
-            // This engine may have failed to report its own error, for example because the brokers are unreachable.
-            let local = self
-                .states
-                .lock()
-                .as_ref()
-                .and_then(|states| states.get(&query.id).cloned());
-            match local.map(|local| local.state.borrow().clone()) {
-                Some(state @ (QueryState::Failed(_) | QueryState::ReadOnly(_))) => state,
-                _ if query.is_paused => QueryState::Paused,
-                _ => QueryState::Running,
-            }
-        };
+        let stored = self.stored_state().await;
+        let now_ms = now_millis();
+
         stored
             .queries
             .values()
-            .map(|query| (Arc::clone(query), state_of(query)))
+            .map(|query| (Arc::clone(query), self.query_state(query, now_ms)))
             .collect()
+    }
+
+    fn query_state(&self, query: &StoredQuery, now_ms: i64) -> QueryState {
+        if let Some(error) = self.cluster_status.error(&query.id, now_ms) {
+            return QueryState::Failed(error);
+        }
+
+        // This engine may have failed to report its own error, for example because the brokers are unreachable.
+        let local = self
+            .states
+            .lock()
+            .as_ref()
+            .and_then(|states| states.get(&query.id).cloned());
+        match local.map(|local| local.state.borrow().clone()) {
+            Some(state @ (QueryState::Failed(_) | QueryState::ReadOnly(_))) => state,
+            _ if query.is_paused => QueryState::Paused,
+            _ => QueryState::Running,
+        }
     }
 }

@@ -122,34 +122,34 @@ impl CommandTopic {
         loop {
             requested.notified().await;
             let count = request_count.load(Ordering::SeqCst);
+
             // The topic may not exist before it has been loaded.
             if !self.log.wait_until_applied(0, CATCH_UP_TIMEOUT).await {
                 continue;
             }
-            match self.log.end().await {
-                Ok(end) if self.log.wait_until_applied(end, CATCH_UP_TIMEOUT).await => {
-                    served_count.send_replace(count);
-                }
-                // The waiting statements time out, and log a warning.
-                Ok(_) => {}
+            let end = match self.log.end().await {
+                Ok(end) => end,
                 Err(error) => {
-                    tracing::warn!(%error, "failed to look up the end offset of {COMMAND_TOPIC}")
+                    tracing::warn!(%error, "failed to look up the end offset of {COMMAND_TOPIC}");
+                    continue;
                 }
+            };
+
+            // If the read is too slow, the waiting statements time out, and log a warning.
+            if self.log.wait_until_applied(end, CATCH_UP_TIMEOUT).await {
+                served_count.send_replace(count);
             }
         }
     }
 
     async fn wait_for_offset(&self, end: i64) -> Result<(), ApplyChangeError> {
-        let late = || {
-            ApplyChangeError::Permanent(Error::other(format!(
-                "timed out reading {COMMAND_TOPIC}; check the server log and try again"
-            )))
-        };
-        self.log
-            .wait_until_applied(end, STATEMENT_TIMEOUT)
-            .await
-            .then_some(())
-            .ok_or_else(late)
+        if self.log.wait_until_applied(end, STATEMENT_TIMEOUT).await {
+            return Ok(());
+        }
+
+        Err(ApplyChangeError::Permanent(Error::other(format!(
+            "timed out reading {COMMAND_TOPIC}; check the server log and try again"
+        ))))
     }
 
     /// Validates a statement and writes its changes to the command topic. Retries until the timeout if this engine is
@@ -310,6 +310,7 @@ impl CommandTopic {
         if let Some(producer) = &*self.producer.borrow() {
             return Ok(Rc::clone(producer));
         }
+
         let transactional = TransactionOptions {
             id: TRANSACTIONAL_ID.to_owned(),
             timeout: STATEMENT_TIMEOUT,
@@ -320,6 +321,7 @@ impl CommandTopic {
             transactional: Some(transactional),
             ..ProducerOptions::default()
         };
+
         let producer = Rc::new(Producer::new(self.log.client().clone(), options).await?);
         self.producer.replace(Some(Rc::clone(&producer)));
         Ok(producer)
@@ -332,7 +334,8 @@ impl ReplayState for CommandTopic {
     }
 
     fn apply(&self, records: &PartitionRecords) -> Result<BTreeSet<i64>, client::Error> {
-        let (mut state, mut committed) = (self.state.borrow_mut(), BTreeSet::new());
+        let mut state = self.state.borrow_mut();
+        let mut committed = BTreeSet::new();
         records.for_each(&mut |record| {
             if let Some(key) = record.key {
                 state.apply(key, record.value);
@@ -356,7 +359,8 @@ async fn write_in_transaction(
     sent: impl FnOnce(i64),
 ) -> Result<i64, client::Error> {
     producer.begin_transaction()?;
-    let mut last = None;
+
+    let mut last_delivery = None;
     for (key, value) in records {
         let record = ProducerRecord {
             partition: Some(0),
@@ -365,17 +369,16 @@ async fn write_in_transaction(
             timestamp_ms: Some(now_millis()),
             ..ProducerRecord::default()
         };
-        last = Some(producer.send(COMMAND_TOPIC, &record).await?);
+        last_delivery = Some(producer.send(COMMAND_TOPIC, &record).await?);
     }
+
     producer.flush().await?;
-    let last = last
-        .expect("there should be at least one record")
-        .wait()
-        .await?
-        .offset;
-    sent(last);
+    let last_delivery = last_delivery.expect("there should be at least one record");
+    let last_offset = last_delivery.wait().await?.offset;
+    sent(last_offset);
+
     producer.commit().await?;
-    Ok(last)
+    Ok(last_offset)
 }
 
 /// Reads a cluster's persistent queries from its command topic. Returns an empty list if the topic does not exist.
@@ -385,20 +388,20 @@ async fn write_in_transaction(
 /// Fails if the topic cannot be read.
 pub async fn read_stored_queries(client: &Client) -> Result<Vec<StoredQuery>, client::Error> {
     let mut queries = BTreeMap::new();
-    let mut take = |records: &PartitionRecords| {
+    let mut apply = |records: &PartitionRecords| {
         records.for_each(&mut |record| {
-            if let Some(key) = record.key.filter(|key| key.starts_with(b"query/")) {
-                match record
-                    .value
-                    .and_then(|value| serde_json::from_slice::<StoredQuery>(value).ok())
-                {
-                    Some(query) => drop(queries.insert(key.to_vec(), query)),
-                    None => drop(queries.remove(key)),
-                }
+            if let Some(key) = record.key
+                && key.starts_with(b"query/")
+            {
+                match record.value.map(serde_json::from_slice::<StoredQuery>) {
+                    Some(Ok(query)) => queries.insert(key.to_vec(), query),
+                    Some(Err(_)) | None => queries.remove(key),
+                };
             }
             ControlFlow::Continue(())
         })
     };
-    read_state(client, COMMAND_TOPIC, &mut take).await?;
+
+    read_state(client, COMMAND_TOPIC, &mut apply).await?;
     Ok(queries.into_values().collect())
 }

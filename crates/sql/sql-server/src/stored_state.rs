@@ -102,24 +102,19 @@ pub(crate) struct NewQueryIdentity {
 impl StoredQuery {
     /// Creates the definition of a new query. `catalog` is the catalog in which the statement was planned.
     pub(crate) fn new(
-        beginning: NewQueryIdentity,
+        identity: NewQueryIdentity,
         statement: &str,
         query: &PersistentQuery,
         catalog: &Catalog,
     ) -> Result<StoredQuery, Error> {
-        let NewQueryIdentity {
-            id,
-            application,
-            author,
-        } = beginning;
-        if let Some(value) = catalog
-            .setting_value(COPY_DEAD_LETTERS)
-            .filter(|value| value.parse::<bool>().is_err())
+        if let Some(value) = catalog.setting_value(COPY_DEAD_LETTERS)
+            && value.parse::<bool>().is_err()
         {
             return Err(Error::other(format!(
                 "{COPY_DEAD_LETTERS} is '{value}', but must be 'true' or 'false'"
             )));
         }
+
         let relations = query.named_relations();
         let mut declarations = catalog.referenced_types(statement);
         declarations.extend(relations.declarations());
@@ -128,16 +123,17 @@ impl StoredQuery {
         if query.kind == "INSERTQUERY" && !relations.names().contains(&query.into.name) {
             declarations.push(query.into.to_create_statement());
         }
+
         Ok(StoredQuery {
-            id,
+            id: identity.id,
             statement: statement.to_owned(),
             into: query.into.name.clone(),
             topic: query.into.topic.clone(),
             reads: relations.names(),
-            application,
+            application: identity.application,
             begun_ms: now_millis(),
             is_paused: false,
-            author,
+            author: identity.author,
             declarations,
             settings: catalog.settings().clone(),
             layout: query.describe_state_layout().map_err(Error::other)?,
@@ -169,9 +165,9 @@ impl StoredQuery {
         for declaration in &self.declarations {
             catalog.restore(declaration)?;
         }
-        self.settings
-            .iter()
-            .for_each(|(name, value)| catalog.set_property(name, value));
+        for (name, value) in &self.settings {
+            catalog.set_property(name, value);
+        }
 
         if let Some(view) = &self.view {
             catalog.set_view_planner(Arc::clone(&services.view_planner));
@@ -190,6 +186,7 @@ impl StoredQuery {
                 self.id
             )));
         };
+
         let query = Arc::new(query.with_partitioning(self.partitioning()));
         if query.describe_state_layout().map_err(Error::other)? != self.layout {
             return Err(Error::other(format!(
@@ -361,12 +358,15 @@ impl StoredState {
     pub(crate) fn with_records(&self, records: &[CommandRecord]) -> Result<StoredState, Error> {
         let mut next = self.clone();
         for (key, value) in records {
-            let loaded = match key.len() + value.as_ref().map_or(0, String::len) {
-                bytes if bytes > RECORD_BYTES_MAX => Err(format!(
+            let bytes = key.len() + value.as_ref().map_or(0, String::len);
+            let loaded = if bytes > RECORD_BYTES_MAX {
+                Err(format!(
                     "the record is {bytes} bytes; the limit is {RECORD_BYTES_MAX}"
-                )),
-                _ => next.load_record(key, value.as_deref()),
+                ))
+            } else {
+                next.load_record(key, value.as_deref())
             };
+
             loaded.map_err(|reason| {
                 Error::other(format!(
                     "this statement cannot be stored in {COMMAND_TOPIC}: {reason}"
@@ -380,8 +380,8 @@ impl StoredState {
     /// warning.
     pub(crate) fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
         let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
-        let (key, value) = (text(key), value.map(text));
-        if let Err(reason) = self.load_record(key, value) {
+        let key = text(key);
+        if let Err(reason) = self.load_record(key, value.map(text)) {
             tracing::warn!("skipping record {key} of {COMMAND_TOPIC}: {reason}");
         }
     }
@@ -393,6 +393,7 @@ impl StoredState {
                 .insert(key.to_owned(), key.len() + value.len()),
             None => self.record_sizes.remove(key),
         };
+
         match key.split_once('/') {
             Some(("source", name)) => {
                 self.catalog.remove_source(name);
@@ -402,18 +403,7 @@ impl StoredState {
                 self.catalog.remove_type(name);
                 self.apply_declaration(value)
             }
-            Some(("query", id)) => match value.map(serde_json::from_str::<StoredQuery>).transpose()
-            {
-                Ok(Some(query)) => {
-                    self.queries.insert(id.to_owned(), Arc::new(query));
-                    Ok(())
-                }
-                Ok(None) => {
-                    self.queries.remove(id);
-                    Ok(())
-                }
-                Err(error) => Err(error.to_string()),
-            },
+            Some(("query", id)) => self.load_query(id, value),
             Some(("owner", owned)) => {
                 match value {
                     Some(principal) => self.owners.insert(owned.to_owned(), principal.to_owned()),
@@ -430,6 +420,17 @@ impl StoredState {
             }
             _ => Err("unknown record key".to_owned()),
         }
+    }
+
+    fn load_query(&mut self, id: &str, json: Option<&str>) -> Result<(), String> {
+        let Some(json) = json else {
+            self.queries.remove(id);
+            return Ok(());
+        };
+
+        let query: StoredQuery = serde_json::from_str(json).map_err(|error| error.to_string())?;
+        self.queries.insert(id.to_owned(), Arc::new(query));
+        Ok(())
     }
 
     fn apply_declaration(&mut self, declaration: Option<&str>) -> Result<(), String> {

@@ -235,23 +235,27 @@ async fn run_worker(
     mut stop: watch::Receiver<bool>,
 ) {
     let clients = Rc::new(clients);
-    let mut working = JoinSet::new();
+    let mut running = JoinSet::new();
     loop {
         tokio::select! {
             job = jobs.recv() => match job {
-                Some(job) => drop(working.spawn_local(job(Rc::clone(&clients)))),
+                Some(job) => drop(running.spawn_local(job(Rc::clone(&clients)))),
                 None => break,
             },
-            Some(ended) = working.join_next() => log_job_failure(ended),
+            Some(ended) = running.join_next() => log_job_failure(ended),
             _ = stop.wait_for(|stop| *stop) => break,
         }
     }
-    let rest = async {
-        while let Some(ended) = working.join_next().await {
+
+    let all_finished = async {
+        while let Some(ended) = running.join_next().await {
             log_job_failure(ended);
         }
     };
-    if tokio::time::timeout(SHUTDOWN_TIMEOUT, rest).await.is_err() {
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, all_finished)
+        .await
+        .is_err()
+    {
         tracing::warn!(
             "timed out waiting for queries to stop; other instances will resume them from their last commit"
         );

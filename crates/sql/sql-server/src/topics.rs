@@ -30,25 +30,31 @@ impl TopicPreparer<'_> {
     /// Prepares the topic for `CREATE STREAM` or `CREATE TABLE`. If the statement does not specify `PARTITIONS`, the
     /// topic must already exist.
     pub(crate) async fn prepare_source_topic(&self, source: &Source) -> Result<(), Error> {
-        let (name, is_owned) = (&source.topic, source.topic_settings.partitions.is_some());
+        let name = &source.topic;
+        let is_owned = source.topic_settings.partitions.is_some();
         if let Some(permissions) = self.permissions {
             let topic = Resource::topic(name);
             permissions.require_any(&[(Operation::Read, topic), (Operation::Write, topic)])?;
         }
+
         let metadata = self.client.refresh_topics(&[name]).await?;
         if !is_owned && !metadata.topics.contains_key(name) {
             return Err(Error::other(format!(
                 "topic {name} does not exist; add PARTITIONS = 1 to create it"
             )));
         }
+
         if is_owned {
             self.authorize_schemas(source)?;
         }
         self.ensure_topic(&metadata, source, None).await?;
+
         // Register schemas only if the statement specifies `PARTITIONS`. Without that option, the statement only
         // describes a topic that other applications write to.
-        for schema in source.writer_schemas().filter(|_| is_owned) {
-            self.registrar.register_if_absent(schema).await?;
+        if is_owned {
+            for schema in source.writer_schemas() {
+                self.registrar.register_if_absent(schema).await?;
+            }
         }
         Ok(())
     }
@@ -56,9 +62,9 @@ impl TopicPreparer<'_> {
     /// Prepares the result topic of a query. It inherits the highest partition count, replication factor and retention
     /// of the sources, unless the statement sets them, and their tiered storage.
     pub(crate) async fn prepare_result_topic(&self, query: &PersistentQuery) -> Result<(), Error> {
-        self.permissions
-            .map_or(Ok(()), |permissions| permissions.require_to_run(query))?;
+        self.authorize_query(query)?;
         self.authorize_schemas(&query.into)?;
+
         let sources = query.topics();
         let names: Vec<&str> = sources
             .iter()
@@ -74,18 +80,23 @@ impl TopicPreparer<'_> {
                 "source topic {missing} does not exist; create it first"
             )));
         }
-        if metadata.topics.contains_key(&query.into.topic) {
+
+        let result_topic_exists = metadata.topics.contains_key(&query.into.topic);
+        if result_topic_exists {
             crate::partitioning::check_result_is_writable(self.client, query).await?;
         }
+
         let is_insert = query.kind == "INSERTQUERY";
-        if !is_insert || !metadata.topics.contains_key(&query.into.topic) {
+        if !is_insert || !result_topic_exists {
             self.ensure_topic(&metadata, &query.into, Some(query))
                 .await?;
         }
+
         for schema in query.into.writer_schemas() {
-            match is_insert {
-                true => self.registrar.register_if_absent(schema).await?,
-                false => self.registrar.register(schema).await?,
+            if is_insert {
+                self.registrar.register_if_absent(schema).await?;
+            } else {
+                self.registrar.register(schema).await?;
             }
         }
         Ok(())
@@ -102,8 +113,8 @@ impl TopicPreparer<'_> {
         if !query.into.owns_topic {
             return Ok(());
         }
-        self.permissions
-            .map_or(Ok(()), |permissions| permissions.require_to_run(query))?;
+        self.authorize_query(query)?;
+
         let metadata = self.client.refresh_topics(&[name]).await?;
         let Some(topic) = metadata.topics.get(name) else {
             return Ok(());
@@ -111,28 +122,36 @@ impl TopicPreparer<'_> {
         if !has_committed_records(self.client, topic).await? {
             return Ok(());
         }
+
         // A query commits its offsets together with its results, so read the offsets after the records.
-        if let Some(group) = resumed_group
-            && !Admin::new(self.client.clone())
-                .group_offsets(group, Isolation::ReadCommitted)
-                .await?
-                .is_empty()
-        {
-            return Ok(());
+        if let Some(group) = resumed_group {
+            let admin = Admin::new(self.client.clone());
+            let offsets = admin.group_offsets(group, Isolation::ReadCommitted).await?;
+            if !offsets.is_empty() {
+                return Ok(());
+            }
         }
+
         Err(Error::other(format!(
             "topic {name} already has records, and dropping the view would delete them; use another name. Deleting \
              the topic instead destroys those records"
         )))
     }
 
+    fn authorize_query(&self, query: &PersistentQuery) -> Result<(), Error> {
+        match self.permissions {
+            Some(permissions) => permissions.require_to_run(query),
+            None => Ok(()),
+        }
+    }
+
     fn authorize_schemas(&self, source: &Source) -> Result<(), Error> {
         let Some(permissions) = self.permissions else {
             return Ok(());
         };
-        source
-            .writer_schemas()
-            .try_for_each(|one| permissions.require_on_subject(Operation::Write, &one.subject))
+        source.writer_schemas().try_for_each(|schema| {
+            permissions.require_on_subject(Operation::Write, &schema.subject)
+        })
     }
 
     /// Creates the topic of `source`. If the topic already exists, checks that it has the settings specified in the
@@ -143,7 +162,8 @@ impl TopicPreparer<'_> {
         source: &Source,
         writer: Option<&PersistentQuery>,
     ) -> Result<(), Error> {
-        let (name, requested) = (&source.topic, source.topic_settings);
+        let name = &source.topic;
+        let requested = source.topic_settings;
         if metadata.topics.contains_key(name) {
             return self.check_existing(metadata, name, requested).await;
         }
@@ -151,31 +171,11 @@ impl TopicPreparer<'_> {
             permissions.require_to_create_topic(name)?;
         }
 
-        let is_compacted = source.is_table && source.windowing().is_none();
-        let mut configs = match (requested.retention_ms, writer) {
-            _ if is_compacted => vec![("cleanup.policy".to_owned(), "compact".to_owned())],
-            (Some(millis), _) => vec![("retention.ms".to_owned(), millis.to_string())],
-            (None, Some(query)) => self.inherited_retention(query).await?.into_configs(),
-            (None, None) => Vec::new(),
+        let configs = self.new_topic_configs(source, writer).await?;
+        let inherited = match writer {
+            Some(query) => max_topic_settings(metadata, &query.topics()),
+            None => TopicSettings::default(),
         };
-
-        // Backups contain only compacted and tiered topics. A restored query does not write its lost results again.
-        if let Some(query) = writer
-            && !is_compacted
-            && self.has_tiered_source(query).await?
-        {
-            configs.push(("cleanup.policy".to_owned(), "delete".to_owned()));
-            configs.push((TIERING_CONFIG.to_owned(), "true".to_owned()));
-
-            // The brokers' local retention must not exceed that of the topic. -2 makes the two equal.
-            if requested.retention_ms.is_some() {
-                configs.push(("local.retention.ms".to_owned(), "-2".to_owned()));
-            }
-        }
-
-        let inherited = writer.map_or_else(TopicSettings::default, |query| {
-            max_topic_settings(metadata, &query.topics())
-        });
         let topic = NewTopic {
             name: name.clone(),
             partitions: requested.partitions.or(inherited.partitions),
@@ -183,10 +183,44 @@ impl TopicPreparer<'_> {
             configs: configs.into_iter().collect(),
             ..NewTopic::default()
         };
+
         Admin::new(self.client.clone())
             .create_topic(&topic, false)
             .await?;
         Ok(())
+    }
+
+    /// Returns the configs with which the topic of `source` is created. `writer` is the query whose result topic it is.
+    async fn new_topic_configs(
+        &self,
+        source: &Source,
+        writer: Option<&PersistentQuery>,
+    ) -> Result<Vec<(String, String)>, Error> {
+        if source.is_table && source.windowing().is_none() {
+            return Ok(vec![("cleanup.policy".to_owned(), "compact".to_owned())]);
+        }
+
+        let retention_ms = source.topic_settings.retention_ms;
+        let mut configs = match (retention_ms, writer) {
+            (Some(millis), _) => vec![("retention.ms".to_owned(), millis.to_string())],
+            (None, Some(query)) => self.inherited_retention(query).await?.into_configs(),
+            (None, None) => Vec::new(),
+        };
+
+        // Backups contain only compacted and tiered topics. A restored query does not write its lost results again.
+        if let Some(query) = writer
+            && self.has_tiered_source(query).await?
+        {
+            configs.push(("cleanup.policy".to_owned(), "delete".to_owned()));
+            configs.push((TIERING_CONFIG.to_owned(), "true".to_owned()));
+
+            // The brokers' local retention must not exceed that of the topic. -2 makes the two equal.
+            if retention_ms.is_some() {
+                configs.push(("local.retention.ms".to_owned(), "-2".to_owned()));
+            }
+        }
+
+        Ok(configs)
     }
 
     /// Returns whether the query reads a topic with tiered storage, among those whose configs the user may describe.
@@ -235,19 +269,10 @@ impl TopicPreparer<'_> {
     ) -> Result<(), Error> {
         let mut actual = max_topic_settings(metadata, &[name.to_owned()]);
         if requested.retention_ms.is_some() {
-            if let Some(permissions) = self.permissions {
-                permissions.require(Operation::DescribeConfigs, Resource::topic(name))?;
-            }
-            let admin = Admin::new(self.client.clone());
-            let configs = admin
-                .describe_configs(&ConfigResource::Topic(name.to_owned()))
-                .await?;
-            let retention = configs
-                .into_iter()
-                .find(|config| config.name == "retention.ms");
-            actual.retention_ms = retention.and_then(|config| config.value?.parse().ok());
+            actual.retention_ms = self.describe_retention_ms(name).await?;
         }
-        for (option, requested, actual) in [
+
+        let options = [
             (
                 "PARTITIONS",
                 requested.partitions.map(i64::from),
@@ -259,10 +284,11 @@ impl TopicPreparer<'_> {
                 actual.replicas.map(i64::from),
             ),
             ("RETENTION_MS", requested.retention_ms, actual.retention_ms),
-        ] {
-            if let Some((requested, actual)) = requested
-                .zip(actual)
-                .filter(|(requested, actual)| requested != actual)
+        ];
+        for (option, requested, actual) in options {
+            if let Some(requested) = requested
+                && let Some(actual) = actual
+                && requested != actual
             {
                 return Err(Error::other(format!(
                     "topic {name} already exists with {option} = {actual}, not {requested}; \
@@ -271,6 +297,21 @@ impl TopicPreparer<'_> {
             }
         }
         Ok(())
+    }
+
+    async fn describe_retention_ms(&self, name: &str) -> Result<Option<i64>, Error> {
+        if let Some(permissions) = self.permissions {
+            permissions.require(Operation::DescribeConfigs, Resource::topic(name))?;
+        }
+
+        let admin = Admin::new(self.client.clone());
+        let configs = admin
+            .describe_configs(&ConfigResource::Topic(name.to_owned()))
+            .await?;
+        let retention = configs
+            .into_iter()
+            .find(|config| config.name == "retention.ms");
+        Ok(retention.and_then(|config| config.value?.parse().ok()))
     }
 }
 

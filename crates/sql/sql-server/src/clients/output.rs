@@ -79,33 +79,45 @@ pub(super) struct RowWriter<'a> {
 impl RowWriter<'_> {
     pub(super) async fn write(&mut self, rows: Vec<Vec<Datum>>) -> Result<(), Error> {
         for row in rows {
-            let held_bytes = match &mut self.target {
-                RowTarget::Client => self.wire.connection.buffer_row(&row, self.columns),
-                RowTarget::Copy(format) => {
-                    self.wire
-                        .connection
-                        .send_copy_row(&row, self.columns, *format);
-                    0
-                }
-                RowTarget::Cursor(rows) => {
-                    let bytes = size_of::<Vec<Datum>>()
-                        + row.iter().map(Datum::memory_bytes).sum::<usize>();
-                    rows.push(row);
-                    bytes
-                }
-            };
-            self.bytes_left = self.bytes_left.checked_sub(held_bytes).ok_or_else(|| {
-                let fix = "add LIMIT, or read the result without a cursor or a fetch size";
-                Error::query(
-                    "53200",
-                    format!("the rows of the cursor exceed statement_memory_limit; {fix}"),
-                )
-            })?;
-            self.wire.hold_rows(held_bytes)?;
+            let held_bytes = self.pass_to_target(row);
+            self.charge(held_bytes)?;
             self.row_count += 1;
             self.wire.flush_if_full().await?;
         }
         Ok(())
+    }
+
+    /// Passes a row to the target. Returns the bytes that a cursor or portal now holds for it.
+    fn pass_to_target(&mut self, row: Vec<Datum>) -> usize {
+        match &mut self.target {
+            RowTarget::Client => self.wire.connection.buffer_row(&row, self.columns),
+            RowTarget::Copy(format) => {
+                self.wire
+                    .connection
+                    .send_copy_row(&row, self.columns, *format);
+                0
+            }
+            RowTarget::Cursor(rows) => {
+                let bytes =
+                    size_of::<Vec<Datum>>() + row.iter().map(Datum::memory_bytes).sum::<usize>();
+                rows.push(row);
+                bytes
+            }
+        }
+    }
+
+    /// Counts held rows against the statement's memory limit and the user's budget.
+    fn charge(&mut self, held_bytes: usize) -> Result<(), Error> {
+        if held_bytes > self.bytes_left {
+            let fix = "add LIMIT, or read the result without a cursor or a fetch size";
+            return Err(Error::query(
+                "53200",
+                format!("the rows of the cursor exceed statement_memory_limit; {fix}"),
+            ));
+        }
+
+        self.bytes_left -= held_bytes;
+        self.wire.hold_rows(held_bytes)
     }
 }
 

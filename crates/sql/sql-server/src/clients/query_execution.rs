@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::routing::Tokens;
 use crate::session::{Query, StatementResult};
 use pgwire::{Column, CopyFormat, Datum, PgType};
-use sql_planner::{Catalog, ScriptTokenKind};
+use sql_planner::{Catalog, ScriptToken, ScriptTokenKind};
 
 /// Maximum number of columns in a result, as in PostgreSQL.
 const MAX_COLUMNS: usize = 1664;
@@ -27,28 +27,8 @@ pub(super) enum Rows {
 /// Returns the columns and rows of a result that has rows.
 fn result_rows(result: StatementResult) -> Result<(Vec<Column>, Rows), Error> {
     match result {
-        StatementResult::Rows(query)
-            if query.is_continuous() && query.continuous_limit().is_none() =>
-        {
-            Err(Error::query(
-                "0A000",
-                "the query never ends, so the client would wait forever; add LIMIT",
-            ))
-        }
-        StatementResult::Rows(query) if query.arrow_columns().len() > MAX_COLUMNS => {
-            Err(Error::query(
-                "54011",
-                format!("a query can return at most {MAX_COLUMNS} columns"),
-            ))
-        }
         StatementResult::Rows(query) => {
-            let columns = query.arrow_columns().iter();
-            let columns = columns
-                .map(|column| Column {
-                    name: column.name.clone(),
-                    ty: pg_type_of(&column.data_type),
-                })
-                .collect();
+            let columns = query_columns(&query)?;
             Ok((columns, Rows::Query(query)))
         }
         StatementResult::Listing { columns, rows } => {
@@ -59,17 +39,36 @@ fn result_rows(result: StatementResult) -> Result<(Vec<Column>, Rows), Error> {
                     ty: PgType::TEXT,
                 })
                 .collect();
-            Ok((
-                columns,
-                Rows::Ready(
-                    rows.into_iter()
-                        .map(|row| row.into_iter().map(Datum::text).collect())
-                        .collect(),
-                ),
-            ))
+            let rows = rows
+                .into_iter()
+                .map(|row| row.into_iter().map(Datum::text).collect())
+                .collect();
+            Ok((columns, Rows::Ready(rows)))
         }
         _ => Err(needs_service()),
     }
+}
+
+/// Returns the columns of a query, or fails if a Postgres client cannot receive its result.
+fn query_columns(query: &Query) -> Result<Vec<Column>, Error> {
+    if query.is_continuous() && query.continuous_limit().is_none() {
+        return Err(Error::query(
+            "0A000",
+            "the query never ends, so the client would wait forever; add LIMIT",
+        ));
+    }
+    if query.arrow_columns().len() > MAX_COLUMNS {
+        return Err(Error::query(
+            "54011",
+            format!("a query can return at most {MAX_COLUMNS} columns"),
+        ));
+    }
+
+    let columns = query.arrow_columns().iter().map(|column| Column {
+        name: column.name.clone(),
+        ty: pg_type_of(&column.data_type),
+    });
+    Ok(columns.collect())
 }
 
 pub(super) fn needs_service() -> Error {
@@ -98,16 +97,17 @@ impl PostgresClient {
         if !returns_rows(&tokens) {
             return self.run_command(text).await;
         }
+
         let (columns, rows) = self.open_rows(text).await?;
         if with_columns {
             self.wire.connection.send_row_description(&columns);
         }
         let count = self.write_rows(&columns, rows, RowTarget::Client).await?;
-        Ok(if tokens.next_is_any(&["EXPLAIN"]) {
-            "EXPLAIN".to_owned()
-        } else {
-            format!("SELECT {count}")
-        })
+
+        if tokens.next_is_any(&["EXPLAIN"]) {
+            return Ok("EXPLAIN".to_owned());
+        }
+        Ok(format!("SELECT {count}"))
     }
 
     /// Plans a statement that returns rows.
@@ -132,6 +132,7 @@ impl PostgresClient {
             Rows::System(text) => (self.run_system_query(&text).await?, None),
             Rows::Query(query) => (Vec::new(), Some(query)),
         };
+
         let is_iso_8601 = self.settings.get("intervalstyle") == Some("iso_8601");
         let bytes_left = self.session.memory_limit_bytes()?;
         let mut writer = RowWriter {
@@ -142,6 +143,7 @@ impl PostgresClient {
             bytes_left,
             row_count: 0,
         };
+
         writer.write(ready).await?;
         let warnings = match query {
             None => Vec::new(),
@@ -161,6 +163,7 @@ impl PostgresClient {
                 batches.warnings()
             }
         };
+
         let row_count = writer.row_count;
         self.send_warnings(&warnings);
         Ok(row_count)
@@ -168,9 +171,9 @@ impl PostgresClient {
 
     pub(super) fn send_warnings(&mut self, warnings: &[String]) {
         if self.settings.get("client_min_messages") != Some("error") {
-            warnings
-                .iter()
-                .for_each(|warning| self.wire.connection.send_notice("WARNING", warning));
+            for warning in warnings {
+                self.wire.connection.send_notice("WARNING", warning);
+            }
         }
     }
 
@@ -188,8 +191,7 @@ impl PostgresClient {
         }
 
         // The change is counted first, because it can take effect even if the client cancels the statement.
-        let mut transaction = self.transaction.as_mut().filter(|_| is_change);
-        if let Some(transaction) = &mut transaction {
+        if is_change && let Some(transaction) = &mut self.transaction {
             transaction.change_count += 1;
         }
         let result = self.session.execute(text).await;
@@ -197,7 +199,10 @@ impl PostgresClient {
             result,
             Err(Error::InvalidStatement(_) | Error::Query { .. })
         );
-        if let Some(transaction) = transaction.filter(|_| is_rejected) {
+        if is_change
+            && is_rejected
+            && let Some(transaction) = &mut self.transaction
+        {
             transaction.change_count -= 1;
         }
 
@@ -212,19 +217,20 @@ impl PostgresClient {
                 "a statement that returns rows cannot start with a variable",
             ));
         };
+
         self.send_warnings(&warnings);
-        if is_change
-            && !message.is_empty()
-            && self.settings.get("client_min_messages") == Some("notice")
-        {
+        let wants_notices = self.settings.get("client_min_messages") == Some("notice");
+        if is_change && wants_notices && !message.is_empty() {
             self.wire.connection.send_notice("NOTICE", &message);
         }
         Ok(tag)
     }
 
     async fn run_copy(&mut self, copy: &CopyStatement, text: &str) -> Result<String, Error> {
+        if copy.object.is_some() {
+            return self.run_command(text).await;
+        }
         let format = match copy.format {
-            _ if copy.object.is_some() => return self.run_command(text).await,
             Some(OutputFormat::Parquet | OutputFormat::Json) => {
                 return self.copy_file(copy, text).await;
             }
@@ -232,6 +238,7 @@ impl PostgresClient {
             Some(OutputFormat::Binary) => CopyFormat::Binary,
             Some(OutputFormat::Text) | None => CopyFormat::Text,
         };
+
         let (columns, rows) = self.open_rows(&copy.query).await?;
         self.wire.connection.begin_copy_rows(columns.len(), format);
         if copy.has_header {
@@ -241,6 +248,7 @@ impl PostgresClient {
                 .collect();
             self.wire.connection.send_copy_row(&names, &columns, format);
         }
+
         let count = self
             .write_rows(&columns, rows, RowTarget::Copy(format))
             .await?;
@@ -253,6 +261,7 @@ impl PostgresClient {
         let StatementResult::Copy(mut output) = self.session.execute(text).await? else {
             return Err(Error::other("internal error: COPY did not return a file"));
         };
+
         self.wire.connection.begin_copy_out(
             output.column_count(),
             copy.format == Some(OutputFormat::Parquet),
@@ -263,6 +272,7 @@ impl PostgresClient {
                 self.wire.flush_if_full().await?;
             }
         }
+
         self.wire.connection.end_copy_out();
         self.send_warnings(&output.warnings());
         Ok(format!("COPY {}", output.row_count()))
@@ -295,11 +305,14 @@ impl PostgresClient {
         } else {
             self.infer_parameter_types(text, declared).await
         };
-        let complete = |(at, ty): (usize, &PgType)| match is_known(ty) {
-            true => *ty,
-            false => inferred.get(at).copied().unwrap_or(PgType::TEXT),
-        };
-        declared.iter().enumerate().map(complete).collect()
+
+        let mut types = declared.to_vec();
+        for (index, ty) in types.iter_mut().enumerate() {
+            if !is_known(ty) {
+                *ty = inferred.get(index).copied().unwrap_or(PgType::TEXT);
+            }
+        }
+        types
     }
 
     async fn infer_parameter_types(&mut self, text: &str, declared: &[PgType]) -> Vec<PgType> {
@@ -308,6 +321,7 @@ impl PostgresClient {
             _ => text,
         };
         let tokens = Tokens::new(text);
+
         if is_system_query(&tokens) {
             let catalog = self.catalog().await;
             if let Ok(limits) = self.catalog_query_limits()
@@ -317,39 +331,51 @@ impl PostgresClient {
                 return types;
             }
         }
+
         self.session.refresh_catalog().await;
-        if !tokens.is_query() && !tokens.is_bounded_query() {
-            return insert_parameter_types(&self.session.catalog, tokens, declared.len())
-                .unwrap_or_default();
+        if tokens.is_query() || tokens.is_bounded_query() {
+            return self.query_parameter_types(&tokens).await;
         }
+        insert_parameter_types(&self.session.catalog, tokens, declared.len()).unwrap_or_default()
+    }
+
+    /// Returns the parameter types that DataFusion infers for a query, or none if it cannot plan the query.
+    async fn query_parameter_types(&mut self, tokens: &Tokens<'_>) -> Vec<PgType> {
         let Ok(deadline) = self.session.deadline() else {
             return Vec::new();
         };
-        let (text, arrays) = rewrite_for_inference(&tokens);
-        let types = deadline
+        let (text, array_parameters) = rewrite_for_inference(tokens);
+        let Ok(query) = deadline
             .run(self.session.plan_bounded(&text, deadline))
             .await
-            .map(|query| query.parameter_types());
-        let types = types
-            .unwrap_or_default()
-            .into_iter()
-            .map(|ty| ty.as_ref().map_or(PgType::TEXT, pg_type_of));
-        let is_array = |at: usize| arrays.iter().any(|name| name[1..].parse() == Ok(at + 1));
+        else {
+            return Vec::new();
+        };
+
+        let mut types = Vec::new();
+        for (index, inferred) in query.parameter_types().into_iter().enumerate() {
+            let ty = inferred.as_ref().map_or(PgType::TEXT, pg_type_of);
+            let is_array = array_parameters
+                .iter()
+                .any(|name| parameter_index(name) == Some(index));
+            types.push(if is_array { ty.array_type() } else { ty });
+        }
         types
-            .enumerate()
-            .map(|(at, ty)| if is_array(at) { ty.array_type() } else { ty })
-            .collect()
     }
+}
+
+/// Returns the index of a parameter, which is 0 for `$1`.
+fn parameter_index(name: &str) -> Option<usize> {
+    name[1..].parse::<usize>().ok()?.checked_sub(1)
 }
 
 /// Rewrites a query so that DataFusion can infer its parameters: `x = ANY($1)` becomes `x = ($1)`, and `EMIT` clauses
 /// are removed. Returns the new text and the parameters that are arrays.
 fn rewrite_for_inference<'a>(tokens: &Tokens<'a>) -> (String, Vec<&'a str>) {
-    let (all, mut arrays) = (tokens.rest(), Vec::new());
-    let (mut text, start) = (
-        tokens.text_of(all).to_owned(),
-        all.first().map_or(0, |first| first.pos),
-    );
+    let all = tokens.rest();
+    let mut removed_words = Vec::new();
+    let mut array_parameters = Vec::new();
+
     for run in all.windows(4) {
         if let [word, open, parameter, close] = run
             && (word.is("ANY") || word.is("ALL"))
@@ -357,22 +383,24 @@ fn rewrite_for_inference<'a>(tokens: &Tokens<'a>) -> (String, Vec<&'a str>) {
             && parameter.kind == ScriptTokenKind::Parameter
             && close.is(")")
         {
-            text.replace_range(word.pos - start..word.pos - start + 3, "   ");
-            arrays.push(parameter.text);
+            removed_words.push(word);
+            array_parameters.push(parameter.text);
         }
     }
-    for pair in all
-        .windows(2)
-        .filter(|pair| pair[0].is("EMIT") && (pair[1].is("CHANGES") || pair[1].is("FINAL")))
-    {
-        for word in pair {
-            text.replace_range(
-                word.pos - start..word.pos - start + word.text.len(),
-                &" ".repeat(word.text.len()),
-            );
+    for pair in all.windows(2) {
+        if pair[0].is("EMIT") && (pair[1].is("CHANGES") || pair[1].is("FINAL")) {
+            removed_words.extend(pair);
         }
     }
-    (text, arrays)
+
+    // Spaces replace the words, so that the positions of the other tokens stay valid.
+    let mut text = tokens.text_of(all).to_owned();
+    for word in removed_words {
+        let start = word.pos - all[0].pos;
+        let length = word.text.len();
+        text.replace_range(start..start + length, &" ".repeat(length));
+    }
+    (text, array_parameters)
 }
 
 /// Gives each parameter that is a whole value of `INSERT INTO name [(columns)] VALUES (..), ..` the type of its column.
@@ -381,49 +409,71 @@ fn insert_parameter_types(
     mut tokens: Tokens<'_>,
     count: usize,
 ) -> Option<Vec<PgType>> {
-    let stored_name = |tokens: &mut Tokens<'_>| {
-        let word = tokens
-            .eat_kind(ScriptTokenKind::Word)
-            .map(|word| word.to_uppercase());
-        word.or_else(|| tokens.eat_kind(ScriptTokenKind::QuotedName))
-    };
-    tokens.eat("INSERT INTO").then_some(())?;
-    let mut name = stored_name(&mut tokens)?;
+    if !tokens.eat("INSERT INTO") {
+        return None;
+    }
+    let mut name = eat_stored_name(&mut tokens)?;
     while tokens.eat(".") {
-        name = stored_name(&mut tokens)?.to_uppercase();
+        name = eat_stored_name(&mut tokens)?.to_uppercase();
     }
     let source = catalog.source(&name)?;
 
-    let names: Vec<String> = match tokens.eat_parenthesized().map(Tokens::new) {
-        Some(mut list) => std::iter::from_fn(|| {
-            stored_name(&mut list).filter(|_| list.eat(",") || list.is_at_end())
-        })
-        .collect(),
+    let columns: Vec<String> = match tokens.eat_parenthesized() {
+        Some(list) => parse_column_list(list),
         None => source.fields().map(|(name, ..)| name.to_owned()).collect(),
     };
-    tokens.eat("VALUES").then_some(())?;
+    if !tokens.eat("VALUES") {
+        return None;
+    }
 
     let mut types = vec![PgType::TEXT; count];
     while let Some(row) = tokens.eat_parenthesized().map(Tokens::new) {
-        let mut depth = 0;
-        let items = row.rest().split(|token| {
-            depth += i32::from(token.is("(") || token.is("["))
-                - i32::from(token.is(")") || token.is("]"));
-            depth == 0 && token.is(",")
-        });
-
-        for (item, name) in items.zip(&names) {
-            if let [parameter] = item
+        for (value, column) in split_values(row.rest()).zip(&columns) {
+            if let [parameter] = value
                 && parameter.kind == ScriptTokenKind::Parameter
-                && let Some((_, ty, _)) = source.fields().find(|(known, ..)| known == name)
+                && let Some((_, ty, _)) = source.fields().find(|(field, ..)| field == column)
             {
-                let at = parameter.text[1..].parse::<usize>().ok()?.checked_sub(1)?;
-                *types.get_mut(at)? = pg_type_of(&sql_batch::arrow_type(ty));
+                let index = parameter_index(parameter.text)?;
+                *types.get_mut(index)? = pg_type_of(&sql_batch::arrow_type(ty));
             }
         }
         tokens.eat(",");
     }
     Some(types)
+}
+
+/// Consumes a name and returns it in its stored spelling: in uppercase, unless it is quoted.
+fn eat_stored_name(tokens: &mut Tokens<'_>) -> Option<String> {
+    match tokens.eat_kind(ScriptTokenKind::Word) {
+        Some(word) => Some(word.to_uppercase()),
+        None => tokens.eat_kind(ScriptTokenKind::QuotedName),
+    }
+}
+
+/// Returns the names in a comma-separated list, up to the first item that is not a name.
+fn parse_column_list(list: &str) -> Vec<String> {
+    let mut tokens = Tokens::new(list);
+    let mut names = Vec::new();
+    while let Some(name) = eat_stored_name(&mut tokens) {
+        if !tokens.eat(",") && !tokens.is_at_end() {
+            break;
+        }
+        names.push(name);
+    }
+    names
+}
+
+/// Splits a row of `VALUES` at the commas that are outside parentheses and brackets.
+fn split_values<'t, 'a>(row: &'t [ScriptToken<'a>]) -> impl Iterator<Item = &'t [ScriptToken<'a>]> {
+    let mut depth = 0;
+    row.split(move |token| {
+        if token.is("(") || token.is("[") {
+            depth += 1;
+        } else if token.is(")") || token.is("]") {
+            depth -= 1;
+        }
+        depth == 0 && token.is(",")
+    })
 }
 
 #[cfg(test)]

@@ -68,27 +68,22 @@ pub(super) struct TransactionModes {
 impl<'a> SessionStatement<'a> {
     /// Returns `None` for a statement that the session executes.
     pub(super) fn parse(tokens: &Tokens<'a>) -> Result<Option<SessionStatement<'a>>, Error> {
-        if let Some(statement) = parse_sleep(tokens.clone()).or_else(|| parse_show(tokens.clone()))
-        {
-            return Ok(Some(statement));
+        if let Some(sleep) = parse_sleep(tokens.clone()) {
+            return Ok(Some(sleep));
         }
-        let (mut rest, is_quoted) = (
-            tokens.clone(),
-            tokens
-                .rest()
-                .get(1)
-                .is_some_and(|name| name.kind == ScriptTokenKind::Text),
-        );
+        if let Some(show) = parse_show(tokens.clone()) {
+            return Ok(Some(show));
+        }
+
+        let mut rest = tokens.clone();
         let Some(first) = rest.advance().map(|token| token.text.to_uppercase()) else {
             return Ok(None);
         };
-        let name_or_all = |rest: &mut Tokens<'_>| {
-            if rest.eat("ALL") {
-                Some(None)
-            } else {
-                rest.eat_name().map(Some)
-            }
-        };
+        let is_name_quoted = rest
+            .rest()
+            .first()
+            .is_some_and(|name| name.kind == ScriptTokenKind::Text);
+
         let statement = match first.as_str() {
             "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" => {
                 parse_transaction(&first, &mut rest)
@@ -111,30 +106,33 @@ impl<'a> SessionStatement<'a> {
             }
             "SET" | "RESET" => match Assignment::parse(tokens) {
                 Some(assignment) => return Ok(Some(SessionStatement::Set(assignment))),
-                None if is_quoted => return Ok(None),
+                // The session handles the properties of continuous queries, whose names are quoted.
+                None if is_name_quoted => return Ok(None),
                 None => None,
             },
             "DISCARD" => rest.eat("ALL").then_some(SessionStatement::DiscardAll),
             "DEALLOCATE" => {
                 rest.eat("PREPARE");
-                name_or_all(&mut rest).map(SessionStatement::Deallocate)
+                parse_name_or_all(&mut rest, SessionStatement::Deallocate)
             }
             "UNLISTEN" => rest.advance().map(|_| SessionStatement::Unlisten),
             "DECLARE" => parse_declare(&mut rest),
             "FETCH" => parse_fetch(&mut rest),
-            "CLOSE" => name_or_all(&mut rest).map(SessionStatement::Close),
+            "CLOSE" => parse_name_or_all(&mut rest, SessionStatement::Close),
             "LISTEN" | "NOTIFY" | "MOVE" | "PREPARE" | "EXECUTE" | "UPDATE" | "DELETE"
             | "TRUNCATE" | "GRANT" | "REVOKE" => {
                 return Err(Error::query("0A000", format!("{first} is not supported")));
             }
             _ => return Ok(None),
         };
-        let unsupported =
-            || Error::query("0A000", format!("this form of {first} is not supported"));
-        statement
-            .filter(|_| rest.is_at_end())
-            .map(Some)
-            .ok_or_else(unsupported)
+
+        if statement.is_none() || !rest.is_at_end() {
+            return Err(Error::query(
+                "0A000",
+                format!("this form of {first} is not supported"),
+            ));
+        }
+        Ok(statement)
     }
 
     /// Returns the column of a statement that returns one value.
@@ -157,23 +155,33 @@ impl<'a> SessionStatement<'a> {
 }
 
 fn parse_sleep<'a>(mut tokens: Tokens<'_>) -> Option<SessionStatement<'a>> {
-    tokens
-        .eat_any(&["SELECT pg_sleep (", "SELECT pg_catalog . pg_sleep ("])
-        .then_some(())?;
-    let time = Duration::try_from_secs_f64(tokens.eat_kind(ScriptTokenKind::Number)?.parse().ok()?)
-        .ok()?;
-    (tokens.eat(")") && tokens.is_at_end()).then_some(SessionStatement::Sleep(time))
+    if !tokens.eat_any(&["SELECT pg_sleep (", "SELECT pg_catalog . pg_sleep ("]) {
+        return None;
+    }
+
+    let seconds = tokens.eat_kind(ScriptTokenKind::Number)?.parse().ok()?;
+    let time = Duration::try_from_secs_f64(seconds).ok()?;
+    if !tokens.eat(")") || !tokens.is_at_end() {
+        return None;
+    }
+    Some(SessionStatement::Sleep(time))
 }
 
 /// Parses the `SHOW` of one of PostgreSQL's settings. The session shows the others, and listings such as `SHOW
 /// STREAMS`.
 fn parse_show<'a>(mut tokens: Tokens<'_>) -> Option<SessionStatement<'a>> {
-    tokens.eat("SHOW").then_some(())?;
-    let name = match () {
-        () if tokens.eat("TRANSACTION ISOLATION LEVEL") => "transaction_isolation".to_owned(),
-        () if tokens.eat("TIME ZONE") => "timezone".to_owned(),
-        () => tokens.eat_name()?.to_lowercase(),
+    if !tokens.eat("SHOW") {
+        return None;
+    }
+
+    let name = if tokens.eat("TRANSACTION ISOLATION LEVEL") {
+        "transaction_isolation".to_owned()
+    } else if tokens.eat("TIME ZONE") {
+        "timezone".to_owned()
+    } else {
+        tokens.eat_name()?.to_lowercase()
     };
+
     let is_known =
         Settings::default().get(&name).is_some() && !LIMIT_SETTINGS.contains(&name.as_str());
     (is_known && tokens.is_at_end()).then_some(SessionStatement::Show(name))
@@ -199,31 +207,45 @@ fn parse_transaction<'a>(first: &str, tokens: &mut Tokens<'_>) -> Option<Session
     })
 }
 
+/// Parses the operand of `DEALLOCATE` or `CLOSE`, and passes it to `statement`. `None` stands for `ALL`.
+fn parse_name_or_all<'a>(
+    tokens: &mut Tokens<'_>,
+    statement: fn(Option<String>) -> SessionStatement<'a>,
+) -> Option<SessionStatement<'a>> {
+    if tokens.eat("ALL") {
+        return Some(statement(None));
+    }
+    let name = tokens.eat_name()?;
+    Some(statement(Some(name)))
+}
+
 fn parse_savepoint_name(tokens: &mut Tokens<'_>) -> Option<String> {
     tokens.eat("SAVEPOINT");
     tokens.eat_name()
 }
 
 fn parse_modes(tokens: &mut Tokens<'_>) -> TransactionModes {
-    let mut modes = TransactionModes::default();
-    let defaults = [
+    let snapshot_levels = [
+        "ISOLATION LEVEL REPEATABLE READ",
+        "ISOLATION LEVEL SERIALIZABLE",
+    ];
+    let ignored = [
         "ISOLATION LEVEL READ COMMITTED",
         "ISOLATION LEVEL READ UNCOMMITTED",
         "NOT DEFERRABLE",
         "DEFERRABLE",
         ",",
     ];
+
+    let mut modes = TransactionModes::default();
     loop {
-        if tokens.eat_any(&[
-            "ISOLATION LEVEL REPEATABLE READ",
-            "ISOLATION LEVEL SERIALIZABLE",
-        ]) {
+        if tokens.eat_any(&snapshot_levels) {
             modes.wants_snapshot = true;
         } else if tokens.eat("READ ONLY") {
             modes.is_read_only = Some(true);
         } else if tokens.eat("READ WRITE") {
             modes.is_read_only = Some(false);
-        } else if !tokens.eat_any(&defaults) {
+        } else if !tokens.eat_any(&ignored) {
             return modes;
         }
     }
@@ -232,14 +254,18 @@ fn parse_modes(tokens: &mut Tokens<'_>) -> TransactionModes {
 fn parse_declare<'a>(tokens: &mut Tokens<'a>) -> Option<SessionStatement<'a>> {
     let cursor = tokens.eat_name()?;
     while tokens.eat_any(&["NO SCROLL", "INSENSITIVE", "ASENSITIVE"]) {}
+
     let is_held = tokens.eat("CURSOR WITH HOLD FOR");
-    if !(is_held || tokens.eat_any(&["CURSOR FOR", "CURSOR WITHOUT HOLD FOR"]))
-        || !tokens.is_query()
-    {
+    if !is_held && !tokens.eat_any(&["CURSOR FOR", "CURSOR WITHOUT HOLD FOR"]) {
         return None;
     }
+    if !tokens.is_query() {
+        return None;
+    }
+
     let query = tokens.text_of(tokens.rest());
     while tokens.advance().is_some() {}
+
     Some(SessionStatement::Declare {
         cursor,
         is_held,
@@ -303,50 +329,80 @@ impl PostgresClient {
         if with_columns && column.is_some() {
             self.wire.connection.send_row_description(column.as_slice());
         }
+
         let (tag, value) = match statement {
             SessionStatement::Show(name) => (
                 "SHOW",
                 self.settings.get(&name).unwrap_or_default().to_owned(),
             ),
             SessionStatement::Sleep(time) => {
-                let sleep = async {
-                    tokio::time::sleep(time).await;
-                    Ok::<_, Error>(String::new())
-                };
-                ("SELECT 1", self.session.deadline()?.run(sleep).await?)
+                self.sleep(time).await?;
+                ("SELECT 1", String::new())
             }
             SessionStatement::Declare {
                 cursor,
                 is_held,
                 query,
             } => {
-                let ((columns, source), mut rows) = (self.open_rows(query).await?, Vec::new());
-                self.write_rows(&columns, source, RowTarget::Cursor(&mut rows))
-                    .await?;
-                self.wire
-                    .connection
-                    .declare_cursor(&cursor, columns, rows, is_held)?;
+                self.declare_cursor(&cursor, is_held, query).await?;
                 return Ok("DECLARE CURSOR".to_owned());
             }
             SessionStatement::Fetch { cursor, count } => {
-                let columns = self
-                    .wire
-                    .connection
-                    .cursor_columns(&cursor)
-                    .ok_or_else(|| cursor_not_found(&cursor))?;
-                if with_columns {
-                    self.wire.connection.send_row_description(&columns);
-                }
-                let rows = Rows::Ready(self.wire.connection.fetch_from_cursor(&cursor, count));
-                let count = self.write_rows(&columns, rows, RowTarget::Client).await?;
-                return Ok(format!("FETCH {count}"));
+                let row_count = self.fetch_from_cursor(&cursor, count, with_columns).await?;
+                return Ok(format!("FETCH {row_count}"));
             }
             other => return self.change_session_state(other).map(str::to_owned),
         };
+
         self.wire
             .connection
             .buffer_row(&[Datum::text(value)], column.as_slice());
         Ok(tag.to_owned())
+    }
+
+    /// Sleeps for `time`, or fails if `statement_timeout` passes first.
+    async fn sleep(&mut self, time: Duration) -> Result<(), Error> {
+        let sleep = async {
+            tokio::time::sleep(time).await;
+            Ok(())
+        };
+        self.session.deadline()?.run(sleep).await
+    }
+
+    /// Runs `query` to its end, and stores its rows in a cursor.
+    async fn declare_cursor(
+        &mut self,
+        cursor: &str,
+        is_held: bool,
+        query: &str,
+    ) -> Result<(), Error> {
+        let (columns, source) = self.open_rows(query).await?;
+        let mut rows = Vec::new();
+        self.write_rows(&columns, source, RowTarget::Cursor(&mut rows))
+            .await?;
+
+        self.wire
+            .connection
+            .declare_cursor(cursor, columns, rows, is_held)?;
+        Ok(())
+    }
+
+    /// Sends the next `count` rows of a cursor, and returns how many there were.
+    async fn fetch_from_cursor(
+        &mut self,
+        cursor: &str,
+        count: usize,
+        with_columns: bool,
+    ) -> Result<usize, Error> {
+        let Some(columns) = self.wire.connection.cursor_columns(cursor) else {
+            return Err(cursor_not_found(cursor));
+        };
+        if with_columns {
+            self.wire.connection.send_row_description(&columns);
+        }
+
+        let rows = Rows::Ready(self.wire.connection.fetch_from_cursor(cursor, count));
+        self.write_rows(&columns, rows, RowTarget::Client).await
     }
 
     fn change_session_state(
@@ -354,83 +410,101 @@ impl PostgresClient {
         statement: SessionStatement<'_>,
     ) -> Result<&'static str, Error> {
         match statement {
-            SessionStatement::Begin { tag, modes } => {
-                let at_begin = self.save_settings();
-                self.transaction.get_or_insert(Transaction {
-                    at_begin,
-                    savepoints: Vec::new(),
-                    is_read_only: false,
-                    change_count: 0,
-                    before_local: BTreeMap::new(),
-                });
-                self.wire.connection.begin_transaction();
-                self.apply_modes(&modes, false).map(|()| tag)
-            }
+            SessionStatement::Begin { tag, modes } => self.begin_transaction(&modes).map(|()| tag),
             SessionStatement::SetTransaction {
                 is_session_default,
                 modes,
             } => self.apply_modes(&modes, is_session_default).map(|()| "SET"),
             SessionStatement::End { commits } => self.end_transaction(commits),
-            SessionStatement::Savepoint(name) => {
-                let savepoint = Savepoint {
-                    name,
-                    settings: self.save_settings(),
-                    change_count: self.open_transaction()?.change_count,
-                };
-                let savepoints = &mut self.open_transaction()?.savepoints;
-                if savepoints.len() == MAX_SAVEPOINTS {
-                    return Err(Error::query(
-                        "53400",
-                        format!("too many savepoints (limit: {MAX_SAVEPOINTS}); release some"),
-                    ));
-                }
-                savepoints.push(savepoint);
-                Ok("SAVEPOINT")
-            }
+            SessionStatement::Savepoint(name) => self.add_savepoint(name).map(|()| "SAVEPOINT"),
             SessionStatement::Release(name) => self.release_savepoint(&name).map(|_| "RELEASE"),
             SessionStatement::RollbackTo(name) => self.roll_back_to(&name).map(|()| "ROLLBACK"),
             SessionStatement::Set(assignment) => self.assign(assignment),
             SessionStatement::ResetAll => self
                 .restore_settings(self.startup_settings.clone())
                 .map(|()| "RESET"),
-            SessionStatement::DiscardAll => {
-                self.wire.connection.deallocate(None);
-                self.wire.connection.close_cursors(None);
-                self.session.catalog = self
-                    .session
-                    .catalog
-                    .with_session_settings(&self.startup_catalog);
-                self.restore_settings(self.startup_settings.clone())
-                    .map(|()| "DISCARD ALL")
-            }
-            SessionStatement::Deallocate(name) => {
-                match (self.wire.connection.deallocate(name.as_deref()), name) {
-                    (false, Some(name)) => Err(Error::query(
-                        "26000",
-                        format!("prepared statement \"{name}\" does not exist"),
-                    )),
-                    (_, Some(_)) => Ok("DEALLOCATE"),
-                    (_, None) => Ok("DEALLOCATE ALL"),
-                }
-            }
-            SessionStatement::Close(Some(name))
-                if self.wire.connection.cursor_columns(&name).is_none() =>
-            {
-                Err(cursor_not_found(&name))
-            }
-            SessionStatement::Close(name) => {
-                self.wire.connection.close_cursors(name.as_deref());
-                Ok(if name.is_some() {
-                    "CLOSE CURSOR"
-                } else {
-                    "CLOSE CURSOR ALL"
-                })
-            }
+            SessionStatement::DiscardAll => self.discard_all().map(|()| "DISCARD ALL"),
+            SessionStatement::Deallocate(name) => self.deallocate(name.as_deref()),
+            SessionStatement::Close(name) => self.close_cursors(name.as_deref()),
             SessionStatement::Unlisten => Ok("UNLISTEN"),
             other => Err(Error::other(format!(
                 "internal error: {other:?} returns rows"
             ))),
         }
+    }
+
+    /// Opens a transaction block, unless one is open, and applies `modes` to it.
+    fn begin_transaction(&mut self, modes: &TransactionModes) -> Result<(), Error> {
+        if self.transaction.is_none() {
+            self.transaction = Some(Transaction {
+                at_begin: self.save_settings(),
+                savepoints: Vec::new(),
+                is_read_only: false,
+                change_count: 0,
+                before_local: BTreeMap::new(),
+            });
+        }
+
+        self.wire.connection.begin_transaction();
+        self.apply_modes(modes, false)
+    }
+
+    fn add_savepoint(&mut self, name: String) -> Result<(), Error> {
+        let settings = self.save_settings();
+        let transaction = self.open_transaction()?;
+        if transaction.savepoints.len() == MAX_SAVEPOINTS {
+            return Err(Error::query(
+                "53400",
+                format!("too many savepoints (limit: {MAX_SAVEPOINTS}); release some"),
+            ));
+        }
+
+        transaction.savepoints.push(Savepoint {
+            name,
+            settings,
+            change_count: transaction.change_count,
+        });
+        Ok(())
+    }
+
+    /// Removes all prepared statements and cursors, and restores the settings with which the session started.
+    fn discard_all(&mut self) -> Result<(), Error> {
+        self.wire.connection.deallocate(None);
+        self.wire.connection.close_cursors(None);
+
+        self.session.catalog = self
+            .session
+            .catalog
+            .with_session_settings(&self.startup_catalog);
+        self.restore_settings(self.startup_settings.clone())
+    }
+
+    /// Removes a prepared statement, or all of them if `name` is `None`. Returns the command tag.
+    fn deallocate(&mut self, name: Option<&str>) -> Result<&'static str, Error> {
+        let existed = self.wire.connection.deallocate(name);
+
+        match name {
+            None => Ok("DEALLOCATE ALL"),
+            Some(_) if existed => Ok("DEALLOCATE"),
+            Some(name) => Err(Error::query(
+                "26000",
+                format!("prepared statement \"{name}\" does not exist"),
+            )),
+        }
+    }
+
+    /// Closes a cursor, or all of them if `name` is `None`. Returns the command tag.
+    fn close_cursors(&mut self, name: Option<&str>) -> Result<&'static str, Error> {
+        let Some(name) = name else {
+            self.wire.connection.close_cursors(None);
+            return Ok("CLOSE CURSOR ALL");
+        };
+        if self.wire.connection.cursor_columns(name).is_none() {
+            return Err(cursor_not_found(name));
+        }
+
+        self.wire.connection.close_cursors(Some(name));
+        Ok("CLOSE CURSOR")
     }
 
     /// Applies transaction modes to the open transaction block, or to the session.
@@ -445,16 +519,19 @@ impl PostgresClient {
                     .to_owned(),
             ]);
         }
-        if let Some(transaction) = self.transaction.as_mut().filter(|_| !is_session_default) {
-            transaction.is_read_only = modes.is_read_only.unwrap_or(transaction.is_read_only);
+
+        let Some(is_read_only) = modes.is_read_only else {
+            return Ok(());
+        };
+        if is_session_default {
+            let value = if is_read_only { "on" } else { "off" };
+            return self.set("default_transaction_read_only", Some(value));
         }
-        match modes.is_read_only.filter(|_| is_session_default) {
-            Some(is_on) => self.set(
-                "default_transaction_read_only",
-                Some(if is_on { "on" } else { "off" }),
-            ),
-            None => Ok(()),
+
+        if let Some(transaction) = &mut self.transaction {
+            transaction.is_read_only = is_read_only;
         }
+        Ok(())
     }
 
     fn open_transaction(&mut self) -> Result<&mut Transaction, Error> {
@@ -470,10 +547,9 @@ impl PostgresClient {
         self.wire.connection.end_transaction();
         match self.transaction.take() {
             Some(transaction) if commits => {
-                transaction
-                    .before_local
-                    .iter()
-                    .try_for_each(|(name, value)| self.set(name, value.as_deref()))?;
+                for (name, value) in &transaction.before_local {
+                    self.set(name, value.as_deref())?;
+                }
             }
             Some(transaction) => {
                 self.restore_settings(transaction.at_begin)?;
@@ -485,6 +561,7 @@ impl PostgresClient {
             }
             None => self.send_warnings(&["there is no transaction in progress".to_owned()]),
         }
+
         Ok(if commits { "COMMIT" } else { "ROLLBACK" })
     }
 
@@ -506,29 +583,39 @@ impl PostgresClient {
     /// Removes a savepoint and all later ones, and returns it.
     fn release_savepoint(&mut self, name: &str) -> Result<Savepoint, Error> {
         let savepoints = &mut self.open_transaction()?.savepoints;
-        let at = savepoints.iter().rposition(|known| known.name == name);
-        let at = at
-            .ok_or_else(|| Error::query("3B001", format!("savepoint \"{name}\" does not exist")))?;
-        savepoints.truncate(at + 1);
-        Ok(savepoints.remove(at))
+        let Some(index) = savepoints
+            .iter()
+            .rposition(|savepoint| savepoint.name == name)
+        else {
+            return Err(Error::query(
+                "3B001",
+                format!("savepoint \"{name}\" does not exist"),
+            ));
+        };
+
+        savepoints.truncate(index + 1);
+        Ok(savepoints.remove(index))
     }
 
-    fn assign(
-        &mut self,
-        Assignment {
+    /// Runs `SET` or `RESET`, and returns the command tag.
+    fn assign(&mut self, assignment: Assignment) -> Result<&'static str, Error> {
+        let Assignment {
             name,
             value,
             is_local,
-        }: Assignment,
-    ) -> Result<&'static str, Error> {
-        let before = match LIMIT_SETTINGS.contains(&name.as_str()) {
-            true => self.session.catalog.setting_value(&name).map(str::to_owned),
-            false => self.settings.get(&name).map(str::to_owned),
-        };
+        } = assignment;
         if is_local {
+            // `SET LOCAL` fails outside a transaction block.
             self.open_transaction()?;
         }
+
+        let before = if LIMIT_SETTINGS.contains(&name.as_str()) {
+            self.session.catalog.setting_value(&name).map(str::to_owned)
+        } else {
+            self.settings.get(&name).map(str::to_owned)
+        };
         self.set(&name, value.as_deref())?;
+
         if let Some(transaction) = &mut self.transaction {
             if is_local {
                 transaction.before_local.entry(name).or_insert(before);
@@ -536,6 +623,7 @@ impl PostgresClient {
                 transaction.before_local.remove(&name);
             }
         }
+
         Ok(if value.is_some() { "SET" } else { "RESET" })
     }
 
@@ -561,10 +649,10 @@ impl PostgresClient {
         SavedSettings { settings, limits }: SavedSettings,
     ) -> Result<(), Error> {
         self.settings = settings;
-        LIMIT_SETTINGS
-            .into_iter()
-            .zip(limits)
-            .try_for_each(|(name, value)| self.session.set_limit(name, value.as_deref()))
+        for (name, value) in LIMIT_SETTINGS.into_iter().zip(limits) {
+            self.session.set_limit(name, value.as_deref())?;
+        }
+        Ok(())
     }
 
     /// Applies the settings in the client's startup message, including those in `options`, such as `-c name=value`.
@@ -576,30 +664,36 @@ impl PostgresClient {
             "extra_float_digits",
             "timezone",
         ];
+
         for (name, value) in self.wire.connection.startup_parameters().to_vec() {
             match name.to_lowercase().as_str() {
-                "options" => {
-                    for option in value.split_whitespace().filter(|word| *word != "-c") {
-                        let option = option
-                            .strip_prefix("--")
-                            .or(option.strip_prefix("-c"))
-                            .unwrap_or(option);
-                        let invalid = || {
-                            Error::query(
-                                "42601",
-                                format!("invalid option {option}; use -c name=value"),
-                            )
-                        };
-                        let (name, value) = option.split_once('=').ok_or_else(invalid)?;
-                        self.set(&name.to_lowercase().replace('-', "_"), Some(value))?;
-                    }
-                }
+                "options" => self.apply_startup_options(&value)?,
                 "user" | "database" => {}
                 name if NEGOTIATED.contains(&name) || name.starts_with("_pq_.") => {}
                 name => self.set(name, Some(&value))?,
             }
         }
+
         self.startup_settings = self.save_settings();
+        Ok(())
+    }
+
+    /// Applies the settings in the `options` parameter, each of which is `-c name=value` or `--name=value`.
+    fn apply_startup_options(&mut self, options: &str) -> Result<(), Error> {
+        for option in options.split_whitespace().filter(|word| *word != "-c") {
+            let option = option
+                .strip_prefix("--")
+                .or(option.strip_prefix("-c"))
+                .unwrap_or(option);
+            let Some((name, value)) = option.split_once('=') else {
+                return Err(Error::query(
+                    "42601",
+                    format!("invalid option {option}; use -c name=value"),
+                ));
+            };
+
+            self.set(&name.to_lowercase().replace('-', "_"), Some(value))?;
+        }
         Ok(())
     }
 }

@@ -112,15 +112,15 @@ impl PostgresClient {
         if !is_system_query(&tokens) {
             return Ok(None);
         }
+
         let catalog = self.catalog().await;
         match Query::new(text, &catalog, &self.catalog_query_limits()?) {
-            Ok(query) => Ok(Some(
-                query
-                    .columns()
-                    .into_iter()
-                    .map(|(name, ty)| Column { name, ty })
-                    .collect(),
-            )),
+            Ok(query) => {
+                let columns = query.columns().into_iter();
+                Ok(Some(
+                    columns.map(|(name, ty)| Column { name, ty }).collect(),
+                ))
+            }
             Err(error) if reads_system_table(&tokens) => Err(error.into()),
             // The name belongs to a user's column or table, or the query needs the functions of bounded queries.
             Err(_) => Ok(None),
@@ -159,15 +159,19 @@ fn source_relation(source: &Source, writer: Option<&StoredQuery>) -> Relation {
     let has_primary_key = source.is_table && !source.is_view && source.windowing().is_none();
     let keys = source.fields().filter(|(.., is_key)| *is_key).count();
 
-    let view = (source.is_view || writer.is_some()).then(|| View {
-        definition: writer
-            .map(|query| query.statement.clone())
-            .unwrap_or_default(),
-        is_materialized: source.is_view,
-        inputs: (writer.iter().flat_map(|query| &query.reads))
-            .map(|name| batch_name(name))
-            .collect(),
-    });
+    let view = match writer {
+        Some(query) => Some(View {
+            definition: query.statement.clone(),
+            is_materialized: source.is_view,
+            inputs: query.reads.iter().map(|name| batch_name(name)).collect(),
+        }),
+        None if source.is_view => Some(View {
+            definition: String::new(),
+            is_materialized: true,
+            inputs: Vec::new(),
+        }),
+        None => None,
+    };
 
     Relation {
         name: batch_name(&source.name),

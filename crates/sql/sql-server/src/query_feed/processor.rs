@@ -40,15 +40,12 @@ struct BufferedRecord {
 impl BufferedRecord {
     fn memory_bytes(&self) -> usize {
         let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
-        let headers = self
-            .headers
-            .0
-            .iter()
-            .map(|header| size_of_val(header) + header.0.len() + length(&header.1));
-        size_of::<BufferedRecord>()
-            + length(&self.key)
-            + length(&self.value)
-            + headers.sum::<usize>()
+
+        let mut bytes = size_of::<BufferedRecord>() + length(&self.key) + length(&self.value);
+        for header @ (name, value) in &self.headers.0 {
+            bytes += size_of_val(header) + name.len() + length(value);
+        }
+        bytes
     }
 }
 
@@ -179,20 +176,18 @@ impl Processor {
         if !self.merges_by_timestamp() {
             return self.process(index, event);
         }
-        let (key, value) = (
-            event.key.map(<[u8]>::to_vec),
-            event.value.map(<[u8]>::to_vec),
-        );
+
         let record = BufferedRecord {
             offset: event.offset,
-            key,
-            value,
+            key: event.key.map(<[u8]>::to_vec),
+            value: event.value.map(<[u8]>::to_vec),
             headers: event.headers.clone(),
         };
         let bytes = record.memory_bytes();
         self.partitions[index].buffered_bytes += bytes;
         self.buffered_bytes += bytes;
         self.group.add(index, Timestamp(event.timestamp), record);
+
         self.check_memory()
     }
 
@@ -203,42 +198,27 @@ impl Processor {
         &mut self,
         is_slice_over: impl Fn() -> bool,
     ) -> Result<bool, Error> {
-        while self
-            .partitions
-            .iter()
-            .all(|state| state.buffered_bytes > 0 || state.is_at_end)
-        {
+        while self.is_next_record_known() {
             if self.results.is_full() {
                 return Ok(false);
             }
             let Some((index, Timestamp(timestamp), record)) = self.group.take_next() else {
                 break;
             };
+
             let bytes = record.memory_bytes();
             self.partitions[index].buffered_bytes -= bytes;
             self.buffered_bytes -= bytes;
-            let BufferedRecord {
-                offset,
-                key,
-                value,
-                headers,
-            } = &record;
-            let (partition, key, value) = (
-                self.partitions[index].partition,
-                key.as_deref(),
-                value.as_deref(),
-            );
-            self.process(
-                index,
-                &SourceRecord {
-                    partition,
-                    offset: *offset,
-                    timestamp,
-                    key,
-                    value,
-                    headers,
-                },
-            )?;
+
+            let event = SourceRecord {
+                partition: self.partitions[index].partition,
+                offset: record.offset,
+                timestamp,
+                key: record.key.as_deref(),
+                value: record.value.as_deref(),
+                headers: &record.headers,
+            };
+            self.process(index, &event)?;
 
             if is_slice_over() {
                 return Ok(false);
@@ -247,10 +227,17 @@ impl Processor {
         Ok(true)
     }
 
+    /// Returns whether every partition has a buffered record or has been read to its end.
+    fn is_next_record_known(&self) -> bool {
+        self.partitions
+            .iter()
+            .all(|state| state.buffered_bytes > 0 || state.is_at_end)
+    }
+
     fn process(&mut self, index: usize, event: &SourceRecord<'_>) -> Result<(), Error> {
-        let (topic, results) = (self.partitions[index].topic, &mut self.results);
+        let topic = self.partitions[index].topic;
         self.local
-            .process_event(topic, event, &mut |result| results.push(result))
+            .process_event(topic, event, &mut |result| self.results.push(result))
             .map_err(Error::other)?;
 
         check_interrupt()?;
@@ -272,6 +259,7 @@ impl Processor {
         if available.is_some_and(|bytes| self.local.state_fits_in(bytes)) {
             return Ok(());
         }
+
         let limit = format!(
             "statement_memory_limit ({}MB)",
             self.memory_limit_bytes >> 20

@@ -8,7 +8,6 @@ use crate::shared_state::CommandResult;
 use crate::stored_state::StoredQuery;
 use serde_json::{Map, Value as Json, json};
 use sql_planner::{ListingKind, Source, StatementOutcome, Type};
-use std::sync::Arc;
 
 /// Returns the JSON response object for a statement that changed the cluster's streams, tables, types or queries.
 pub(super) fn command_entity(changed: &CommandResult, statement: &str) -> Json {
@@ -63,6 +62,7 @@ pub(super) async fn read_only_statement_entity(
             ));
         }
     };
+
     entity["statementText"] = json!(statement);
     entity["warnings"] = json!([]);
     Ok(entity)
@@ -104,13 +104,14 @@ fn query_summary_json(session: &Session, query: &StoredQuery, state: &QueryState
 }
 
 async fn explain_entity(session: &Session, id: &str) -> Result<Json, Error> {
-    let found = session
-        .queries()
-        .await
+    let queries = session.queries().await;
+    let Some((query, state)) = queries
         .into_iter()
-        .find(|(query, _)| query.id.eq_ignore_ascii_case(id));
-    let (query, state): (Arc<StoredQuery>, QueryState) =
-        found.ok_or_else(|| query_not_found(id))?;
+        .find(|(query, _)| query.id.eq_ignore_ascii_case(id))
+    else {
+        return Err(query_not_found(id));
+    };
+
     Ok(json!({ "@type": "queryDescription", "queryDescription": {
         "id": query.id,
         "statementText": query.statement,
@@ -146,34 +147,24 @@ async fn listing_entity(
     listing_kind: &ListingKind,
     rows: &[Vec<String>],
 ) -> Result<Json, Error> {
-    let sources = |is_table: bool| {
-        let sources = session
-            .catalog
-            .sources()
-            .filter(|source| source.is_table == is_table);
-        sources
-            .map(|source| source_info(source))
-            .collect::<Vec<Json>>()
-    };
-    let pairs = || {
-        rows.iter()
-            .map(|row| json!({ "name": row[0], "value": row[1] }))
-            .collect::<Vec<Json>>()
-    };
-    Ok(match listing_kind {
-        ListingKind::Streams => json!({ "@type": "streams", "streams": sources(false) }),
-        ListingKind::Tables => json!({ "@type": "tables", "tables": sources(true) }),
+    let entity = match listing_kind {
+        ListingKind::Streams => {
+            let streams = session.catalog.sources().filter(|source| !source.is_table);
+            let streams: Vec<Json> = streams.map(|source| source_info(source)).collect();
+            json!({ "@type": "streams", "streams": streams })
+        }
+        ListingKind::Tables => {
+            let tables = session.catalog.sources().filter(|source| source.is_table);
+            let tables: Vec<Json> = tables.map(|source| source_info(source)).collect();
+            json!({ "@type": "tables", "tables": tables })
+        }
         ListingKind::Views => {
-            let views = rows
-                .iter()
-                .map(|row| json!({ "name": row[0], "type": row[1], "topic": row[2] }));
-            json!({ "@type": "views", "views": views.collect::<Vec<Json>>() })
+            let views = rows_to_objects(rows, &["name", "type", "topic"]);
+            json!({ "@type": "views", "views": views })
         }
         ListingKind::ViewColumns => {
-            let columns = rows
-                .iter()
-                .map(|row| json!({ "name": row[0], "type": row[1] }));
-            json!({ "@type": "viewDescription", "columns": columns.collect::<Vec<Json>>() })
+            let columns = rows_to_objects(rows, &["name", "type"]);
+            json!({ "@type": "viewDescription", "columns": columns })
         }
         ListingKind::Types => {
             let types = rows
@@ -181,8 +172,14 @@ async fn listing_entity(
                 .map(|row| (row[0].clone(), json!({ "schema": row[1] })));
             json!({ "@type": "type_list", "types": types.collect::<Map<String, Json>>() })
         }
-        ListingKind::Settings => json!({ "@type": "properties", "properties": pairs() }),
-        ListingKind::Variables => json!({ "@type": "variables", "variables": pairs() }),
+        ListingKind::Settings => {
+            let properties = rows_to_objects(rows, &["name", "value"]);
+            json!({ "@type": "properties", "properties": properties })
+        }
+        ListingKind::Variables => {
+            let variables = rows_to_objects(rows, &["name", "value"]);
+            json!({ "@type": "variables", "variables": variables })
+        }
         ListingKind::Functions => {
             let functions = rows
                 .iter()
@@ -196,7 +193,22 @@ async fn listing_entity(
                 .ok_or_else(|| Error::other(format!("stream or table {name} does not exist")))?;
             source_description_json(session, source).await
         }
-    })
+    };
+
+    Ok(entity)
+}
+
+/// Converts each row to an object whose fields, named by `fields`, hold the row's first cells.
+fn rows_to_objects(rows: &[Vec<String>], fields: &[&str]) -> Vec<Json> {
+    let mut objects = Vec::new();
+    for row in rows {
+        let mut object = Map::new();
+        for (index, &field) in fields.iter().enumerate() {
+            object.insert(field.to_owned(), json!(row[index]));
+        }
+        objects.push(Json::Object(object));
+    }
+    objects
 }
 
 fn source_info(source: &Source) -> Json {
@@ -214,51 +226,50 @@ fn source_info(source: &Source) -> Json {
 
 async fn source_description_json(session: &Session, source: &Source) -> Json {
     let queries = session.queries().await;
-    let those = |is_one: &dyn Fn(&StoredQuery) -> bool| {
-        let those = queries.iter().filter(|(query, _)| is_one(query));
-        those
-            .map(|(query, state)| query_summary_json(session, query, state))
-            .collect::<Vec<Json>>()
-    };
-    let mut description = source_info(source);
     let topic = session
         .client
         .refresh_topic(&source.topic, false)
         .await
         .ok();
-    let replicas = topic
-        .as_ref()
-        .and_then(|topic| topic.partitions.first())
-        .map_or(0, |first| first.replicas.len());
-    for (name, value) in [
-        (
-            "readQueries",
-            json!(those(&|query| query.reads.contains(&source.name))),
-        ),
-        (
-            "writeQueries",
-            json!(those(&|query| query.into == source.name)),
-        ),
-        ("fields", json!(source_fields_json(source))),
-        (
-            "partitions",
-            json!(topic.map_or(0, |topic| topic.partitions.len())),
-        ),
-        ("replication", json!(replicas)),
-        ("statement", json!(source.to_create_statement())),
-        ("extended", json!(false)),
-    ] {
-        description[name] = value;
+    let partitions = match &topic {
+        Some(topic) => &topic.partitions[..],
+        None => &[],
+    };
+    let replication_factor = partitions.first().map_or(0, |first| first.replicas.len());
+
+    let mut read_queries = Vec::new();
+    let mut write_queries = Vec::new();
+    for (query, state) in &queries {
+        if query.reads.contains(&source.name) {
+            read_queries.push(query_summary_json(session, query, state));
+        }
+        if query.into == source.name {
+            write_queries.push(query_summary_json(session, query, state));
+        }
     }
+
+    let mut description = source_info(source);
+    description["readQueries"] = json!(read_queries);
+    description["writeQueries"] = json!(write_queries);
+    description["fields"] = json!(source_fields_json(source));
+    description["partitions"] = json!(partitions.len());
+    description["replication"] = json!(replication_factor);
+    description["statement"] = json!(source.to_create_statement());
+    description["extended"] = json!(false);
+
     json!({ "@type": "sourceDescription", "sourceDescription": description })
 }
 
 fn source_fields_json(source: &Source) -> Vec<Json> {
-    let field = |(name, ty, is_key): (&str, &Type, bool)| match is_key {
-        true => json!({ "name": name, "schema": type_schema_json(ty), "type": "KEY" }),
-        false => json!({ "name": name, "schema": type_schema_json(ty) }),
-    };
-    source.fields().map(field).collect()
+    let mut fields = Vec::new();
+    for (name, ty, is_key) in source.fields() {
+        let mut field = json!({ "name": name, "schema": type_schema_json(ty) });
+        if is_key {
+            field["type"] = json!("KEY");
+        }
+        fields.push(field);
+    }
+    fields
 }
 
 /// Describes a type in ksqlDB's JSON format.

@@ -42,6 +42,7 @@ fn render(queries: &[QueryMetrics<'_>]) -> String {
             [([id as &dyn Display], u8::from(*has_failed))],
         );
     }
+
     for (id, _, skipped) in queries {
         for reason in SkipReason::ALL {
             let name = reason.name();
@@ -52,6 +53,7 @@ fn render(queries: &[QueryMetrics<'_>]) -> String {
             );
         }
     }
+
     let (text, omitted) = writer.finish();
     if omitted > 0 {
         tracing::warn!(

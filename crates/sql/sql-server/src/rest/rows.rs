@@ -34,6 +34,14 @@ impl RowOutputFormat {
             RowOutputFormat::Lines | RowOutputFormat::Statement { .. }
         )
     }
+
+    fn content_type(self) -> &'static str {
+        match self {
+            RowOutputFormat::Lines => "application/vnd.ksqlapi.delimited.v1",
+            RowOutputFormat::Statement { .. } => "application/x-ndjson",
+            RowOutputFormat::Array | RowOutputFormat::ObjectArray => JSON_CONTENT_TYPE,
+        }
+    }
 }
 
 /// The description of a result.
@@ -42,6 +50,37 @@ pub(super) struct ResultHeader {
     pub(super) kind: &'static str,
     pub(super) columns: Vec<(String, Type)>,
     pub(super) topics: Vec<String>,
+}
+
+impl ResultHeader {
+    /// Returns the first item of a response in `format`.
+    fn to_json(&self, format: RowOutputFormat, id: Option<&str>) -> Json {
+        let ResultHeader {
+            kind,
+            columns,
+            topics,
+        } = self;
+        let (names, types): (Vec<&str>, Vec<String>) = columns
+            .iter()
+            .map(|(name, ty)| (name.as_str(), ty.to_string()))
+            .unzip();
+
+        match format {
+            RowOutputFormat::Lines | RowOutputFormat::Array => {
+                json!({ "queryId": id, "columnNames": names, "columnTypes": types })
+            }
+            RowOutputFormat::Statement { .. } => {
+                json!({ "kind": kind, "queryId": id, "columnNames": names, "columnTypes": types, "topics": topics })
+            }
+            RowOutputFormat::ObjectArray => {
+                let schema: Vec<String> = columns
+                    .iter()
+                    .map(|(name, ty)| format!("`{name}` {ty}"))
+                    .collect();
+                json!({ "header": { "queryId": id.unwrap_or("query"), "schema": schema.join(", ") } })
+            }
+        }
+    }
 }
 
 type QueryStartSender = oneshot::Sender<Result<(), Error>>;
@@ -67,63 +106,34 @@ impl RowResponseWriter {
     /// Creates a row writer and the HTTP response whose body the writer fills. Only a continuous query has an `id`.
     pub(super) fn new(
         output_format: RowOutputFormat,
-        ResultHeader {
-            kind,
-            columns,
-            topics,
-        }: &ResultHeader,
+        header: &ResultHeader,
         id: Option<&str>,
     ) -> (RowResponseWriter, Response) {
-        let (names, types): (Vec<&str>, Vec<String>) = columns
-            .iter()
-            .map(|(name, ty)| (name.as_str(), ty.to_string()))
-            .unzip();
-        let schema: Vec<String> = names
-            .iter()
-            .zip(&types)
-            .map(|(name, ty)| format!("`{name}` {ty}"))
-            .collect();
-        let head = match output_format {
-            RowOutputFormat::Lines | RowOutputFormat::Array => {
-                json!({ "queryId": id, "columnNames": names, "columnTypes": types })
-            }
-            RowOutputFormat::Statement { .. } => {
-                json!({ "kind": kind, "queryId": id, "columnNames": names, "columnTypes": types, "topics": topics })
-            }
-            RowOutputFormat::ObjectArray => {
-                json!({ "header": { "queryId": id.unwrap_or("query"), "schema": schema.join(", ") } })
-            }
-        };
         let (sender, body) = Body::streamed();
-        let content_type = match output_format {
-            RowOutputFormat::Lines => "application/vnd.ksqlapi.delimited.v1",
-            RowOutputFormat::Statement { .. } => "application/x-ndjson",
-            RowOutputFormat::Array | RowOutputFormat::ObjectArray => JSON_CONTENT_TYPE,
+        let response = Response {
+            status: 200,
+            content_type: Some(output_format.content_type().to_owned()),
+            body,
         };
-        let types = columns.iter().map(|(_, ty)| ty.clone()).collect();
-        let rows = RowResponseWriter {
+
+        let is_continuous = id.is_some();
+        let is_query_stream = matches!(
             output_format,
-            types,
-            header: Some(head),
-            holds_rows: id.is_none()
-                && matches!(
-                    output_format,
-                    RowOutputFormat::Lines | RowOutputFormat::Array
-                ),
-            is_continuous: id.is_some(),
+            RowOutputFormat::Lines | RowOutputFormat::Array
+        );
+        let writer = RowResponseWriter {
+            output_format,
+            types: header.columns.iter().map(|(_, ty)| ty.clone()).collect(),
+            header: Some(header.to_json(output_format, id)),
+            holds_rows: is_query_stream && !is_continuous,
+            is_continuous,
             buffer: String::new(),
             count: 0,
             sender,
             on_start: None,
         };
-        (
-            rows,
-            Response {
-                status: 200,
-                content_type: Some(content_type.to_owned()),
-                body,
-            },
-        )
+
+        (writer, response)
     }
 
     pub(super) fn notify_on_start(&mut self, on_start: QueryStartSender) {
@@ -148,21 +158,24 @@ impl RowResponseWriter {
 
     fn push_row(&mut self, row: &[Value]) {
         self.count += 1;
-        let has_text_cells = self.output_format
-            == (RowOutputFormat::Statement {
-                has_text_cells: true,
-            });
-        let cell =
-            |(value, ty): (&Value, &Type)| match has_text_cells && !matches!(value, Value::Null) {
-                true => Json::from(sql_planner::to_text(value, ty)).to_string(),
-                false => sql_planner::to_readable_json(value, ty),
+        let has_text_cells = matches!(
+            self.output_format,
+            RowOutputFormat::Statement {
+                has_text_cells: true
+            }
+        );
+
+        let mut cells = Vec::with_capacity(row.len());
+        for (value, ty) in row.iter().zip(&self.types) {
+            let cell = if has_text_cells && !matches!(value, Value::Null) {
+                Json::from(sql_planner::to_text(value, ty)).to_string()
+            } else {
+                sql_planner::to_readable_json(value, ty)
             };
-        let cells = row
-            .iter()
-            .zip(&self.types)
-            .map(cell)
-            .collect::<Vec<String>>()
-            .join(",");
+            cells.push(cell);
+        }
+        let cells = cells.join(",");
+
         match self.output_format {
             RowOutputFormat::ObjectArray => {
                 self.append_item(&format!("{{\"row\":{{\"columns\":[{cells}]}}}}"))
@@ -176,11 +189,10 @@ impl RowResponseWriter {
         if let Some(last) = last {
             self.append_item(&last.to_string());
         }
-        self.buffer.push_str(if self.output_format.is_line_based() {
-            ""
-        } else {
-            "]\n"
-        });
+        if !self.output_format.is_line_based() {
+            self.buffer.push_str("]\n");
+        }
+
         self.holds_rows = false;
         self.flush().await
     }
@@ -200,16 +212,27 @@ impl RowResponseWriter {
                     drop(on_start.send(Err(error)));
                     return Ok(());
                 }
-                let error_json = json!({ "@type": "generic_error", "error_code": ERROR_CODE_SERVER_ERROR, "message": error.to_string() });
-                Some(if self.output_format == RowOutputFormat::ObjectArray {
-                    json!({ "errorMessage": error_json })
-                } else {
-                    error_json
-                })
+                Some(self.error_item(&error))
             }
             Ok(summary) => self.last_item(summary, limit_reached),
         };
+
         self.close_body(last).await
+    }
+
+    /// Returns the item that reports an error after the response has started.
+    fn error_item(&self, error: &Error) -> Json {
+        let item = json!({
+            "@type": "generic_error",
+            "error_code": ERROR_CODE_SERVER_ERROR,
+            "message": error.to_string(),
+        });
+
+        if self.output_format == RowOutputFormat::ObjectArray {
+            json!({ "errorMessage": item })
+        } else {
+            item
+        }
     }
 
     /// Returns the item that follows the rows. ksqlDB's formats have one only if there is something to report.
@@ -217,6 +240,7 @@ impl RowResponseWriter {
         let has_warnings = summary["warnings"]
             .as_array()
             .is_some_and(|warnings| !warnings.is_empty());
+
         match self.output_format {
             RowOutputFormat::Statement { .. } => {
                 summary["end"] = json!(true);
@@ -226,11 +250,12 @@ impl RowResponseWriter {
                 Some(summary)
             }
             RowOutputFormat::ObjectArray if has_warnings => {
-                summary["finalMessage"] = json!(if limit_reached {
+                let message = if limit_reached {
                     "Limit Reached"
                 } else {
                     "Query Completed"
-                });
+                };
+                summary["finalMessage"] = json!(message);
                 Some(summary)
             }
             RowOutputFormat::ObjectArray => {
@@ -268,6 +293,7 @@ impl RowSink for RowResponseWriter {
             if self.holds_rows && self.buffer.len() < MAX_HELD_BYTES {
                 return Ok(());
             }
+
             let (open, close) = if self.output_format.is_line_based() {
                 ("", "\n")
             } else {
@@ -276,20 +302,21 @@ impl RowSink for RowResponseWriter {
             self.buffer.insert_str(0, &format!("{open}{header}{close}"));
             self.header = None;
         }
+
         if let Some(on_start) = self.on_start.take() {
             // Ignore a send error. It means that the client has disconnected, which is detected below when the rows are
             // sent.
             drop(on_start.send(Ok(())));
         }
+
         let chunk = std::mem::take(&mut self.buffer);
         if chunk.is_empty() {
-            Ok(())
-        } else {
-            self.sender
-                .send(chunk.into())
-                .await
-                .map_err(|_| Error::Disconnected)
+            return Ok(());
         }
+        self.sender
+            .send(chunk.into())
+            .await
+            .map_err(|_| Error::Disconnected)
     }
 
     fn row_count(&self) -> usize {

@@ -17,6 +17,9 @@ use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
+/// The bytes of a `COPY` file in one line of the response. Lines are short, because a client buffers a whole line.
+const COPY_BYTES_PER_LINE: usize = 48 << 10;
+
 impl SqlRestServer {
     /// Handles `POST /statement`.
     pub(super) async fn execute_one(
@@ -26,12 +29,14 @@ impl SqlRestServer {
         let request = StatementRequestBody::parse(&call.body)?;
         let mut session = self.session(&call).await?;
         request.apply_to_session(&mut session);
+
         let to_rest_error =
             |error: Error| RestError::for_statement(&error, &request.statement, Vec::new());
         let result = session
             .execute(&request.statement)
             .await
             .map_err(to_rest_error)?;
+
         let format = RowOutputFormat::Statement {
             has_text_cells: request.has_text_cells,
         };
@@ -49,23 +54,22 @@ impl SqlRestServer {
         result: StatementResult,
         format: RowOutputFormat,
     ) -> Result<Response, Error> {
-        let query = if let StatementResult::Rows(query) = &result {
-            Some(query)
-        } else {
-            None
-        };
-        let (principal, limit) = (
-            user.to_string(),
-            query.and_then(|query| query.continuous_limit()),
-        );
-        let id = query.is_some_and(|query| query.is_continuous()).then(|| {
+        let principal = user.to_string();
+        let mut id = None;
+        let mut limit = None;
+        if let StatementResult::Rows(query) = &result
+            && query.is_continuous()
+        {
             let number = self.queries.fetch_add(1, Ordering::Relaxed) + 1;
-            format!("transient_{number}")
-        });
+            id = Some(format!("transient_{number}"));
+            limit = query.continuous_limit();
+        }
+
         let (mut rows, response) =
             RowResponseWriter::new(format, &result_header(&result), id.as_deref());
         let (started_tx, started_rx) = oneshot::channel();
         rows.notify_on_start(started_tx);
+
         let (close, closed) = oneshot::channel::<()>();
         if let Some(id) = &id {
             // Send the result header immediately, because a push query may not produce its first row for a long time.
@@ -95,6 +99,7 @@ impl SqlRestServer {
                 self.push_queries.lock().remove(&(principal, id));
             }
         });
+
         match started_rx.await {
             Ok(Err(error)) => Err(error),
             Ok(Ok(())) | Err(_) => Ok(response),
@@ -161,29 +166,28 @@ fn result_header(result: &StatementResult) -> ResultHeader {
 async fn write_result(
     session: &Session,
     result: StatementResult,
-    to: &mut RowResponseWriter,
+    writer: &mut RowResponseWriter,
 ) -> Result<Json, Error> {
     match result {
         StatementResult::Rows(query) => {
-            let warnings = query.run(to).await?;
+            let warnings = query.run(writer).await?;
             Ok(json!({ "warnings": warnings }))
         }
         StatementResult::Listing { rows, .. } => {
             for row in rows {
-                to.push(
-                    &row.into_iter()
-                        .map(|cell| Value::Text(cell.into()))
-                        .collect::<Vec<Value>>(),
-                )?;
+                let values: Vec<Value> = row
+                    .into_iter()
+                    .map(|cell| Value::Text(cell.into()))
+                    .collect();
+                writer.push(&values)?;
             }
             Ok(json!({ "warnings": [] }))
         }
         StatementResult::Copy(mut output) => {
             while let Some(chunk) = output.next_chunk().await? {
-                // Keep the lines short, because a client buffers a whole line.
-                for part in chunk.chunks(48 << 10) {
-                    to.append_item(&json!({ "data": STANDARD.encode(part) }).to_string());
-                    to.flush().await?;
+                for part in chunk.chunks(COPY_BYTES_PER_LINE) {
+                    writer.append_item(&json!({ "data": STANDARD.encode(part) }).to_string());
+                    writer.flush().await?;
                 }
             }
             Ok(json!({ "warnings": output.warnings(), "rowCount": output.row_count() }))

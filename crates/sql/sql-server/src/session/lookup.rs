@@ -38,11 +38,14 @@ struct KeyLookup {
 
 /// Consumes an unquoted name and returns its stored spelling.
 fn eat_plain_name(tokens: &mut Tokens<'_>) -> Option<String> {
-    let name = tokens
-        .eat_kind(ScriptTokenKind::Word)
-        .filter(|name| name.is_ascii())?
-        .to_uppercase();
-    (!SPECIAL_WORDS.contains(&name.as_str()) && !name.starts_with("CURRENT_")).then_some(name)
+    let word = tokens.eat_kind(ScriptTokenKind::Word)?;
+    if !word.is_ascii() {
+        return None;
+    }
+
+    let name = word.to_uppercase();
+    let is_special = SPECIAL_WORDS.contains(&name.as_str()) || name.starts_with("CURRENT_");
+    if is_special { None } else { Some(name) }
 }
 
 /// Consumes a literal of type `ty`. An integer may be quoted, or cast in the way that bound parameters are.
@@ -52,20 +55,92 @@ fn eat_literal(tokens: &mut Tokens<'_>, ty: &Type) -> Option<Value> {
             .eat_kind(ScriptTokenKind::Text)
             .map(|text| Value::Text(text.into()));
     }
+
     let is_cast = tokens.eat("CAST (");
     let digits = tokens
         .eat_kind(ScriptTokenKind::Number)
         .or_else(|| tokens.eat_kind(ScriptTokenKind::Text))?;
     let number: i64 = digits.parse().ok()?;
-    let fits = !is_cast
-        || tokens.eat("AS bigint )")
-        || i32::try_from(number).is_ok() && tokens.eat("AS integer )")
-        || i16::try_from(number).is_ok() && tokens.eat("AS smallint )");
+    if is_cast && !eat_cast_type(tokens, number) {
+        return None;
+    }
+
     match ty {
-        Type::Int if fits => i32::try_from(number).ok().map(Value::Int),
-        Type::BigInt if fits => Some(Value::BigInt(number)),
+        Type::Int => i32::try_from(number).ok().map(Value::Int),
+        Type::BigInt => Some(Value::BigInt(number)),
         _ => None,
     }
+}
+
+/// Consumes the end of a `CAST`. Returns false unless its type is an integer type that can hold `number`.
+fn eat_cast_type(tokens: &mut Tokens<'_>, number: i64) -> bool {
+    if tokens.eat("AS integer )") {
+        i32::try_from(number).is_ok()
+    } else if tokens.eat("AS smallint )") {
+        i16::try_from(number).is_ok()
+    } else {
+        tokens.eat("AS bigint )")
+    }
+}
+
+/// Consumes `SELECT * | column, ..` and returns the columns, which must be distinct. Returns no columns for `*`.
+fn eat_select_list(tokens: &mut Tokens<'_>) -> Option<Vec<String>> {
+    if tokens.eat("SELECT *") {
+        return Some(Vec::new());
+    }
+    if !tokens.eat("SELECT") {
+        return None;
+    }
+
+    let mut names = Vec::new();
+    loop {
+        let name = eat_plain_name(tokens)?;
+        if names.contains(&name) {
+            return None;
+        }
+        names.push(name);
+
+        if !tokens.eat(",") {
+            return Some(names);
+        }
+    }
+}
+
+/// Consumes `WHERE key = literal [AND key = literal ..]`, which must name each key column once. Returns the values in
+/// the order of `key_columns`.
+fn eat_key_conditions(
+    tokens: &mut Tokens<'_>,
+    key_columns: &[(&str, &Type)],
+) -> Option<Vec<Value>> {
+    if !tokens.eat("WHERE") {
+        return None;
+    }
+
+    let mut values = vec![None; key_columns.len()];
+    loop {
+        let name = eat_plain_name(tokens)?;
+        let index = key_columns.iter().position(|(column, _)| *column == name)?;
+        if values[index].is_some() || !tokens.eat("=") {
+            return None;
+        }
+
+        let (_, ty) = key_columns[index];
+        values[index] = Some(eat_literal(tokens, ty)?);
+        if !tokens.eat("AND") {
+            return values.into_iter().collect();
+        }
+    }
+}
+
+/// Returns whether a source is a table that can be looked up by key.
+fn supports_lookups(catalog: &Catalog, table: &Source) -> bool {
+    // Names with lowercase letters follow other rules, and may clash with uppercase ones.
+    let is_plain = table
+        .fields()
+        .all(|(name, ..)| !name.contains(char::is_lowercase))
+        && catalog.source(&table.name.to_lowercase()).is_none();
+
+    is_plain && table.is_table && table.windowing().is_none() && !table.has_headers()
 }
 
 /// Returns the stored names of the columns that `*` selects. Returns `None` for a view whose records spell one of them
@@ -89,69 +164,54 @@ fn visible_columns(table: &Source) -> Option<Vec<String>> {
 
 impl KeyLookup {
     fn recognize(catalog: &Catalog, text: &str) -> Option<KeyLookup> {
-        let (mut tokens, mut names) = (Tokens::new(text), Vec::new());
-        if !tokens.eat("SELECT *") {
-            tokens.eat("SELECT").then_some(())?;
-            while names.is_empty() || tokens.eat(",") {
-                let name = eat_plain_name(&mut tokens).filter(|name| !names.contains(name))?;
-                names.push(name);
-            }
-        }
-        tokens.eat("FROM").then_some(())?;
-        let table = catalog.source(&eat_plain_name(&mut tokens)?)?;
-        // Names with lowercase letters follow other rules, and may clash with uppercase ones.
-        let is_plain = table
-            .fields()
-            .all(|(name, ..)| !name.contains(char::is_lowercase))
-            && catalog.source(&table.name.to_lowercase()).is_none();
-        if !is_plain
-            || !table.is_table
-            || table.windowing().is_some()
-            || table.has_headers()
-            || !tokens.eat("WHERE")
-        {
+        let mut tokens = Tokens::new(text);
+        let selected = eat_select_list(&mut tokens)?;
+        if !tokens.eat("FROM") {
             return None;
         }
-        let keys: Vec<(&str, &Type, bool)> =
-            table.fields().filter(|(.., is_key)| *is_key).collect();
-        let mut key = vec![None; keys.len()];
-        loop {
-            let name = eat_plain_name(&mut tokens).filter(|_| tokens.eat("="))?;
-            let at = keys
-                .iter()
-                .position(|(key, ..)| *key == name)
-                .filter(|at| key[*at].is_none())?;
-            key[at] = Some(eat_literal(&mut tokens, keys[at].1)?);
-            if !tokens.eat("AND") {
-                break;
+        let table = catalog.source(&eat_plain_name(&mut tokens)?)?;
+        if !supports_lookups(catalog, table) {
+            return None;
+        }
+
+        let key_columns: Vec<(&str, &Type)> = table
+            .fields()
+            .filter(|(.., is_key)| *is_key)
+            .map(|(name, ty, _)| (name, ty))
+            .collect();
+        let key = eat_key_conditions(&mut tokens, &key_columns)?;
+
+        // A lookup returns at most one row, so only `LIMIT 0` would change the result.
+        if tokens.eat("LIMIT") {
+            let limit: u32 = tokens.eat_kind(ScriptTokenKind::Number)?.parse().ok()?;
+            if limit == 0 {
+                return None;
             }
         }
-        if tokens.eat("LIMIT") {
-            tokens
-                .eat_kind(ScriptTokenKind::Number)?
-                .parse::<u32>()
-                .ok()
-                .filter(|limit| *limit > 0)?;
+        if !tokens.is_at_end() {
+            return None;
         }
 
         let visible = visible_columns(table)?;
-        if names.is_empty() {
-            names.clone_from(&visible);
-        }
-        if !keys
+        let is_key_visible = key_columns
             .iter()
-            .all(|(key, ..)| visible.iter().any(|name| name == key))
-        {
+            .all(|(column, _)| visible.iter().any(|name| name == column));
+        if !is_key_visible {
             return None;
         }
 
-        let column = |name: String| {
-            let (_, ty, _) = table.fields().find(|(known, ..)| *known == name)?;
-            Some((name, ty.clone()))
+        let names = if selected.is_empty() {
+            visible
+        } else {
+            selected
         };
-        let columns = names.into_iter().map(column).collect::<Option<_>>()?;
-        let key = key.into_iter().collect::<Option<_>>()?;
-        tokens.is_at_end().then(|| KeyLookup {
+        let mut columns = Vec::new();
+        for name in names {
+            let (_, ty, _) = table.fields().find(|(field, ..)| *field == name)?;
+            columns.push((name, ty.clone()));
+        }
+
+        Some(KeyLookup {
             table: Arc::clone(table),
             columns,
             key,
@@ -168,7 +228,8 @@ impl KeyLookup {
         let Some(topic) = runner.topic_index(&self.table.topic) else {
             return Ok(None);
         };
-        let (mut decoded, headers) = (None, Headers::default());
+
+        let headers = Headers::default();
         let record = SourceRecord {
             partition: row.partition,
             offset: row.offset,
@@ -177,17 +238,24 @@ impl KeyLookup {
             value: Some(&row.value),
             headers: &headers,
         };
+        let mut decoded = None;
         runner
             .process_event(topic, &record, &mut |update| decoded = update.row)
             .map_err(Error::other)?;
-        let Some(decoded) = decoded.filter(|_| query.skipped_record_count() == 0) else {
+
+        let Some(decoded) = decoded else {
             return Ok(None);
         };
+        if query.skipped_record_count() > 0 {
+            return Ok(None);
+        }
+
         let value = |(name, _): &(String, Type)| {
-            decoded
-                .0
-                .get(query.columns.iter().position(|(known, _)| known == name)?)
-                .cloned()
+            let index = query
+                .columns
+                .iter()
+                .position(|(column, _)| column == name)?;
+            decoded.0.get(index).cloned()
         };
         Ok(self.columns.iter().map(value).collect())
     }
@@ -224,6 +292,7 @@ impl Session {
         else {
             return Ok(None);
         };
+
         let rows = match &copy.rows(&key, 0)[..] {
             [] => Vec::new(),
             // A header holds the exact values of a view's row, and only the scan reads it.

@@ -72,10 +72,9 @@ impl Query {
         deadline: Deadline,
         admission: Reservation,
     ) -> Query {
-        let (columns, topics) = (query.columns().to_vec(), query.topics());
         Query {
-            columns,
-            topics,
+            columns: query.columns().to_vec(),
+            topics: query.topics(),
             deadline,
             kind: QueryKind::Bounded(Box::new(query)),
             admission: Some(admission),
@@ -87,10 +86,9 @@ impl Query {
         deadline: Deadline,
         admission: Reservation,
     ) -> Query {
-        let (columns, topics) = (result_columns(&query.plan.columns), query.plan.topics());
         Query {
-            columns,
-            topics,
+            columns: result_columns(&query.plan.columns),
+            topics: query.plan.topics(),
             deadline,
             kind: QueryKind::Continuous(Box::new(query)),
             admission: Some(admission),
@@ -176,16 +174,16 @@ impl Query {
         if let QueryKind::Continuous(query) = self.kind {
             return self.deadline.run(query.run(rows)).await;
         }
+
         let mut batches = self.into_batches()?;
         while let Some(batch) = batches.next_batch().await? {
             for start in (0..batch.num_rows()).step_by(ROWS_PER_FLUSH) {
-                push_batch(
-                    &batch.slice(start, ROWS_PER_FLUSH.min(batch.num_rows() - start)),
-                    rows,
-                )?;
+                let length = ROWS_PER_FLUSH.min(batch.num_rows() - start);
+                push_batch(&batch.slice(start, length), rows)?;
                 rows.flush().await?;
             }
         }
+
         rows.flush().await?;
         Ok(batches.warnings())
     }
@@ -212,19 +210,16 @@ impl Query {
 }
 
 fn push_batch(batch: &RecordBatch, rows: &mut impl RowSink) -> Result<(), Error> {
-    let columns = batch
-        .columns()
-        .iter()
-        .map(|array| sql_batch::array_to_values(array.as_ref()).map(Vec::into_iter));
-    let mut columns = columns.collect::<Result<Vec<_>, _>>()?;
-    (0..batch.num_rows()).try_for_each(|_| {
-        rows.push(
-            &columns
-                .iter_mut()
-                .filter_map(Iterator::next)
-                .collect::<Vec<_>>(),
-        )
-    })
+    let mut columns = Vec::with_capacity(batch.num_columns());
+    for array in batch.columns() {
+        columns.push(sql_batch::array_to_values(array.as_ref())?.into_iter());
+    }
+
+    for _ in 0..batch.num_rows() {
+        let row: Vec<Value> = columns.iter_mut().filter_map(Iterator::next).collect();
+        rows.push(&row)?;
+    }
+    Ok(())
 }
 
 impl ContinuousQuery {
@@ -239,6 +234,7 @@ impl ContinuousQuery {
         .await?;
         feed.run(rows, self.timeouts).await?;
         rows.flush().await?;
+
         let skipped = self.plan.skipped();
         if skipped == streams_dsl::SkipCounts::default() {
             return Ok(Vec::new());
@@ -289,10 +285,9 @@ pub struct CopyOut {
 
 impl CopyOut {
     pub(super) fn new(query: Query, format: FileFormat) -> Result<CopyOut, Error> {
-        let (encoder, column_count) = (
-            FileEncoder::new(format, &query.columns)?,
-            query.columns.len(),
-        );
+        let encoder = FileEncoder::new(format, &query.columns)?;
+        let column_count = query.columns.len();
+
         Ok(CopyOut {
             batches: query.into_batches()?,
             encoder: Some(Box::new(encoder)),
@@ -313,13 +308,15 @@ impl CopyOut {
                     self.row_count += batch.num_rows() as u64;
                     encoder.encode(&batch)?
                 }
-                None => self
-                    .encoder
-                    .take()
-                    .map(|encoder| encoder.finish())
-                    .transpose()?
-                    .unwrap_or_default(),
+                None => {
+                    let encoder = self
+                        .encoder
+                        .take()
+                        .expect("the loop runs only with an encoder");
+                    encoder.finish()?
+                }
             };
+
             if !bytes.is_empty() {
                 return Ok(Some(bytes));
             }

@@ -82,25 +82,27 @@ impl Session {
                 .await?;
         }
 
-        for target in self
-            .targets(
-                std::slice::from_ref(&view.topic),
-                Isolation::ReadUncommitted,
-            )
-            .await?
-        {
-            let mut interval = INITIAL_POLL_INTERVAL;
-            while self
-                .client
-                .offset_range(&target.topic, target.partition, Isolation::ReadCommitted)
-                .await?
-                .1
-                < target.end
-            {
-                self.pause(view, &mut interval).await?;
-            }
+        let results = std::slice::from_ref(&view.topic);
+        for target in self.targets(results, Isolation::ReadUncommitted).await? {
+            self.wait_until_stable(view, &target).await?;
         }
         Ok(())
+    }
+
+    /// Waits until the last stable offset of a partition has reached the target.
+    async fn wait_until_stable(&self, view: &StoredQuery, target: &Target) -> Result<(), Error> {
+        let mut interval = INITIAL_POLL_INTERVAL;
+
+        loop {
+            let (_, last_stable_offset) = self
+                .client
+                .offset_range(&target.topic, target.partition, Isolation::ReadCommitted)
+                .await?;
+            if last_stable_offset >= target.end {
+                return Ok(());
+            }
+            self.pause(view, &mut interval).await?;
+        }
     }
 
     /// Returns the current end of each partition of `topics`.
@@ -110,11 +112,15 @@ impl Session {
 
         let mut targets = Vec::new();
         for topic in topics {
-            let Some(found) = metadata.topics.get(topic) else {
+            let Some(described) = metadata.topics.get(topic) else {
                 return Err(Error::other(format!("topic {topic} does not exist")));
             };
 
-            for partition in found.partitions.iter().map(|partition| partition.partition) {
+            for partition in described
+                .partitions
+                .iter()
+                .map(|partition| partition.partition)
+            {
                 let (start, end) = self
                     .client
                     .offset_range(topic, partition, isolation)
@@ -139,16 +145,13 @@ impl Session {
     ) -> Result<Vec<Target>, Error> {
         let mut interval = INITIAL_POLL_INTERVAL;
 
-        while !self
-            .client
-            .refresh_topics(&[&topic])
-            .await?
-            .topics
-            .contains_key(&topic)
-        {
+        loop {
+            let metadata = self.client.refresh_topics(&[&topic]).await?;
+            if metadata.topics.contains_key(&topic) {
+                return self.targets(&[topic], Isolation::ReadUncommitted).await;
+            }
             self.pause(view, &mut interval).await?;
         }
-        self.targets(&[topic], Isolation::ReadUncommitted).await
     }
 
     async fn wait_until_read(
@@ -195,16 +198,17 @@ impl Session {
             return Ok(true);
         }
 
+        let has_stalled = target.last_position == Some(position);
+        target.last_position = Some(position);
+        if !has_stalled {
+            return Ok(false);
+        }
+
         // A view does not commit an offset just to skip transaction markers and aborted records.
-        let has_stalled = target.last_position.replace(position) == Some(position);
-        Ok(has_stalled
-            && !has_records_in(
-                &self.client,
-                &target.topic,
-                target.partition,
-                position..target.end,
-            )
-            .await?)
+        let remaining = position..target.end;
+        let has_unread_records =
+            has_records_in(&self.client, &target.topic, target.partition, remaining).await?;
+        Ok(!has_unread_records)
     }
 
     /// Sleeps before the next look at `view`. Fails if it is not running.
@@ -236,22 +240,22 @@ fn with_upstream_views<'a>(
     view: &'a StoredQuery,
     all: &'a [Arc<StoredQuery>],
 ) -> Vec<&'a StoredQuery> {
-    let mut found: Vec<&StoredQuery> = Vec::new();
+    let mut views: Vec<&StoredQuery> = Vec::new();
 
     let mut pending = vec![view];
     while let Some(next) = pending.pop() {
-        if !found.iter().any(|known| known.id == next.id) {
+        if !views.iter().any(|visited| visited.id == next.id) {
             let upstream = all
                 .iter()
                 .filter(|query| next.source_topics().contains(&query.topic));
             pending.extend(upstream.map(|query| &**query));
-            found.push(next);
+            views.push(next);
         }
     }
 
     // A view can read only views that are older than itself.
-    found.sort_by_key(|view| view.begun_ms);
-    found
+    views.sort_by_key(|view| view.begun_ms);
+    views
 }
 
 /// Parses `REFRESH MATERIALIZED VIEW [CONCURRENTLY] name [WITH DATA]`, and returns the name without its schema.
@@ -267,10 +271,8 @@ fn parse_name(mut tokens: Tokens<'_>) -> Result<String, Error> {
     let mut qualifiers = Vec::new();
     let mut name = tokens.eat_name().ok_or_else(invalid)?;
     while tokens.eat(".") {
-        qualifiers.push(std::mem::replace(
-            &mut name,
-            tokens.eat_name().ok_or_else(invalid)?,
-        ));
+        qualifiers.push(name);
+        name = tokens.eat_name().ok_or_else(invalid)?;
     }
 
     let qualifiers: Vec<&str> = qualifiers.iter().map(String::as_str).collect();

@@ -10,7 +10,8 @@ use crate::query_runner::query_not_found;
 use crate::routing::Tokens;
 use crate::settings::{Assignment, Deadline, LIMIT_SETTINGS};
 use authorizer::{Operation, Resource};
-use sql_batch::{BoundedQuery, KafkaTopicReader, StatementContext};
+use remote_storage::ExportStore;
+use sql_batch::{BoundedQuery, FileFormat, KafkaTopicReader, StatementContext};
 use sql_planner::{Catalog, StatementOutcome, TransientQuery};
 use std::sync::Arc;
 
@@ -116,14 +117,17 @@ impl Session {
                 "the request contains several statements; send one at a time",
             ));
         }
+
         if let Some(planned) = self.plan_limit_statement(&tokens)? {
             return Ok(planned);
         }
+
         self.load_local_catalog().await;
         // A lookup by key is served from a local copy that may lag, so it does not wait for the brokers.
         if !self.is_key_lookup(&text) {
             self.refresh_catalog().await;
         }
+
         if tokens.next_is_any(&["COPY"]) {
             return CopyStatement::parse(&tokens).map(PlannedStatement::Copy);
         }
@@ -141,6 +145,15 @@ impl Session {
             return Ok(PlannedStatement::Change);
         }
 
+        self.plan_in_catalog(statement, &tokens).await
+    }
+
+    /// Plans a statement that `sql-planner` handles. `tokens` are those of `statement` with its variables substituted.
+    async fn plan_in_catalog(
+        &mut self,
+        statement: &str,
+        tokens: &Tokens<'_>,
+    ) -> Result<PlannedStatement, Error> {
         let deadline = self.deadline()?;
         let query = match deadline.run(self.execute_in_catalog(statement)).await? {
             StatementOutcome::RunTransientQuery(plan) => {
@@ -165,6 +178,7 @@ impl Session {
             }
             outcome => return Ok(PlannedStatement::Other(outcome)),
         };
+
         Ok(PlannedStatement::Rows(query))
     }
 
@@ -175,32 +189,30 @@ impl Session {
     ) -> Result<Option<PlannedStatement>, Error> {
         if let [show, name] = tokens.rest()
             && show.is("SHOW")
-            && let Some(name) = LIMIT_SETTINGS.into_iter().find(|known| name.is(known))
+            && let Some(name) = LIMIT_SETTINGS.into_iter().find(|setting| name.is(setting))
         {
-            return Ok(Some(PlannedStatement::Setting(
-                name,
-                self.limit_value(name),
-            )));
+            let value = self.limit_value(name);
+            return Ok(Some(PlannedStatement::Setting(name, value)));
         }
-        let assignment =
-            Assignment::parse(tokens).filter(|one| LIMIT_SETTINGS.contains(&one.name.as_str()));
-        let Some(Assignment {
-            name,
-            value,
-            is_local,
-        }) = assignment
-        else {
+
+        let Some(assignment) = Assignment::parse(tokens) else {
             return Ok(None);
         };
-        if is_local {
+        let name = assignment.name.as_str();
+        if !LIMIT_SETTINGS.contains(&name) {
+            return Ok(None);
+        }
+        if assignment.is_local {
             return Err(Error::query(
                 "25P01",
                 "SET LOCAL needs a transaction on the Postgres port; remove LOCAL",
             ));
         }
-        self.set_limit(&name, value.as_deref())?;
+
+        self.set_limit(name, assignment.value.as_deref())?;
+        let message = format!("{name} is {}", self.limit_value(name));
         Ok(Some(PlannedStatement::Other(StatementOutcome::Done(
-            format!("{name} is {}", self.limit_value(&name)),
+            message,
         ))))
     }
 
@@ -216,18 +228,19 @@ impl Session {
             let Some(name) = &error.missing_source_name else {
                 return Err(error.into());
             };
+
             if let Some(engine) = &mut self.engine {
                 // The inferred stream is not one of the cluster's objects, so the next statement must not see it.
                 engine.cached_state = None;
             }
-            if !infer_stream(
+            let is_inferred = infer_stream(
                 &mut self.catalog,
                 &self.client,
                 self.permissions.as_ref(),
                 name,
             )
-            .await?
-            {
+            .await?;
+            if !is_inferred {
                 return Err(error.into());
             }
         }
@@ -260,14 +273,14 @@ impl Session {
                 Ok(query) => return self.require_read(&query.topics()).map(|()| query),
                 Err(error) => error,
             };
-            let Some(name) = error
-                .missing_table
-                .as_deref()
-                .filter(|name| catalog.source(name).is_none())
-            else {
-                return Err(error.into());
+
+            let name = match &error.missing_table {
+                Some(name) if catalog.source(name).is_none() => name,
+                _ => return Err(error.into()),
             };
-            if !infer_stream(&mut catalog, &self.client, self.permissions.as_ref(), name).await? {
+            let is_inferred =
+                infer_stream(&mut catalog, &self.client, self.permissions.as_ref(), name).await?;
+            if !is_inferred {
                 return Err(error.into());
             }
         }
@@ -299,14 +312,13 @@ impl Session {
         deadline: Deadline,
     ) -> Result<Query, Error> {
         self.require_read(&plan.topics())?;
-        let starts_late = catalog.setting_value("auto.offset.reset") == Some("latest");
-        let (client, memory_limit_bytes) = (self.client.clone(), self.memory_limit_bytes()?);
+
         let query = ContinuousQuery {
             plan,
-            client,
+            client: self.client.clone(),
             timeouts: self.timeouts,
-            starts_late,
-            memory_limit_bytes,
+            starts_late: catalog.setting_value("auto.offset.reset") == Some("latest"),
+            memory_limit_bytes: self.memory_limit_bytes()?,
             memory: self.memory_reservation(),
         };
         let admission = self.bounded.admit_query(&self.account())?;
@@ -320,7 +332,7 @@ impl Session {
         outcome: StatementOutcome,
         tag: String,
     ) -> Result<StatementResult, Error> {
-        Ok(match outcome {
+        let result = match outcome {
             StatementOutcome::Done(text) if tag == "DESCRIBE" => {
                 StatementResult::listing(&["Description"], vec![vec![text]])
             }
@@ -352,40 +364,42 @@ impl Session {
                     "this statement is not supported by the server",
                 ));
             }
-        })
+        };
+
+        Ok(result)
     }
 
     async fn list_queries(&self) -> StatementResult {
-        let rows = self.queries().await.into_iter().map(|(query, state)| {
-            let (name, skipped) = (
-                state.ksql_name().to_owned(),
-                self.skipped_records(&query).to_string(),
-            );
-            let error = state.reason().unwrap_or_default().to_owned();
-            vec![
+        let mut rows = Vec::new();
+        for (query, state) in self.queries().await {
+            rows.push(vec![
                 query.id.clone(),
-                name,
+                state.ksql_name().to_owned(),
                 query.into.clone(),
                 query.topic.clone(),
-                skipped,
-                error,
-            ]
-        });
+                self.skipped_records(&query).to_string(),
+                state.reason().unwrap_or_default().to_owned(),
+            ]);
+        }
+
         StatementResult::listing(
             &["Query", "State", "Writes", "Topic", "Skipped", "Error"],
-            rows.collect(),
+            rows,
         )
     }
 
     async fn explain_query(&self, id: &str) -> Result<Query, Error> {
-        let found = self
-            .queries()
-            .await
+        let Some(engine) = &self.engine else {
+            return Err(query_not_found(id));
+        };
+        let queries = self.queries().await;
+        let Some((query, state)) = queries
             .into_iter()
-            .find(|(query, _)| query.id.eq_ignore_ascii_case(id));
-        let ((query, state), engine) = found
-            .zip(self.engine.as_ref())
-            .ok_or_else(|| query_not_found(id))?;
+            .find(|(query, _)| query.id.eq_ignore_ascii_case(id))
+        else {
+            return Err(query_not_found(id));
+        };
+
         let error = match state.reason() {
             Some(reason) => format!(" ({reason})"),
             None => String::new(),
@@ -395,10 +409,13 @@ impl Session {
             state.ksql_name(),
             self.skipped_records(&query)
         );
+
         // A query that can no longer be planned is still described, with the reason in place of its plan.
-        let plan = query
-            .plan(&engine.shared.planning_services(&engine.user))
-            .map_or_else(|error| error.to_string(), |plan| plan.describe_plan());
+        let plan = match query.plan(&engine.shared.planning_services(&engine.user)) {
+            Ok(plan) => plan.describe_plan(),
+            Err(error) => error.to_string(),
+        };
+
         Query::from_plan_text(&format!(
             "{}\n{status}\n{plan}\n{}",
             query.statement,
@@ -408,43 +425,54 @@ impl Session {
 
     /// Starts `COPY .. TO STDOUT`, or runs `COPY .. TO 'name'` to its end.
     pub(crate) async fn copy(&mut self, copy: &CopyStatement) -> Result<StatementResult, Error> {
-        let (format, deadline, resources) = (
-            copy.file_format()?,
-            self.deadline()?,
-            Arc::clone(&self.bounded),
-        );
+        let format = copy.file_format()?;
+        let deadline = self.deadline()?;
         let Some(name) = &copy.object else {
-            return CopyOut::new(self.bounded_query(&copy.query, deadline).await?, format)
-                .map(StatementResult::Copy);
+            let query = self.bounded_query(&copy.query, deadline).await?;
+            return Ok(StatementResult::Copy(CopyOut::new(query, format)?));
         };
+
         // All users share the store, and ACLs have no resource type for its objects.
-        self.permissions.as_ref().map_or(Ok(()), |user| {
-            user.require(Operation::Alter, Resource::CLUSTER)
-        })?;
-        let store = resources.export_store.as_ref().ok_or_else(|| {
+        if let Some(permissions) = &self.permissions {
+            permissions.require(Operation::Alter, Resource::CLUSTER)?;
+        }
+        let resources = Arc::clone(&self.bounded);
+        let Some(store) = &resources.export_store else {
             let fix = "use COPY .. TO STDOUT, or set thalweg.sql.export.config.file on the node";
-            Error::query(
+            return Err(Error::query(
                 "0A000",
                 format!("cannot write '{name}': there is no export store; {fix}"),
-            )
-        })?;
-        let query = self.bounded_query(&copy.query, deadline).await?;
-        let failed = |error| Error::query("58030", format!("failed to export '{name}': {error}"));
-        let export = async {
-            let mut upload = store.create(name, copy.overwrites).await.map_err(failed)?;
-            let mut output = CopyOut::new(query, format)?;
-            while let Some(chunk) = output.next_chunk().await? {
-                upload.write(&chunk).await.map_err(failed)?;
-            }
-            upload.finish().await.map_err(failed)?;
-            let (count, warnings) = (output.row_count(), output.warnings());
-            let message = format!("wrote {count} rows to {name} in the export store");
-            Ok::<_, Error>(StatementResult::Done {
-                tag: format!("COPY {count}"),
-                message,
-                warnings,
-            })
+            ));
         };
-        deadline.run(export).await
+
+        let query = self.bounded_query(&copy.query, deadline).await?;
+        deadline
+            .run(export(query, format, store, name, copy.overwrites))
+            .await
     }
+}
+
+/// Runs a query, and writes its result to the object `name` in the export store.
+async fn export(
+    query: Query,
+    format: FileFormat,
+    store: &ExportStore,
+    name: &str,
+    overwrites: bool,
+) -> Result<StatementResult, Error> {
+    let failed = |error| Error::query("58030", format!("failed to export '{name}': {error}"));
+
+    let mut upload = store.create(name, overwrites).await.map_err(failed)?;
+    let mut output = CopyOut::new(query, format)?;
+    while let Some(chunk) = output.next_chunk().await? {
+        upload.write(&chunk).await.map_err(failed)?;
+    }
+    upload.finish().await.map_err(failed)?;
+
+    let count = output.row_count();
+    Ok(StatementResult::Done {
+        tag: format!("COPY {count}"),
+        message: format!("wrote {count} rows to {name} in the export store"),
+        warnings: output.warnings(),
+    })
 }

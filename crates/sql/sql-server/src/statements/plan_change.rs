@@ -128,38 +128,9 @@ impl ChangePlanner<'_> {
         }
 
         let outcome = self.with_partitioning(&before, &statement, outcome).await?;
-        let mut change = match &outcome {
-            StatementOutcome::SourceDeclared(source) => {
-                let command = format!("{}/{}/create", source_kind(source.is_table), source.name);
-                let message = format!("created {}", source.name);
-                PlannedChange::new(records, self.number, command, message)
-            }
-            StatementOutcome::StartPersistentQuery(query) => {
-                self.plan_query_start(&catalog, &statement, query, records)
-                    .await?
-            }
-            StatementOutcome::ControlQuery { action, query } => {
-                plan_query_control(self.stored, *action, query.as_deref(), self.number)?
-            }
-            StatementOutcome::Done(text) => plan_alter_or_drop(
-                self.stored,
-                &before,
-                records,
-                self.number,
-                text.clone(),
-                Vec::new(),
-            )?,
-            StatementOutcome::DeleteTopics { topics, message } => plan_alter_or_drop(
-                self.stored,
-                &before,
-                records,
-                self.number,
-                message.clone(),
-                topics.clone(),
-            )?,
-            StatementOutcome::Renamed { from, to } => self.plan_rename(records, from, to)?,
-            _ => return Err(Error::other("this statement changes nothing")),
-        };
+        let mut change = self
+            .plan_outcome(&outcome, &statement, &before, &catalog, records)
+            .await?;
 
         if let Some(permissions) = self.permissions {
             authorize_change(self.stored, permissions, &change)?;
@@ -179,6 +150,49 @@ impl ChangePlanner<'_> {
             self.record_topic_ids(query, &next, &mut change).await?;
         }
         Ok(change)
+    }
+
+    /// Returns the change for a statement's outcome. `records` turn the catalog `before` into `after`.
+    async fn plan_outcome(
+        &self,
+        outcome: &StatementOutcome,
+        statement: &str,
+        before: &Catalog,
+        after: &Catalog,
+        records: Vec<CommandRecord>,
+    ) -> Result<PlannedChange, Error> {
+        match outcome {
+            StatementOutcome::SourceDeclared(source) => {
+                let command = format!("{}/{}/create", source_kind(source.is_table), source.name);
+                let message = format!("created {}", source.name);
+                Ok(PlannedChange::new(records, self.number, command, message))
+            }
+            StatementOutcome::StartPersistentQuery(query) => {
+                self.plan_query_start(after, statement, query, records)
+                    .await
+            }
+            StatementOutcome::ControlQuery { action, query } => {
+                plan_query_control(self.stored, *action, query.as_deref(), self.number)
+            }
+            StatementOutcome::Done(text) => plan_alter_or_drop(
+                self.stored,
+                before,
+                records,
+                self.number,
+                text.clone(),
+                Vec::new(),
+            ),
+            StatementOutcome::DeleteTopics { topics, message } => plan_alter_or_drop(
+                self.stored,
+                before,
+                records,
+                self.number,
+                message.clone(),
+                topics.clone(),
+            ),
+            StatementOutcome::Renamed { from, to } => self.plan_rename(records, from, to),
+            _ => Err(Error::other("this statement changes nothing")),
+        }
     }
 
     /// Adds the IDs of a new query's topics, which must exist, and the command topic's generation to the query's record
@@ -216,8 +230,12 @@ impl ChangePlanner<'_> {
         }
 
         let (key, value) = stored.to_record();
-        let record = change.records.iter_mut().find(|(known, _)| *known == key);
-        record.expect("the change should store its query").1 = value;
+        let (_, stored_value) = change
+            .records
+            .iter_mut()
+            .find(|(record_key, _)| *record_key == key)
+            .expect("the change should store its query");
+        *stored_value = value;
         Ok(())
     }
 
@@ -506,14 +524,14 @@ fn check_sources_of_views(stored: &StoredState, records: &[CommandRecord]) -> Re
 fn authorize_change(
     stored: &StoredState,
     permissions: &Permissions,
-    decision: &PlannedChange,
+    change: &PlannedChange,
 ) -> Result<(), Error> {
-    let mut existing = decision
-        .records
-        .iter()
-        .map(|(key, _)| key)
-        .filter(|key| stored.contains(key));
-    if let Some(key) = existing.find(|key| stored.owner(key) != Some(&permissions.user.principal)) {
+    let principal = &permissions.user.principal;
+
+    let mut changed_keys = change.records.iter().map(|(key, _)| key);
+    let foreign_key =
+        changed_keys.find(|key| stored.contains(key) && stored.owner(key) != Some(principal));
+    if let Some(key) = foreign_key {
         let denied = |error| {
             Error::Forbidden(format!(
                 "{} belongs to another user: {error}",
@@ -526,11 +544,11 @@ fn authorize_change(
     }
 
     // The owner of a private name chose its topic, which an administrator's script may not expect.
-    for (key, _) in &decision.records {
+    for (key, _) in &change.records {
         let name = names::name_in(key);
-        if stored.is_private_to_another(key, &permissions.user.principal)
+        if stored.is_private_to_another(key, principal)
             && let Some(topic) = stored.catalog.source(name).map(|source| &source.topic)
-            && decision.topic_deletion.topics.contains(topic)
+            && change.topic_deletion.topics.contains(topic)
             && name != topic
         {
             return Err(Error::Forbidden(format!(
@@ -540,7 +558,7 @@ fn authorize_change(
         }
     }
 
-    for topic in &decision.topic_deletion.topics {
+    for topic in &change.topic_deletion.topics {
         permissions.require(Operation::Delete, Resource::topic(topic))?;
     }
     Ok(())
@@ -597,51 +615,61 @@ fn plan_query_control(
     id: Option<&str>,
     number: i64,
 ) -> Result<PlannedChange, Error> {
-    let is_match =
-        |query: &&Arc<StoredQuery>| id.is_none_or(|id| id.eq_ignore_ascii_case(&query.id));
-    let mut matching: Vec<&Arc<StoredQuery>> = stored.queries.values().filter(is_match).collect();
-    if let Some(id) = id.filter(|_| matching.is_empty()) {
-        return Err(query_not_found(id));
+    let queries = select_queries(stored, action, id)?;
+
+    let mut records = Vec::new();
+    for query in &queries {
+        records.push(match action {
+            QueryControl::Terminate => (format!("query/{}", query.id), None),
+            QueryControl::Pause => query.with_paused(true).to_record(),
+            QueryControl::Resume => query.with_paused(false).to_record(),
+        });
     }
 
-    // A view without its query would keep rows that are no longer true.
-    if action == QueryControl::Terminate {
-        if let Some(view) = matching
-            .iter()
-            .find(|query| id.is_some() && query.is_view())
-        {
-            return Err(Error::other(format!(
-                "{} maintains a materialized view; use PAUSE, or DROP MATERIALIZED VIEW {}",
-                view.id, view.into
-            )));
-        }
-        matching.retain(|query| !query.is_view());
-    }
-
-    let record = |query: &&Arc<StoredQuery>| match action {
-        QueryControl::Terminate => (format!("query/{}", query.id), None),
-        QueryControl::Pause | QueryControl::Resume => {
-            query.with_paused(action == QueryControl::Pause).to_record()
-        }
-    };
     let (name, past_tense) = match action {
         QueryControl::Terminate => ("terminate", "terminated"),
         QueryControl::Pause => ("pause", "paused"),
         QueryControl::Resume => ("resume", "resumed"),
     };
-    let ids: Vec<&str> = matching.iter().map(|query| query.id.as_str()).collect();
+    let ids: Vec<&str> = queries.iter().map(|query| query.id.as_str()).collect();
     let message = if ids.is_empty() {
         "there are no queries".to_owned()
     } else {
         format!("{past_tense}: {}", ids.join(", "))
     };
     let command = format!("{name}/{}/execute", id.unwrap_or("ALL"));
-    Ok(PlannedChange::new(
-        matching.iter().map(record).collect(),
-        number,
-        command,
-        message,
-    ))
+
+    Ok(PlannedChange::new(records, number, command, message))
+}
+
+/// Returns the queries to which `action` applies: the one with this ID, or all of them if `id` is `None`.
+fn select_queries<'a>(
+    stored: &'a StoredState,
+    action: QueryControl,
+    id: Option<&str>,
+) -> Result<Vec<&'a Arc<StoredQuery>>, Error> {
+    let mut queries: Vec<&Arc<StoredQuery>> = stored.queries.values().collect();
+    if let Some(id) = id {
+        queries.retain(|query| query.id.eq_ignore_ascii_case(id));
+        if queries.is_empty() {
+            return Err(query_not_found(id));
+        }
+    }
+
+    // A view without its query would keep rows that are no longer true.
+    if action == QueryControl::Terminate {
+        if id.is_some()
+            && let Some(view) = queries.iter().find(|query| query.is_view())
+        {
+            return Err(Error::other(format!(
+                "{} maintains a materialized view; use PAUSE, or DROP MATERIALIZED VIEW {}",
+                view.id, view.into
+            )));
+        }
+        queries.retain(|query| !query.is_view());
+    }
+
+    Ok(queries)
 }
 
 /// Plans the change for an `ALTER` or `DROP` statement. `records` are the command topic records that update the
@@ -655,22 +683,8 @@ fn plan_alter_or_drop(
     text: String,
     topics_to_delete: Vec<String>,
 ) -> Result<PlannedChange, Error> {
-    let mut command = "catalog/-/change".to_owned();
-    let changed = records
-        .first()
-        .and_then(|(key, value)| Some((key.split_once('/')?, value.is_some())));
-    if let Some(((object_type, name), exists)) = changed {
-        let is_table = before.source(name).is_some_and(|source| source.is_table);
-        let object_type = match object_type {
-            "source" if before.source(name).is_none() => "view",
-            "source" => source_kind(is_table),
-            other => other,
-        };
-        command = format!(
-            "{object_type}/{name}/{}",
-            if exists { "alter" } else { "drop" }
-        );
-    }
+    let command =
+        alter_or_drop_command(before, &records).unwrap_or_else(|| "catalog/-/change".to_owned());
 
     records.extend(dependencies::terminate_queries_of_dropped(
         stored, &records,
@@ -679,4 +693,18 @@ fn plan_alter_or_drop(
         topic_deletion: TopicDeletion::new(stored, &records, topics_to_delete),
         ..PlannedChange::new(records, number, command, text)
     })
+}
+
+/// Returns ksqlDB's command ID for the first of `records`, or `None` if there is none.
+fn alter_or_drop_command(before: &Catalog, records: &[CommandRecord]) -> Option<String> {
+    let (key, value) = records.first()?;
+    let (key_prefix, name) = key.split_once('/')?;
+
+    let object_type = match (key_prefix, before.source(name)) {
+        ("source", Some(source)) => source_kind(source.is_table),
+        ("source", None) => "view",
+        (other, _) => other,
+    };
+    let action = if value.is_some() { "alter" } else { "drop" };
+    Some(format!("{object_type}/{name}/{action}"))
 }
