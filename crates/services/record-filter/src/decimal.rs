@@ -16,22 +16,26 @@ impl<'a> Decimal<'a> {
     /// Parses a decimal number with an optional fraction and exponent.
     pub fn parse(text: &'a str) -> Option<Decimal<'a>> {
         let text = text.trim();
-        let (is_negative, rest) = text
-            .strip_prefix('-')
-            .map_or((false, text), |rest| (true, rest));
+        let (is_negative, rest) = match text.strip_prefix('-') {
+            Some(rest) => (true, rest),
+            None => (false, text),
+        };
         let (digits, exponent) = match rest.split_once(['e', 'E']) {
             Some((digits, exponent)) => (digits, exponent.parse::<i32>().ok()?),
             None => (rest, 0),
         };
         let (integer_part, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-        let are_digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
+
         let is_number =
-            !integer_part.is_empty() && are_digits(integer_part) && are_digits(fraction);
-        let (integer_part, fraction) = (integer_part.as_bytes(), fraction.as_bytes());
-        is_number.then_some(Decimal {
+            !integer_part.is_empty() && is_all_digits(integer_part) && is_all_digits(fraction);
+        if !is_number {
+            return None;
+        }
+
+        Some(Decimal {
             is_negative,
-            integer_part,
-            fraction,
+            integer_part: integer_part.as_bytes(),
+            fraction: fraction.as_bytes(),
             exponent: i64::from(exponent),
         })
     }
@@ -40,38 +44,46 @@ impl<'a> Decimal<'a> {
     /// that one. Returns `None` for zero.
     fn significant_digits(&self) -> Option<(i64, impl Iterator<Item = u8>)> {
         let digits = || self.integer_part.iter().chain(self.fraction).copied();
-        let zeros = digits().position(|digit| digit != b'0')?;
-        let at = |length: usize| i64::try_from(length).unwrap_or(i64::MAX);
-        Some((
-            at(self.integer_part.len()) - 1 - at(zeros) + self.exponent,
-            digits().skip(zeros),
-        ))
+        let leading_zeros = digits().position(|digit| digit != b'0')?;
+
+        let signed = |length: usize| i64::try_from(length).unwrap_or(i64::MAX);
+        let exponent = signed(self.integer_part.len()) - 1 - signed(leading_zeros) + self.exponent;
+        Some((exponent, digits().skip(leading_zeros)))
     }
 
     /// Compares the values of two numbers.
     pub fn compare(&self, other: &Decimal<'_>) -> Ordering {
-        let sign = |number: &Decimal<'_>, is_zero: bool| match (is_zero, number.is_negative) {
-            (true, _) => 0,
-            (false, true) => -1,
-            (false, false) => 1,
-        };
-        let (ours, theirs) = (self.significant_digits(), other.significant_digits());
-        let (our_sign, their_sign) = (sign(self, ours.is_none()), sign(other, theirs.is_none()));
-        let (Some((our_power, ours)), Some((their_power, theirs))) = (ours, theirs) else {
-            return our_sign.cmp(&their_sign);
-        };
-        if our_sign != their_sign {
-            return our_sign.cmp(&their_sign);
-        }
-        let by_size = our_power
-            .cmp(&their_power)
-            .then_with(|| compare_digits(ours, theirs));
-        if our_sign < 0 {
-            by_size.reverse()
-        } else {
-            by_size
+        match (self.significant_digits(), other.significant_digits()) {
+            (None, None) => Ordering::Equal,
+            (Some(_), None) => self.sign(),
+            (None, Some(_)) => other.sign().reverse(),
+            (Some(_), Some(_)) if self.is_negative != other.is_negative => self.sign(),
+            (Some((our_exponent, our_digits)), Some((their_exponent, their_digits))) => {
+                let by_magnitude = our_exponent
+                    .cmp(&their_exponent)
+                    .then_with(|| compare_digits(our_digits, their_digits));
+
+                if self.is_negative {
+                    by_magnitude.reverse()
+                } else {
+                    by_magnitude
+                }
+            }
         }
     }
+
+    /// Compares a nonzero number with zero.
+    fn sign(&self) -> Ordering {
+        if self.is_negative {
+            Ordering::Less
+        } else {
+            Ordering::Greater
+        }
+    }
+}
+
+fn is_all_digits(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// Compares two digit sequences whose first digits have the same place value. The shorter one is padded with trailing
@@ -81,9 +93,14 @@ fn compare_digits(
     mut theirs: impl Iterator<Item = u8>,
 ) -> Ordering {
     loop {
-        let (our, their) = (ours.next(), theirs.next());
-        let order = our.unwrap_or(b'0').cmp(&their.unwrap_or(b'0'));
-        if order.is_ne() || (our.is_none() && their.is_none()) {
+        let our_digit = ours.next();
+        let their_digit = theirs.next();
+        if our_digit.is_none() && their_digit.is_none() {
+            return Ordering::Equal;
+        }
+
+        let order = our_digit.unwrap_or(b'0').cmp(&their_digit.unwrap_or(b'0'));
+        if order.is_ne() {
             return order;
         }
     }

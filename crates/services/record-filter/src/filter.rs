@@ -144,16 +144,16 @@ pub struct SubstringPrefilter {
 impl SubstringPrefilter {
     /// Returns whether no record in `bytes` can match.
     pub fn rules_out(&self, bytes: &[u8]) -> bool {
-        !(self.may_be_escaped && memchr(b'\\', bytes).is_some())
-            && self.finder.find(bytes).is_none()
+        let might_hide_substring = self.may_be_escaped && memchr(b'\\', bytes).is_some();
+        !might_hide_substring && self.finder.find(bytes).is_none()
     }
 }
 
 impl Expression {
     fn evaluate(&self, record: &DecodedRecord<'_>) -> bool {
         match self {
-            Expression::All(all) => all.iter().all(|one| one.evaluate(record)),
-            Expression::Any(any) => any.iter().any(|one| one.evaluate(record)),
+            Expression::All(terms) => terms.iter().all(|term| term.evaluate(record)),
+            Expression::Any(terms) => terms.iter().any(|term| term.evaluate(record)),
             Expression::Not(inner) => !inner.evaluate(record),
             Expression::Test(operand, test) => operand.matches(record, test),
         }
@@ -181,22 +181,8 @@ impl Operand {
         match self {
             Operand::Key(path) => matches_at_path(record.key.as_deref(), path, test),
             Operand::Value(path) => matches_at_path(record.value.as_deref(), path, test),
-            Operand::Header(name) => {
-                let headers = (record.headers)();
-                let mut named = headers.iter().filter(|(known, _)| known == name).peekable();
-                match named.peek() {
-                    None => test.matches_if_missing(),
-                    Some(_) => named.any(|(_, value)| matches_at_path(value.as_deref(), &[], test)),
-                }
-            }
-            Operand::KeyValueOrHeaders => {
-                let passes = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| test.matches(bytes));
-                passes(record.key.as_deref())
-                    || passes(record.value.as_deref())
-                    || (record.headers)().iter().any(|(name, value)| {
-                        test.matches(name.as_bytes()) || passes(value.as_deref())
-                    })
-            }
+            Operand::Header(name) => matches_header(&(record.headers)(), name, test),
+            Operand::KeyValueOrHeaders => matches_anywhere(record, test),
             Operand::Partition => test.matches_integer(record.partition.into()),
             Operand::Offset => test.matches_integer(record.offset),
             Operand::Timestamp => test.matches_integer(record.timestamp),
@@ -205,10 +191,38 @@ impl Operand {
     }
 }
 
+/// Returns whether any header with this name satisfies `test`. If there is none, tests a missing value.
+fn matches_header(headers: &Headers, name: &str, test: &Predicate) -> bool {
+    let mut named = headers
+        .iter()
+        .filter(|(header, _)| header == name)
+        .peekable();
+    if named.peek().is_none() {
+        return test.matches_if_missing();
+    }
+
+    named.any(|(_, value)| matches_at_path(value.as_deref(), &[], test))
+}
+
+/// Returns whether the key, the value, or the name or value of any header satisfies `test`.
+fn matches_anywhere(record: &DecodedRecord<'_>, test: &Predicate) -> bool {
+    let passes = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| test.matches(bytes));
+    if passes(record.key.as_deref()) || passes(record.value.as_deref()) {
+        return true;
+    }
+
+    let headers = (record.headers)();
+    headers
+        .iter()
+        .any(|(name, value)| test.matches(name.as_bytes()) || passes(value.as_deref()))
+}
+
+/// Returns whether any JSON value at `path` satisfies `test`. An empty path tests the bytes as a whole.
 fn matches_at_path(bytes: Option<&[u8]>, path: &[PathStep], test: &Predicate) -> bool {
     let Some(bytes) = bytes else {
         return test.matches_if_missing();
     };
+
     if path.is_empty() {
         return match test {
             // Convert the bytes to text first, so that an integer in binary encoding is compared by its numeric value.
@@ -216,14 +230,17 @@ fn matches_at_path(bytes: Option<&[u8]>, path: &[PathStep], test: &Predicate) ->
             _ => test.matches(bytes),
         };
     }
-    let (mut exists, mut passes) = (false, false);
-    json::visit_at_path(bytes, path, &mut |found| {
+
+    let mut exists = false;
+    let mut passes = false;
+    json::visit_at_path(bytes, path, &mut |value| {
         exists = true;
-        passes |= match found {
+        passes |= match value {
             b"null" => test.matches_if_missing(),
-            found => test.matches(json::unquote(found).as_bytes()),
+            _ => test.matches(json::unquote(value).as_bytes()),
         };
     });
+
     if exists {
         passes
     } else {
@@ -321,16 +338,20 @@ impl Literal {
 
     /// Returns whether `text` is less than, equal to or greater than this literal.
     fn compare(&self, text: &[u8]) -> Ordering {
-        let as_numbers = || {
-            Some(
-                Decimal::parse(std::str::from_utf8(text).ok()?)?
-                    .compare(&Decimal::parse(&self.text)?),
-            )
-        };
-        self.is_number
-            .then(as_numbers)
-            .flatten()
-            .unwrap_or_else(|| text.cmp(self.text.as_bytes()))
+        if self.is_number
+            && let Some(order) = self.compare_as_numbers(text)
+        {
+            return order;
+        }
+
+        text.cmp(self.text.as_bytes())
+    }
+
+    /// Compares `text` with this literal by value. Returns `None` unless both are numbers.
+    fn compare_as_numbers(&self, text: &[u8]) -> Option<Ordering> {
+        let number = Decimal::parse(std::str::from_utf8(text).ok()?)?;
+        let literal = Decimal::parse(&self.text)?;
+        Some(number.compare(&literal))
     }
 }
 

@@ -50,21 +50,22 @@ pub fn is_valid(bytes: &[u8]) -> bool {
 pub fn object_fields(json: &[u8]) -> Result<BTreeMap<String, &[u8]>, String> {
     let text = std::str::from_utf8(json).map_err(|error| format!("invalid JSON: {error}"))?;
     serde_json::from_str::<IgnoredAny>(text).map_err(|error| format!("invalid JSON: {error}"))?;
-    let (mut fields, mut repeated) = (BTreeMap::new(), None);
-    let visited = Cursor {
-        text: json,
-        position: 0,
-    }
-    .visit_fields(&mut |key, value| {
+
+    let mut fields = BTreeMap::new();
+    let mut repeated = None;
+    let visited = Cursor::new(json).visit_fields(&mut |key, value| {
         let name = unquote(&[b"\"", key, b"\""].concat()).into_owned();
-        if fields.insert(name.clone(), value).is_some() {
+        let previous = fields.insert(name.clone(), value);
+        if previous.is_some() {
             repeated = Some(name);
         }
     });
     visited.ok_or("not a JSON object")?;
-    repeated.map_or(Ok(fields), |name| {
-        Err(format!("the field `{}` is repeated", name.escape_debug()))
-    })
+
+    match repeated {
+        None => Ok(fields),
+        Some(name) => Err(format!("the field `{}` is repeated", name.escape_debug())),
+    }
 }
 
 /// Removes the line breaks and indentation of valid JSON text. Everything else, including numbers, stays unchanged.
@@ -90,21 +91,21 @@ pub fn unquote(value: &[u8]) -> Cow<'_, str> {
     }
 }
 
+/// Calls `visit` with each value at `path`, at most `depth` levels down. Returns `None` if it had to stop early.
 fn walk<'a>(
     json: &'a [u8],
     path: &[PathStep],
     visit: &mut impl FnMut(&'a [u8]),
     depth: usize,
 ) -> Option<()> {
-    let mut cursor = Cursor {
-        text: json,
-        position: 0,
-    };
+    let mut cursor = Cursor::new(json);
     let first = cursor.peek()?;
+
     let Some((step, rest)) = path.split_first() else {
         visit(cursor.consume_value()?);
         return Some(());
     };
+
     let depth = depth.checked_sub(1)?;
     match (first, step) {
         (b'{', PathStep::Field(name)) => cursor.visit_fields(&mut |key, value| {
@@ -112,8 +113,8 @@ fn walk<'a>(
                 walk(value, rest, visit, depth);
             }
         }),
-        (b'[', PathStep::Index(index)) => cursor.visit_elements(&mut |at, element| {
-            if at == *index {
+        (b'[', PathStep::Index(wanted)) => cursor.visit_elements(&mut |index, element| {
+            if index == *wanted {
                 walk(element, rest, visit, depth);
             }
         }),
@@ -126,9 +127,10 @@ fn walk<'a>(
 
 /// Returns whether the raw contents of a quoted key equal `name` after unescaping.
 fn is_name(key: &[u8], name: &str) -> bool {
-    match key.contains(&b'\\') {
-        false => key == name.as_bytes(),
-        true => unquote(&[b"\"", key, b"\""].concat()) == name,
+    if key.contains(&b'\\') {
+        unquote(&[b"\"", key, b"\""].concat()) == name
+    } else {
+        key == name.as_bytes()
     }
 }
 
@@ -138,6 +140,10 @@ struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
+    fn new(text: &'a [u8]) -> Cursor<'a> {
+        Cursor { text, position: 0 }
+    }
+
     /// Skips whitespace and returns the next byte.
     fn peek(&mut self) -> Option<u8> {
         while self.text.get(self.position)?.is_ascii_whitespace() {
@@ -147,7 +153,12 @@ impl<'a> Cursor<'a> {
     }
 
     fn expect(&mut self, byte: u8) -> Option<()> {
-        (self.peek()? == byte).then(|| self.position += 1)
+        if self.peek()? != byte {
+            return None;
+        }
+
+        self.position += 1;
+        Some(())
     }
 
     /// Consumes a string and returns its raw contents.
@@ -169,6 +180,7 @@ impl<'a> Cursor<'a> {
     fn consume_value(&mut self) -> Option<&'a [u8]> {
         let first = self.peek()?;
         let start = self.position;
+
         match first {
             b'"' => drop(self.consume_string()?),
             b'{' | b'[' => self.skip_nested()?,
@@ -179,6 +191,7 @@ impl<'a> Cursor<'a> {
                 self.position += rest.iter().position(is_end).unwrap_or(rest.len());
             }
         }
+
         (self.position > start).then(|| &self.text[start..self.position])
     }
 
@@ -194,6 +207,7 @@ impl<'a> Cursor<'a> {
                 b'}' | b']' => open -= 1,
                 _ => {}
             }
+
             self.position += 1;
             if open == 0 {
                 return Some(());
@@ -216,10 +230,11 @@ impl<'a> Cursor<'a> {
 
     fn visit_elements(&mut self, visit: &mut dyn FnMut(usize, &'a [u8])) -> Option<()> {
         self.expect(b'[')?;
-        let mut at = 0;
+
+        let mut index = 0;
         while self.peek()? != b']' {
-            visit(at, self.consume_value()?);
-            at += 1;
+            visit(index, self.consume_value()?);
+            index += 1;
             if self.peek()? == b',' {
                 self.position += 1;
             }

@@ -2,7 +2,7 @@
 
 use super::{CompareOp, Expression, Literal, Operand, Predicate};
 use crate::json::PathStep;
-use regex::bytes::RegexBuilder;
+use regex::bytes::{Regex, RegexBuilder};
 use std::fmt;
 
 /// Maximum nesting depth of parentheses and `not`.
@@ -43,14 +43,25 @@ const SYMBOLS: [&str; 18] = [
     "==", "!=", "<>", "<=", ">=", "&&", "||", "=", "<", ">", "~", "!", "(", ")", "[", "]", ".", ",",
 ];
 
+const COMPARE_OPERATORS: [(&str, CompareOp); 8] = [
+    ("==", CompareOp::Equal),
+    ("=", CompareOp::Equal),
+    ("!=", CompareOp::NotEqual),
+    ("<>", CompareOp::NotEqual),
+    ("<=", CompareOp::LessOrEqual),
+    (">=", CompareOp::GreaterOrEqual),
+    ("<", CompareOp::Less),
+    (">", CompareOp::Greater),
+];
+
 pub(super) fn parse(text: &str) -> Result<Expression, SyntaxError> {
-    let (tokens, end) = (tokenize(text)?, text.chars().count());
     let mut parser = Parser {
-        tokens,
+        tokens: tokenize(text)?,
         position: 0,
-        end,
+        end: text.chars().count(),
         depth: 0,
     };
+
     let expression = parser.parse_or()?;
     match parser.tokens.get(parser.position) {
         None => Ok(expression),
@@ -61,70 +72,88 @@ pub(super) fn parse(text: &str) -> Result<Expression, SyntaxError> {
 /// Splits the text into tokens, each with its starting character position.
 fn tokenize(text: &str) -> Result<Vec<(usize, Token)>, SyntaxError> {
     let characters: Vec<char> = text.chars().collect();
-    let (mut at, mut tokens) = (0, Vec::new());
-    while let Some(&first) = characters.get(at) {
-        let start = at;
-        let is_number = first.is_ascii_digit()
-            || (first == '-' && characters.get(at + 1).is_some_and(char::is_ascii_digit));
-        let token = if first.is_whitespace() {
-            at += 1;
+    let mut tokens = Vec::new();
+    let mut position = 0;
+
+    while let Some(&first) = characters.get(position) {
+        if first.is_whitespace() {
+            position += 1;
             continue;
-        } else if first == '\'' || first == '"' {
-            let (text, after) = parse_quoted(&characters, at)?;
-            at = after;
-            Token::QuotedString(text)
-        } else if is_number || first.is_alphabetic() || first == '_' {
-            let is_part = |one: &char| {
-                one.is_alphanumeric()
-                    || matches!(one, '_' | '-')
-                    || (is_number && matches!(one, '.' | '+'))
-            };
-            at += characters[at..]
-                .iter()
-                .take_while(|one| is_part(one))
-                .count();
-            Token::Word(characters[start..at].iter().collect())
-        } else {
-            let is_next = |symbol: &&&str| {
-                symbol
-                    .chars()
-                    .enumerate()
-                    .all(|(i, one)| characters.get(at + i) == Some(&one))
-            };
-            let symbol = SYMBOLS.iter().find(is_next);
-            let reason = || format!("unexpected character `{first}`");
-            let symbol = symbol.ok_or_else(|| SyntaxError {
-                position: start,
-                message: reason(),
-            })?;
-            at += symbol.len();
-            Token::Symbol(symbol)
-        };
-        tokens.push((start, token));
+        }
+
+        let (token, end) = read_token(&characters, position)?;
+        tokens.push((position, token));
+        position = end;
     }
+
     Ok(tokens)
+}
+
+/// Reads the token at `start`. Returns it with the position after it.
+fn read_token(characters: &[char], start: usize) -> Result<(Token, usize), SyntaxError> {
+    let rest = &characters[start..];
+    let first = rest[0];
+
+    if first == '\'' || first == '"' {
+        let (text, end) = parse_quoted(characters, start)?;
+        return Ok((Token::QuotedString(text), end));
+    }
+
+    if let Some(word) = leading_word(rest) {
+        return Ok((Token::Word(word.iter().collect()), start + word.len()));
+    }
+
+    for symbol in SYMBOLS {
+        if rest.iter().copied().take(symbol.len()).eq(symbol.chars()) {
+            return Ok((Token::Symbol(symbol), start + symbol.len()));
+        }
+    }
+
+    Err(SyntaxError {
+        position: start,
+        message: format!("unexpected character `{first}`"),
+    })
+}
+
+/// Returns the name, number or keyword at the start of `characters`, if there is one.
+fn leading_word(characters: &[char]) -> Option<&[char]> {
+    let is_number = match characters {
+        ['0'..='9', ..] | ['-', '0'..='9', ..] => true,
+        [first, ..] if first.is_alphabetic() || *first == '_' => false,
+        _ => return None,
+    };
+
+    let continues_word = |character: &&char| match character {
+        '_' | '-' => true,
+        '.' | '+' => is_number,
+        _ => character.is_alphanumeric(),
+    };
+    let length = characters.iter().take_while(continues_word).count();
+    Some(&characters[..length])
 }
 
 /// Parses a quoted string, in which a doubled quote is an escaped quote. Returns it with the position after it.
 fn parse_quoted(characters: &[char], start: usize) -> Result<(String, usize), SyntaxError> {
-    let (quote, mut at, mut text) = (characters[start], start + 1, String::new());
-    loop {
-        match characters.get(at) {
-            Some(one) if *one != quote => text.push(*one),
-            Some(_) if characters.get(at + 1) == Some(&quote) => {
-                text.push(quote);
-                at += 1;
-            }
-            Some(_) => return Ok((text, at + 1)),
-            None => {
-                return Err(SyntaxError {
-                    position: start,
-                    message: "unterminated string".to_owned(),
-                });
-            }
+    let quote = characters[start];
+    let mut text = String::new();
+    let mut position = start + 1;
+
+    while let Some(&character) = characters.get(position) {
+        if character != quote {
+            text.push(character);
+            position += 1;
+        } else if characters.get(position + 1) == Some(&quote) {
+            text.push(quote);
+            position += 2;
+        } else {
+            return Ok((text, position + 1));
         }
-        at += 1;
     }
+
+    Err(SyntaxError {
+        position: start,
+        message: "unterminated string".to_owned(),
+    })
 }
 
 struct Parser {
@@ -136,24 +165,35 @@ struct Parser {
 
 impl Parser {
     fn syntax_error(&self, reason: impl Into<String>) -> SyntaxError {
+        let position = match self.tokens.get(self.position) {
+            Some((start, _)) => *start,
+            None => self.end,
+        };
+
         SyntaxError {
-            position: self
-                .tokens
-                .get(self.position)
-                .map_or(self.end, |(at, _)| *at),
+            position,
             message: reason.into(),
         }
     }
 
+    fn peek(&self) -> Option<&Token> {
+        self.tokens.get(self.position).map(|(_, token)| token)
+    }
+
     fn consume_symbol(&mut self, symbol: &str) -> bool {
-        let is_next = matches!(self.tokens.get(self.position), Some((_, Token::Symbol(next))) if *next == symbol);
-        self.position += usize::from(is_next);
+        let is_next = matches!(self.peek(), Some(Token::Symbol(next)) if *next == symbol);
+        if is_next {
+            self.position += 1;
+        }
         is_next
     }
 
     fn consume_word(&mut self, word: &str) -> bool {
-        let is_next = matches!(self.tokens.get(self.position), Some((_, Token::Word(next))) if next.eq_ignore_ascii_case(word));
-        self.position += usize::from(is_next);
+        let is_next =
+            matches!(self.peek(), Some(Token::Word(next)) if next.eq_ignore_ascii_case(word));
+        if is_next {
+            self.position += 1;
+        }
         is_next
     }
 
@@ -181,6 +221,7 @@ impl Parser {
         })
     }
 
+    /// Parses a negation, an expression in parentheses, or a single condition.
     fn parse_term(&mut self) -> Result<Expression, SyntaxError> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
@@ -188,7 +229,8 @@ impl Parser {
                 "parentheses are nested more than {MAX_DEPTH} levels deep"
             )));
         }
-        let one = if self.consume_word("not") || self.consume_symbol("!") {
+
+        let term = if self.consume_word("not") || self.consume_symbol("!") {
             Expression::Not(Box::new(self.parse_term()?))
         } else if self.consume_symbol("(") {
             let inner = self.parse_or()?;
@@ -199,137 +241,150 @@ impl Parser {
         } else {
             self.parse_condition()?
         };
+
         self.depth -= 1;
-        Ok(one)
+        Ok(term)
     }
 
+    /// Parses an operand and the test that follows it, such as `value.price > 10`.
     fn parse_condition(&mut self) -> Result<Expression, SyntaxError> {
         let operand = self.parse_operand()?;
+
         if self.consume_word("contains") {
             let text = self.parse_literal()?.unwrap_or_default();
             return Ok(Expression::Test(operand, Predicate::contains(&text)));
         }
+
         if self.consume_word("matches") || self.consume_symbol("~") {
-            let at = self.position;
-            let pattern = self.parse_literal()?.unwrap_or_default();
-            let built = RegexBuilder::new(&pattern)
-                .size_limit(PATTERN_BYTES_MAX)
-                .build();
-            return built
-                .map(|pattern| Expression::Test(operand, Predicate::Matches(pattern)))
-                .map_err(|error| {
-                    self.position = at;
-                    self.syntax_error(format!("invalid pattern: {error}"))
-                });
+            let pattern = self.parse_pattern()?;
+            return Ok(Expression::Test(operand, Predicate::Matches(pattern)));
         }
-        let operators = [
-            ("==", CompareOp::Equal),
-            ("=", CompareOp::Equal),
-            ("!=", CompareOp::NotEqual),
-            ("<>", CompareOp::NotEqual),
-            ("<=", CompareOp::LessOrEqual),
-            (">=", CompareOp::GreaterOrEqual),
-            ("<", CompareOp::Less),
-            (">", CompareOp::Greater),
-        ];
-        let Some((_, op)) = operators
-            .into_iter()
-            .find(|(symbol, _)| self.consume_symbol(symbol))
-        else {
-            return Err(self.syntax_error("expected one of = != < <= > >= contains matches"));
-        };
-        match (self.parse_literal()?, op) {
-            (Some(text), op) => Ok(Expression::Test(
-                operand,
-                Predicate::Compare(op, Literal::new(&text)),
-            )),
-            (None, CompareOp::Equal) => Ok(Expression::Test(operand, Predicate::IsNull)),
-            (None, CompareOp::NotEqual) => Ok(Expression::Not(Box::new(Expression::Test(
-                operand,
-                Predicate::IsNull,
-            )))),
-            (None, _) => Err(self.syntax_error("null can only be compared with = or !=")),
+
+        let op = self.parse_compare_op()?;
+        if let Some(text) = self.parse_literal()? {
+            let predicate = Predicate::Compare(op, Literal::new(&text));
+            return Ok(Expression::Test(operand, predicate));
         }
+
+        let is_null = Expression::Test(operand, Predicate::IsNull);
+        match op {
+            CompareOp::Equal => Ok(is_null),
+            CompareOp::NotEqual => Ok(Expression::Not(Box::new(is_null))),
+            _ => Err(self.syntax_error("null can only be compared with = or !=")),
+        }
+    }
+
+    fn parse_pattern(&mut self) -> Result<Regex, SyntaxError> {
+        let pattern_position = self.position;
+        let pattern = self.parse_literal()?.unwrap_or_default();
+
+        match RegexBuilder::new(&pattern)
+            .size_limit(PATTERN_BYTES_MAX)
+            .build()
+        {
+            Ok(regex) => Ok(regex),
+            Err(error) => {
+                self.position = pattern_position;
+                Err(self.syntax_error(format!("invalid pattern: {error}")))
+            }
+        }
+    }
+
+    fn parse_compare_op(&mut self) -> Result<CompareOp, SyntaxError> {
+        for (symbol, op) in COMPARE_OPERATORS {
+            if self.consume_symbol(symbol) {
+                return Ok(op);
+            }
+        }
+
+        Err(self.syntax_error("expected one of = != < <= > >= contains matches"))
     }
 
     /// Parses a string, number or boolean. Returns `None` for null.
     fn parse_literal(&mut self) -> Result<Option<String>, SyntaxError> {
-        let literal = match self.tokens.get(self.position) {
-            Some((_, Token::QuotedString(text))) => Some(text.clone()),
-            Some((_, Token::Word(word))) if word.eq_ignore_ascii_case("null") => None,
-            Some((_, Token::Word(word)))
-                if matches!(word.as_str(), "true" | "false")
-                    || crate::decimal::Decimal::parse(word).is_some() =>
-            {
-                Some(word.clone())
-            }
+        let literal = match self.peek() {
+            Some(Token::QuotedString(text)) => Some(text.clone()),
+            Some(Token::Word(word)) if word.eq_ignore_ascii_case("null") => None,
+            Some(Token::Word(word)) if is_boolean_or_number(word) => Some(word.clone()),
             _ => return Err(self.syntax_error("expected a number or a string in quotes")),
         };
+
         self.position += 1;
         Ok(literal)
     }
 
+    /// Parses the name of a record attribute, with its path if it can have one.
     fn parse_operand(&mut self) -> Result<Operand, SyntaxError> {
-        let word = match self.tokens.get(self.position) {
-            Some((_, Token::Word(word))) => word.to_ascii_lowercase(),
-            _ => {
-                return Err(self.syntax_error(
-                    "expected one of value, key, header, partition, offset, timestamp, size",
-                ));
-            }
+        let Some(Token::Word(word)) = self.peek() else {
+            return Err(self.syntax_error(
+                "expected one of value, key, header, partition, offset, timestamp, size",
+            ));
         };
+        let attribute = word.to_ascii_lowercase();
         self.position += 1;
-        let operand = match word.as_str() {
-            "value" => return Ok(Operand::Value(self.parse_path()?)),
-            "key" => return Ok(Operand::Key(self.parse_path()?)),
-            "header" | "headers" => match self.parse_path()?.as_slice() {
-                [] => {
-                    return Err(self.syntax_error(
-                        "expected a header name, such as header.trace or header['trace-id']",
-                    ));
-                }
-                steps => Operand::Header(steps.iter().map(step_name).collect::<Vec<_>>().join(".")),
-            },
-            "anywhere" => Operand::KeyValueOrHeaders,
-            "partition" => Operand::Partition,
-            "offset" => Operand::Offset,
-            "timestamp" => Operand::Timestamp,
-            "size" => Operand::Size,
+
+        match attribute.as_str() {
+            "value" => self.parse_path().map(Operand::Value),
+            "key" => self.parse_path().map(Operand::Key),
+            "header" | "headers" => self.parse_header_name().map(Operand::Header),
+            "anywhere" => Ok(Operand::KeyValueOrHeaders),
+            "partition" => Ok(Operand::Partition),
+            "offset" => Ok(Operand::Offset),
+            "timestamp" => Ok(Operand::Timestamp),
+            "size" => Ok(Operand::Size),
             other => {
                 self.position -= 1;
-                return Err(self.syntax_error(format!(
+                Err(self.syntax_error(format!(
                     "unknown record attribute `{other}`: to refer to a field of the record value, use value.{other}"
-                )));
+                )))
             }
-        };
-        Ok(operand)
+        }
+    }
+
+    /// Parses a path as a header name, in which dots are ordinary characters.
+    fn parse_header_name(&mut self) -> Result<String, SyntaxError> {
+        let steps = self.parse_path()?;
+        if steps.is_empty() {
+            return Err(self.syntax_error(
+                "expected a header name, such as header.trace or header['trace-id']",
+            ));
+        }
+
+        Ok(steps.iter().map(step_name).collect::<Vec<_>>().join("."))
     }
 
     /// Parses path steps of the form `.name`, `['name']` and `[0]`.
     fn parse_path(&mut self) -> Result<Vec<PathStep>, SyntaxError> {
         let mut path = Vec::new();
+
         loop {
             let is_bracket = self.consume_symbol("[");
             if !is_bracket && !self.consume_symbol(".") {
                 return Ok(path);
             }
-            let step = match self.tokens.get(self.position) {
-                Some((_, Token::Word(word))) if is_bracket => {
-                    word.parse().ok().map(PathStep::Index)
+
+            let step = match self.peek() {
+                Some(Token::Word(word)) if is_bracket => word.parse().ok().map(PathStep::Index),
+                Some(Token::Word(name) | Token::QuotedString(name)) => {
+                    Some(PathStep::Field(name.clone()))
                 }
-                Some((_, Token::Word(word))) => Some(PathStep::Field(word.clone())),
-                Some((_, Token::QuotedString(text))) => Some(PathStep::Field(text.clone())),
                 _ => None,
             };
-            path.push(step.ok_or_else(|| {
-                self.syntax_error("expected a field name, or a number in brackets")
-            })?);
+            let Some(step) = step else {
+                return Err(self.syntax_error("expected a field name, or a number in brackets"));
+            };
+            path.push(step);
             self.position += 1;
+
             if is_bracket && !self.consume_symbol("]") {
                 return Err(self.syntax_error("`]` is missing"));
             }
         }
     }
+}
+
+fn is_boolean_or_number(word: &str) -> bool {
+    matches!(word, "true" | "false") || crate::decimal::Decimal::parse(word).is_some()
 }
 
 fn step_name(step: &PathStep) -> String {
