@@ -197,6 +197,14 @@ impl Schema {
 }
 
 impl TypeNode {
+    /// Creates a node without custom attributes.
+    fn plain(kind: TypeKind) -> TypeNode {
+        TypeNode {
+            kind,
+            attributes: Map::new(),
+        }
+    }
+
     /// Returns the type name used in error messages and as the JSON tag of a union branch.
     fn name(&self, schema: &Schema) -> String {
         match &self.kind {

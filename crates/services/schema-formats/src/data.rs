@@ -30,10 +30,11 @@ impl Schema {
             Schema::Json(_) => serde_json::from_slice(data)
                 .map_err(|error| ValidationError(format!("the data is not valid JSON: {error}"))),
             Schema::Protobuf(schema) => {
-                let indexes = wire_format::read_message_indexes(data).ok_or_else(|| {
-                    ValidationError("the data has no valid Protobuf message indexes".to_owned())
-                })?;
-                schema.decode(&indexes.0, indexes.1)
+                let (indexes, payload) =
+                    wire_format::read_message_indexes(data).ok_or_else(|| {
+                        ValidationError("the data has no valid Protobuf message indexes".to_owned())
+                    })?;
+                schema.decode(&indexes, payload)
             }
         }
     }
@@ -46,7 +47,8 @@ impl Schema {
         match self {
             // Encode with the schema, which applies a logical type such as `decimal`, and remove the length prefix.
             Schema::Avro(schema) if schema.is_plain_bytes() => {
-                match schema.decode(&schema.encode(json, form)?)? {
+                let with_length = schema.encode(json, form)?;
+                match schema.decode(&with_length)? {
                     Value::Bytes(bytes) => Ok(bytes),
                     _ => unreachable!("the type bytes should decode to bytes"),
                 }
@@ -76,6 +78,7 @@ impl Schema {
     ) -> Result<Vec<u8>, ValidationError> {
         let json = serde_json::from_slice(text)
             .map_err(|error| ValidationError(format!("invalid JSON: {error}")))?;
+
         match self {
             Schema::Avro(_) => self.encode(&json, JsonForm::HumanReadable),
             Schema::Json(schema) => schema.validate(&json).map(|()| text.to_vec()),
@@ -101,6 +104,7 @@ impl Schema {
         // A JSON Schema that only constrains objects accepts any string, so a malformed object must not become one.
         let must_be_json =
             text.trim_start().starts_with(['{', '[']) && !matches!(self, Schema::Avro(_));
+
         match self.encode_json_text(text.as_bytes(), message) {
             Err(reason) if !must_be_json => as_string().map_err(|_| reason),
             encoded => encoded,
@@ -150,15 +154,13 @@ impl SchemaRecordDecoder {
     /// Returns the ID of the registered schema that a key or value references, by its prefix or by `header`.
     #[must_use]
     pub fn schema_id(&self, bytes: &[u8], header: Option<&[u8]>) -> Option<i32> {
-        match header.and_then(wire_format::split_header_guid) {
-            Some((guid, _)) => self.id_for_guid(guid),
-            None => Some(
-                self.state
-                    .schema_by_id(wire_format::split_schema_id(bytes)?.0, None)
-                    .ok()?
-                    .id,
-            ),
+        if let Some((guid, _)) = header.and_then(wire_format::split_header_guid) {
+            return self.id_for_guid(guid);
         }
+
+        let (id, _) = wire_format::split_schema_id(bytes)?;
+        let version = self.state.schema_by_id(id, None).ok()?;
+        Some(version.id)
     }
 
     /// Splits a key or value into its schema and payload. The schema is identified by an ID prefix or by a header.
@@ -177,6 +179,7 @@ impl SchemaRecordDecoder {
                 .ok_or_else(|| ValidationError(format!("schema {guid} is not registered")))?;
             return Ok(Some((self.schema(id)?, [indexes, bytes].concat())));
         }
+
         match wire_format::split_schema_id(bytes) {
             // Data without a schema can also start with a zero byte, so treat the prefix as a schema ID only if that ID
             // is registered.
@@ -195,14 +198,16 @@ impl SchemaRecordDecoder {
     }
 
     fn schema(&mut self, id: i32) -> Result<Arc<Schema>, ValidationError> {
-        if let Some(known) = self.cache.get(&id) {
-            return Ok(Arc::clone(known));
+        if let Some(cached) = self.cache.get(&id) {
+            return Ok(Arc::clone(cached));
         }
-        let found = self
+
+        let parsed = self
             .state
             .schema_by_id(id, None)
             .and_then(|version: &Arc<SchemaVersion>| self.state.parse_version_schema(version));
-        let schema = Arc::new(found.map_err(|error| ValidationError(error.message))?);
+        let schema = Arc::new(parsed.map_err(|error| ValidationError(error.message))?);
+
         if self.cache.len() >= MAX_CACHED_SCHEMAS {
             self.cache.clear();
         }

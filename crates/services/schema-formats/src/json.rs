@@ -29,25 +29,29 @@ struct Document {
     json: Json,
 }
 
+impl Document {
+    fn parse(name: &str, source: &str) -> Result<Document, ValidationError> {
+        let json = serde_json::from_str(source)
+            .map_err(|error| ValidationError(format!("the schema is not valid JSON: {error}")))?;
+
+        Ok(Document {
+            name: name.to_owned(),
+            json,
+        })
+    }
+}
+
 impl Schema {
     /// Parses a JSON Schema. A `$ref` in the schema can refer to a document in `imports` by its name.
     ///
     /// # Errors
     /// Returns an error if the text is not a valid JSON Schema or refers to a missing document.
     pub fn parse(source: &str, imports: &[ReferencedSchema]) -> Result<Schema, ValidationError> {
-        let document = |name: &str, source: &str| {
-            let json = serde_json::from_str(source).map_err(|error| {
-                ValidationError(format!("the schema is not valid JSON: {error}"))
-            })?;
-            Ok(Document {
-                name: name.to_owned(),
-                json,
-            })
-        };
-        let mut documents = vec![document("", source)?];
+        let mut documents = vec![Document::parse("", source)?];
         for import in imports {
-            documents.push(document(&import.name, &import.text)?);
+            documents.push(Document::parse(&import.name, &import.text)?);
         }
+
         let schema = Schema { documents };
         shape::check_well_formed(&schema)?;
         Ok(schema)

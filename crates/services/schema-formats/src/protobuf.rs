@@ -44,18 +44,17 @@ impl Schema {
     pub fn parse(source: &str, imports: &[ReferencedSchema]) -> Result<Schema, ValidationError> {
         let file = parse_file_descriptor(source, ROOT_FILE_NAME)?;
         let mut pool = DescriptorPool::global();
+
         let mut earlier = Vec::new();
-        for import in imports
-            .iter()
-            .filter(|import| import.name != ROOT_FILE_NAME)
-        {
-            add_file_to_pool(
-                &mut pool,
-                parse_file_descriptor(&import.text, &import.name)?,
-                &earlier,
-            )?;
+        for import in imports {
+            if import.name == ROOT_FILE_NAME {
+                continue;
+            }
+            let imported = parse_file_descriptor(&import.text, &import.name)?;
+            add_file_to_pool(&mut pool, imported, &earlier)?;
             earlier.push(import.name.clone());
         }
+
         add_file_to_pool(&mut pool, file.clone(), &earlier)?;
         let root_file = pool
             .get_file_by_name(ROOT_FILE_NAME)
@@ -106,29 +105,24 @@ impl Schema {
     /// Returns the indexes of the message with this name, with or without its package.
     #[must_use]
     pub fn message_indexes(&self, name: &str) -> Option<Vec<usize>> {
-        let messages = self
-            .root_file
-            .messages()
-            .enumerate()
-            .map(|(index, message)| (vec![index], message));
-        let mut left: Vec<(Vec<usize>, MessageDescriptor)> = messages.collect();
-        while let Some((indexes, message)) = left.pop() {
-            let full = message.full_name();
-            if full == name
-                || full
-                    .strip_prefix(message.package_name())
-                    .is_some_and(|n| n.trim_start_matches('.') == name)
-            {
+        let mut stack: Vec<(Vec<usize>, MessageDescriptor)> = Vec::new();
+        for (index, message) in self.root_file.messages().enumerate() {
+            stack.push((vec![index], message));
+        }
+
+        while let Some((indexes, message)) = stack.pop() {
+            if has_name(&message, name) {
                 return Some(indexes);
             }
-            let inner = message
+
+            let children = message
                 .child_messages()
-                .filter(|inner| !inner.is_map_entry())
-                .enumerate();
-            left.extend(
-                inner.map(|(index, inner)| ([indexes.as_slice(), &[index]].concat(), inner)),
-            );
+                .filter(|child| !child.is_map_entry());
+            for (index, child) in children.enumerate() {
+                stack.push(([indexes.as_slice(), &[index]].concat(), child));
+            }
         }
+
         None
     }
 
@@ -169,22 +163,26 @@ impl Schema {
     }
 }
 
+/// Returns whether `name` is the message's full name, with or without its package.
+fn has_name(message: &MessageDescriptor, name: &str) -> bool {
+    let full_name = message.full_name();
+    let without_package = full_name
+        .strip_prefix(message.package_name())
+        .map(|rest| rest.trim_start_matches('.'));
+
+    full_name == name || without_package == Some(name)
+}
+
 /// Returns the path of the first field of `json` that does not match `message`, as a prefix for an error message.
 /// `prost-reflect` does not report the path, so this function decodes one field at a time.
 fn locate_mismatch(message: &MessageDescriptor, json: &Json, depth: usize) -> String {
-    let fails = |message: &MessageDescriptor, json: &Json| {
-        DynamicMessage::deserialize(message.clone(), json).is_err()
-    };
-    let fields = json
-        .as_object()
-        .filter(|_| depth < MAX_ERROR_PATH_DEPTH && message.package_name() != "google.protobuf");
-    let invalid = fields
-        .into_iter()
-        .flatten()
-        .find(|(name, value)| fails(message, &serde_json::json!({*name: value})));
-    let Some((name, value)) = invalid else {
+    if depth >= MAX_ERROR_PATH_DEPTH || message.package_name() == "google.protobuf" {
+        return String::new();
+    }
+    let Some((name, value)) = first_invalid_field(message, json) else {
         return String::new();
     };
+
     // The error for an unknown field already names it.
     let Some(field) = message
         .get_field_by_json_name(name)
@@ -192,27 +190,40 @@ fn locate_mismatch(message: &MessageDescriptor, json: &Json, depth: usize) -> St
     else {
         return String::new();
     };
-    let nested = field
-        .kind()
-        .as_message()
-        .filter(|_| !field.is_map())
-        .and_then(|inner| {
-            let items = value
-                .as_array()
-                .map_or(std::slice::from_ref(value), Vec::as_slice);
-            items
-                .iter()
-                .find(|item| fails(inner, item))
-                .map(|item| locate_mismatch(inner, item, depth + 1))
-        });
-    format!("field \"{name}\": {}", nested.unwrap_or_default())
+
+    let mut path = format!("field \"{name}\": ");
+    if !field.is_map()
+        && let Some(nested) = field.kind().as_message()
+    {
+        let items = match value {
+            Json::Array(items) => items.as_slice(),
+            single => std::slice::from_ref(single),
+        };
+        if let Some(item) = items.iter().find(|item| is_mismatch(nested, item)) {
+            path.push_str(&locate_mismatch(nested, item, depth + 1));
+        }
+    }
+
+    path
+}
+
+/// Returns the name and value of the first field of a JSON object that `message` rejects on its own.
+fn first_invalid_field<'a>(
+    message: &MessageDescriptor,
+    json: &'a Json,
+) -> Option<(&'a String, &'a Json)> {
+    json.as_object()?
+        .iter()
+        .find(|(name, value)| is_mismatch(message, &serde_json::json!({*name: value})))
+}
+
+fn is_mismatch(message: &MessageDescriptor, json: &Json) -> bool {
+    DynamicMessage::deserialize(message.clone(), json).is_err()
 }
 
 fn parse_file_descriptor(source: &str, name: &str) -> Result<FileDescriptorProto, ValidationError> {
-    if let Some(bytes) = STANDARD
-        .decode(source.trim())
-        .ok()
-        .filter(|bytes| !bytes.is_empty())
+    if let Ok(bytes) = STANDARD.decode(source.trim())
+        && !bytes.is_empty()
     {
         let file = FileDescriptorProto::decode(bytes.as_slice())
             .map_err(|error| ValidationError(error.to_string()))?;
@@ -222,6 +233,7 @@ fn parse_file_descriptor(source: &str, name: &str) -> Result<FileDescriptorProto
             ..file
         });
     }
+
     protox_parse::parse(name, source)
         .map_err(|error| ValidationError(format!("{error}{}", error_position(&error, source))))
 }
@@ -249,16 +261,21 @@ fn add_file_to_pool(
     earlier: &[String],
 ) -> Result<(), ValidationError> {
     let dependencies = std::mem::take(&mut file.dependency);
+
     for path in dependencies.iter().chain(earlier) {
         if pool.get_file_by_name(path).is_none()
             && let Some(text) = well_known::file_text(path)
         {
-            add_file_to_pool(pool, parse_file_descriptor(text, path)?, &[])?;
+            let well_known_file = parse_file_descriptor(text, path)?;
+            add_file_to_pool(pool, well_known_file, &[])?;
         }
+
+        // An import that is still missing is dropped, because its types may come from a file with another name.
         if pool.get_file_by_name(path).is_some() && !file.dependency.contains(path) {
             file.dependency.push(path.clone());
         }
     }
+
     file.public_dependency.clear();
     file.weak_dependency.clear();
     pool.add_file_descriptor_proto(file)

@@ -13,7 +13,9 @@ pub(crate) fn write_json(out: &mut String, value: &Json, is_sorted: bool) {
         Json::Array(items) => {
             out.push('[');
             for (index, item) in items.iter().enumerate() {
-                out.push_str(if index > 0 { "," } else { "" });
+                if index > 0 {
+                    out.push(',');
+                }
                 write_json(out, item, is_sorted);
             }
             out.push(']');
@@ -23,9 +25,12 @@ pub(crate) fn write_json(out: &mut String, value: &Json, is_sorted: bool) {
             if is_sorted {
                 entries.sort_by_key(|(name, _)| *name);
             }
+
             out.push('{');
             for (index, (name, value)) in entries.into_iter().enumerate() {
-                out.push_str(if index > 0 { "," } else { "" });
+                if index > 0 {
+                    out.push(',');
+                }
                 out.push_str(&Json::String(name.clone()).to_string());
                 out.push(':');
                 write_json(out, value, is_sorted);

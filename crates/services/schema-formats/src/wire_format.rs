@@ -37,6 +37,7 @@ pub fn read_message_indexes(bytes: &[u8]) -> Option<(Vec<usize>, &[u8])> {
     if count == 0 {
         return Some((vec![0], rest));
     }
+
     let mut indexes = Vec::new();
     // `count` is untrusted, but the loop is bounded: each index takes at least one byte, so an excessive count fails at
     // the end of the input.
@@ -51,10 +52,11 @@ pub fn read_message_indexes(bytes: &[u8]) -> Option<(Vec<usize>, &[u8])> {
 /// Encodes Protobuf message indexes.
 #[must_use]
 pub fn encode_message_indexes(indexes: &[usize]) -> Vec<u8> {
-    let mut out = Vec::new();
     if indexes == [0] {
         return vec![0];
     }
+
+    let mut out = Vec::new();
     for number in std::iter::once(&indexes.len()).chain(indexes) {
         let mut rest = *number << 1;
         while rest > 0x7f {
@@ -63,6 +65,7 @@ pub fn encode_message_indexes(indexes: &[usize]) -> Vec<u8> {
         }
         out.push(rest as u8);
     }
+
     out
 }
 
@@ -70,16 +73,19 @@ fn read_varint(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let mut value = 0_u64;
     for (index, byte) in bytes.iter().enumerate().take(5) {
         value |= u64::from(byte & 0x7f) << (7 * index);
-        if byte & 0x80 == 0 {
-            // In zigzag encoding the lowest bit is the sign. Reject negative values, because an index is never
-            // negative.
-            return (value & 1 == 0).then(|| {
-                usize::try_from(value >> 1)
-                    .ok()
-                    .map(|value| (value, &bytes[index + 1..]))
-            })?;
+        let has_more = byte & 0x80 != 0;
+        if has_more {
+            continue;
         }
+
+        // In zigzag encoding the lowest bit is the sign. Reject negative values, because an index is never negative.
+        if value & 1 != 0 {
+            return None;
+        }
+        let value = usize::try_from(value >> 1).ok()?;
+        return Some((value, &bytes[index + 1..]));
     }
+
     None
 }
 

@@ -40,6 +40,7 @@ struct CompatibilityChecker<'a> {
 }
 
 impl CompatibilityChecker<'_> {
+    /// Checks that the type `reader` can read every value of the type `writer`.
     fn check_nodes(&mut self, reader: &TypeNode, writer: &TypeNode, path: &str) {
         match (&reader.kind, &writer.kind) {
             (TypeKind::Union(_), TypeKind::Union(branches)) => {
@@ -47,9 +48,11 @@ impl CompatibilityChecker<'_> {
                     self.check_union_branch(reader, branch, &child_path(path, index));
                 }
             }
-            (_, TypeKind::Union(branches)) => branches
-                .iter()
-                .for_each(|branch| self.check_nodes(reader, branch, path)),
+            (_, TypeKind::Union(branches)) => {
+                for branch in branches {
+                    self.check_nodes(reader, branch, path);
+                }
+            }
             (TypeKind::Union(_), _) => self.check_union_branch(reader, writer, path),
             (TypeKind::Array(reader), TypeKind::Array(writer)) => {
                 self.check_nodes(reader, writer, &child_path(path, "items"))
@@ -70,6 +73,7 @@ impl CompatibilityChecker<'_> {
         let TypeKind::Union(branches) = &union.kind else {
             return;
         };
+
         let before = self.differences.len();
         for branch in branches {
             self.check_nodes(branch, writer, path);
@@ -78,6 +82,7 @@ impl CompatibilityChecker<'_> {
             }
             self.differences.truncate(before);
         }
+
         let description = format!(
             "The {} schema is missing a type inside a union field at path '{path}' in the {} schema",
             self.labels.reader, self.labels.writer
@@ -89,17 +94,19 @@ impl CompatibilityChecker<'_> {
         self.add_difference("MISSING_UNION_BRANCH", path, description, detail);
     }
 
+    /// Compares two named types, given by their indexes, or repeats the cached result for that pair.
     fn check_named(&mut self, reader: usize, writer: usize, path: &str) {
-        if let Some(known) = self.cache.get(&(reader, writer)) {
+        if let Some(cached) = self.cache.get(&(reader, writer)) {
             // Report at least one cached difference even if the limit has been reached. Otherwise the caller would
             // treat this incompatible type as compatible.
             let capacity = MAX_DIFFERENCES
                 .saturating_sub(self.differences.len())
                 .max(1);
             self.differences
-                .extend(known.iter().take(capacity).cloned());
+                .extend(cached.iter().take(capacity).cloned());
             return;
         }
+
         if self.depth > MAX_DEPTH {
             let description =
                 format!("The types at path '{path}' are nested more than {MAX_DEPTH} levels deep");
@@ -110,51 +117,34 @@ impl CompatibilityChecker<'_> {
                 format!("{MAX_DEPTH}"),
             );
         }
+
         self.cache.insert((reader, writer), Vec::new());
         let before = self.differences.len();
         self.depth += 1;
         self.check_definitions(&self.reader.names[reader], &self.writer.names[writer], path);
         self.depth -= 1;
+
         self.cache
             .insert((reader, writer), self.differences[before..].to_vec());
     }
 
+    /// Compares the definitions of two named types, which must have the same kind and matching names.
     fn check_definitions(&mut self, reader: &NamedType, writer: &NamedType, path: &str) {
-        let ReaderWriterLabels {
-            reader: new,
-            writer: old,
-        } = self.labels;
+        let is_same_kind = kind_name(reader) == kind_name(writer);
+        if is_same_kind && !names_match(reader, &writer.name) {
+            return self.report_name_mismatch(&writer.name, path);
+        }
+
         match (&reader.body, &writer.body) {
-            (NamedTypeBody::Record { .. }, NamedTypeBody::Record { .. })
-            | (NamedTypeBody::Enum { .. }, NamedTypeBody::Enum { .. })
-            | (NamedTypeBody::Fixed { .. }, NamedTypeBody::Fixed { .. })
-                if !names_match(reader, &writer.name) =>
-            {
-                let description = format!(
-                    "The name of the schema has changed (path '{}')",
-                    child_path(path, "name")
-                );
-                self.add_difference(
-                    "NAME_MISMATCH",
-                    path,
-                    description,
-                    format!("expected: {}", writer.name.full_name()),
-                );
-            }
             (
+                NamedTypeBody::Record { fields, .. },
                 NamedTypeBody::Record {
-                    fields: readers, ..
-                },
-                NamedTypeBody::Record {
-                    fields: writers, ..
+                    fields: written, ..
                 },
             ) => {
-                for (index, field) in readers.iter().enumerate() {
-                    self.check_field(
-                        field,
-                        writers,
-                        &child_path(&child_path(path, "fields"), index),
-                    );
+                for (index, field) in fields.iter().enumerate() {
+                    let field_path = child_path(&child_path(path, "fields"), index);
+                    self.check_field(field, written, &field_path);
                 }
             }
             (
@@ -163,77 +153,105 @@ impl CompatibilityChecker<'_> {
                     symbols: written, ..
                 },
             ) => {
-                let missing: Vec<&str> = written
-                    .iter()
-                    .filter(|symbol| !symbols.contains(symbol))
-                    .map(String::as_str)
-                    .collect();
-                if !missing.is_empty() && default.is_none() {
-                    let path = child_path(path, "symbols");
-                    let description = format!(
-                        "The {new} schema is missing enum symbols '{missing:?}' at path '{path}' in the {old} schema"
-                    );
-                    self.add_difference(
-                        "MISSING_ENUM_SYMBOLS",
-                        &path,
-                        description,
-                        format!("[{}]", missing.join(", ")),
-                    );
+                // The reader's default replaces any symbol that the reader lacks.
+                if default.is_none() {
+                    self.check_symbols(symbols, written, path);
                 }
             }
-            (NamedTypeBody::Fixed { size }, NamedTypeBody::Fixed { size: written })
-                if size != written =>
-            {
-                let path = child_path(path, "size");
-                let description = format!(
-                    "The size of FIXED type field at path '{path}' in the {new} schema does not match with the {old} schema"
-                );
-                self.add_difference(
-                    "FIXED_SIZE_MISMATCH",
-                    &path,
-                    description,
-                    format!("expected: {written}, found: {size}"),
-                );
+            (NamedTypeBody::Fixed { size }, NamedTypeBody::Fixed { size: written }) => {
+                self.check_fixed_size(*size, *written, path);
             }
-            (NamedTypeBody::Fixed { .. }, NamedTypeBody::Fixed { .. }) => {}
             _ => self.report_kind_mismatch(kind_name(reader), kind_name(writer), path),
         }
     }
 
-    fn check_field(&mut self, field: &Field, writers: &[Field], path: &str) {
-        let is_match =
-            |writer: &&Field| writer.name == field.name || field.aliases.contains(&writer.name);
-        let mut written = writers.iter().filter(is_match);
-        match (written.next(), written.next()) {
-            (Some(writer), None) => {
-                self.check_nodes(&field.node, &writer.node, &child_path(path, "type"))
-            }
-            (Some(_), Some(_)) => {
-                let description = format!(
-                    "The field '{}' at path '{path}' in the {} schema matches more than one field of the {} schema",
-                    field.name, self.labels.reader, self.labels.writer
-                );
-                self.add_difference(
-                    "READER_FIELD_AMBIGUOUS",
-                    path,
-                    description,
-                    field.name.clone(),
-                );
-            }
-            (None, _) if field.default.is_none() => {
-                let description = format!(
-                    "The field '{}' at path '{path}' in the {} schema has no default value and is missing in the {} schema",
-                    field.name, self.labels.reader, self.labels.writer
-                );
-                self.add_difference(
-                    "READER_FIELD_MISSING_DEFAULT_VALUE",
-                    path,
-                    description,
-                    field.name.clone(),
-                );
-            }
-            (None, _) => {}
+    /// Checks that the reader's enum has every symbol of the writer's.
+    fn check_symbols(&mut self, symbols: &[String], written: &[String], path: &str) {
+        let missing: Vec<&str> = written
+            .iter()
+            .filter(|symbol| !symbols.contains(symbol))
+            .map(String::as_str)
+            .collect();
+        if missing.is_empty() {
+            return;
         }
+
+        let ReaderWriterLabels { reader, writer } = self.labels;
+        let path = child_path(path, "symbols");
+        let description = format!(
+            "The {reader} schema is missing enum symbols '{missing:?}' at path '{path}' in the {writer} schema"
+        );
+        let detail = format!("[{}]", missing.join(", "));
+        self.add_difference("MISSING_ENUM_SYMBOLS", &path, description, detail);
+    }
+
+    fn check_fixed_size(&mut self, size: usize, written: usize, path: &str) {
+        if size == written {
+            return;
+        }
+
+        let ReaderWriterLabels { reader, writer } = self.labels;
+        let path = child_path(path, "size");
+        let description = format!(
+            "The size of FIXED type field at path '{path}' in the {reader} schema does not match \
+             with the {writer} schema"
+        );
+        let detail = format!("expected: {written}, found: {size}");
+        self.add_difference("FIXED_SIZE_MISMATCH", &path, description, detail);
+    }
+
+    /// Checks that a reader field has exactly one compatible writer field, by name or alias, or else a default.
+    fn check_field(&mut self, field: &Field, writers: &[Field], path: &str) {
+        let mut candidates = writers
+            .iter()
+            .filter(|writer| writer.name == field.name || field.aliases.contains(&writer.name));
+
+        let Some(writer) = candidates.next() else {
+            if field.default.is_none() {
+                self.report_missing_default(field, path);
+            }
+            return;
+        };
+        if candidates.next().is_some() {
+            return self.report_ambiguous_field(field, path);
+        }
+
+        self.check_nodes(&field.node, &writer.node, &child_path(path, "type"));
+    }
+
+    fn report_ambiguous_field(&mut self, field: &Field, path: &str) {
+        let description = format!(
+            "The field '{}' at path '{path}' in the {} schema matches more than one field of the {} schema",
+            field.name, self.labels.reader, self.labels.writer
+        );
+        self.add_difference(
+            "READER_FIELD_AMBIGUOUS",
+            path,
+            description,
+            field.name.clone(),
+        );
+    }
+
+    fn report_missing_default(&mut self, field: &Field, path: &str) {
+        let description = format!(
+            "The field '{}' at path '{path}' in the {} schema has no default value and is missing in the {} schema",
+            field.name, self.labels.reader, self.labels.writer
+        );
+        self.add_difference(
+            "READER_FIELD_MISSING_DEFAULT_VALUE",
+            path,
+            description,
+            field.name.clone(),
+        );
+    }
+
+    fn report_name_mismatch(&mut self, writer: &Name, path: &str) {
+        let description = format!(
+            "The name of the schema has changed (path '{}')",
+            child_path(path, "name")
+        );
+        let detail = format!("expected: {}", writer.full_name());
+        self.add_difference("NAME_MISMATCH", path, description, detail);
     }
 
     fn report_type_mismatch(&mut self, reader: &TypeNode, writer: &TypeNode, path: &str) {

@@ -13,21 +13,21 @@ pub(super) fn to_text(bytes: &[u8], scale: usize) -> Option<String> {
     if bytes.len() > BYTES_MAX || scale > MAX_DIGITS {
         return None;
     }
-    let is_negative = bytes.first().is_some_and(|byte| byte & 0x80 != 0);
-    let mut rest = if is_negative {
+
+    let is_negative = has_sign_bit(bytes);
+    let mut magnitude = if is_negative {
         negate(bytes)
     } else {
         bytes.to_vec()
     };
+
+    // Least significant digit first, with at least one digit before the decimal point.
     let mut digits = Vec::new();
-    while digits.len() <= scale || rest.iter().any(|byte| *byte != 0) {
-        let mut remainder = 0;
-        for byte in &mut rest {
-            let dividend = remainder * 256 + u32::from(*byte);
-            (*byte, remainder) = ((dividend / 10) as u8, dividend % 10);
-        }
-        digits.push(char::from(b'0' + remainder as u8));
+    while digits.len() <= scale || magnitude.iter().any(|byte| *byte != 0) {
+        let digit = divide_by_ten(&mut magnitude);
+        digits.push(char::from(b'0' + digit));
     }
+
     let mut text = String::from(if is_negative { "-" } else { "" });
     let (fraction, integer) = digits.split_at(scale);
     text.extend(integer.iter().rev());
@@ -36,6 +36,18 @@ pub(super) fn to_text(bytes: &[u8], scale: usize) -> Option<String> {
         text.extend(fraction.iter().rev());
     }
     Some(text)
+}
+
+/// Divides a big-endian unsigned integer by ten in place, and returns the remainder.
+fn divide_by_ten(magnitude: &mut [u8]) -> u8 {
+    let mut remainder = 0;
+    for byte in magnitude {
+        let dividend = remainder * 256 + u32::from(*byte);
+        *byte = (dividend / 10) as u8;
+        remainder = dividend % 10;
+    }
+
+    remainder as u8
 }
 
 /// Encodes a number such as `-12.50` or `1e-7` in the fewest bytes.
@@ -55,28 +67,40 @@ pub(super) fn from_text(
             "{text} has more than {max_integer_digits} digits before the decimal point"
         )));
     }
+
     let mut bytes = vec![0; digits.len() / 2 + 1];
     for digit in digits {
-        let mut carry = u32::from(digit - b'0');
-        for byte in bytes.iter_mut().rev() {
-            let product = u32::from(*byte) * 10 + carry;
-            (*byte, carry) = (product as u8, product >> 8);
-        }
+        append_digit(&mut bytes, digit - b'0');
     }
+
     let bytes = if text.starts_with('-') {
         negate(&bytes)
     } else {
         bytes
     };
+
     // Strip redundant leading 0x00 or 0xff bytes, which are only sign extension.
-    let is_spare = |pair: &&[u8]| pair[0] == if pair[1] & 0x80 == 0 { 0 } else { 0xff };
-    let spare = bytes.windows(2).take_while(is_spare).count();
-    Ok(bytes[spare..].to_vec())
+    let redundant = bytes
+        .windows(2)
+        .take_while(|pair| pair[0] == sign_byte(&pair[1..]))
+        .count();
+    Ok(bytes[redundant..].to_vec())
+}
+
+/// Multiplies a big-endian unsigned integer by ten in place, and adds `digit`.
+fn append_digit(magnitude: &mut [u8], digit: u8) {
+    let mut carry = u32::from(digit);
+    for byte in magnitude.iter_mut().rev() {
+        let product = u32::from(*byte) * 10 + carry;
+        *byte = product as u8;
+        carry = product >> 8;
+    }
 }
 
 /// Returns the digits of the number multiplied by ten to the power of `scale`, without leading zeros.
 fn scaled_digits(text: &str, scale: usize) -> Result<Vec<u8>, ValidationError> {
     let no_number = || ValidationError(format!("\"{text}\" is not a number"));
+
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
     let exponent: i16 = exponent.parse().map_err(|_| no_number())?;
@@ -85,33 +109,43 @@ fn scaled_digits(text: &str, scale: usize) -> Result<Vec<u8>, ValidationError> {
     if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
         return Err(no_number());
     }
-    let after_point = fraction.len() as i64 - i64::from(exponent);
-    let missing = scale as i64 - after_point;
-    for _ in missing..0 {
+
+    let written_scale = fraction.len() as i64 - i64::from(exponent);
+    let digits_to_drop = (written_scale - scale as i64).max(0);
+    let zeros_to_append = (scale as i64 - written_scale).clamp(0, 2 * MAX_DIGITS as i64);
+
+    for _ in 0..digits_to_drop {
         // When reducing the scale, only trailing zeros may be dropped. Dropping any other digit would change the value.
-        if !matches!(digits.pop(), None | Some(b'0')) {
+        let dropped = digits.pop().unwrap_or(b'0');
+        if dropped != b'0' {
             return Err(ValidationError(format!(
                 "{text} has more than {scale} digits after the decimal point"
             )));
         }
     }
+
     let leading = digits.iter().take_while(|digit| **digit == b'0').count();
     digits.drain(..leading);
     if !digits.is_empty() {
-        digits.extend((0..missing.min(2 * MAX_DIGITS as i64)).map(|_| b'0'));
+        digits.extend(std::iter::repeat_n(b'0', zeros_to_append as usize));
     }
+
     Ok(digits)
 }
 
 /// Sign-extends the number to `size` bytes. Returns `None` if it needs more.
 pub(super) fn sign_extend(bytes: &[u8], size: usize) -> Option<Vec<u8>> {
-    let sign = if bytes.first().is_some_and(|byte| byte & 0x80 != 0) {
-        0xff
-    } else {
-        0
-    };
     let missing = size.checked_sub(bytes.len())?;
-    Some([vec![sign; missing], bytes.to_vec()].concat())
+    Some([vec![sign_byte(bytes); missing], bytes.to_vec()].concat())
+}
+
+/// Returns the byte that sign-extends the number.
+fn sign_byte(bytes: &[u8]) -> u8 {
+    if has_sign_bit(bytes) { 0xff } else { 0 }
+}
+
+fn has_sign_bit(bytes: &[u8]) -> bool {
+    bytes.first().is_some_and(|byte| byte & 0x80 != 0)
 }
 
 fn negate(bytes: &[u8]) -> Vec<u8> {

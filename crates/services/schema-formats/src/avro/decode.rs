@@ -21,16 +21,17 @@ pub(super) fn decode_node(
     node: &TypeNode,
     bytes: &[u8],
 ) -> Result<Value, ValidationError> {
-    let (remaining_value_budget, mut memory) =
-        (bytes.len() + EMPTY_VALUES_MAX, MemoryBudget::default());
+    let mut memory = MemoryBudget::default();
     memory.reserve(bytes.len())?;
+
     let mut decoder = Decoder {
         schema,
         remaining: bytes,
-        remaining_value_budget,
+        remaining_value_budget: bytes.len() + EMPTY_VALUES_MAX,
         memory,
     };
     let value = decoder.read_value(node, 0)?;
+
     match decoder.remaining.len() {
         0 => Ok(value),
         left => Err(ValidationError(format!(
@@ -47,26 +48,13 @@ struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
+    /// Reads one value of the type `node`, which is nested `depth` levels deep.
     fn read_value(&mut self, node: &TypeNode, depth: usize) -> Result<Value, ValidationError> {
-        if depth > MAX_DEPTH {
-            return Err(ValidationError(format!(
-                "values are nested more than {MAX_DEPTH} levels deep"
-            )));
-        }
-        self.remaining_value_budget =
-            self.remaining_value_budget.checked_sub(1).ok_or_else(|| {
-                ValidationError(
-                    "the data has too many values that take zero bytes, such as nulls".to_owned(),
-                )
-            })?;
-        self.memory.reserve(VALUE_BYTES)?;
+        self.charge_value(depth)?;
+
         Ok(match &node.kind {
             TypeKind::Null => Value::Null,
-            TypeKind::Boolean => match self.take(1)?[0] {
-                0 => Value::Boolean(false),
-                1 => Value::Boolean(true),
-                other => return Err(ValidationError(format!("{other} is not a valid boolean"))),
-            },
+            TypeKind::Boolean => Value::Boolean(self.read_boolean()?),
             TypeKind::Int => Value::Int(self.read_int()?),
             TypeKind::Long => Value::Long(self.read_long()?),
             TypeKind::Float => Value::Float(f32::from_le_bytes(self.read_byte_array()?)),
@@ -81,26 +69,39 @@ impl<'a> Decoder<'a> {
                 })?;
                 Value::Array(values)
             }
-            TypeKind::Map(inner) => {
-                let mut values = Vec::new();
+            TypeKind::Map(values) => {
+                let mut entries = Vec::new();
                 self.read_blocks(|decoder| {
-                    values.push((
-                        decoder.read_string()?,
-                        decoder.read_value(inner, depth + 1)?,
-                    ));
+                    let key = decoder.read_string()?;
+                    entries.push((key, decoder.read_value(values, depth + 1)?));
                     Ok(())
                 })?;
-                Value::Map(values)
+                Value::Map(entries)
             }
             TypeKind::Union(branches) => {
                 let index = self.read_index("branch", branches.len())?;
-                Value::Union(
-                    index,
-                    Box::new(self.read_value(&branches[index], depth + 1)?),
-                )
+                let value = self.read_value(&branches[index], depth + 1)?;
+                Value::Union(index, Box::new(value))
             }
             TypeKind::Named(name_index) => self.read_named(*name_index, depth)?,
         })
+    }
+
+    /// Counts one more value against the limits on depth, value count and memory.
+    fn charge_value(&mut self, depth: usize) -> Result<(), ValidationError> {
+        if depth > MAX_DEPTH {
+            return Err(ValidationError(format!(
+                "values are nested more than {MAX_DEPTH} levels deep"
+            )));
+        }
+        if self.remaining_value_budget == 0 {
+            return Err(ValidationError(
+                "the data has too many values that take zero bytes, such as nulls".to_owned(),
+            ));
+        }
+
+        self.remaining_value_budget -= 1;
+        self.memory.reserve(VALUE_BYTES)
     }
 
     fn read_named(&mut self, name_index: usize, depth: usize) -> Result<Value, ValidationError> {
@@ -144,12 +145,13 @@ impl<'a> Decoder<'a> {
 
     fn read_index(&mut self, label: &str, count: usize) -> Result<usize, ValidationError> {
         let index = self.read_long()?;
-        let found = usize::try_from(index).ok().filter(|index| *index < count);
-        found.ok_or_else(|| {
-            ValidationError(format!(
+
+        match usize::try_from(index) {
+            Ok(index) if index < count => Ok(index),
+            _ => Err(ValidationError(format!(
                 "{label} index {index} is out of range: there are only {count}"
-            ))
-        })
+            ))),
+        }
     }
 
     fn read_bytes(&mut self) -> Result<&'a [u8], ValidationError> {
@@ -184,12 +186,21 @@ impl<'a> Decoder<'a> {
             .expect("the slice should have the requested length"))
     }
 
+    fn read_boolean(&mut self) -> Result<bool, ValidationError> {
+        match self.take(1)?[0] {
+            0 => Ok(false),
+            1 => Ok(true),
+            other => Err(ValidationError(format!("{other} is not a valid boolean"))),
+        }
+    }
+
     fn read_int(&mut self) -> Result<i32, ValidationError> {
         let value = self.read_long()?;
         i32::try_from(value)
             .map_err(|_| ValidationError(format!("{value} is out of range for an int")))
     }
 
+    /// Reads a zigzag-encoded variable-length integer.
     fn read_long(&mut self) -> Result<i64, ValidationError> {
         let mut value: u64 = 0;
         for shift in (0..70).step_by(7) {
@@ -203,6 +214,7 @@ impl<'a> Decoder<'a> {
                 return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
             }
         }
+
         Err(ValidationError(
             "a variable-length integer is longer than 64 bits".to_owned(),
         ))

@@ -2,13 +2,15 @@
 //! which case the first matching branch is used.
 
 use super::logical_type::LogicalType;
-use super::{JsonForm, MAX_DEPTH, NamedTypeBody, Schema, TypeKind, TypeNode};
+use super::{Field, JsonForm, MAX_DEPTH, Name, NamedTypeBody, Schema, TypeKind, TypeNode};
 use crate::parsing::ValidationError;
-use serde_json::Value as Json;
+use serde_json::{Map, Value as Json};
 
 /// Maximum number of values that the encoder tries to encode for one input. Without a limit, recursive defaults or
 /// unions of similar types could make encoding run indefinitely.
 const VALUES_MAX: usize = 10_000_000;
+/// The item count that ends an array or map.
+const END_OF_BLOCKS: i64 = 0;
 
 pub(super) fn encode(
     schema: &Schema,
@@ -49,40 +51,73 @@ struct Encoder<'a> {
 }
 
 impl Encoder<'_> {
+    /// Writes `json` as a value of the type `node`, which is nested `depth` levels deep.
     fn write_value(
         &mut self,
         node: &TypeNode,
         json: &Json,
         depth: usize,
     ) -> Result<(), ValidationError> {
+        self.charge_value(depth)?;
+
+        let converted = if self.form.is_human_readable() {
+            LogicalType::from_node(self.schema, node).parse_human_readable(json)?
+        } else {
+            None
+        };
+        let json = converted.as_ref().unwrap_or(json);
+
+        match (&node.kind, json) {
+            (TypeKind::Array(item_type), Json::Array(items)) => {
+                self.start_block(items.len());
+                for item in items {
+                    self.write_value(item_type, item, depth + 1)?;
+                }
+                self.write_long(END_OF_BLOCKS);
+            }
+            (TypeKind::Map(value_type), Json::Object(entries)) => {
+                self.start_block(entries.len());
+                for (key, value) in entries {
+                    self.write_bytes(key.as_bytes());
+                    self.write_value(value_type, value, depth + 1)?;
+                }
+                self.write_long(END_OF_BLOCKS);
+            }
+            (TypeKind::Union(branches), _) => self.write_union(branches, json, depth)?,
+            (TypeKind::Named(index), _) => self.write_named(node, *index, json, depth)?,
+            _ => self.write_primitive(node, json)?,
+        }
+
+        Ok(())
+    }
+
+    /// Counts one more value against the limits on depth and value count.
+    fn charge_value(&mut self, depth: usize) -> Result<(), ValidationError> {
         if depth > MAX_DEPTH {
             return Err(ValidationError(format!(
                 "values are nested more than {MAX_DEPTH} levels deep"
             )));
         }
-        self.remaining_value_budget =
-            self.remaining_value_budget.checked_sub(1).ok_or_else(|| {
-                ValidationError(format!("the data has more than {VALUES_MAX} values"))
-            })?;
-        let carried = match self.form.is_human_readable() {
-            true => LogicalType::from_node(self.schema, node).parse_human_readable(json)?,
-            false => None,
-        };
-        let json = carried.as_ref().unwrap_or(json);
-        let mismatch = || {
-            ValidationError(format!(
-                "expected {}, found {}",
-                node.name(self.schema),
-                truncated_json_text(json)
-            ))
-        };
+        if self.remaining_value_budget == 0 {
+            return Err(ValidationError(format!(
+                "the data has more than {VALUES_MAX} values"
+            )));
+        }
+
+        self.remaining_value_budget -= 1;
+        Ok(())
+    }
+
+    /// Writes a value of a primitive type. Any other type is a mismatch.
+    fn write_primitive(&mut self, node: &TypeNode, json: &Json) -> Result<(), ValidationError> {
+        let mismatch = || type_mismatch(self.schema, node, json);
+
         match (&node.kind, json) {
             (TypeKind::Null, Json::Null) => {}
             (TypeKind::Boolean, Json::Bool(value)) => self.out.push(u8::from(*value)),
             (TypeKind::Int, _) => {
-                let value = json_to_integer(json)
-                    .and_then(|value| i32::try_from(value).ok())
-                    .ok_or_else(mismatch)?;
+                let value = json_to_integer(json).ok_or_else(mismatch)?;
+                let value = i32::try_from(value).map_err(|_| mismatch())?;
                 self.write_long(i64::from(value));
             }
             (TypeKind::Long, _) => {
@@ -102,91 +137,80 @@ impl Encoder<'_> {
                 let bytes = bytes_from_json_string(text).ok_or_else(mismatch)?;
                 self.write_bytes(&bytes);
             }
-            (TypeKind::Array(inner), Json::Array(items)) => {
-                self.write_block(items.len(), |encoder| {
-                    items
-                        .iter()
-                        .try_for_each(|item| encoder.write_value(inner, item, depth + 1))
-                })?;
-            }
-            (TypeKind::Map(inner), Json::Object(entries)) => {
-                self.write_block(entries.len(), |encoder| {
-                    entries.iter().try_for_each(|(key, value)| {
-                        encoder.write_bytes(key.as_bytes());
-                        encoder.write_value(inner, value, depth + 1)
-                    })
-                })?;
-            }
-            (TypeKind::Union(branches), _) => self.write_union(branches, json, depth)?,
-            (TypeKind::Named(index), _) => self.write_named(*index, json, depth, mismatch)?,
             _ => return Err(mismatch()),
         }
+
         Ok(())
     }
 
+    /// Writes a record, enum or fixed value. `node` is the reference to the named type at `name_index`.
     fn write_named(
         &mut self,
+        node: &TypeNode,
         name_index: usize,
         json: &Json,
         depth: usize,
-        mismatch: impl Fn() -> ValidationError,
     ) -> Result<(), ValidationError> {
-        let schema = self.schema;
-        match (&schema.names[name_index].body, json) {
+        let named = &self.schema.names[name_index];
+
+        match (&named.body, json) {
             (NamedTypeBody::Record { fields, .. }, Json::Object(object)) => {
-                if let Some(unknown) = object
-                    .keys()
-                    .find(|key| !fields.iter().any(|field| field.name == **key))
-                {
-                    let name = schema.names[name_index].name.full_name();
-                    return Err(ValidationError(format!(
-                        "record {name} has no field \"{unknown}\""
-                    )));
-                }
+                check_no_unknown_fields(&named.name, fields, object)?;
                 for field in fields {
-                    // If the field is missing, use its default. Defaults are written in the schema, so they always use
-                    // Avro's JSON encoding, whatever form the input uses.
-                    let default = || {
-                        field
-                            .default
-                            .as_ref()
-                            .map(|default| (default, JsonForm::Avro))
-                    };
-                    let value = object
-                        .get(&field.name)
-                        .map(|value| (value, self.form))
-                        .or_else(default);
-                    let (value, form) = value.ok_or_else(|| {
-                        ValidationError(format!("field \"{}\" is missing", field.name))
-                    })?;
-                    let outer = std::mem::replace(&mut self.form, form);
-                    let written = self.write_value(&field.node, value, depth + 1);
-                    self.form = outer;
-                    written.map_err(|ValidationError(reason)| {
-                        ValidationError(format!("field \"{}\": {reason}", field.name))
-                    })?;
+                    self.write_field(field, object.get(&field.name), depth)?;
                 }
-                Ok(())
             }
             (NamedTypeBody::Enum { symbols, .. }, Json::String(symbol)) => {
-                let index = symbols.iter().position(|known| known == symbol);
-                let index = index.ok_or_else(|| {
-                    ValidationError(format!("{json} is not one of {}", symbols.join(", ")))
-                })?;
+                let Some(index) = symbols.iter().position(|candidate| candidate == symbol) else {
+                    return Err(ValidationError(format!(
+                        "{json} is not one of {}",
+                        symbols.join(", ")
+                    )));
+                };
                 self.write_long(index as i64);
-                Ok(())
             }
             (NamedTypeBody::Fixed { size }, Json::String(text)) => {
-                let bytes = bytes_from_json_string(text)
-                    .filter(|bytes| bytes.len() == *size)
-                    .ok_or_else(mismatch)?;
-                self.out.extend(bytes);
-                Ok(())
+                match bytes_from_json_string(text) {
+                    Some(bytes) if bytes.len() == *size => self.out.extend(bytes),
+                    _ => return Err(type_mismatch(self.schema, node, json)),
+                }
             }
-            _ => Err(mismatch()),
+            _ => return Err(type_mismatch(self.schema, node, json)),
         }
+
+        Ok(())
     }
 
+    /// Writes the `given` value of a record's field, or the field's default if the value is missing.
+    fn write_field(
+        &mut self,
+        field: &Field,
+        given: Option<&Json>,
+        depth: usize,
+    ) -> Result<(), ValidationError> {
+        let (value, form) = match (given, &field.default) {
+            (Some(value), _) => (value, self.form),
+            // Defaults are written in the schema, so they always use Avro's JSON encoding, whatever form the input
+            // uses.
+            (None, Some(default)) => (default, JsonForm::Avro),
+            (None, None) => {
+                return Err(ValidationError(format!(
+                    "field \"{}\" is missing",
+                    field.name
+                )));
+            }
+        };
+
+        let input_form = std::mem::replace(&mut self.form, form);
+        let written = self.write_value(&field.node, value, depth + 1);
+        self.form = input_form;
+
+        written.map_err(|ValidationError(reason)| {
+            ValidationError(format!("field \"{}\": {reason}", field.name))
+        })
+    }
+
+    /// Writes a union value. Tries the tagged form first, and then each branch in order.
     fn write_union(
         &mut self,
         branches: &[TypeNode],
@@ -194,23 +218,19 @@ impl Encoder<'_> {
         depth: usize,
     ) -> Result<(), ValidationError> {
         let start = self.out.len();
-        let tagged = json
-            .as_object()
-            .filter(|object| object.len() == 1)
-            .and_then(|object| object.iter().next());
-        if let Some((tag, inner)) = tagged
-            && let Some(index) = branches
-                .iter()
-                .position(|branch| branch.name(self.schema) == *tag)
-        {
+
+        if let Some((index, inner)) = self.tagged_branch(branches, json) {
             self.write_long(index as i64);
-            if self.write_value(&branches[index], inner, depth + 1).is_ok() {
+            let written = self.write_value(&branches[index], inner, depth + 1);
+            if written.is_ok() {
                 return Ok(());
             }
+
             // The object is not a valid tagged union value, but it may be a map or record whose only key happens to
             // equal a branch name. Discard the partial output and try it as a bare value.
             self.out.truncate(start);
         }
+
         let mut reasons = Vec::new();
         for (index, branch) in branches.iter().enumerate() {
             self.write_long(index as i64);
@@ -220,27 +240,33 @@ impl Encoder<'_> {
             }
             self.out.truncate(start);
         }
-        Err(ValidationError(match reasons.len() {
-            1..=3 => reasons.join("; "),
-            _ => format!(
-                "{} matches none of the union's {} types",
-                truncated_json_text(json),
-                branches.len()
-            ),
-        }))
+
+        Err(union_mismatch(json, &reasons))
     }
 
-    fn write_block(
-        &mut self,
-        count: usize,
-        items: impl FnOnce(&mut Self) -> Result<(), ValidationError>,
-    ) -> Result<(), ValidationError> {
+    /// Returns the branch index and the value of an object whose only key is the name of a branch.
+    fn tagged_branch<'j>(
+        &self,
+        branches: &[TypeNode],
+        json: &'j Json,
+    ) -> Option<(usize, &'j Json)> {
+        let object = json.as_object()?;
+        if object.len() != 1 {
+            return None;
+        }
+
+        let (tag, inner) = object.iter().next()?;
+        let index = branches
+            .iter()
+            .position(|branch| branch.name(self.schema) == *tag)?;
+        Some((index, inner))
+    }
+
+    /// Starts the only block of an array or map. An empty array or map has no block.
+    fn start_block(&mut self, count: usize) {
         if count > 0 {
             self.write_long(count as i64);
-            items(self)?;
         }
-        self.write_long(0);
-        Ok(())
     }
 
     fn write_bytes(&mut self, bytes: &[u8]) {
@@ -258,12 +284,54 @@ impl Encoder<'_> {
     }
 }
 
+fn check_no_unknown_fields(
+    record: &Name,
+    fields: &[Field],
+    object: &Map<String, Json>,
+) -> Result<(), ValidationError> {
+    for key in object.keys() {
+        if !fields.iter().any(|field| field.name == *key) {
+            let name = record.full_name();
+            return Err(ValidationError(format!(
+                "record {name} has no field \"{key}\""
+            )));
+        }
+    }
+
+    Ok(())
+}
+
+fn type_mismatch(schema: &Schema, node: &TypeNode, json: &Json) -> ValidationError {
+    ValidationError(format!(
+        "expected {}, found {}",
+        node.name(schema),
+        truncated_json_text(json)
+    ))
+}
+
+/// Returns the error for a value that every branch of a union rejected. `reasons` has one entry per branch.
+fn union_mismatch(json: &Json, reasons: &[String]) -> ValidationError {
+    ValidationError(match reasons.len() {
+        1..=3 => reasons.join("; "),
+        count => format!(
+            "{} matches none of the union's {count} types",
+            truncated_json_text(json)
+        ),
+    })
+}
+
 /// Converts a JSON number to an integer. Accepts `5.0`, but never truncates a fraction.
 fn json_to_integer(json: &Json) -> Option<i64> {
-    let exact = |value: f64| {
-        (value.fract() == 0.0 && value.abs() < 9_007_199_254_740_992.0).then_some(value as i64)
-    };
-    json.as_i64().or_else(|| json.as_f64().and_then(exact))
+    /// 2^53, below which an `f64` represents every integer exactly.
+    const EXACT_INTEGER_END: f64 = 9_007_199_254_740_992.0;
+
+    if let Some(integer) = json.as_i64() {
+        return Some(integer);
+    }
+
+    let float = json.as_f64()?;
+    let is_exact = float.fract() == 0.0 && float.abs() < EXACT_INTEGER_END;
+    is_exact.then_some(float as i64)
 }
 
 fn json_to_float(json: &Json) -> Option<f64> {

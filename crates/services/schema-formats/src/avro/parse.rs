@@ -33,8 +33,10 @@ pub(super) fn parse(text: &str, imports: &[ReferencedSchema]) -> Result<Schema, 
                 ValidationError(format!("in reference {}: {reason}", import.name))
             })?;
     }
+
     let imported_type_count = parser.names.len();
     let root = parser.parse_node(&parse_json(text)?, None)?;
+
     let names = parser
         .names
         .into_iter()
@@ -74,26 +76,23 @@ impl Parser {
         }
     }
 
+    /// Resolves the name of a primitive type, or of a named type that was declared earlier.
     fn resolve_name(&self, text: &str, space: Option<&str>) -> Result<TypeNode, ValidationError> {
         if let Some(kind) = parse_primitive(text) {
-            return Ok(TypeNode {
-                kind,
-                attributes: Map::new(),
-            });
+            return Ok(TypeNode::plain(kind));
         }
-        let inside = self.index_by_name.get(&Name::new(text, space).full_name());
+
+        let full_name = Name::new(text, space).full_name();
         // An unqualified name may also refer to a type in the null namespace.
-        let found = inside.or_else(|| self.index_by_name.get(text));
-        let index = found.ok_or_else(|| {
-            ValidationError(format!(
-                "Undefined schema: {}",
-                Name::new(text, space).full_name()
-            ))
-        })?;
-        Ok(TypeNode {
-            kind: TypeKind::Named(*index),
-            attributes: Map::new(),
-        })
+        let index = self
+            .index_by_name
+            .get(&full_name)
+            .or_else(|| self.index_by_name.get(text));
+
+        match index {
+            Some(index) => Ok(TypeNode::plain(TypeKind::Named(*index))),
+            None => Err(ValidationError(format!("Undefined schema: {full_name}"))),
+        }
     }
 
     fn parse_union(
@@ -105,98 +104,57 @@ impl Parser {
             .iter()
             .map(|branch| self.parse_node(branch, space))
             .collect::<Result<Vec<_>, _>>()?;
-        let mut seen = Vec::with_capacity(branches.len());
-        for branch in &branches {
-            let name = match &branch.kind {
-                TypeKind::Union(_) => return Err(ValidationError("Nested union".to_owned())),
-                TypeKind::Named(index) => format!("type {index}"),
-                other => format!("{:?}", std::mem::discriminant(other)),
-            };
-            if seen.contains(&name) {
-                return Err(ValidationError(
-                    "Duplicate in union: each type may appear only once".to_owned(),
-                ));
-            }
-            seen.push(name);
-        }
-        Ok(TypeNode {
-            kind: TypeKind::Union(branches),
-            attributes: Map::new(),
-        })
+        check_union_branches(&branches)?;
+
+        Ok(TypeNode::plain(TypeKind::Union(branches)))
     }
 
+    /// Parses a type that is written as a JSON object with a `type` attribute.
     fn parse_object(
         &mut self,
         object: &Object,
         space: Option<&str>,
     ) -> Result<TypeNode, ValidationError> {
-        let name = match object.get("type") {
-            Some(Json::String(name)) => name.as_str(),
-            None => {
-                return Err(ValidationError(format!(
-                    "No type: {}",
-                    Json::Object(object.clone())
-                )));
+        let type_name = type_attribute(object)?;
+
+        let kind = match type_name {
+            "array" => {
+                let items = required_attribute(object, "items")?;
+                TypeKind::Array(Box::new(self.parse_node(items, space)?))
             }
-            Some(_) => return Err(missing_type_error()),
+            "map" => {
+                let values = required_attribute(object, "values")?;
+                TypeKind::Map(Box::new(self.parse_node(values, space)?))
+            }
+            "record" | "error" | "enum" | "fixed" => {
+                return self.parse_named(type_name, object, space);
+            }
+            _ => match parse_primitive(type_name) {
+                Some(primitive) => primitive,
+                None => {
+                    return self
+                        .resolve_name(type_name, space)
+                        .map_err(|_| missing_type_error());
+                }
+            },
         };
-        let attributes = || custom_attributes(object, &RESERVED_TYPE_ATTRIBUTES);
-        let part = |name: &str| {
-            object.get(name).ok_or_else(|| {
-                ValidationError(format!("no {name}: {}", Json::Object(object.clone())))
-            })
-        };
-        if let Some(kind) = parse_primitive(name) {
-            return Ok(TypeNode {
-                kind,
-                attributes: attributes(),
-            });
-        }
-        match name {
-            "array" => Ok(TypeNode {
-                kind: TypeKind::Array(Box::new(self.parse_node(part("items")?, space)?)),
-                attributes: attributes(),
-            }),
-            "map" => Ok(TypeNode {
-                kind: TypeKind::Map(Box::new(self.parse_node(part("values")?, space)?)),
-                attributes: attributes(),
-            }),
-            "record" | "error" | "enum" | "fixed" => self.parse_named(name, object, space),
-            _ => self
-                .resolve_name(name, space)
-                .map_err(|_| missing_type_error()),
-        }
+
+        Ok(TypeNode {
+            kind,
+            attributes: custom_attributes(object, &RESERVED_TYPE_ATTRIBUTES),
+        })
     }
 
+    /// Parses the definition of a record, error, enum or fixed type, and returns a reference to it.
     fn parse_named(
         &mut self,
         kind: &str,
         object: &Object,
         space: Option<&str>,
     ) -> Result<TypeNode, ValidationError> {
-        let text = string_attribute(object, "name")?
-            .ok_or_else(|| ValidationError(format!("No name in schema: {kind}")))?;
-        let own_space = string_attribute(object, "namespace")?;
-        let name = Name::new(text, own_space.or(space));
-        check_name(&name.name)?;
-        name.namespace
-            .iter()
-            .flat_map(|space| space.split('.'))
-            .try_for_each(check_name)?;
-        if name.namespace.is_none() && parse_primitive(&name.name).is_some() {
-            return Err(ValidationError(format!(
-                "Schemas may not be named after primitives: {}",
-                name.name
-            )));
-        }
-        let index = self.names.len();
-        if self.index_by_name.insert(name.full_name(), index).is_some() {
-            return Err(ValidationError(format!(
-                "Can't redefine: {}",
-                name.full_name()
-            )));
-        }
-        self.names.push(None);
+        let name = parse_type_name(kind, object, space)?;
+        let index = self.declare(&name)?;
+
         let body = match kind {
             "enum" => parse_enum(object)?,
             "fixed" => parse_fixed(object)?,
@@ -205,6 +163,7 @@ impl Parser {
                 fields: self.parse_fields(object, name.namespace.as_deref())?,
             },
         };
+
         let aliases = string_list(object, "aliases")?
             .iter()
             .map(|alias| Name::new(alias, name.namespace.as_deref()))
@@ -214,6 +173,7 @@ impl Parser {
             attributes.shift_remove("default");
         }
         let doc = string_attribute(object, "doc")?.map(str::to_owned);
+
         self.names[index] = Some(NamedType {
             name,
             doc,
@@ -221,10 +181,22 @@ impl Parser {
             attributes,
             body,
         });
-        Ok(TypeNode {
-            kind: TypeKind::Named(index),
-            attributes: Map::new(),
-        })
+        Ok(TypeNode::plain(TypeKind::Named(index)))
+    }
+
+    /// Reserves the index of a named type, so that its fields can refer to it.
+    fn declare(&mut self, name: &Name) -> Result<usize, ValidationError> {
+        let index = self.names.len();
+        let previous = self.index_by_name.insert(name.full_name(), index);
+        if previous.is_some() {
+            return Err(ValidationError(format!(
+                "Can't redefine: {}",
+                name.full_name()
+            )));
+        }
+
+        self.names.push(None);
+        Ok(index)
     }
 
     fn parse_fields(
@@ -235,6 +207,7 @@ impl Parser {
         let Some(Json::Array(items)) = object.get("fields") else {
             return Err(ValidationError("Record has no fields".to_owned()));
         };
+
         let mut fields: Vec<Field> = Vec::with_capacity(items.len());
         for item in items {
             let Json::Object(item) = item else {
@@ -242,6 +215,7 @@ impl Parser {
                     "a field is not a JSON object: {item}"
                 )));
             };
+
             let field = self.parse_field(item, space)?;
             if fields.iter().any(|other| other.name == field.name) {
                 return Err(ValidationError(format!(
@@ -251,6 +225,7 @@ impl Parser {
             }
             fields.push(field);
         }
+
         Ok(fields)
     }
 
@@ -262,33 +237,114 @@ impl Parser {
         let name = string_attribute(object, "name")?
             .ok_or_else(|| ValidationError("No field name".to_owned()))?;
         check_name(name)?;
-        let node = object
-            .get("type")
-            .ok_or_else(|| ValidationError(format!("No field type: {name}")))?;
+
+        let Some(field_type) = object.get("type") else {
+            return Err(ValidationError(format!("No field type: {name}")));
+        };
         let node = self
-            .parse_node(node, space)
-            .map_err(|ValidationError(reason)| match reason.contains("field ") {
-                true => ValidationError(reason),
-                false => ValidationError(format!("{reason} (field {name})")),
-            })?;
-        let order = string_attribute(object, "order")?.map(str::to_ascii_lowercase);
-        if let Some(order) = &order
-            && !["ascending", "descending", "ignore"].contains(&order.as_str())
-        {
-            return Err(ValidationError(format!(
-                "field {name} has an invalid order: {order}"
-            )));
-        }
+            .parse_node(field_type, space)
+            .map_err(|error| with_field_name(error, name))?;
+        let order = parse_order(object, name)?;
+
         Ok(Field {
             name: name.to_owned(),
             doc: string_attribute(object, "doc")?.map(str::to_owned),
             node,
             default: object.get("default").cloned(),
-            order: order.filter(|order| order != "ascending"),
+            order,
             aliases: string_list(object, "aliases")?,
             attributes: custom_attributes(object, &RESERVED_FIELD_ATTRIBUTES),
         })
     }
+}
+
+/// Rejects a union that directly contains another union, or the same type twice.
+fn check_union_branches(branches: &[TypeNode]) -> Result<(), ValidationError> {
+    let mut seen = Vec::with_capacity(branches.len());
+
+    for branch in branches {
+        let name = match &branch.kind {
+            TypeKind::Union(_) => return Err(ValidationError("Nested union".to_owned())),
+            TypeKind::Named(index) => format!("type {index}"),
+            other => format!("{:?}", std::mem::discriminant(other)),
+        };
+        if seen.contains(&name) {
+            return Err(ValidationError(
+                "Duplicate in union: each type may appear only once".to_owned(),
+            ));
+        }
+        seen.push(name);
+    }
+
+    Ok(())
+}
+
+/// Parses and validates the name of a named type that is defined within the namespace `space`.
+fn parse_type_name(
+    kind: &str,
+    object: &Object,
+    space: Option<&str>,
+) -> Result<Name, ValidationError> {
+    let text = string_attribute(object, "name")?
+        .ok_or_else(|| ValidationError(format!("No name in schema: {kind}")))?;
+    let own_space = string_attribute(object, "namespace")?;
+    let name = Name::new(text, own_space.or(space));
+
+    check_name(&name.name)?;
+    if let Some(namespace) = &name.namespace {
+        namespace.split('.').try_for_each(check_name)?;
+    }
+
+    if name.namespace.is_none() && parse_primitive(&name.name).is_some() {
+        return Err(ValidationError(format!(
+            "Schemas may not be named after primitives: {}",
+            name.name
+        )));
+    }
+
+    Ok(name)
+}
+
+/// Adds a field's name to an error, unless the error already names a field.
+fn with_field_name(ValidationError(reason): ValidationError, name: &str) -> ValidationError {
+    if reason.contains("field ") {
+        ValidationError(reason)
+    } else {
+        ValidationError(format!("{reason} (field {name})"))
+    }
+}
+
+/// Parses the sort order of the field `name`. Returns `None` for the default, ascending.
+fn parse_order(object: &Object, name: &str) -> Result<Option<String>, ValidationError> {
+    let Some(order) = string_attribute(object, "order")? else {
+        return Ok(None);
+    };
+
+    let order = order.to_ascii_lowercase();
+    match order.as_str() {
+        "ascending" => Ok(None),
+        "descending" | "ignore" => Ok(Some(order)),
+        _ => Err(ValidationError(format!(
+            "field {name} has an invalid order: {order}"
+        ))),
+    }
+}
+
+fn type_attribute(object: &Object) -> Result<&str, ValidationError> {
+    match object.get("type") {
+        Some(Json::String(name)) => Ok(name),
+        Some(_) => Err(missing_type_error()),
+        None => Err(ValidationError(format!(
+            "No type: {}",
+            Json::Object(object.clone())
+        ))),
+    }
+}
+
+fn required_attribute<'a>(object: &'a Object, name: &str) -> Result<&'a Json, ValidationError> {
+    object
+        .get(name)
+        .ok_or_else(|| ValidationError(format!("no {name}: {}", Json::Object(object.clone()))))
 }
 
 fn missing_type_error() -> ValidationError {
@@ -303,6 +359,7 @@ fn parse_enum(object: &Object) -> Result<NamedTypeBody, ValidationError> {
     if !object.get("symbols").is_some_and(Json::is_array) {
         return Err(ValidationError("Enum has no symbols".to_owned()));
     }
+
     let symbols = string_list(object, "symbols")?;
     for (index, symbol) in symbols.iter().enumerate() {
         check_name(symbol)?;
@@ -310,15 +367,16 @@ fn parse_enum(object: &Object) -> Result<NamedTypeBody, ValidationError> {
             return Err(ValidationError(format!("Duplicate enum symbol: {symbol}")));
         }
     }
+
     let default = string_attribute(object, "default")?.map(str::to_owned);
-    if let Some(default) = default
-        .as_ref()
-        .filter(|default| !symbols.contains(default))
+    if let Some(default) = &default
+        && !symbols.contains(default)
     {
         return Err(ValidationError(format!(
             "The Enum Default: {default} is not in the enum symbol set"
         )));
     }
+
     Ok(NamedTypeBody::Enum { symbols, default })
 }
 
@@ -357,10 +415,11 @@ fn check_name(name: &str) -> Result<(), ValidationError> {
             "Illegal initial character: {name}"
         )));
     }
-    match chars.all(|c| c.is_alphanumeric() || c == '_') {
-        true => Ok(()),
-        false => Err(ValidationError(format!("Illegal character in: {name}"))),
+    if !chars.all(|c| c.is_alphanumeric() || c == '_') {
+        return Err(ValidationError(format!("Illegal character in: {name}")));
     }
+
+    Ok(())
 }
 
 fn string_attribute<'a>(

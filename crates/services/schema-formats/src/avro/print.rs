@@ -15,12 +15,15 @@ pub(super) enum PrintStyle {
 }
 
 pub(super) fn print(schema: &Schema, style: PrintStyle) -> String {
-    let known = if style == PrintStyle::Resolved {
+    let omitted_type_count = if style == PrintStyle::Resolved {
         0
     } else {
         schema.imported_type_count
     };
-    let is_type_printed = (0..schema.names.len()).map(|index| index < known).collect();
+    let is_type_printed = (0..schema.names.len())
+        .map(|index| index < omitted_type_count)
+        .collect();
+
     let mut printer = Printer {
         schema,
         sort_attributes: style == PrintStyle::Normalized,
@@ -77,16 +80,37 @@ impl Printer<'_> {
         self.out.push('}');
     }
 
+    /// Writes the definition of a named type at its first use, and only its name afterward.
     fn write_named(&mut self, index: usize, space: Option<&str>) {
         let schema = self.schema;
         let named = &schema.names[index];
+
         // Print only the name if the type was printed before or is nested too deeply. The depth check is needed because
         // inlining referenced schemas can exceed the depth that the parser allows in one schema.
-        if self.depth > MAX_DEPTH || std::mem::replace(&mut self.is_type_printed[index], true) {
+        if self.depth > MAX_DEPTH || self.is_type_printed[index] {
             self.write_string(&name_in_namespace(&named.name, space));
             return;
         }
+        self.is_type_printed[index] = true;
+
         self.depth += 1;
+        self.write_kind_and_name(named, space);
+        self.write_doc(named.doc.as_deref());
+        self.write_body(named);
+        self.write_attributes(&named.attributes);
+
+        let aliases: Vec<String> = named
+            .aliases
+            .iter()
+            .map(|alias| name_in_namespace(alias, named.name.namespace.as_deref()))
+            .collect();
+        self.write_aliases(&aliases);
+        self.out.push('}');
+        self.depth -= 1;
+    }
+
+    /// Opens the definition of a named type. Omits the namespace if it is the enclosing one, `space`.
+    fn write_kind_and_name(&mut self, named: &NamedType, space: Option<&str>) {
         let kind = match &named.body {
             NamedTypeBody::Record {
                 is_error: false, ..
@@ -98,21 +122,11 @@ impl Printer<'_> {
         self.out
             .push_str(&format!("{{\"type\":\"{kind}\",\"name\":"));
         self.write_string(&named.name.name);
+
         if named.name.namespace.as_deref() != space {
             self.out.push_str(",\"namespace\":");
             self.write_string(named.name.namespace.as_deref().unwrap_or_default());
         }
-        self.write_doc(named.doc.as_deref());
-        self.write_body(named);
-        self.write_attributes(&named.attributes);
-        let aliases: Vec<String> = named
-            .aliases
-            .iter()
-            .map(|alias| name_in_namespace(alias, named.name.namespace.as_deref()))
-            .collect();
-        self.write_aliases(&aliases);
-        self.out.push('}');
-        self.depth -= 1;
     }
 
     fn write_body(&mut self, named: &NamedType) {
@@ -141,6 +155,7 @@ impl Printer<'_> {
         self.out.push_str(",\"type\":");
         self.write_node(&field.node, space);
         self.write_doc(field.doc.as_deref());
+
         if let Some(default) = &field.default {
             self.out.push_str(",\"default\":");
             write_json(&mut self.out, default, false);

@@ -5,7 +5,7 @@
 
 use super::compatibility::names_match;
 use super::logical_type::LogicalType;
-use super::{Field, NamedTypeBody, Schema, TypeKind, TypeNode, Value};
+use super::{Field, Name, NamedTypeBody, Schema, TypeKind, TypeNode, Value};
 use crate::parsing::ValidationError;
 use std::cell::Cell;
 
@@ -26,6 +26,14 @@ pub(super) fn resolve(
     .resolve_value(&reader.root, &writer.root, value)
 }
 
+/// How a branch of the reader's union matches the writer's type, best first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum BranchMatch {
+    FullName,
+    UnqualifiedNameOrAlias,
+    Other,
+}
+
 struct Resolver<'a> {
     reader: &'a Schema,
     writer: &'a Schema,
@@ -33,65 +41,93 @@ struct Resolver<'a> {
 }
 
 impl Resolver<'_> {
+    /// Converts a value of the type `writer` to the type `reader`.
     fn resolve_value(
         &self,
         reader: &TypeNode,
         writer: &TypeNode,
         value: Value,
     ) -> Result<Value, ValidationError> {
-        let left = self.steps_left.get().checked_sub(1);
-        self.steps_left.set(left.ok_or_else(|| {
-            ValidationError("schema resolution has too many union branches to try".to_owned())
-        })?);
+        self.charge_step()?;
+
         if let (Value::Union(branch, inner), TypeKind::Union(branches)) = (&value, &writer.kind) {
             return self.resolve_value(reader, &branches[*branch], Value::clone(inner));
         }
         if let TypeKind::Union(branches) = &reader.kind {
             return self.resolve_union_branch(branches, writer, value);
         }
-        let value = LogicalType::from_node(self.writer, writer)
-            .convert(value, LogicalType::from_node(self.reader, reader))?;
-        let misfit = || {
-            let (reader, writer) = (reader.name(self.reader), writer.name(self.writer));
-            ValidationError(format!("{writer} cannot be read as {reader}"))
-        };
-        Ok(match (value, &reader.kind, &writer.kind) {
-            (value @ Value::Null, TypeKind::Null, _)
-            | (value @ Value::Boolean(_), TypeKind::Boolean, _) => value,
-            (value @ Value::Int(_), TypeKind::Int, _)
-            | (value @ Value::Long(_), TypeKind::Long, _) => value,
-            (Value::Int(value), TypeKind::Long, _) => Value::Long(i64::from(value)),
-            (Value::Int(value), TypeKind::Float, _) => Value::Float(value as f32),
-            (Value::Int(value), TypeKind::Double, _) => Value::Double(f64::from(value)),
-            (Value::Long(value), TypeKind::Float, _) => Value::Float(value as f32),
-            (Value::Long(value), TypeKind::Double, _) => Value::Double(value as f64),
-            (value @ Value::Float(_), TypeKind::Float, _)
-            | (value @ Value::Double(_), TypeKind::Double, _) => value,
-            (Value::Float(value), TypeKind::Double, _) => Value::Double(f64::from(value)),
-            (value @ Value::String(_), TypeKind::String, _) => value,
-            (value @ Value::Bytes(_), TypeKind::Bytes, TypeKind::Bytes) => value,
-            (Value::String(value), TypeKind::Bytes, _) => Value::Bytes(value.into_bytes()),
-            (Value::Bytes(value), TypeKind::String, TypeKind::Bytes) => Value::String(
-                String::from_utf8(value)
-                    .map_err(|_| ValidationError("the bytes are not valid UTF-8".to_owned()))?,
-            ),
+
+        let written_as = LogicalType::from_node(self.writer, writer);
+        let value = written_as.convert(value, LogicalType::from_node(self.reader, reader))?;
+
+        match (value, &reader.kind, &writer.kind) {
             (Value::Array(items), TypeKind::Array(reader), TypeKind::Array(writer)) => {
                 let items = items
                     .into_iter()
                     .map(|item| self.resolve_value(reader, writer, item));
-                Value::Array(items.collect::<Result<_, _>>()?)
+                items.collect::<Result<_, _>>().map(Value::Array)
             }
             (Value::Map(entries), TypeKind::Map(reader), TypeKind::Map(writer)) => {
                 let entries = entries
                     .into_iter()
                     .map(|(key, value)| Ok((key, self.resolve_value(reader, writer, value)?)));
-                Value::Map(entries.collect::<Result<_, _>>()?)
+                entries.collect::<Result<_, _>>().map(Value::Map)
             }
             (value, TypeKind::Named(reader), TypeKind::Named(writer)) => {
-                self.resolve_named(*reader, *writer, value)?
+                self.resolve_named(*reader, *writer, value)
             }
-            _ => return Err(misfit()),
-        })
+            (value, _, _) => self.resolve_primitive(reader, writer, value),
+        }
+    }
+
+    fn charge_step(&self) -> Result<(), ValidationError> {
+        let Some(steps_left) = self.steps_left.get().checked_sub(1) else {
+            return Err(ValidationError(
+                "schema resolution has too many union branches to try".to_owned(),
+            ));
+        };
+
+        self.steps_left.set(steps_left);
+        Ok(())
+    }
+
+    /// Returns a primitive value unchanged if the reader has its type, and otherwise promotes it to the reader's type.
+    fn resolve_primitive(
+        &self,
+        reader: &TypeNode,
+        writer: &TypeNode,
+        value: Value,
+    ) -> Result<Value, ValidationError> {
+        let was_bytes = matches!(writer.kind, TypeKind::Bytes);
+
+        match (value, &reader.kind) {
+            (value @ Value::Null, TypeKind::Null)
+            | (value @ Value::Boolean(_), TypeKind::Boolean)
+            | (value @ Value::Int(_), TypeKind::Int)
+            | (value @ Value::Long(_), TypeKind::Long)
+            | (value @ Value::Float(_), TypeKind::Float)
+            | (value @ Value::Double(_), TypeKind::Double)
+            | (value @ Value::String(_), TypeKind::String) => Ok(value),
+
+            (Value::Int(value), TypeKind::Long) => Ok(Value::Long(i64::from(value))),
+            (Value::Int(value), TypeKind::Float) => Ok(Value::Float(value as f32)),
+            (Value::Int(value), TypeKind::Double) => Ok(Value::Double(f64::from(value))),
+            (Value::Long(value), TypeKind::Float) => Ok(Value::Float(value as f32)),
+            (Value::Long(value), TypeKind::Double) => Ok(Value::Double(value as f64)),
+            (Value::Float(value), TypeKind::Double) => Ok(Value::Double(f64::from(value))),
+            (Value::String(text), TypeKind::Bytes) => Ok(Value::Bytes(text.into_bytes())),
+
+            // A `fixed` value is also held as bytes, but cannot be read as `bytes` or `string`.
+            (Value::Bytes(bytes), TypeKind::Bytes) if was_bytes => Ok(Value::Bytes(bytes)),
+            (Value::Bytes(bytes), TypeKind::String) if was_bytes => String::from_utf8(bytes)
+                .map(Value::String)
+                .map_err(|_| ValidationError("the bytes are not valid UTF-8".to_owned())),
+
+            _ => Err(cannot_read(
+                &writer.name(self.writer),
+                &reader.name(self.reader),
+            )),
+        }
     }
 
     /// Resolves a value to one branch of the reader's union. Prefers a branch with the same type and full name, then a
@@ -103,45 +139,49 @@ impl Resolver<'_> {
         value: Value,
     ) -> Result<Value, ValidationError> {
         let name = writer.name(self.writer);
-        let is_match = |branch: &TypeNode| match (&branch.kind, &writer.kind) {
-            (TypeKind::Named(reader), TypeKind::Named(writer)) => names_match(
-                &self.reader.names[*reader],
-                &self.writer.names[*writer].name,
-            ),
-            _ => false,
-        };
-        let rank = |branch: &TypeNode| match branch.name(self.reader) == name {
-            true => 0,
-            false if is_match(branch) => 1,
-            false => 2,
-        };
         let mut order: Vec<usize> = (0..branches.len()).collect();
-        order.sort_by_key(|index| rank(&branches[*index]));
+        order.sort_by_key(|index| self.match_branch(&branches[*index], writer, &name));
+
         for index in order {
             if let Ok(value) = self.resolve_value(&branches[index], writer, value.clone()) {
                 return Ok(Value::Union(index, Box::new(value)));
             }
         }
+
         Err(ValidationError(format!(
             "no branch of the reader's union matches {name}"
         )))
     }
 
+    /// Returns how closely a branch of the reader's union matches the writer's type.
+    fn match_branch(&self, branch: &TypeNode, writer: &TypeNode, writer_name: &str) -> BranchMatch {
+        if branch.name(self.reader) == writer_name {
+            return BranchMatch::FullName;
+        }
+
+        if let (TypeKind::Named(reader), TypeKind::Named(writer)) = (&branch.kind, &writer.kind)
+            && names_match(
+                &self.reader.names[*reader],
+                &self.writer.names[*writer].name,
+            )
+        {
+            return BranchMatch::UnqualifiedNameOrAlias;
+        }
+
+        BranchMatch::Other
+    }
+
+    /// Converts a value between two named types, given by their indexes. Records may have different names.
     fn resolve_named(
         &self,
         reader: usize,
         writer: usize,
         value: Value,
     ) -> Result<Value, ValidationError> {
-        let (reader, writer) = (&self.reader.names[reader], &self.writer.names[writer]);
-        let same_name = || match names_match(reader, &writer.name) {
-            true => Ok(()),
-            false => Err(ValidationError(format!(
-                "{} cannot be read as {}",
-                writer.name.full_name(),
-                reader.name.full_name()
-            ))),
-        };
+        let reader = &self.reader.names[reader];
+        let writer = &self.writer.names[writer];
+        let has_same_name = names_match(reader, &writer.name);
+
         match (value, &reader.body, &writer.body) {
             (
                 Value::Record(values),
@@ -154,33 +194,20 @@ impl Resolver<'_> {
                 Value::Enum(symbol),
                 NamedTypeBody::Enum { symbols, default },
                 NamedTypeBody::Enum { .. },
-            ) => {
-                same_name()?;
-                let known = Some(&symbol)
-                    .filter(|symbol| symbols.contains(symbol))
-                    .or(default.as_ref());
-                let known = known.ok_or_else(|| {
-                    ValidationError(format!(
-                        "{} has no symbol {symbol}",
-                        reader.name.full_name()
-                    ))
-                })?;
-                Ok(Value::Enum(known.clone()))
-            }
+            ) if has_same_name => resolve_symbol(&reader.name, symbols, default.as_deref(), symbol),
             (Value::Bytes(bytes), NamedTypeBody::Fixed { size }, NamedTypeBody::Fixed { .. })
-                if bytes.len() == *size =>
+                if has_same_name && bytes.len() == *size =>
             {
-                same_name()?;
                 Ok(Value::Bytes(bytes))
             }
-            _ => Err(ValidationError(format!(
-                "{} cannot be read as {}",
-                writer.name.full_name(),
-                reader.name.full_name()
-            ))),
+            _ => Err(cannot_read(
+                &writer.name.full_name(),
+                &reader.name.full_name(),
+            )),
         }
     }
 
+    /// Converts the `values` of the `written` fields to the reader's `fields`, using defaults for the missing ones.
     fn resolve_record(
         &self,
         fields: &[Field],
@@ -189,24 +216,25 @@ impl Resolver<'_> {
     ) -> Result<Value, ValidationError> {
         let mut values: Vec<Option<Value>> = values.into_iter().map(Some).collect();
         let sources = match_writer_fields(fields, written)?;
-        let mut read = Vec::with_capacity(fields.len());
+
+        let mut resolved = Vec::with_capacity(fields.len());
         for (field, source) in fields.iter().zip(sources) {
-            let at = |ValidationError(reason): ValidationError| {
-                ValidationError(format!("field {}: {reason}", field.name))
-            };
-            let value = match source {
+            let result = match source {
                 Some(index) => {
                     let value = values[index]
                         .take()
                         .expect("each writer field should map to only one reader field");
                     self.resolve_value(&field.node, &written[index].node, value)
-                        .map_err(at)?
                 }
-                None => self.default_value(field).map_err(at)?,
+                None => self.default_value(field),
             };
-            read.push(value);
+
+            resolved.push(result.map_err(|ValidationError(reason)| {
+                ValidationError(format!("field {}: {reason}", field.name))
+            })?);
         }
-        Ok(Value::Record(read))
+
+        Ok(Value::Record(resolved))
     }
 
     fn default_value(&self, field: &Field) -> Result<Value, ValidationError> {
@@ -220,40 +248,78 @@ impl Resolver<'_> {
     }
 }
 
+/// Returns `symbol` if the reader's enum has it, and otherwise the enum's default.
+fn resolve_symbol(
+    name: &Name,
+    symbols: &[String],
+    default: Option<&str>,
+    symbol: String,
+) -> Result<Value, ValidationError> {
+    if symbols.contains(&symbol) {
+        return Ok(Value::Enum(symbol));
+    }
+
+    match default {
+        Some(default) => Ok(Value::Enum(default.to_owned())),
+        None => Err(ValidationError(format!(
+            "{} has no symbol {symbol}",
+            name.full_name()
+        ))),
+    }
+}
+
+fn cannot_read(writer: &str, reader: &str) -> ValidationError {
+    ValidationError(format!("{writer} cannot be read as {reader}"))
+}
+
 /// Returns, for each reader field, the index of the writer field that it is read from. A reader field is matched by its
 /// own name if the writer has a field with that name, and by its aliases otherwise.
 fn match_writer_fields(
     fields: &[Field],
     written: &[Field],
 ) -> Result<Vec<Option<usize>>, ValidationError> {
-    let index_of = |name: &String| written.iter().position(|field| field.name == *name);
     let mut sources: Vec<Option<usize>> = fields
         .iter()
-        .map(|field| {
-            if index_of(&field.name).is_none() {
-                field.aliases.iter().find_map(index_of)
-            } else {
-                None
-            }
-        })
+        .map(|field| match_by_alias(field, written))
         .collect();
-    let claimed: Vec<usize> = sources.iter().flatten().copied().collect();
+    let claimed_by_alias: Vec<usize> = sources.iter().flatten().copied().collect();
+
     for (field, source) in fields.iter().zip(&mut sources) {
-        if source.is_some() {
+        let Some(index) = field_index(written, &field.name) else {
+            continue;
+        };
+        if claimed_by_alias.contains(&index) {
             continue;
         }
-        *source = index_of(&field.name).filter(|index| !claimed.contains(index));
-        let is_of_another = |name: &String| fields.iter().any(|field| field.name == *name);
-        let rival = field
-            .aliases
-            .iter()
-            .find(|alias| index_of(alias).is_some() && !is_of_another(alias));
-        if let (Some(_), Some(rival)) = (&source, rival) {
+
+        let rival = field.aliases.iter().find(|alias| {
+            field_index(written, alias).is_some() && field_index(fields, alias).is_none()
+        });
+        if let Some(rival) = rival {
             return Err(ValidationError(format!(
                 "writer fields {rival} and {} both map to the same reader field",
                 field.name
             )));
         }
+
+        *source = Some(index);
     }
+
     Ok(sources)
+}
+
+/// Returns the writer field that an alias of `field` names, unless the writer has a field with `field`'s own name.
+fn match_by_alias(field: &Field, written: &[Field]) -> Option<usize> {
+    if field_index(written, &field.name).is_some() {
+        return None;
+    }
+
+    field
+        .aliases
+        .iter()
+        .find_map(|alias| field_index(written, alias))
+}
+
+fn field_index(fields: &[Field], name: &str) -> Option<usize> {
+    fields.iter().position(|field| field.name == name)
 }

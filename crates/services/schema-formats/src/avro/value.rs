@@ -58,12 +58,14 @@ impl JsonForm {
     }
 }
 
+/// Converts a value of the type `node` to JSON.
 pub(super) fn to_json(schema: &Schema, node: &TypeNode, value: &Value, form: JsonForm) -> Json {
     if form.is_human_readable()
         && let Some(text) = LogicalType::from_node(schema, node).to_human_readable(value)
     {
         return Json::String(text);
     }
+
     match (value, &node.kind) {
         (Value::Null, _) => Json::Null,
         (Value::Boolean(value), _) => Json::Bool(*value),
@@ -80,40 +82,42 @@ pub(super) fn to_json(schema: &Schema, node: &TypeNode, value: &Value, form: Jso
             .iter()
             .map(|item| to_json(schema, inner, item, form))
             .collect(),
-        (Value::Map(entries), TypeKind::Map(inner)) => Json::Object(
-            entries
+        (Value::Map(entries), TypeKind::Map(inner)) => {
+            let entries = entries
                 .iter()
-                .map(|(k, v)| (k.clone(), to_json(schema, inner, v, form)))
-                .collect(),
-        ),
-        (Value::Record(values), TypeKind::Named(index)) => match &schema.names[*index].body {
-            NamedTypeBody::Record { fields, .. } => {
-                let entry = |(field, value): (&super::Field, &Value)| {
-                    (
-                        field.name.clone(),
-                        to_json(schema, &field.node, value, form),
-                    )
-                };
-                Json::Object(fields.iter().zip(values).map(entry).collect())
-            }
-            NamedTypeBody::Enum { .. } | NamedTypeBody::Fixed { .. } => {
+                .map(|(key, value)| (key.clone(), to_json(schema, inner, value, form)));
+            Json::Object(entries.collect())
+        }
+        (Value::Record(values), TypeKind::Named(index)) => {
+            let NamedTypeBody::Record { fields, .. } = &schema.names[*index].body else {
                 unreachable!("a record value should have a record schema")
-            }
-        },
-        (Value::Union(branch, inner), TypeKind::Union(branches)) => {
-            let node = &branches[*branch];
-            let json = to_json(schema, node, inner, form);
-            match (form, &node.kind) {
-                (JsonForm::Plain | JsonForm::HumanReadable, _) | (_, TypeKind::Null) => json,
-                (JsonForm::Avro | JsonForm::HumanReadableTagged, _) => {
-                    Json::Object(Map::from_iter([(node.name(schema), json)]))
-                }
-            }
+            };
+            let entries = fields.iter().zip(values).map(|(field, value)| {
+                (
+                    field.name.clone(),
+                    to_json(schema, &field.node, value, form),
+                )
+            });
+            Json::Object(entries.collect())
+        }
+        (Value::Union(index, inner), TypeKind::Union(branches)) => {
+            let branch = &branches[*index];
+            tag_union_value(schema, branch, to_json(schema, branch, inner, form), form)
         }
         (Value::Array(_) | Value::Map(_) | Value::Record(_) | Value::Union(..), _) => {
             unreachable!("a value should be formatted with the schema that it was read with")
         }
     }
+}
+
+/// Wraps a union's value in an object that names its branch, if `form` has tags. Null is never tagged.
+fn tag_union_value(schema: &Schema, branch: &TypeNode, json: Json, form: JsonForm) -> Json {
+    let has_tags = matches!(form, JsonForm::Avro | JsonForm::HumanReadableTagged);
+    if !has_tags || matches!(branch.kind, TypeKind::Null) {
+        return json;
+    }
+
+    Json::Object(Map::from_iter([(branch.name(schema), json)]))
 }
 
 /// Converts a floating-point number to JSON. Infinity and NaN become strings, as in Avro's JSON encoding. For finite

@@ -5,8 +5,9 @@ mod limits;
 mod object;
 
 use super::Schema;
-use super::shape::{Combination, CombinationPart, SchemaShape, Subschema, Type};
+use super::shape::{Combination, CombinationPart, SchemaShape, Subschema, Type, TypedSchema};
 use crate::incompatibility::{Incompatibility, ReaderWriterLabels};
+use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
 /// Maximum comparison depth. References allow a small schema to nest very deeply.
@@ -48,23 +49,29 @@ struct CompatibilityChecker<'a> {
 }
 
 impl<'a> CompatibilityChecker<'a> {
+    /// Compares two subschemas, or repeats the cached result if they have been compared before.
     fn compare_subschemas(&mut self, reader: Subschema<'a>, writer: Subschema<'a>, path: &str) {
         let key = (
             std::ptr::from_ref(reader.json).addr(),
             std::ptr::from_ref(writer.json).addr(),
         );
-        if let Some(known) = self.result_cache.get(&key) {
+        if let Some(cached) = self.result_cache.get(&key) {
+            // At least one is reported even at the limit, because callers detect a mismatch by the growth of the list.
             let capacity = MAX_DIFFERENCES
                 .saturating_sub(self.incompatibilities.len())
                 .max(1);
             self.incompatibilities
-                .extend(known.iter().take(capacity).cloned());
+                .extend(cached.iter().take(capacity).cloned());
             return;
         }
+
         self.result_cache.insert(key, Vec::new());
         let before = self.incompatibilities.len();
-        let (new, old) = (self.reader.shape(reader), self.writer.shape(writer));
+
+        let new = self.reader.shape(reader);
+        let old = self.writer.shape(writer);
         self.compare_shapes(&new, &old, path);
+
         self.result_cache
             .insert(key, self.incompatibilities[before..].to_vec());
     }
@@ -77,12 +84,14 @@ impl<'a> CompatibilityChecker<'a> {
                 "is nested too deeply or has too many combinations",
             );
         }
+
         self.depth += 1;
         self.comparisons_left -= 1;
         self.compare_shapes_unguarded(new, old, path);
         self.depth -= 1;
     }
 
+    /// Compares the reader's shape `new` with the writer's shape `old`, without checking the limits on work.
     fn compare_shapes_unguarded(
         &mut self,
         new: &SchemaShape<'a>,
@@ -100,37 +109,43 @@ impl<'a> CompatibilityChecker<'a> {
             (new, SchemaShape::Combined(combination, parts)) => {
                 self.compare_combined_writer(new, *combination, parts, path)
             }
-            (SchemaShape::Typed(reader, new_at, new), SchemaShape::Typed(writer, old_at, old))
+            (SchemaShape::Typed(reader, new), SchemaShape::Typed(writer, old))
                 if can_read(*reader, *writer) =>
             {
                 match reader {
-                    Type::String => self.check_string(new, old, path),
-                    Type::Integer | Type::Number => self.check_number(new, old, path),
-                    Type::Array => self.check_array((*new_at, new), (*old_at, old), path),
-                    Type::Object => self.check_object((*new_at, new), (*old_at, old), path),
+                    Type::String => self.check_string(new.keywords, old.keywords, path),
+                    Type::Integer | Type::Number => {
+                        self.check_number(new.keywords, old.keywords, path)
+                    }
+                    Type::Array => self.check_array(new, old, path),
+                    Type::Object => self.check_object(new, old, path),
                     Type::Null | Type::Boolean => {}
                 }
             }
             (SchemaShape::Typed(Type::Integer, ..), SchemaShape::Typed(Type::Number, ..)) => {
                 self.add_incompatibility("TYPE_NARROWED", path, "has a narrower type");
             }
-            (SchemaShape::Enum(new), SchemaShape::Enum(old)) => {
-                if !old.iter().all(|value| new.contains(value)) {
-                    let is_narrower = new.iter().all(|value| old.contains(value));
-                    let reason = if is_narrower {
-                        "ENUM_ARRAY_NARROWED"
-                    } else {
-                        "ENUM_ARRAY_CHANGED"
-                    };
-                    self.add_incompatibility(reason, path, "is missing enum values");
-                }
-            }
+            (SchemaShape::Enum(new), SchemaShape::Enum(old)) => self.compare_enums(new, old, path),
             (SchemaShape::Const(new), SchemaShape::Const(old)) if new == old => {}
             (SchemaShape::Not(new), SchemaShape::Not(old)) => {
                 self.compare_negations(*new, *old, path)
             }
             _ => self.add_incompatibility("TYPE_CHANGED", path, "has a different type"),
         }
+    }
+
+    fn compare_enums(&mut self, new: &[Json], old: &[Json], path: &str) {
+        if old.iter().all(|value| new.contains(value)) {
+            return;
+        }
+
+        let is_narrower = new.iter().all(|value| old.contains(value));
+        let reason = if is_narrower {
+            "ENUM_ARRAY_NARROWED"
+        } else {
+            "ENUM_ARRAY_CHANGED"
+        };
+        self.add_incompatibility(reason, path, "is missing enum values");
     }
 
     /// Compares the `not` subschemas of the reader and the writer. Their roles are swapped for this comparison, because
@@ -160,21 +175,24 @@ impl<'a> CompatibilityChecker<'a> {
         old: &SchemaShape<'a>,
         path: &str,
     ) {
+        let needs_all_parts = combination == Combination::AllOf;
         let before = self.incompatibilities.len();
+
         for part in parts {
             let new = self.reader.part_shape(part);
             self.compare_shapes(&new, old, path);
-            match combination {
-                Combination::AllOf => {}
-                Combination::AnyOf | Combination::OneOf
-                    if self.incompatibilities.len() == before =>
-                {
-                    return;
-                }
-                Combination::AnyOf | Combination::OneOf => self.incompatibilities.truncate(before),
+            if needs_all_parts {
+                continue;
             }
+
+            let part_can_read = self.incompatibilities.len() == before;
+            if part_can_read {
+                return;
+            }
+            self.incompatibilities.truncate(before);
         }
-        if combination != Combination::AllOf {
+
+        if !needs_all_parts {
             self.add_incompatibility(
                 "TYPE_CHANGED",
                 path,
@@ -191,23 +209,32 @@ impl<'a> CompatibilityChecker<'a> {
         parts: &[CombinationPart<'a>],
         path: &str,
     ) {
+        // A value of an `allOf` satisfies every part, so it is enough that the reader can read one of them.
+        let one_part_suffices = combination == Combination::AllOf;
         let before = self.incompatibilities.len();
+
         for part in parts {
             let old = self.writer.part_shape(part);
             self.compare_shapes(new, &old, path);
-            if combination == Combination::AllOf {
-                if self.incompatibilities.len() == before {
-                    return;
-                }
-                self.incompatibilities.truncate(before);
+            if !one_part_suffices {
+                continue;
             }
+
+            let is_part_readable = self.incompatibilities.len() == before;
+            if is_part_readable {
+                return;
+            }
+            self.incompatibilities.truncate(before);
         }
-        if combination == Combination::AllOf || self.incompatibilities.len() > before {
+
+        let are_all_readable = !one_part_suffices && self.incompatibilities.len() == before;
+        if !are_all_readable {
             self.incompatibilities.truncate(before);
             self.add_incompatibility("TYPE_CHANGED", path, "has a different type");
         }
     }
 
+    /// Compares a reader schema and a writer schema that both use `anyOf`, `oneOf` or `allOf`.
     fn compare_combinations(
         &mut self,
         reader: Combination,
@@ -225,29 +252,29 @@ impl<'a> CompatibilityChecker<'a> {
                 "uses a different combining keyword (anyOf, oneOf or allOf)",
             );
         }
-        let (reason, description) = match writer {
-            Combination::AllOf if reader == Combination::AllOf && new.len() > old.len() => {
-                return self.add_incompatibility(
-                    "PRODUCT_TYPE_EXTENDED",
-                    path,
-                    "has more allOf constraints",
-                );
-            }
-            Combination::AnyOf | Combination::OneOf if new.len() < old.len() => {
-                return self.add_incompatibility("SUM_TYPE_NARROWED", path, "has fewer branches");
-            }
-            _ => (
-                "COMBINED_TYPE_SUBSCHEMAS_CHANGED",
-                "has a branch that does not match any old one",
-            ),
-        };
-        let required = match (writer, reader) {
+
+        if reader == Combination::AllOf && new.len() > old.len() {
+            return self.add_incompatibility(
+                "PRODUCT_TYPE_EXTENDED",
+                path,
+                "has more allOf constraints",
+            );
+        }
+        if writer != Combination::AllOf && new.len() < old.len() {
+            return self.add_incompatibility("SUM_TYPE_NARROWED", path, "has fewer branches");
+        }
+
+        let required_pairs = match (writer, reader) {
             (Combination::AllOf, Combination::AllOf) => new.len(),
             (Combination::AllOf, _) => 1,
             (Combination::AnyOf | Combination::OneOf, _) => old.len(),
         };
-        if self.max_matching(new, old) < required {
-            self.add_incompatibility(reason, path, description);
+        if self.max_matching(new, old) < required_pairs {
+            self.add_incompatibility(
+                "COMBINED_TYPE_SUBSCHEMAS_CHANGED",
+                path,
+                "has a branch that does not match any old one",
+            );
         }
     }
 
@@ -255,37 +282,34 @@ impl<'a> CompatibilityChecker<'a> {
     /// number of pairs. This is a maximum bipartite matching, computed with augmenting paths.
     fn max_matching(&mut self, new: &[CombinationPart<'a>], old: &[CombinationPart<'a>]) -> usize {
         let before = self.incompatibilities.len();
-        let mut fits = vec![Vec::new(); old.len()];
-        for (index, old) in old.iter().enumerate() {
-            for (other, new) in new.iter().enumerate() {
-                let (new, old) = (self.reader.part_shape(new), self.writer.part_shape(old));
-                self.compare_shapes(&new, &old, "#");
+        let mut readers_of = vec![Vec::new(); old.len()];
+
+        for (old_index, old_part) in old.iter().enumerate() {
+            for (new_index, new_part) in new.iter().enumerate() {
+                let new_shape = self.reader.part_shape(new_part);
+                let old_shape = self.writer.part_shape(old_part);
+                self.compare_shapes(&new_shape, &old_shape, "#");
+
                 if self.incompatibilities.len() == before {
-                    fits[index].push(other);
+                    readers_of[old_index].push(new_index);
                 }
                 self.incompatibilities.truncate(before);
             }
         }
-        let mut partner = vec![None; new.len()];
-        (0..old.len())
-            .filter(|index| {
-                find_augmenting_path(*index, &fits, &mut partner, &mut vec![false; new.len()])
-            })
-            .count()
+
+        count_pairs(&readers_of, new.len())
     }
 
     fn add_incompatibility(&mut self, reason: &'static str, path: &str, detail: &str) {
         let ReaderWriterLabels { reader, writer } = self.role_labels;
-        let description =
-            format!("The {reader} schema {detail} at path '{path}' than the {writer} schema");
-        let description = match detail.contains("more")
-            || detail.contains("narrower")
-            || detail.contains("fewer")
-        {
-            true => description,
-            false => {
-                format!("The {reader} schema {detail} at path '{path}', unlike the {writer} schema")
-            }
+        let is_comparative = ["more", "narrower", "fewer"]
+            .iter()
+            .any(|word| detail.contains(word));
+
+        let description = if is_comparative {
+            format!("The {reader} schema {detail} at path '{path}' than the {writer} schema")
+        } else {
+            format!("The {reader} schema {detail} at path '{path}', unlike the {writer} schema")
         };
         self.add_described(reason, path, description);
     }
@@ -300,20 +324,39 @@ impl<'a> CompatibilityChecker<'a> {
     }
 }
 
+/// Returns the size of a maximum matching. `readers_of` lists, for each old subschema, the new ones that can read it.
+fn count_pairs(readers_of: &[Vec<usize>], new_count: usize) -> usize {
+    let mut partner = vec![None; new_count];
+    for old in 0..readers_of.len() {
+        find_augmenting_path(old, readers_of, &mut partner, &mut vec![false; new_count]);
+    }
+
+    partner.iter().flatten().count()
+}
+
+/// Pairs the subschema `old` with a new one, moving other pairs if necessary. Returns whether that was possible.
 fn find_augmenting_path(
     old: usize,
-    fits: &[Vec<usize>],
+    readers_of: &[Vec<usize>],
     partner: &mut [Option<usize>],
     tried: &mut [bool],
 ) -> bool {
-    for &new in &fits[old] {
-        if !std::mem::replace(&mut tried[new], true)
-            && partner[new].is_none_or(|other| find_augmenting_path(other, fits, partner, tried))
-        {
+    for &new in &readers_of[old] {
+        if tried[new] {
+            continue;
+        }
+        tried[new] = true;
+
+        let is_free = match partner[new] {
+            None => true,
+            Some(other) => find_augmenting_path(other, readers_of, partner, tried),
+        };
+        if is_free {
             partner[new] = Some(old);
             return true;
         }
     }
+
     false
 }
 

@@ -2,7 +2,7 @@
 
 use super::Schema;
 use crate::sample_budget::SampleBudget;
-use serde_json::{Value as Json, json};
+use serde_json::{Map, Value as Json, json};
 
 pub(crate) fn sample(schema: &Schema, budget: &mut SampleBudget) -> Option<Json> {
     sample_node(schema, schema.resolve_reference(0, "#")?, budget)
@@ -22,44 +22,69 @@ fn sample_node(
                 budget,
             );
         }
-        let given = [
-            &node["const"],
-            &node["examples"][0],
-            &node["default"],
-            &node["enum"][0],
-        ];
-        if let Some(value) = given.into_iter().find(|value| !value.is_null()) {
+
+        if let Some(value) = suggested_value(node) {
             return Some(value.clone());
         }
-        let mut inner = |node| sample_node(schema, (document, node), budget);
-        let types = node["type"]
-            .as_array()
-            .map_or(std::slice::from_ref(&node["type"]), Vec::as_slice);
-        let kind = types
-            .iter()
-            .filter_map(Json::as_str)
-            .find(|kind| *kind != "null");
-        Some(match kind.or(node.get("properties").map(|_| "object")) {
+
+        let mut sample_child = |child| sample_node(schema, (document, child), budget);
+        Some(match sampled_type(node) {
             Some("object") => {
-                let properties = node["properties"].as_object().into_iter().flatten();
-                properties
-                    .filter_map(|(name, property)| Some((name.as_str(), inner(property)?)))
-                    .collect()
+                let mut object = Map::new();
+                for (name, property) in node["properties"].as_object().into_iter().flatten() {
+                    if let Some(value) = sample_child(property) {
+                        object.insert(name.clone(), value);
+                    }
+                }
+                Json::Object(object)
             }
-            Some("array") => node.get("items").and_then(inner).into_iter().collect(),
+            Some("array") => {
+                let item = node.get("items").and_then(sample_child);
+                Json::Array(Vec::from_iter(item))
+            }
             Some("string") => json!(""),
             Some("integer" | "number") => node.get("minimum").cloned().unwrap_or(json!(0)),
             Some("boolean") => json!(false),
             _ => {
-                let branches = ["oneOf", "anyOf", "allOf"]
-                    .into_iter()
-                    .filter_map(|name| node[name].as_array());
-                branches
-                    .flatten()
-                    .filter_map(inner)
-                    .find(|one| !one.is_null())
-                    .unwrap_or_default()
+                let mut samples = branches(node).filter_map(sample_child);
+                samples.find(|sample| !sample.is_null()).unwrap_or_default()
             }
         })
     })
+}
+
+/// Returns the first non-null value that the schema itself gives.
+fn suggested_value(node: &Json) -> Option<&Json> {
+    let given = [
+        &node["const"],
+        &node["examples"][0],
+        &node["default"],
+        &node["enum"][0],
+    ];
+    given.into_iter().find(|value| !value.is_null())
+}
+
+/// Returns the schema's first type other than `null`. Without one, a schema that has properties is an object.
+fn sampled_type(node: &Json) -> Option<&str> {
+    let types = match &node["type"] {
+        Json::Array(types) => types.as_slice(),
+        single => std::slice::from_ref(single),
+    };
+
+    let declared = types
+        .iter()
+        .filter_map(Json::as_str)
+        .find(|kind| *kind != "null");
+    if declared.is_none() && node.get("properties").is_some() {
+        return Some("object");
+    }
+    declared
+}
+
+/// Returns the subschemas of `oneOf`, `anyOf` and `allOf`.
+fn branches(node: &Json) -> impl Iterator<Item = &Json> {
+    ["oneOf", "anyOf", "allOf"]
+        .into_iter()
+        .filter_map(|keyword| node[keyword].as_array())
+        .flatten()
 }

@@ -13,6 +13,13 @@ pub(super) struct Subschema<'a> {
     pub(super) json: &'a Json,
 }
 
+/// A subschema that is a JSON object, with its keywords.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TypedSchema<'a> {
+    subschema: Subschema<'a>,
+    pub(super) keywords: &'a Map<String, Json>,
+}
+
 /// The values that JSON Schema's `type` keyword can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Type {
@@ -42,8 +49,8 @@ pub(super) enum SchemaShape<'a> {
     Any,
     /// `false`: no value.
     Never,
-    /// A single JSON type. The map holds the subschema's keywords, which may constrain the values further.
-    Typed(Type, Subschema<'a>, &'a Map<String, Json>),
+    /// A single JSON type. The subschema's keywords may constrain the values further.
+    Typed(Type, TypedSchema<'a>),
     Const(&'a Json),
     Enum(&'a [Json]),
     Not(Subschema<'a>),
@@ -116,12 +123,32 @@ const COMBINATIONS: [(&str, Combination); 3] = [
     ("oneOf", Combination::OneOf),
 ];
 
+const SIZE_LIMIT_KEYWORDS: [&str; 6] = [
+    "minLength",
+    "maxLength",
+    "minItems",
+    "maxItems",
+    "minProperties",
+    "maxProperties",
+];
+
 /// Maximum length of a `$ref` chain.
 const MAX_REF_CHAIN: usize = 100;
 
 impl<'a> Subschema<'a> {
     pub(super) fn child(self, json: &'a Json) -> Subschema<'a> {
         Subschema { json, ..self }
+    }
+}
+
+impl<'a> TypedSchema<'a> {
+    pub(super) fn child(&self, json: &'a Json) -> Subschema<'a> {
+        self.subschema.child(json)
+    }
+
+    /// Returns the subschema that is the value of a keyword.
+    pub(super) fn keyword(&self, name: &str) -> Option<Subschema<'a>> {
+        self.keywords.get(name).map(|json| self.child(json))
     }
 }
 
@@ -137,45 +164,23 @@ impl Schema {
     /// cannot fail here, because references were validated during parsing.
     pub(super) fn shape<'a>(&'a self, subschema: Subschema<'a>) -> SchemaShape<'a> {
         let subschema = self.follow_refs(subschema).unwrap_or(subschema);
-        let object = match subschema.json {
+        let keywords = match subschema.json {
             Json::Bool(false) => return SchemaShape::Never,
             Json::Object(object) => object,
             _ => return SchemaShape::Any,
         };
-        let mut parts = Vec::new();
-        if let Some(types) = shape_from_types(subschema, object) {
-            parts.push(CombinationPart::Keyword(types));
-        }
-        if let Some(Json::Array(values)) = object.get("enum") {
-            parts.push(CombinationPart::Keyword(SchemaShape::Enum(values)));
-        }
-        if let Some(value) = object.get("const") {
-            parts.push(CombinationPart::Keyword(SchemaShape::Const(value)));
-        }
-        if let Some(inner) = object.get("not") {
-            parts.push(CombinationPart::Keyword(SchemaShape::Not(
-                subschema.child(inner),
-            )));
-        }
-        for (keyword, combination) in COMBINATIONS {
-            if let Some(Json::Array(inner)) = object.get(keyword) {
-                let inner = inner
-                    .iter()
-                    .map(|json| CombinationPart::Schema(subschema.child(json)))
-                    .collect();
-                parts.push(CombinationPart::Keyword(SchemaShape::Combined(
-                    combination,
-                    inner,
-                )));
-            }
-        }
-        match parts.len() {
+
+        let mut shapes = keyword_shapes(TypedSchema {
+            subschema,
+            keywords,
+        });
+        match shapes.len() {
             0 => SchemaShape::Any,
-            1 => match parts.remove(0) {
-                CombinationPart::Keyword(shape) => shape,
-                CombinationPart::Schema(subschema) => self.shape(subschema),
-            },
-            _ => SchemaShape::Combined(Combination::AllOf, parts),
+            1 => shapes.remove(0),
+            _ => {
+                let parts = shapes.into_iter().map(CombinationPart::Keyword).collect();
+                SchemaShape::Combined(Combination::AllOf, parts)
+            }
         }
     }
 
@@ -200,40 +205,50 @@ impl Schema {
         Err(ValidationError("a $ref refers to itself".to_owned()))
     }
 
+    /// Resolves one `$ref` that appears in the document with the index `from`.
     pub(super) fn resolve_ref(
         &self,
         from: usize,
         reference: &str,
     ) -> Result<Subschema<'_>, ValidationError> {
         let (name, fragment) = reference.split_once('#').unwrap_or((reference, ""));
-        let is_match = |document_index: &super::Document| {
-            document_index.name == name
-                || document_index.json.get("$id").and_then(Json::as_str) == Some(name)
-        };
+
         let document_index = match name {
-            "" => Some(from),
-            _ => self
-                .documents
-                .iter()
-                .position(is_match)
-                .or_else(|| self.find_document_by_suffix(name)),
+            "" => from,
+            _ => self.find_document(name)?,
         };
-        let document_index = document_index.ok_or_else(|| {
-            ValidationError(format!(
-                "cannot resolve $ref: the schema has no reference named {name}"
-            ))
-        })?;
+
         let root = &self.documents[document_index].json;
         let json = match fragment {
             "" => Some(root),
             _ if fragment.starts_with('/') => root.pointer(&percent_decode(fragment)),
             anchor => find_anchor(root, anchor),
         };
-        json.map(|json| Subschema {
-            document_index,
-            json,
-        })
-        .ok_or_else(|| ValidationError(format!("cannot resolve $ref: {reference} does not exist")))
+
+        match json {
+            Some(json) => Ok(Subschema {
+                document_index,
+                json,
+            }),
+            None => Err(ValidationError(format!(
+                "cannot resolve $ref: {reference} does not exist"
+            ))),
+        }
+    }
+
+    /// Returns the index of the document with this name or `$id`, or else of one whose name is a suffix of `name`.
+    fn find_document(&self, name: &str) -> Result<usize, ValidationError> {
+        let exact = self.documents.iter().position(|document| {
+            document.name == name || document.json["$id"].as_str() == Some(name)
+        });
+
+        exact
+            .or_else(|| self.find_document_by_suffix(name))
+            .ok_or_else(|| {
+                ValidationError(format!(
+                    "cannot resolve $ref: the schema has no reference named {name}"
+                ))
+            })
     }
 
     /// Returns the index of the document whose name is a suffix of the `$ref` target `name`. An exact match is not
@@ -247,62 +262,82 @@ impl Schema {
     }
 }
 
-fn shape_from_types<'a>(
-    subschema: Subschema<'a>,
-    object: &'a Map<String, Json>,
-) -> Option<SchemaShape<'a>> {
-    let known = |name: &str| {
-        TYPES
-            .iter()
-            .find(|(known, _)| *known == name)
-            .map(|(_, kind)| *kind)
-    };
-    let kinds: Vec<Type> = match object.get("type") {
-        Some(Json::String(name)) => known(name).into_iter().collect(),
-        Some(Json::Array(names)) => names
-            .iter()
-            .filter_map(Json::as_str)
-            .filter_map(known)
-            .collect(),
-        _ => {
-            let is_match =
-                |keywords: &[&str]| keywords.iter().any(|keyword| object.contains_key(*keyword));
-            let implied: Vec<Type> = TYPE_IMPLYING_KEYWORDS
-                .iter()
-                .filter(|(_, keywords)| is_match(keywords))
-                .map(|(kind, _)| *kind)
-                .collect();
-            return match implied.as_slice() {
-                [] => None,
-                [kind] => Some(SchemaShape::Typed(*kind, subschema, object)),
-                _ => Some(combine_types(
-                    Combination::AllOf,
-                    &implied,
-                    subschema,
-                    object,
-                )),
-            };
-        }
-    };
-    match kinds.as_slice() {
-        [kind] => Some(SchemaShape::Typed(*kind, subschema, object)),
-        _ => Some(combine_types(Combination::AnyOf, &kinds, subschema, object)),
+/// Returns one shape for each keyword that constrains the values. A value must match all of them.
+fn keyword_shapes(schema: TypedSchema<'_>) -> Vec<SchemaShape<'_>> {
+    let mut shapes = Vec::from_iter(shape_from_types(schema));
+
+    if let Some(Json::Array(values)) = schema.keywords.get("enum") {
+        shapes.push(SchemaShape::Enum(values));
     }
+    if let Some(value) = schema.keywords.get("const") {
+        shapes.push(SchemaShape::Const(value));
+    }
+    if let Some(excluded) = schema.keyword("not") {
+        shapes.push(SchemaShape::Not(excluded));
+    }
+
+    for (keyword, combination) in COMBINATIONS {
+        if let Some(Json::Array(members)) = schema.keywords.get(keyword) {
+            let parts = members
+                .iter()
+                .map(|json| CombinationPart::Schema(schema.child(json)))
+                .collect();
+            shapes.push(SchemaShape::Combined(combination, parts));
+        }
+    }
+
+    shapes
 }
 
+/// Returns the shape of the types that a schema declares or implies, or `None` if it has none.
+fn shape_from_types(schema: TypedSchema<'_>) -> Option<SchemaShape<'_>> {
+    let names = match schema.keywords.get("type") {
+        Some(name @ Json::String(_)) => std::slice::from_ref(name),
+        Some(Json::Array(names)) => names.as_slice(),
+        _ => return shape_from_implied_types(schema),
+    };
+
+    let declared: Vec<Type> = names.iter().filter_map(parse_type).collect();
+    Some(combine_types(Combination::AnyOf, &declared, schema))
+}
+
+fn shape_from_implied_types(schema: TypedSchema<'_>) -> Option<SchemaShape<'_>> {
+    let mut implied = Vec::new();
+    for (kind, keywords) in TYPE_IMPLYING_KEYWORDS {
+        if keywords
+            .iter()
+            .any(|keyword| schema.keywords.contains_key(*keyword))
+        {
+            implied.push(kind);
+        }
+    }
+    if implied.is_empty() {
+        return None;
+    }
+
+    Some(combine_types(Combination::AllOf, &implied, schema))
+}
+
+fn parse_type(name: &Json) -> Option<Type> {
+    let name = name.as_str()?;
+    let (_, kind) = TYPES.iter().find(|(type_name, _)| *type_name == name)?;
+    Some(*kind)
+}
+
+/// Returns the combination of `kinds`, or the plain type if there is exactly one.
 fn combine_types<'a>(
     combination: Combination,
     kinds: &[Type],
-    subschema: Subschema<'a>,
-    object: &'a Map<String, Json>,
+    schema: TypedSchema<'a>,
 ) -> SchemaShape<'a> {
-    SchemaShape::Combined(
-        combination,
-        kinds
-            .iter()
-            .map(|kind| CombinationPart::Keyword(SchemaShape::Typed(*kind, subschema, object)))
-            .collect(),
-    )
+    if let [kind] = kinds {
+        return SchemaShape::Typed(*kind, schema);
+    }
+
+    let parts = kinds
+        .iter()
+        .map(|kind| CombinationPart::Keyword(SchemaShape::Typed(*kind, schema)));
+    SchemaShape::Combined(combination, parts.collect())
 }
 
 fn find_anchor<'a>(json: &'a Json, anchor: &str) -> Option<&'a Json> {
@@ -315,6 +350,7 @@ fn find_anchor<'a>(json: &'a Json, anchor: &str) -> Option<&'a Json> {
     if is_match("$anchor") || is_match("$id") {
         return Some(json);
     }
+
     match json {
         Json::Array(items) => items.iter().find_map(|item| find_anchor(item, anchor)),
         Json::Object(object) => object.values().find_map(|value| find_anchor(value, anchor)),
@@ -337,6 +373,7 @@ pub(super) fn check_well_formed(schema: &Schema) -> Result<(), ValidationError> 
     Ok(())
 }
 
+/// Checks that a subschema and all subschemas in it are well formed.
 fn check_subschema(schema: &Schema, subschema: Subschema<'_>) -> Result<(), ValidationError> {
     let object = match subschema.json {
         Json::Bool(_) => return Ok(()),
@@ -347,26 +384,27 @@ fn check_subschema(schema: &Schema, subschema: Subschema<'_>) -> Result<(), Vali
             )));
         }
     };
+
     if object.get("$ref").is_some_and(Json::is_string) {
         schema.follow_refs(subschema)?;
     }
     check_types(object)?;
     check_limits(object)?;
+
     for (keyword, value) in object {
         match (keyword.as_str(), value) {
             (
                 "properties" | "patternProperties" | "definitions" | "$defs" | "dependentSchemas",
                 Json::Object(inner),
             ) => {
-                inner
-                    .values()
-                    .try_for_each(|json| check_subschema(schema, subschema.child(json)))?;
+                for json in inner.values() {
+                    check_subschema(schema, subschema.child(json))?;
+                }
             }
-            ("allOf" | "anyOf" | "oneOf" | "prefixItems", Json::Array(inner))
-            | ("items", Json::Array(inner)) => {
-                inner
-                    .iter()
-                    .try_for_each(|json| check_subschema(schema, subschema.child(json)))?;
+            ("allOf" | "anyOf" | "oneOf" | "prefixItems" | "items", Json::Array(inner)) => {
+                for json in inner {
+                    check_subschema(schema, subschema.child(json))?;
+                }
             }
             (
                 "items"
@@ -390,11 +428,12 @@ fn check_subschema(schema: &Schema, subschema: Subschema<'_>) -> Result<(), Vali
             _ => {}
         }
     }
+
     Ok(())
 }
 
 fn check_types(object: &Map<String, Json>) -> Result<(), ValidationError> {
-    let is_known = |name: &Json| TYPES.iter().any(|(known, _)| name.as_str() == Some(known));
+    let is_known = |name: &Json| parse_type(name).is_some();
     match object.get("type") {
         None => Ok(()),
         Some(Json::Array(names)) if names.iter().all(is_known) => Ok(()),
@@ -403,28 +442,29 @@ fn check_types(object: &Map<String, Json>) -> Result<(), ValidationError> {
     }
 }
 
+/// Checks that limits on numbers are numbers, and that limits on sizes are non-negative integers.
 fn check_limits(object: &Map<String, Json>) -> Result<(), ValidationError> {
-    let is_number = ["minimum", "maximum", "multipleOf"];
-    let is_count = [
-        "minLength",
-        "maxLength",
-        "minItems",
-        "maxItems",
-        "minProperties",
-        "maxProperties",
-    ];
-    let is_invalid = |keyword: &&&str| match object.get(**keyword) {
-        None => false,
-        Some(value) if is_number.contains(*keyword) => !value.is_number(),
-        Some(value) => value
-            .as_f64()
-            .is_none_or(|value| value < 0.0 || value.fract() != 0.0),
-    };
-    match is_number.iter().chain(&is_count).find(is_invalid) {
-        None => Ok(()),
-        Some(keyword) => Err(ValidationError(format!(
-            "{keyword} is {}",
-            object[*keyword]
-        ))),
+    for keyword in ["minimum", "maximum", "multipleOf"] {
+        if let Some(value) = object.get(keyword)
+            && !value.is_number()
+        {
+            return Err(ValidationError(format!("{keyword} is {value}")));
+        }
     }
+
+    for keyword in SIZE_LIMIT_KEYWORDS {
+        if let Some(value) = object.get(keyword)
+            && !is_count(value)
+        {
+            return Err(ValidationError(format!("{keyword} is {value}")));
+        }
+    }
+
+    Ok(())
+}
+
+fn is_count(value: &Json) -> bool {
+    value
+        .as_f64()
+        .is_some_and(|value| value >= 0.0 && value.fract() == 0.0)
 }

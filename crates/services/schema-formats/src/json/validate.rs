@@ -21,6 +21,8 @@ const UNSUPPORTED_KEYWORDS: [&str; 4] = [
     "$dynamicRef",
     "$recursiveRef",
 ];
+/// How far a quotient may be from an integer and still satisfy `multipleOf`.
+const MULTIPLE_OF_TOLERANCE: f64 = 1e-9;
 
 type Object = Map<String, Json>;
 type JsonValidationResult = Result<(), String>;
@@ -52,6 +54,7 @@ impl<'a> Validator<'a> {
                 "validation exceeded the limit on nesting depth or number of steps".to_owned(),
             );
         }
+
         self.depth += 1;
         self.steps_left -= 1;
         let checked = self.check_keywords(subschema, value, at);
@@ -59,6 +62,7 @@ impl<'a> Validator<'a> {
         checked
     }
 
+    /// Checks a value against every keyword of a subschema. `at` is the value's JSON pointer, for error messages.
     fn check_keywords(
         &mut self,
         subschema: Subschema<'a>,
@@ -74,28 +78,11 @@ impl<'a> Validator<'a> {
             Json::Object(schema) => schema,
             _ => return Err(format!("{} is not allowed", path_label(at))),
         };
-        if let Some(keyword) = UNSUPPORTED_KEYWORDS
-            .iter()
-            .find(|keyword| schema.contains_key(**keyword))
-        {
-            return Err(format!(
-                "the schema uses {keyword}, which the validator does not support"
-            ));
-        }
+
+        check_supported(schema)?;
         check_type(schema, value, at)?;
-        if schema
-            .get("enum")
-            .and_then(Json::as_array)
-            .is_some_and(|values| !values.iter().any(|one| json_equal(one, value)))
-        {
-            return Err(format!("{} is not one of the enum values", path_label(at)));
-        }
-        if schema
-            .get("const")
-            .is_some_and(|one| !json_equal(one, value))
-        {
-            return Err(format!("{} must be {}", path_label(at), schema["const"]));
-        }
+        check_allowed_values(schema, value, at)?;
+
         match value {
             Json::Number(number) => check_number(schema, number.as_f64().unwrap_or_default(), at)?,
             Json::String(text) => check_text(schema, text, at)?,
@@ -103,9 +90,11 @@ impl<'a> Validator<'a> {
             Json::Object(object) => self.check_object(subschema, schema, object, at)?,
             Json::Null | Json::Bool(_) => {}
         }
+
         self.check_combinations(subschema, schema, value, at)
     }
 
+    /// Checks the keywords that apply other subschemas to the same value: `allOf`, `anyOf`, `oneOf`, `not` and `if`.
     fn check_combinations(
         &mut self,
         subschema: Subschema<'a>,
@@ -113,63 +102,71 @@ impl<'a> Validator<'a> {
         value: &Json,
         at: &str,
     ) -> JsonValidationResult {
-        let parts = |keyword: &str| schema.get(keyword).and_then(Json::as_array);
-        for part in parts("allOf").into_iter().flatten() {
-            self.validate_value(subschema.child(part), value, at)?;
-        }
-        for (keyword, is_one) in [("anyOf", false), ("oneOf", true)] {
-            let Some(parts) = parts(keyword) else {
-                continue;
-            };
-            let mut fitting = 0;
-            let mut message = String::new();
+        if let Some(Json::Array(parts)) = schema.get("allOf") {
             for part in parts {
-                match self.validate_value(subschema.child(part), value, at) {
-                    Ok(()) => fitting += 1,
-                    Err(reason) => message = reason,
-                }
-            }
-            match fitting {
-                0 => {
-                    return Err(format!(
-                        "{} matches no subschema of {keyword}: {message}",
-                        path_label(at)
-                    ));
-                }
-                2.. if is_one => {
-                    return Err(format!(
-                        "{} matches more than one subschema of oneOf",
-                        path_label(at)
-                    ));
-                }
-                _ => {}
+                self.validate_value(subschema.child(part), value, at)?;
             }
         }
-        if schema.get("not").is_some_and(|inner| {
-            self.validate_value(subschema.child(inner), value, at)
-                .is_ok()
-        }) {
-            return Err(format!(
-                "{} matches the schema excluded by `not`",
-                path_label(at)
-            ));
+
+        for keyword in ["anyOf", "oneOf"] {
+            if let Some(Json::Array(parts)) = schema.get(keyword) {
+                self.check_alternatives(subschema, keyword, parts, value, at)?;
+            }
         }
+
+        if let Some(excluded) = schema.get("not") {
+            let outcome = self.validate_value(subschema.child(excluded), value, at);
+            if outcome.is_ok() {
+                return Err(format!(
+                    "{} matches the schema excluded by `not`",
+                    path_label(at)
+                ));
+            }
+        }
+
         if let Some(condition) = schema.get("if") {
-            let branch = if self
-                .validate_value(subschema.child(condition), value, at)
-                .is_ok()
-            {
-                "then"
-            } else {
-                "else"
-            };
+            let outcome = self.validate_value(subschema.child(condition), value, at);
+            let branch = if outcome.is_ok() { "then" } else { "else" };
             if let Some(branch) = schema.get(branch) {
                 self.validate_value(subschema.child(branch), value, at)?;
             }
         }
+
         Ok(())
     }
 
+    /// Checks that a value matches at least one of the `parts` of `anyOf`, or exactly one of those of `oneOf`.
+    fn check_alternatives(
+        &mut self,
+        subschema: Subschema<'a>,
+        keyword: &str,
+        parts: &'a [Json],
+        value: &Json,
+        at: &str,
+    ) -> JsonValidationResult {
+        let mut match_count = 0;
+        let mut last_reason = String::new();
+        for part in parts {
+            match self.validate_value(subschema.child(part), value, at) {
+                Ok(()) => match_count += 1,
+                Err(reason) => last_reason = reason,
+            }
+        }
+
+        let label = path_label(at);
+        if match_count == 0 {
+            return Err(format!(
+                "{label} matches no subschema of {keyword}: {last_reason}"
+            ));
+        }
+        if match_count > 1 && keyword == "oneOf" {
+            return Err(format!("{label} matches more than one subschema of oneOf"));
+        }
+
+        Ok(())
+    }
+
+    /// Checks an array's length, the uniqueness and the schemas of its items, and `contains`.
     fn check_array(
         &mut self,
         subschema: Subschema<'a>,
@@ -178,50 +175,30 @@ impl<'a> Validator<'a> {
         at: &str,
     ) -> JsonValidationResult {
         check_count(schema, ["minItems", "maxItems"], items.len(), "items", at)?;
-        let is_repeated = |(index, item): (usize, &Json)| {
-            items[..index].iter().any(|other| json_equal(other, item))
-        };
-        if schema.get("uniqueItems") == Some(&Json::Bool(true))
-            && items.iter().enumerate().any(is_repeated)
-        {
-            return Err(format!("{} has duplicate items", path_label(at)));
-        }
-        let (first, rest) = match (schema.get("prefixItems"), schema.get("items")) {
-            (Some(Json::Array(first)), rest) => (first.as_slice(), rest),
-            (_, Some(Json::Array(first))) => (first.as_slice(), schema.get("additionalItems")),
-            (_, rest) => (&[][..], rest),
-        };
+        check_unique_items(schema, items, at)?;
+
+        let (leading, rest) = item_schemas(schema);
         for (index, item) in items.iter().enumerate() {
-            if let Some(expected) = first.get(index).or(rest) {
+            if let Some(expected) = leading.get(index).or(rest) {
                 self.validate_value(subschema.child(expected), item, &format!("{at}/{index}"))?;
             }
         }
+
         if let Some(expected) = schema.get("contains") {
-            let count = items
-                .iter()
-                .filter(|item| {
-                    self.validate_value(subschema.child(expected), item, at)
-                        .is_ok()
-                })
-                .count();
-            let limit = |keyword: &str| {
-                schema
-                    .get(keyword)
-                    .and_then(Json::as_u64)
-                    .and_then(|n| usize::try_from(n).ok())
-            };
-            if count < limit("minContains").unwrap_or(1)
-                || limit("maxContains").is_some_and(|max| count > max)
-            {
-                return Err(format!(
-                    "{} has {count} items matching `contains`, outside the allowed range",
-                    path_label(at)
-                ));
+            let mut match_count = 0;
+            for item in items {
+                let outcome = self.validate_value(subschema.child(expected), item, at);
+                if outcome.is_ok() {
+                    match_count += 1;
+                }
             }
+            check_contains_count(schema, match_count, at)?;
         }
+
         Ok(())
     }
 
+    /// Checks an object's size, its required properties, the name and value of each property, and its dependencies.
     fn check_object(
         &mut self,
         subschema: Subschema<'a>,
@@ -236,104 +213,209 @@ impl<'a> Validator<'a> {
             "properties",
             at,
         )?;
-        let part = |keyword: &str| schema.get(keyword).and_then(Json::as_object);
         check_required(schema.get("required"), object, at)?;
+
         for (name, value) in object {
             let at = format!("{at}/{name}");
             if let Some(names) = schema.get("propertyNames") {
                 self.validate_value(subschema.child(names), &Json::from(name.as_str()), &at)?;
             }
-            let patterns = part("patternProperties").into_iter().flatten();
-            let declared = part("properties").and_then(|properties| properties.get(name));
-            let mut expected: Vec<&Json> = declared.into_iter().collect();
-            for (pattern, inner) in patterns {
-                if is_match(pattern, name)? {
-                    expected.push(inner);
-                }
-            }
-            if expected.is_empty() {
-                expected.extend(schema.get("additionalProperties"));
-            }
-            for inner in expected {
-                self.validate_value(subschema.child(inner), value, &at)?;
+            for expected in property_schemas(schema, name)? {
+                self.validate_value(subschema.child(expected), value, &at)?;
             }
         }
-        for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
-            for (_, expected) in part(keyword)
-                .into_iter()
-                .flatten()
-                .filter(|(name, _)| object.contains_key(*name))
-            {
-                match expected {
-                    Json::Array(_) => check_required(Some(expected), object, at)?,
-                    inner => self.validate_value(
-                        subschema.child(inner),
-                        &Json::Object(object.clone()),
-                        at,
-                    )?,
-                }
+
+        for dependency in triggered_dependencies(schema, object) {
+            if dependency.is_array() {
+                check_required(Some(dependency), object, at)?;
+            } else {
+                self.validate_value(
+                    subschema.child(dependency),
+                    &Json::Object(object.clone()),
+                    at,
+                )?;
             }
         }
+
         Ok(())
     }
 }
 
+fn check_supported(schema: &Object) -> JsonValidationResult {
+    for keyword in UNSUPPORTED_KEYWORDS {
+        if schema.contains_key(keyword) {
+            return Err(format!(
+                "the schema uses {keyword}, which the validator does not support"
+            ));
+        }
+    }
+
+    Ok(())
+}
+
+/// Checks `enum` and `const`.
+fn check_allowed_values(schema: &Object, value: &Json, at: &str) -> JsonValidationResult {
+    if let Some(Json::Array(allowed)) = schema.get("enum")
+        && !allowed.iter().any(|allowed| json_equal(allowed, value))
+    {
+        return Err(format!("{} is not one of the enum values", path_label(at)));
+    }
+
+    if let Some(constant) = schema.get("const")
+        && !json_equal(constant, value)
+    {
+        return Err(format!("{} must be {constant}", path_label(at)));
+    }
+
+    Ok(())
+}
+
+fn check_unique_items(schema: &Object, items: &[Json], at: &str) -> JsonValidationResult {
+    if schema.get("uniqueItems") != Some(&Json::Bool(true)) {
+        return Ok(());
+    }
+
+    for (index, item) in items.iter().enumerate() {
+        if items[..index].iter().any(|other| json_equal(other, item)) {
+            return Err(format!("{} has duplicate items", path_label(at)));
+        }
+    }
+
+    Ok(())
+}
+
+/// Returns the schemas of an array's leading items, and the schema of all remaining items.
+fn item_schemas(schema: &Object) -> (&[Json], Option<&Json>) {
+    match (schema.get("prefixItems"), schema.get("items")) {
+        (Some(Json::Array(leading)), rest) => (leading.as_slice(), rest),
+        (_, Some(Json::Array(leading))) => (leading.as_slice(), schema.get("additionalItems")),
+        (_, rest) => (&[], rest),
+    }
+}
+
+/// Checks the number of items that match `contains` against `minContains` and `maxContains`.
+fn check_contains_count(schema: &Object, count: u64, at: &str) -> JsonValidationResult {
+    let min = schema
+        .get("minContains")
+        .and_then(Json::as_u64)
+        .unwrap_or(1);
+    let max = schema
+        .get("maxContains")
+        .and_then(Json::as_u64)
+        .unwrap_or(u64::MAX);
+
+    if count < min || count > max {
+        return Err(format!(
+            "{} has {count} items matching `contains`, outside the allowed range",
+            path_label(at)
+        ));
+    }
+
+    Ok(())
+}
+
+/// Returns the schemas that apply to the property `name`: those that declare it or match it by pattern, or else
+/// `additionalProperties`.
+fn property_schemas<'a>(schema: &'a Object, name: &str) -> Result<Vec<&'a Json>, String> {
+    let mut schemas = Vec::new();
+    if let Some(Json::Object(properties)) = schema.get("properties") {
+        schemas.extend(properties.get(name));
+    }
+
+    if let Some(Json::Object(patterns)) = schema.get("patternProperties") {
+        for (pattern, pattern_schema) in patterns {
+            if is_match(pattern, name)? {
+                schemas.push(pattern_schema);
+            }
+        }
+    }
+
+    if schemas.is_empty() {
+        schemas.extend(schema.get("additionalProperties"));
+    }
+    Ok(schemas)
+}
+
+/// Returns the dependencies of the properties that `object` has. Each is a list of names or a schema.
+fn triggered_dependencies<'a>(
+    schema: &'a Object,
+    object: &Object,
+) -> impl Iterator<Item = &'a Json> {
+    let keywords = ["dependencies", "dependentRequired", "dependentSchemas"];
+    let dependencies = keywords
+        .into_iter()
+        .filter_map(|keyword| schema.get(keyword)?.as_object())
+        .flatten();
+
+    dependencies
+        .filter(|(name, _)| object.contains_key(*name))
+        .map(|(_, dependency)| dependency)
+}
+
 fn check_type(schema: &Object, value: &Json, at: &str) -> JsonValidationResult {
-    let is = |name: &Json| match (name.as_str().unwrap_or_default(), value) {
-        ("null", Json::Null) | ("boolean", Json::Bool(_)) | ("number", Json::Number(_)) => true,
-        ("integer", Json::Number(number)) => {
-            !number.is_f64() || number.as_f64().is_some_and(|n| n.fract() == 0.0)
-        }
-        ("string", Json::String(_)) | ("array", Json::Array(_)) | ("object", Json::Object(_)) => {
-            true
-        }
-        _ => false,
-    };
     match schema.get("type") {
         None => Ok(()),
-        Some(Json::Array(names)) if names.iter().any(is) => Ok(()),
-        Some(name) if is(name) => Ok(()),
+        Some(Json::Array(names)) if names.iter().any(|name| has_type(value, name)) => Ok(()),
+        Some(name) if has_type(value, name) => Ok(()),
         Some(expected) => Err(format!("{} must be {expected}", path_label(at))),
     }
 }
 
+fn has_type(value: &Json, type_name: &Json) -> bool {
+    match type_name.as_str().unwrap_or_default() {
+        "null" => value.is_null(),
+        "boolean" => value.is_boolean(),
+        "number" => value.is_number(),
+        "integer" => value.as_f64().is_some_and(|number| number.fract() == 0.0),
+        "string" => value.is_string(),
+        "array" => value.is_array(),
+        "object" => value.is_object(),
+        _ => false,
+    }
+}
+
+/// Checks a number against the schema's limits and `multipleOf`, and reports the first violation.
 fn check_number(schema: &Object, number: f64, at: &str) -> JsonValidationResult {
     let limit = |keyword: &str| schema.get(keyword).and_then(Json::as_f64);
+    // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are booleans that modify `minimum` and `maximum`.
     let is_exclusive = |keyword: &str| schema.get(keyword) == Some(&Json::Bool(true));
-    let violations = [
-        (
-            "minimum",
-            limit("minimum").is_some_and(|min| {
-                number < min || (number == min && is_exclusive("exclusiveMinimum"))
-            }),
-        ),
-        (
-            "maximum",
-            limit("maximum").is_some_and(|max| {
-                number > max || (number == max && is_exclusive("exclusiveMaximum"))
-            }),
-        ),
-        (
-            "exclusiveMinimum",
-            limit("exclusiveMinimum").is_some_and(|min| number <= min),
-        ),
-        (
-            "exclusiveMaximum",
-            limit("exclusiveMaximum").is_some_and(|max| number >= max),
-        ),
-        (
-            "multipleOf",
-            limit("multipleOf").is_some_and(|factor| (number / factor).fract().abs() > 1e-9),
-        ),
-    ];
-    match violations.iter().find(|(_, is_violated)| *is_violated) {
-        None => Ok(()),
-        Some((keyword, _)) => Err(format!(
+    let violation = |keyword: &str| {
+        Err(format!(
             "{} violates {keyword} {}",
             path_label(at),
-            schema[*keyword]
-        )),
+            schema[keyword]
+        ))
+    };
+
+    if let Some(min) = limit("minimum")
+        && (number < min || (number == min && is_exclusive("exclusiveMinimum")))
+    {
+        return violation("minimum");
     }
+    if let Some(max) = limit("maximum")
+        && (number > max || (number == max && is_exclusive("exclusiveMaximum")))
+    {
+        return violation("maximum");
+    }
+
+    if let Some(min) = limit("exclusiveMinimum")
+        && number <= min
+    {
+        return violation("exclusiveMinimum");
+    }
+    if let Some(max) = limit("exclusiveMaximum")
+        && number >= max
+    {
+        return violation("exclusiveMaximum");
+    }
+
+    if let Some(factor) = limit("multipleOf")
+        && (number / factor).fract().abs() > MULTIPLE_OF_TOLERANCE
+    {
+        return violation("multipleOf");
+    }
+
+    Ok(())
 }
 
 fn check_text(schema: &Object, text: &str, at: &str) -> JsonValidationResult {
@@ -360,12 +442,13 @@ fn check_count(
     at: &str,
 ) -> JsonValidationResult {
     let limit = |keyword: &str| schema.get(keyword).and_then(Json::as_f64);
-    match limit(min).is_some_and(|min| (count as f64) < min)
-        || limit(max).is_some_and(|max| count as f64 > max)
-    {
-        true => Err(format!("{} has {count} {unit}", path_label(at))),
-        false => Ok(()),
+    let is_too_few = limit(min).is_some_and(|min| (count as f64) < min);
+    let is_too_many = limit(max).is_some_and(|max| count as f64 > max);
+
+    if is_too_few || is_too_many {
+        return Err(format!("{} has {count} {unit}", path_label(at)));
     }
+    Ok(())
 }
 
 fn check_required(names: Option<&Json>, object: &Object, at: &str) -> JsonValidationResult {

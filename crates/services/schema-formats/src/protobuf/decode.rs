@@ -32,6 +32,8 @@ const WELL_KNOWN_FILES: [&str; 6] = [
     "wrappers",
 ];
 const ANY: &str = "google.protobuf.Any";
+const ANY_TYPE_URL_FIELD: u32 = 1;
+const ANY_VALUE_FIELD: u32 = 2;
 
 type Result<T> = std::result::Result<T, ValidationError>;
 
@@ -66,11 +68,13 @@ impl Decoder {
             )));
         }
         self.memory.reserve(MESSAGE_BYTES)?;
+
         while !bytes.is_empty() {
             let (number, wire_type) = decode_key(bytes).map_err(invalid)?;
             let kind = message.and_then(|message| field_kind(message, number));
             let nested = kind.as_ref().and_then(Kind::as_message);
             self.memory.reserve(VALUE_BYTES / 2)?;
+
             match wire_type {
                 WireType::Varint => decode_varint(bytes).map(drop).map_err(invalid)?,
                 WireType::ThirtyTwoBit => take(bytes, 4).map(drop)?,
@@ -80,28 +84,24 @@ impl Decoder {
                 WireType::LengthDelimited => {
                     let length = decode_varint(bytes).map_err(invalid)?;
                     let mut payload = take(bytes, usize::try_from(length).map_err(invalid)?)?;
-                    match &kind {
-                        Some(Kind::Message(_)) => {
-                            self.reserve_message(nested, &mut payload, depth + 1)?
-                        }
-                        Some(Kind::String | Kind::Bytes) | None => {
-                            self.memory.reserve(payload.len())?
-                        }
-                        Some(kind) => self
-                            .memory
-                            .reserve(packed_count(kind, payload) * (VALUE_BYTES / 2))?,
+                    match nested {
+                        Some(_) => self.reserve_message(nested, &mut payload, depth + 1)?,
+                        None => self.memory.reserve(decoded_bytes(kind.as_ref(), payload))?,
                     }
                 }
             }
         }
+
         Ok(())
     }
 
+    /// Converts a message to a JSON object, or to the special JSON form of a well-known type.
     fn message_to_json(&mut self, message: &DynamicMessage, depth: usize) -> Result<Json> {
         let descriptor = message.descriptor();
         if descriptor.full_name() == ANY {
             return self.any_to_json(message, depth);
         }
+
         // A value without a JSON form, such as a `Value` that holds NaN, is written as an ordinary message.
         if has_special_json_form(&descriptor)
             && let Ok(json) = message
@@ -109,54 +109,64 @@ impl Decoder {
         {
             return Ok(json);
         }
+
         let mut object = Map::new();
-        for field in descriptor
-            .fields()
-            .filter(|field| !field.supports_presence() || message.has_field(field))
-        {
+        for field in descriptor.fields() {
+            let is_absent = field.supports_presence() && !message.has_field(&field);
+            if is_absent {
+                continue;
+            }
+
             self.memory.reserve(field.name().len())?;
             let json = self.value_to_json(&message.get_field(&field), &field.kind(), depth)?;
             object.insert(field.name().to_owned(), json);
         }
+
         for (extension, value) in message.extensions() {
             self.memory.reserve(extension.json_name().len())?;
-            object.insert(
-                extension.json_name().to_owned(),
-                self.value_to_json(value, &extension.kind(), depth)?,
-            );
+            let json = self.value_to_json(value, &extension.kind(), depth)?;
+            object.insert(extension.json_name().to_owned(), json);
         }
+
         Ok(Json::Object(object))
     }
 
+    /// Converts an `Any` to an object with its `@type` and its unpacked payload. A payload that cannot be unpacked is
+    /// written in base64.
     fn any_to_json(&mut self, any: &DynamicMessage, depth: usize) -> Result<Json> {
-        let (url, payload) = (any.get_field_by_number(1), any.get_field_by_number(2));
+        let url = any.get_field_by_number(ANY_TYPE_URL_FIELD);
         let url = url.as_deref().and_then(Value::as_str).unwrap_or_default();
+        let payload = any.get_field_by_number(ANY_VALUE_FIELD);
         let payload = payload
             .as_deref()
             .and_then(Value::as_bytes)
             .map_or(&[][..], |bytes| &bytes[..]);
+
         let mut object = Map::new();
         if url.is_empty() && payload.is_empty() {
             return Ok(Json::Object(object));
         }
         object.insert("@type".to_owned(), url.into());
-        let name = url.rsplit_once('/').map_or(url, |(_, name)| name);
-        let known = any
-            .descriptor()
-            .parent_pool()
-            .get_message_by_name(name)
-            .filter(|_| depth < MAX_UNPACKED_DEPTH);
-        let is_wrapped = known.as_ref().is_some_and(has_special_json_form);
-        let value = match known.map(|descriptor| self.unpack(descriptor, payload, depth)) {
-            Some(Ok(Json::Object(fields))) if !is_wrapped => {
-                object.extend(fields);
-                return Ok(Json::Object(object));
+
+        if depth < MAX_UNPACKED_DEPTH
+            && let Some(descriptor) = packed_type(any, url)
+        {
+            let is_special = has_special_json_form(&descriptor);
+            match self.unpack(descriptor, payload, depth) {
+                Ok(Json::Object(fields)) if !is_special => {
+                    object.extend(fields);
+                    return Ok(Json::Object(object));
+                }
+                Ok(json) => {
+                    object.insert("value".to_owned(), json);
+                    return Ok(Json::Object(object));
+                }
+                Err(error) if self.memory.is_exceeded() => return Err(error),
+                Err(_) => {}
             }
-            Some(Ok(json)) => json,
-            Some(Err(error)) if self.memory.is_exceeded() => return Err(error),
-            Some(Err(_)) | None => STANDARD.encode(payload).into(),
-        };
-        object.insert("value".to_owned(), value);
+        }
+
+        object.insert("value".to_owned(), STANDARD.encode(payload).into());
         Ok(Json::Object(object))
     }
 
@@ -173,8 +183,10 @@ impl Decoder {
         )
     }
 
+    /// Converts the value of a field to JSON. As the JSON mapping requires, 64-bit integers become strings.
     fn value_to_json(&mut self, value: &Value, kind: &Kind, depth: usize) -> Result<Json> {
         self.memory.reserve(VALUE_BYTES)?;
+
         Ok(match value {
             Value::Bool(value) => Json::from(*value),
             Value::I32(number) => Json::from(*number),
@@ -189,25 +201,21 @@ impl Decoder {
             Value::Bytes(bytes) => Json::from(STANDARD.encode(bytes)),
             Value::EnumNumber(number) => self.enum_to_json(*number, kind)?,
             Value::Message(message) => self.message_to_json(message, depth + 1)?,
-            Value::List(items) => Json::Array(
-                items
+            Value::List(items) => {
+                let items = items
                     .iter()
-                    .map(|item| self.value_to_json(item, kind, depth))
-                    .collect::<Result<_>>()?,
-            ),
+                    .map(|item| self.value_to_json(item, kind, depth));
+                Json::Array(items.collect::<Result<_>>()?)
+            }
             Value::Map(entries) => {
-                let entry = kind
-                    .as_message()
-                    .expect("the type of a map field should be its entry message");
-                let kind = entry.map_entry_value_field().kind();
+                let value_kind = map_value_kind(kind);
                 let mut entries: Vec<(&MapKey, &Value)> = entries.iter().collect();
                 entries.sort_unstable_by_key(|(key, _)| *key);
+
                 let mut object = Map::new();
                 for (key, value) in entries {
-                    object.insert(
-                        map_key_to_string(key),
-                        self.value_to_json(value, &kind, depth)?,
-                    );
+                    let json = self.value_to_json(value, &value_kind, depth)?;
+                    object.insert(map_key_to_string(key), json);
                 }
                 Json::Object(object)
             }
@@ -229,6 +237,19 @@ impl Decoder {
     }
 }
 
+/// Returns the message type that the type URL of an `Any` names, if the schema has it.
+fn packed_type(any: &DynamicMessage, url: &str) -> Option<MessageDescriptor> {
+    let name = url.rsplit_once('/').map_or(url, |(_, name)| name);
+    any.descriptor().parent_pool().get_message_by_name(name)
+}
+
+fn map_value_kind(map: &Kind) -> Kind {
+    let entry = map
+        .as_message()
+        .expect("the type of a map field should be its entry message");
+    entry.map_entry_value_field().kind()
+}
+
 fn has_special_json_form(message: &MessageDescriptor) -> bool {
     if message.package_name() != "google.protobuf" {
         return false;
@@ -242,15 +263,20 @@ fn has_special_json_form(message: &MessageDescriptor) -> bool {
 }
 
 fn field_kind(message: &MessageDescriptor, number: u32) -> Option<Kind> {
-    let extension = || {
-        message
+    match message.get_field(number) {
+        Some(field) => Some(field.kind()),
+        None => message
             .get_extension(number)
-            .map(|extension| extension.kind())
-    };
-    message
-        .get_field(number)
-        .map(|field| field.kind())
-        .or_else(extension)
+            .map(|extension| extension.kind()),
+    }
+}
+
+/// Estimates the decoded size of a length-delimited field that is not a message. `kind` is `None` for an unknown field.
+fn decoded_bytes(kind: Option<&Kind>, payload: &[u8]) -> usize {
+    match kind {
+        Some(Kind::String | Kind::Bytes) | None => payload.len(),
+        Some(kind) => packed_count(kind, payload) * (VALUE_BYTES / 2),
+    }
 }
 
 /// Returns the number of values in a packed repeated field.
@@ -272,13 +298,12 @@ fn take<'a>(bytes: &mut &'a [u8], length: usize) -> Result<&'a [u8]> {
 }
 
 fn non_finite_to_json(number: f64) -> Json {
-    match number {
-        number if number.is_nan() => Json::from("NaN"),
-        number => Json::from(if number > 0.0 {
-            "Infinity"
-        } else {
-            "-Infinity"
-        }),
+    if number.is_nan() {
+        Json::from("NaN")
+    } else if number > 0.0 {
+        Json::from("Infinity")
+    } else {
+        Json::from("-Infinity")
     }
 }
 

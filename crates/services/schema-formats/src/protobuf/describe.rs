@@ -3,7 +3,9 @@
 
 use super::print::{is_in_oneof, is_map_entry, refers_to_nested_message};
 use prost_types::field_descriptor_proto::Label;
-use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
+use prost_types::{
+    DescriptorProto, FieldDescriptorProto, FileDescriptorProto, UninterpretedOption,
+};
 
 /// Returns the file descriptor exactly as Confluent Schema Registry would return it. Options are copied from the
 /// `resolved` descriptor.
@@ -26,7 +28,7 @@ pub(super) fn to_confluent_descriptor(
             .extension
             .iter()
             .zip(&resolved.extension)
-            .map(|(f, r)| described_field(f, r))
+            .map(|(field, resolved)| described_field(field, resolved))
             .collect(),
         source_code_info: None,
         ..resolved.clone()
@@ -34,30 +36,45 @@ pub(super) fn to_confluent_descriptor(
 }
 
 fn described_message(message: &DescriptorProto, resolved: &DescriptorProto) -> DescriptorProto {
-    let fields = message.field.iter().zip(&resolved.field);
-    let mut field: Vec<FieldDescriptorProto> = fields.map(|(f, r)| described_field(f, r)).collect();
-    let mut nested_type: Vec<DescriptorProto> = message
-        .nested_type
+    let mut fields: Vec<FieldDescriptorProto> = message
+        .field
         .iter()
-        .zip(&resolved.nested_type)
-        .map(|(m, r)| described_message(m, r))
+        .zip(&resolved.field)
+        .map(|(field, resolved)| described_field(field, resolved))
         .collect();
-    for entry in nested_type.iter_mut().filter(|inner| is_map_entry(inner)) {
-        if let Some(field) = field
-            .iter_mut()
-            .find(|field| refers_to_nested_message(field, entry.name()))
-        {
-            let name = format!("{}Entry", field.name());
-            entry.name = Some(name.clone());
-            field.type_name = Some(name);
-        }
+
+    let mut nested_types = Vec::new();
+    for (nested, resolved) in message.nested_type.iter().zip(&resolved.nested_type) {
+        nested_types.push(described_message(nested, resolved));
     }
-    field.sort_by_key(|field| !is_in_oneof(field));
+
+    for entry in nested_types
+        .iter_mut()
+        .filter(|nested| is_map_entry(nested))
+    {
+        rename_map_entry(entry, &mut fields);
+    }
+    fields.sort_by_key(|field| !is_in_oneof(field));
+
     DescriptorProto {
-        field,
-        nested_type,
+        field: fields,
+        nested_type: nested_types,
         ..resolved.clone()
     }
+}
+
+/// Names a map's entry message after its field, without changing the case of the field's name.
+fn rename_map_entry(entry: &mut DescriptorProto, fields: &mut [FieldDescriptorProto]) {
+    let Some(field) = fields
+        .iter_mut()
+        .find(|field| refers_to_nested_message(field, entry.name()))
+    else {
+        return;
+    };
+
+    let name = format!("{}Entry", field.name());
+    entry.name = Some(name.clone());
+    field.type_name = Some(name);
 }
 
 fn described_field(
@@ -65,14 +82,13 @@ fn described_field(
     resolved: &FieldDescriptorProto,
 ) -> FieldDescriptorProto {
     let is_explicit = field.label() != Label::Optional || field.oneof_index.is_some();
+
+    let has_map_entry_name = matches!(field.name(), "key" | "value");
     FieldDescriptorProto {
         label: field.label.filter(|_| is_explicit),
         r#type: field.r#type.filter(|_| field.type_name.is_none()),
         type_name: field.type_name.clone(),
-        json_name: field
-            .json_name
-            .clone()
-            .filter(|_| field.name() != "key" && field.name() != "value"),
+        json_name: field.json_name.clone().filter(|_| !has_map_entry_name),
         ..resolved.clone()
     }
 }
@@ -86,21 +102,25 @@ pub(super) fn normalize_file(
         source_code_info: None,
         ..file.clone()
     };
+
+    // Public and weak imports are stored as indexes into the list, so sorting it would change them.
     if file.public_dependency.is_empty() && file.weak_dependency.is_empty() {
         file.dependency.sort();
     }
     if let Some(options) = &mut file.options {
-        options.uninterpreted_option.sort_by(|a, b| {
-            a.name
-                .iter()
-                .map(|p| &p.name_part)
-                .cmp(b.name.iter().map(|p| &p.name_part))
-        });
+        options
+            .uninterpreted_option
+            .sort_by(|left, right| name_parts(left).cmp(name_parts(right)));
     }
+
     for (message, resolved) in file.message_type.iter_mut().zip(&resolved.message_type) {
         normalize_message(message, resolved);
     }
     file
+}
+
+fn name_parts(option: &UninterpretedOption) -> impl Iterator<Item = &String> {
+    option.name.iter().map(|part| &part.name_part)
 }
 
 fn normalize_message(message: &mut DescriptorProto, resolved: &DescriptorProto) {

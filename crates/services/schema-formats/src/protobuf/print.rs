@@ -5,8 +5,8 @@ use prost_reflect::{DescriptorPool, DynamicMessage, Value};
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::source_code_info::Location;
 use prost_types::{
-    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
-    ServiceDescriptorProto, UninterpretedOption,
+    DescriptorProto, EnumDescriptorProto, EnumValueDescriptorProto, FieldDescriptorProto,
+    FileDescriptorProto, MethodDescriptorProto, ServiceDescriptorProto, UninterpretedOption,
 };
 use std::collections::BTreeMap;
 
@@ -28,24 +28,8 @@ mod tag {
 const FIELD_NUMBER_END: i32 = 536_870_912;
 
 pub(super) fn print(file: &FileDescriptorProto) -> String {
-    let locations = file.source_code_info.iter().flat_map(|info| &info.location);
-    let locations_by_path = locations
-        .map(|location| (location.path.as_slice(), location))
-        .collect();
-    let printer = Printer {
-        locations: locations_by_path,
-        is_proto2: file
-            .syntax
-            .as_deref()
-            .is_none_or(|syntax| syntax == "proto2"),
-    };
-    let mut head = String::new();
-    if let Some(syntax) = &file.syntax {
-        head.push_str(&format!("syntax = \"{syntax}\";\n"));
-    }
-    if let Some(package) = &file.package {
-        head.push_str(&format!("package {package};\n"));
-    }
+    let printer = Printer::new(file);
+
     let options = option_lines(file.options.as_ref(), "google.protobuf.FileOptions", |o| {
         &o.uninterpreted_option
     });
@@ -56,18 +40,32 @@ pub(super) fn print(file: &FileDescriptorProto) -> String {
         &file.enum_type,
         tag::FILE_ENUM_TAG,
     );
-    let services = file.service.iter().enumerate();
-    let services = services
-        .map(|(index, service)| printer.format_service(service, &[tag::FILE_SERVICE, index as i32]))
-        .collect();
+    let mut services = String::new();
+    for (index, service) in file.service.iter().enumerate() {
+        services
+            .push_str(&printer.format_service(service, &child_path(&[], tag::FILE_SERVICE, index)));
+    }
+
     join_sections(&[
-        head,
+        format_header(file),
         format_imports(file),
         options,
         types,
         printer.format_extensions(&file.extension),
         services,
     ])
+}
+
+fn format_header(file: &FileDescriptorProto) -> String {
+    let mut head = String::new();
+    if let Some(syntax) = &file.syntax {
+        head.push_str(&format!("syntax = \"{syntax}\";\n"));
+    }
+    if let Some(package) = &file.package {
+        head.push_str(&format!("package {package};\n"));
+    }
+
+    head
 }
 
 fn format_imports(file: &FileDescriptorProto) -> String {
@@ -82,6 +80,7 @@ fn format_imports(file: &FileDescriptorProto) -> String {
         .enumerate()
         .map(|(index, path)| (kind(index), path))
         .collect();
+
     // Imports without a `public` or `weak` modifier come first.
     lines.sort_by_key(|(kind, _)| *kind);
     lines
@@ -97,7 +96,22 @@ struct Printer<'a> {
     is_proto2: bool,
 }
 
-impl Printer<'_> {
+impl<'a> Printer<'a> {
+    fn new(file: &'a FileDescriptorProto) -> Printer<'a> {
+        let locations = file.source_code_info.iter().flat_map(|info| &info.location);
+        let locations_by_path = locations
+            .map(|location| (location.path.as_slice(), location))
+            .collect();
+
+        Printer {
+            locations: locations_by_path,
+            is_proto2: file
+                .syntax
+                .as_deref()
+                .is_none_or(|syntax| syntax == "proto2"),
+        }
+    }
+
     /// Prints messages and enums in source order.
     fn format_types(
         &self,
@@ -107,23 +121,26 @@ impl Printer<'_> {
         enums: &[EnumDescriptorProto],
         enum_tag: i32,
     ) -> String {
-        let at = |tag: i32, index: usize| [path, &[tag, index as i32]].concat();
         let mut types = Vec::new();
-        for (index, message) in messages
-            .iter()
-            .enumerate()
-            .filter(|(_, message)| !is_map_entry(message))
-        {
-            let path = at(message_tag, index);
+        for (index, message) in messages.iter().enumerate() {
+            if is_map_entry(message) {
+                continue;
+            }
+            let path = child_path(path, message_tag, index);
             types.push((
                 self.source_position(&path),
                 self.format_message(message, &path),
             ));
         }
-        for (index, one) in enums.iter().enumerate() {
-            let path = at(enum_tag, index);
-            types.push((self.source_position(&path), self.format_enum(one, &path)));
+
+        for (index, enum_type) in enums.iter().enumerate() {
+            let path = child_path(path, enum_tag, index);
+            types.push((
+                self.source_position(&path),
+                self.format_enum(enum_type, &path),
+            ));
         }
+
         types.sort_by_key(|(line, _)| *line);
         types.into_iter().map(|(_, text)| text).collect()
     }
@@ -133,45 +150,19 @@ impl Printer<'_> {
         Some((*span.first()?, *span.get(1)?))
     }
 
+    /// Prints a message with its comments and nested types.
     fn format_message(&self, message: &DescriptorProto, path: &[i32]) -> String {
+        let reserved_ranges = message
+            .reserved_range
+            .iter()
+            .map(|range| format_range(range.start(), range.end()))
+            .collect();
         let options = option_lines(
             message.options.as_ref(),
             "google.protobuf.MessageOptions",
             |o| &o.uninterpreted_option,
         );
-        let field = |(index, field): (usize, &FieldDescriptorProto)| {
-            self.format_field(
-                field,
-                message,
-                &[path, &[tag::FIELD_TAG, index as i32]].concat(),
-            )
-        };
-        let fields = message.field.iter().enumerate();
-        let plain = fields
-            .clone()
-            .filter(|(_, field)| !is_in_oneof(field))
-            .map(field)
-            .collect();
-        let mut oneofs = String::new();
-        for (index, oneof) in message.oneof_decl.iter().enumerate() {
-            let is_its = |field: &FieldDescriptorProto| {
-                is_in_oneof(field) && field.oneof_index == Some(index as i32)
-            };
-            let members: String = fields
-                .clone()
-                .filter(|(_, field)| is_its(field))
-                .map(field)
-                .collect();
-            if !members.is_empty() {
-                let comments =
-                    self.format_comments(&[path, &[tag::ONEOF_TAG, index as i32]].concat());
-                oneofs.push_str(&format!(
-                    "{comments}{}",
-                    format_block(&format!("oneof {}", oneof.name()), &[members])
-                ));
-            }
-        }
-        let extensions: String = message
+        let extension_ranges: String = message
             .extension_range
             .iter()
             .map(|range| format!("extensions {};\n", format_range(range.start(), range.end())))
@@ -183,76 +174,87 @@ impl Printer<'_> {
             &message.enum_type,
             tag::ENUM_TYPE_TAG,
         );
-        let reserved = format_reserved(
-            message
-                .reserved_range
-                .iter()
-                .map(|range| format_range(range.start(), range.end()))
-                .collect(),
-            &message.reserved_name,
-        );
-        let parts = [
-            reserved,
+
+        let sections = [
+            format_reserved(reserved_ranges, &message.reserved_name),
             options,
-            plain,
-            oneofs,
-            extensions,
+            self.format_fields(message, None, path),
+            self.format_oneofs(message, path),
+            extension_ranges,
             types,
             self.format_extensions(&message.extension),
         ];
+        self.format_definition(&format!("message {}", message.name()), &sections, path)
+    }
+
+    /// Prints a block, preceded by the comments of the element at `path`.
+    fn format_definition(&self, head: &str, sections: &[String], path: &[i32]) -> String {
         format!(
             "{}{}",
             self.format_comments(path),
-            format_block(&format!("message {}", message.name()), &parts)
+            format_block(head, sections)
         )
     }
 
+    /// Prints the fields of the oneof with the index `oneof`, or the fields outside all oneofs if it is `None`.
+    fn format_fields(&self, message: &DescriptorProto, oneof: Option<i32>, path: &[i32]) -> String {
+        let mut text = String::new();
+        for (index, field) in message.field.iter().enumerate() {
+            let field_oneof = if is_in_oneof(field) {
+                field.oneof_index
+            } else {
+                None
+            };
+            if field_oneof == oneof {
+                text.push_str(&self.format_field(
+                    field,
+                    message,
+                    &child_path(path, tag::FIELD_TAG, index),
+                ));
+            }
+        }
+
+        text
+    }
+
+    fn format_oneofs(&self, message: &DescriptorProto, path: &[i32]) -> String {
+        let mut text = String::new();
+        for (index, oneof) in message.oneof_decl.iter().enumerate() {
+            let members = self.format_fields(message, Some(index as i32), path);
+            if members.is_empty() {
+                continue;
+            }
+
+            let head = format!("oneof {}", oneof.name());
+            let oneof_path = child_path(path, tag::ONEOF_TAG, index);
+            text.push_str(&self.format_definition(&head, &[members], &oneof_path));
+        }
+
+        text
+    }
+
+    /// Prints a field of `message` with its comments and options.
     fn format_field(
         &self,
         field: &FieldDescriptorProto,
         message: &DescriptorProto,
         path: &[i32],
     ) -> String {
-        let entry = message
+        let map_entry = message
             .nested_type
             .iter()
             .find(|inner| is_map_entry(inner) && refers_to_nested_message(field, inner.name()));
-        let (label, kind) = match entry.map(|entry| entry.field.as_slice()) {
+        let (label, kind) = match map_entry.map(|entry| entry.field.as_slice()) {
             Some([key, value]) => ("", format!("map<{}, {}>", type_name(key), type_name(value))),
             _ => (self.label(field), type_name(field)),
         };
-        let mut options = format_options(
-            field.options.as_ref(),
-            "google.protobuf.FieldOptions",
-            |o| &o.uninterpreted_option,
-        );
-        if let Some(default) = &field.default_value {
-            let is_text =
-                matches!(field.r#type(), Type::String | Type::Bytes) && field.type_name.is_none();
-            options.push(format!(
-                "default = {}",
-                if is_text {
-                    quote(default)
-                } else {
-                    default.clone()
-                }
-            ));
-        }
-        // Print `json_name` only if it differs from the default, because a descriptor generated by a Protobuf compiler
-        // sets a JSON name on every field.
-        if let Some(json_name) = field
-            .json_name
-            .as_ref()
-            .filter(|name| **name != json_name(field.name()))
-        {
-            options.push(format!("json_name = {}", quote(json_name)));
-        }
+
         let comments = self.format_comments(path);
         format!(
             "{comments}{label}{kind} {} = {}{};\n",
             field.name(),
             field.number(),
-            format_bracketed_options(&options)
+            format_bracketed_options(&field_options(field))
         )
     }
 
@@ -269,38 +271,44 @@ impl Printer<'_> {
         }
     }
 
-    fn format_enum(&self, one: &EnumDescriptorProto, path: &[i32]) -> String {
-        let mut body = format_reserved(
-            one.reserved_range
-                .iter()
-                .map(|range| format_range(range.start(), range.end().saturating_add(1)))
-                .collect(),
-            &one.reserved_name,
-        );
+    /// Prints an enum with its comments, reserved numbers and names, options and values.
+    fn format_enum(&self, enum_type: &EnumDescriptorProto, path: &[i32]) -> String {
+        // Unlike that of a message, the reserved range of an enum includes its end.
+        let reserved_ranges = enum_type
+            .reserved_range
+            .iter()
+            .map(|range| format_range(range.start(), range.end().saturating_add(1)))
+            .collect();
+        let mut body = format_reserved(reserved_ranges, &enum_type.reserved_name);
+
         body.push_str(&option_lines(
-            one.options.as_ref(),
+            enum_type.options.as_ref(),
             "google.protobuf.EnumOptions",
             |o| &o.uninterpreted_option,
         ));
-        for (index, value) in one.value.iter().enumerate() {
-            let comments =
-                self.format_comments(&[path, &[tag::ENUM_VALUE_TAG, index as i32]].concat());
-            let options = format_options(
-                value.options.as_ref(),
-                "google.protobuf.EnumValueOptions",
-                |o| &o.uninterpreted_option,
+
+        for (index, value) in enum_type.value.iter().enumerate() {
+            body.push_str(
+                &self.format_enum_value(value, &child_path(path, tag::ENUM_VALUE_TAG, index)),
             );
-            body.push_str(&format!(
-                "{comments}{} = {}{};\n",
-                value.name(),
-                value.number(),
-                format_bracketed_options(&options)
-            ));
         }
+
+        self.format_definition(&format!("enum {}", enum_type.name()), &[body], path)
+    }
+
+    fn format_enum_value(&self, value: &EnumValueDescriptorProto, path: &[i32]) -> String {
+        let comments = self.format_comments(path);
+        let options = format_options(
+            value.options.as_ref(),
+            "google.protobuf.EnumValueOptions",
+            |o| &o.uninterpreted_option,
+        );
+
         format!(
-            "{}{}",
-            self.format_comments(path),
-            format_block(&format!("enum {}", one.name()), &[body])
+            "{comments}{} = {}{};\n",
+            value.name(),
+            value.number(),
+            format_bracketed_options(&options)
         )
     }
 
@@ -308,14 +316,12 @@ impl Printer<'_> {
         let mut by_type: Vec<(&str, String)> = Vec::new();
         for field in extensions {
             let text = self.format_field(field, &DescriptorProto::default(), &[]);
-            match by_type
-                .last_mut()
-                .filter(|(extended, _)| *extended == field.extendee())
-            {
-                Some((_, fields)) => fields.push_str(&text),
-                None => by_type.push((field.extendee(), text)),
+            match by_type.last_mut() {
+                Some((extended, fields)) if *extended == field.extendee() => fields.push_str(&text),
+                _ => by_type.push((field.extendee(), text)),
             }
         }
+
         by_type
             .into_iter()
             .map(|(extended, fields)| format_block(&format!("extend {extended}"), &[fields]))
@@ -323,38 +329,46 @@ impl Printer<'_> {
     }
 
     fn format_service(&self, service: &ServiceDescriptorProto, path: &[i32]) -> String {
-        let stream = |is_stream: bool| if is_stream { "stream " } else { "" };
         let mut methods = String::new();
         for (index, method) in service.method.iter().enumerate() {
-            let comments = self.format_comments(&[path, &[tag::METHOD_TAG, index as i32]].concat());
-            let options = option_lines(
-                method.options.as_ref(),
-                "google.protobuf.MethodOptions",
-                |o| &o.uninterpreted_option,
-            );
-            let body = if options.is_empty() {
-                String::new()
-            } else {
-                format!(" {{\n{}}}", indent(&options))
-            };
-            methods.push_str(&format!(
-                "{comments}rpc {} ({}{}) returns ({}{}){body};\n",
-                method.name(),
-                stream(method.client_streaming()),
-                method.input_type(),
-                stream(method.server_streaming()),
-                method.output_type(),
-            ));
+            methods
+                .push_str(&self.format_method(method, &child_path(path, tag::METHOD_TAG, index)));
         }
+
         let options = option_lines(
             service.options.as_ref(),
             "google.protobuf.ServiceOptions",
             |o| &o.uninterpreted_option,
         );
+        self.format_definition(
+            &format!("service {}", service.name()),
+            &[options, methods],
+            path,
+        )
+    }
+
+    /// Prints an `rpc` line with its comments and options.
+    fn format_method(&self, method: &MethodDescriptorProto, path: &[i32]) -> String {
+        let options = option_lines(
+            method.options.as_ref(),
+            "google.protobuf.MethodOptions",
+            |o| &o.uninterpreted_option,
+        );
+        let body = if options.is_empty() {
+            String::new()
+        } else {
+            format!(" {{\n{}}}", indent(&options))
+        };
+
+        let comments = self.format_comments(path);
+        let stream = |is_stream: bool| if is_stream { "stream " } else { "" };
         format!(
-            "{}{}",
-            self.format_comments(path),
-            format_block(&format!("service {}", service.name()), &[options, methods])
+            "{comments}rpc {} ({}{}) returns ({}{}){body};\n",
+            method.name(),
+            stream(method.client_streaming()),
+            method.input_type(),
+            stream(method.server_streaming()),
+            method.output_type(),
         )
     }
 
@@ -370,6 +384,41 @@ impl Printer<'_> {
             .map(|line| format!("// {}\n", line.strip_prefix(' ').unwrap_or(line)))
             .collect()
     }
+}
+
+/// Returns the descriptor path of element `index` of the repeated field `tag` of the element at `path`.
+fn child_path(path: &[i32], tag: i32, index: usize) -> Vec<i32> {
+    [path, &[tag, index as i32]].concat()
+}
+
+/// Formats the options of a field, followed by its `default` and `json_name`.
+fn field_options(field: &FieldDescriptorProto) -> Vec<String> {
+    let mut options = format_options(
+        field.options.as_ref(),
+        "google.protobuf.FieldOptions",
+        |o| &o.uninterpreted_option,
+    );
+
+    if let Some(default) = &field.default_value {
+        let is_text =
+            matches!(field.r#type(), Type::String | Type::Bytes) && field.type_name.is_none();
+        let value = if is_text {
+            quote(default)
+        } else {
+            default.clone()
+        };
+        options.push(format!("default = {value}"));
+    }
+
+    // Print `json_name` only if it differs from the default, because a descriptor generated by a Protobuf compiler
+    // sets a JSON name on every field.
+    if let Some(name) = &field.json_name
+        && *name != json_name(field.name())
+    {
+        options.push(format!("json_name = {}", quote(name)));
+    }
+
+    options
 }
 
 pub(super) fn is_map_entry(message: &DescriptorProto) -> bool {
@@ -404,11 +453,17 @@ fn json_name(name: &str) -> String {
     let mut out = String::with_capacity(name.len());
     let mut is_next_upper = false;
     for c in name.chars() {
-        match c {
-            '_' => is_next_upper = true,
-            c if std::mem::take(&mut is_next_upper) => out.push(c.to_ascii_uppercase()),
-            c => out.push(c),
+        if c == '_' {
+            is_next_upper = true;
+            continue;
         }
+
+        out.push(if is_next_upper {
+            c.to_ascii_uppercase()
+        } else {
+            c
+        });
+        is_next_upper = false;
     }
     out
 }
@@ -477,67 +532,61 @@ fn format_options<M: Message>(
     let Some(options) = options else {
         return Vec::new();
     };
-    let written = raw(options).iter().map(format_source_option);
-    let kind = DescriptorPool::global().get_message_by_name(kind);
-    let known =
-        kind.and_then(|kind| DynamicMessage::decode(kind, options.encode_to_vec().as_slice()).ok());
-    let known = known
-        .iter()
-        .flat_map(DynamicMessage::fields)
-        .filter(|(field, _)| field.name() != "uninterpreted_option");
-    let format_field = |(field, value): (prost_reflect::FieldDescriptor, &Value)| {
-        let value = match (value, field.kind()) {
-            (Value::String(text), _) => quote(text),
-            (Value::EnumNumber(number), prost_reflect::Kind::Enum(kind)) => kind
-                .get_value(*number)
-                .map_or(number.to_string(), |value| value.name().to_owned()),
-            (value, _) => value.to_string(),
-        };
-        format!("{} = {value}", field.name())
+    let mut lines: Vec<String> = raw(options).iter().map(format_source_option).collect();
+
+    if let Some(descriptor) = DescriptorPool::global().get_message_by_name(kind)
+        && let Ok(message) = DynamicMessage::decode(descriptor, options.encode_to_vec().as_slice())
+    {
+        for (field, value) in message.fields() {
+            if field.name() != "uninterpreted_option" {
+                lines.push(format_descriptor_option(&field, value));
+            }
+        }
+    }
+
+    lines
+}
+
+fn format_descriptor_option(field: &prost_reflect::FieldDescriptor, value: &Value) -> String {
+    let value = match (value, field.kind()) {
+        (Value::String(text), _) => quote(text),
+        (Value::EnumNumber(number), prost_reflect::Kind::Enum(kind)) => kind
+            .get_value(*number)
+            .map_or(number.to_string(), |value| value.name().to_owned()),
+        (value, _) => value.to_string(),
     };
-    written.chain(known.map(format_field)).collect()
+
+    format!("{} = {value}", field.name())
 }
 
 fn format_source_option(option: &UninterpretedOption) -> String {
-    let part = |part: &prost_types::uninterpreted_option::NamePart| match part.is_extension {
-        true => format!("({})", part.name_part),
-        false => part.name_part.clone(),
-    };
-    let name: Vec<String> = option.name.iter().map(part).collect();
-    let value = match option {
-        UninterpretedOption {
-            identifier_value: Some(value),
-            ..
-        } => value.clone(),
-        UninterpretedOption {
-            string_value: Some(value),
-            ..
-        } => quote(&String::from_utf8_lossy(value)),
-        UninterpretedOption {
-            positive_int_value: Some(value),
-            ..
-        } => value.to_string(),
-        UninterpretedOption {
-            negative_int_value: Some(value),
-            ..
-        } => value.to_string(),
-        UninterpretedOption {
-            double_value: Some(value),
-            ..
-        } => value.to_string(),
-        UninterpretedOption {
-            aggregate_value, ..
-        } => {
-            format!(
-                "{{\n{}}}",
-                indent(&format!(
-                    "{}\n",
-                    aggregate_value.as_deref().unwrap_or_default()
-                ))
-            )
+    let mut name = Vec::new();
+    for part in &option.name {
+        if part.is_extension {
+            name.push(format!("({})", part.name_part));
+        } else {
+            name.push(part.name_part.clone());
         }
-    };
-    format!("{} = {value}", name.join("."))
+    }
+
+    format!("{} = {}", name.join("."), format_option_value(option))
+}
+
+fn format_option_value(option: &UninterpretedOption) -> String {
+    if let Some(identifier) = &option.identifier_value {
+        identifier.clone()
+    } else if let Some(bytes) = &option.string_value {
+        quote(&String::from_utf8_lossy(bytes))
+    } else if let Some(number) = option.positive_int_value {
+        number.to_string()
+    } else if let Some(number) = option.negative_int_value {
+        number.to_string()
+    } else if let Some(number) = option.double_value {
+        number.to_string()
+    } else {
+        let aggregate = option.aggregate_value.as_deref().unwrap_or_default();
+        format!("{{\n{}}}", indent(&format!("{aggregate}\n")))
+    }
 }
 
 /// Joins the non-empty parts with blank lines.

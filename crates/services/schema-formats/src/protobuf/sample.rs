@@ -3,7 +3,7 @@
 use super::Schema;
 use crate::sample_budget::SampleBudget;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor};
-use serde_json::{Value as Json, json};
+use serde_json::{Map, Value as Json, json};
 
 pub(crate) fn sample(
     schema: &Schema,
@@ -18,19 +18,23 @@ fn sample_message(message: &MessageDescriptor, budget: &mut SampleBudget) -> Opt
         // Well-known types have their own JSON forms. Some, such as `Any`, have no default value and are omitted.
         return serde_json::to_value(DynamicMessage::new(message.clone())).ok();
     }
-    let is_first_choice = |field: &FieldDescriptor| {
-        field
-            .containing_oneof()
-            .is_none_or(|oneof| oneof.fields().next().as_ref() == Some(field))
-    };
+
     budget.generate(message.full_name().to_owned(), |budget| {
-        let fields = message.fields().filter(is_first_choice);
-        Some(
-            fields
-                .filter_map(|field| Some((field.name().to_owned(), sample_field(&field, budget)?)))
-                .collect(),
-        )
+        let mut object = Map::new();
+        for field in message.fields().filter(is_first_choice) {
+            if let Some(value) = sample_field(&field, budget) {
+                object.insert(field.name().to_owned(), value);
+            }
+        }
+        Some(Json::Object(object))
     })
+}
+
+/// Returns whether a field is the first of its oneof, or is in no oneof.
+fn is_first_choice(field: &FieldDescriptor) -> bool {
+    field
+        .containing_oneof()
+        .is_none_or(|oneof| oneof.fields().next().as_ref() == Some(field))
 }
 
 fn sample_field(field: &FieldDescriptor, budget: &mut SampleBudget) -> Option<Json> {
@@ -42,6 +46,7 @@ fn sample_field(field: &FieldDescriptor, budget: &mut SampleBudget) -> Option<Js
         Kind::Bool => json!(false),
         _ => json!(0),
     };
+
     budget.generate(field.full_name().to_owned(), |_| {
         Some(if field.is_list() {
             json!([value])

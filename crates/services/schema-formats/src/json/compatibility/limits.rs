@@ -3,6 +3,7 @@
 
 use super::{CompatibilityChecker, child_path};
 use serde_json::{Map, Value as Json};
+use std::cmp::Ordering;
 
 type Object = Map<String, Json>;
 
@@ -67,11 +68,12 @@ impl CompatibilityChecker<'_> {
 
     pub(super) fn check_number(&mut self, new: &Object, old: &Object, path: &str) {
         self.check_limits(NUMBER_LOWER_LIMITS, NUMBER_UPPER_LIMITS, new, old, path);
+
         let factor = |object: &Object| object.get("multipleOf").and_then(Json::as_f64);
-        let at = child_path(path, "multipleOf");
+        let path = child_path(path, "multipleOf");
         match (factor(new), factor(old)) {
             (Some(_), None) => {
-                self.add_incompatibility("MULTIPLE_OF_ADDED", &at, "has a new multipleOf")
+                self.add_incompatibility("MULTIPLE_OF_ADDED", &path, "has a new multipleOf")
             }
             // Skip the divisibility check if `multipleOf` is unchanged. Otherwise, a schema with `multipleOf: 0`, which
             // is invalid but occurs in practice, would be reported as incompatible with itself.
@@ -81,7 +83,7 @@ impl CompatibilityChecker<'_> {
                 } else {
                     "MULTIPLE_OF_CHANGED"
                 };
-                self.add_incompatibility(reason, &at, "has a different multipleOf");
+                self.add_incompatibility(reason, &path, "has a different multipleOf");
             }
             _ => {}
         }
@@ -95,23 +97,39 @@ impl CompatibilityChecker<'_> {
         old: &Object,
         path: &str,
     ) {
-        let tightened =
-            |new: f64, old: f64, is_upper: bool| if is_upper { new < old } else { new > old };
-        for ((keyword, added, tighter), is_upper) in lower
-            .iter()
-            .map(|limit| (limit, false))
-            .chain(upper.iter().map(|limit| (limit, true)))
-        {
-            let at = child_path(path, keyword);
-            match (numeric_limit(new, keyword), numeric_limit(old, keyword)) {
-                (Some(_), None) => {
-                    self.add_incompatibility(added, &at, &format!("has a new {keyword}"))
-                }
-                (Some(new), Some(old)) if tightened(new, old, is_upper) => {
-                    self.add_incompatibility(tighter, &at, &format!("has a stricter {keyword}"));
-                }
-                _ => {}
+        for limit in lower {
+            self.check_limit(limit, Ordering::Greater, new, old, path);
+        }
+        for limit in upper {
+            self.check_limit(limit, Ordering::Less, new, old, path);
+        }
+    }
+
+    /// Reports a limit that is new or tighter. `tighter` is how a tighter limit compares with the old one.
+    fn check_limit(
+        &mut self,
+        limit: &LimitKeyword,
+        tighter: Ordering,
+        new: &Object,
+        old: &Object,
+        path: &str,
+    ) {
+        let (keyword, added_reason, tightened_reason) = limit;
+        let Some(new_limit) = numeric_limit(new, keyword) else {
+            return;
+        };
+
+        let path = child_path(path, keyword);
+        match numeric_limit(old, keyword) {
+            None => self.add_incompatibility(added_reason, &path, &format!("has a new {keyword}")),
+            Some(old_limit) if new_limit.partial_cmp(&old_limit) == Some(tighter) => {
+                self.add_incompatibility(
+                    tightened_reason,
+                    &path,
+                    &format!("has a stricter {keyword}"),
+                );
             }
+            Some(_) => {}
         }
     }
 }

@@ -2,59 +2,78 @@
 //! partially open if they must match a schema.
 
 use super::limits::{OBJECT_LOWER_LIMITS, OBJECT_UPPER_LIMITS};
-use super::{CompatibilityChecker, SchemaShape, Subschema, child_path};
+use super::{CompatibilityChecker, SchemaShape, Subschema, TypedSchema, child_path};
 use crate::incompatibility::ReaderWriterLabels;
 use serde_json::{Map, Value as Json};
 
 type Object = Map<String, Json>;
 
-/// The values that an object allows for an undeclared property.
+/// The values that an object allows for an undeclared property, or an array for an undeclared item.
 pub(super) enum ContentModel<'a> {
     Open,
     Closed,
     PartiallyOpen(Vec<Subschema<'a>>),
 }
 
+impl<'a> ContentModel<'a> {
+    /// Returns the content model that the value of `additionalProperties` or `additionalItems` defines.
+    pub(super) fn of_additional(additional: Option<Subschema<'a>>) -> ContentModel<'a> {
+        let Some(subschema) = additional else {
+            return ContentModel::Open;
+        };
+
+        match subschema.json {
+            Json::Bool(true) => ContentModel::Open,
+            Json::Bool(false) => ContentModel::Closed,
+            _ => ContentModel::PartiallyOpen(vec![subschema]),
+        }
+    }
+}
+
 impl<'a> CompatibilityChecker<'a> {
+    /// Checks that the object schema `new` accepts every object that `old` allows.
     pub(super) fn check_object(
         &mut self,
-        new: (Subschema<'a>, &'a Object),
-        old: (Subschema<'a>, &'a Object),
+        new: &TypedSchema<'a>,
+        old: &TypedSchema<'a>,
         path: &str,
     ) {
-        self.check_limits(OBJECT_LOWER_LIMITS, OBJECT_UPPER_LIMITS, new.1, old.1, path);
-        self.check_required(new.1, old.1, path);
+        self.check_limits(
+            OBJECT_LOWER_LIMITS,
+            OBJECT_UPPER_LIMITS,
+            new.keywords,
+            old.keywords,
+            path,
+        );
+        self.check_required(new.keywords, old.keywords, path);
         self.check_dependencies(new, old, path);
-        let keywords = [
-            "ADDITIONAL_PROPERTIES_REMOVED",
-            "ADDITIONAL_PROPERTIES_NARROWED",
-        ];
-        let at = child_path(path, "additionalProperties");
+
         self.check_additional_keyword(
-            new.0,
-            new.1.get("additionalProperties"),
-            old.0,
-            old.1.get("additionalProperties"),
-            keywords,
-            &at,
+            new.keyword("additionalProperties"),
+            old.keyword("additionalProperties"),
+            [
+                "ADDITIONAL_PROPERTIES_REMOVED",
+                "ADDITIONAL_PROPERTIES_NARROWED",
+            ],
+            &child_path(path, "additionalProperties"),
         );
-        let (readers, writers) = (
-            keyword_object(new.1, "properties"),
-            keyword_object(old.1, "properties"),
-        );
-        for (name, reader) in readers.into_iter().flatten() {
-            let at = child_path(&child_path(path, "properties"), name);
-            match writers.and_then(|writers| writers.get(name)) {
+
+        for (name, reader) in keyword_entries(new.keywords, "properties") {
+            let path = nested_path(path, "properties", name);
+            match keyword_entry(old.keywords, "properties", name) {
                 Some(writer) => {
-                    self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at)
+                    self.compare_subschemas(new.child(reader), old.child(writer), &path)
                 }
-                None => self.check_added_property(name, new.0.child(reader), new.1, old, &at),
+                None => {
+                    self.check_added_property(name, new.child(reader), new.keywords, old, &path)
+                }
             }
         }
-        for (name, writer) in writers.into_iter().flatten() {
-            if readers.is_none_or(|readers| !readers.contains_key(name)) {
-                let at = child_path(&child_path(path, "properties"), name);
-                self.check_removed_property(name, old.0.child(writer), new, &at);
+
+        for (name, writer) in keyword_entries(old.keywords, "properties") {
+            if keyword_entry(new.keywords, "properties", name).is_none() {
+                let path = nested_path(path, "properties", name);
+                self.check_removed_property(name, old.child(writer), new, &path);
             }
         }
     }
@@ -65,31 +84,25 @@ impl<'a> CompatibilityChecker<'a> {
         name: &str,
         property: Subschema<'a>,
         new: &Object,
-        old: (Subschema<'a>, &'a Object),
+        old: &TypedSchema<'a>,
         path: &str,
     ) {
-        let is_demanded = is_required(new, name) && !has_default(property.json);
-        let ReaderWriterLabels { reader, writer } = self.role_labels;
         match content_model(old, name) {
-            ContentModel::Open if !matches!(self.reader.shape(property), SchemaShape::Any) => {
-                let description = format!(
-                    "The {reader} schema has an open content model and has a property or item at path '{path}' which is missing in the {writer} schema"
-                );
-                self.add_described(
-                    "OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
-                    path,
-                    description,
-                );
+            ContentModel::Open => {
+                let restricts_values = !matches!(self.reader.shape(property), SchemaShape::Any);
+                if restricts_values {
+                    self.report_added_to_open_model(path);
+                }
             }
-            ContentModel::Open => {}
-            ContentModel::PartiallyOpen(allowed) => {
-                allowed
-                    .into_iter()
-                    .for_each(|allowed| self.compare_subschemas(property, allowed, path));
+            ContentModel::PartiallyOpen(schemas) => {
+                for written in schemas {
+                    self.compare_subschemas(property, written, path);
+                }
             }
             ContentModel::Closed => {}
         }
-        if is_demanded {
+
+        if is_required(new, name) && !has_default(property.json) {
             self.add_incompatibility(
                 "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL",
                 path,
@@ -98,99 +111,120 @@ impl<'a> CompatibilityChecker<'a> {
         }
     }
 
+    fn report_added_to_open_model(&mut self, path: &str) {
+        let ReaderWriterLabels { reader, writer } = self.role_labels;
+        let description = format!(
+            "The {reader} schema has an open content model and has a property or item at path \
+             '{path}' which is missing in the {writer} schema"
+        );
+        self.add_described(
+            "OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
+            path,
+            description,
+        );
+    }
+
     /// Checks a property that only the writer declares.
     fn check_removed_property(
         &mut self,
         name: &str,
         property: Subschema<'a>,
-        new: (Subschema<'a>, &'a Object),
+        new: &TypedSchema<'a>,
         path: &str,
     ) {
         match content_model(new, name) {
             ContentModel::Open => {}
-            ContentModel::Closed if matches!(self.writer.shape(property), SchemaShape::Never) => {}
             ContentModel::Closed => {
-                self.add_incompatibility(
-                    "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
-                    path,
-                    "has a closed content model and lacks the property",
-                );
+                let allows_values = !matches!(self.writer.shape(property), SchemaShape::Never);
+                if allows_values {
+                    self.add_incompatibility(
+                        "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
+                        path,
+                        "has a closed content model and lacks the property",
+                    );
+                }
             }
-            ContentModel::PartiallyOpen(allowed) => {
-                allowed
-                    .into_iter()
-                    .for_each(|allowed| self.compare_subschemas(allowed, property, path));
+
+            ContentModel::PartiallyOpen(schemas) => {
+                for allowed in schemas {
+                    self.compare_subschemas(allowed, property, path);
+                }
             }
         }
     }
 
+    /// Reports each property that only the reader requires and that has no default.
     fn check_required(&mut self, new: &Object, old: &Object, path: &str) {
         let Some(Json::Array(names)) = new.get("required") else {
             return;
         };
+
         for name in names.iter().filter_map(Json::as_str) {
-            let property =
-                keyword_object(new, "properties").and_then(|properties| properties.get(name));
-            let was_named = keyword_object(old, "properties")
-                .is_some_and(|properties| properties.contains_key(name));
-            // Do not report a required property that is new in this schema, because the check for added properties
-            // already reports it.
-            let is_reported = property.is_some() && !was_named;
-            if !is_required(old, name) && !is_reported && !property.is_some_and(has_default) {
-                self.add_incompatibility(
-                    "REQUIRED_ATTRIBUTE_ADDED",
-                    &child_path(&child_path(path, "required"), name),
-                    "has a new required property",
-                );
+            if is_required(old, name) {
+                continue;
             }
+
+            if let Some(property) = keyword_entry(new, "properties", name) {
+                // Do not report a required property that is new in this schema, because the check for added properties
+                // already reports it.
+                let is_added = keyword_entry(old, "properties", name).is_none();
+                if is_added || has_default(property) {
+                    continue;
+                }
+            }
+
+            self.add_incompatibility(
+                "REQUIRED_ATTRIBUTE_ADDED",
+                &nested_path(path, "required", name),
+                "has a new required property",
+            );
         }
     }
 
     /// Checks `dependencies` and the keywords that replaced it in draft 2019-09.
-    fn check_dependencies(
-        &mut self,
-        new: (Subschema<'a>, &'a Object),
-        old: (Subschema<'a>, &'a Object),
-        path: &str,
-    ) {
+    fn check_dependencies(&mut self, new: &TypedSchema<'a>, old: &TypedSchema<'a>, path: &str) {
         for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
-            for (name, reader) in keyword_object(new.1, keyword).into_iter().flatten() {
-                let at = child_path(&child_path(path, keyword), name);
-                match (
-                    reader,
-                    keyword_object(old.1, keyword).and_then(|old| old.get(name)),
-                ) {
-                    (Json::Array(_), None) => self.add_incompatibility(
-                        "DEPENDENCY_ARRAY_ADDED",
-                        &at,
-                        "has a new dependency",
-                    ),
-                    (_, None) => self.add_incompatibility(
-                        "DEPENDENCY_SCHEMA_ADDED",
-                        &at,
-                        "has a new dependency",
-                    ),
-                    (Json::Array(new), Some(Json::Array(old))) => {
-                        if !new.iter().all(|name| old.contains(name)) {
-                            self.add_incompatibility(
-                                "DEPENDENCY_ARRAY_EXTENDED",
-                                &at,
-                                "has an extended dependency array",
-                            );
-                        }
+            for (name, reader) in keyword_entries(new.keywords, keyword) {
+                let path = nested_path(path, keyword, name);
+
+                match keyword_entry(old.keywords, keyword, name) {
+                    None => self.report_added_dependency(reader, &path),
+                    Some(writer) if reader.is_array() || writer.is_array() => {
+                        self.check_dependency_array(reader, writer, &path)
                     }
-                    (Json::Array(_), Some(_)) | (_, Some(Json::Array(_))) => {
-                        self.add_incompatibility(
-                            "DEPENDENCY_ARRAY_CHANGED",
-                            &at,
-                            "has a different dependency",
-                        );
-                    }
-                    (reader, Some(writer)) => {
-                        self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at)
+                    Some(writer) => {
+                        self.compare_subschemas(new.child(reader), old.child(writer), &path)
                     }
                 }
             }
+        }
+    }
+
+    fn report_added_dependency(&mut self, dependency: &Json, path: &str) {
+        let reason = if dependency.is_array() {
+            "DEPENDENCY_ARRAY_ADDED"
+        } else {
+            "DEPENDENCY_SCHEMA_ADDED"
+        };
+        self.add_incompatibility(reason, path, "has a new dependency");
+    }
+
+    /// Compares two dependencies of which at least one is an array of property names.
+    fn check_dependency_array(&mut self, new: &Json, old: &Json, path: &str) {
+        let (Json::Array(new), Json::Array(old)) = (new, old) else {
+            return self.add_incompatibility(
+                "DEPENDENCY_ARRAY_CHANGED",
+                path,
+                "has a different dependency",
+            );
+        };
+
+        if !new.iter().all(|name| old.contains(name)) {
+            self.add_incompatibility(
+                "DEPENDENCY_ARRAY_EXTENDED",
+                path,
+                "has an extended dependency array",
+            );
         }
     }
 
@@ -198,17 +232,16 @@ impl<'a> CompatibilityChecker<'a> {
     /// any additional property or item is allowed.
     pub(super) fn check_additional_keyword(
         &mut self,
-        new_at: Subschema<'a>,
-        new: Option<&'a Json>,
-        old_at: Subschema<'a>,
-        old: Option<&'a Json>,
+        new: Option<Subschema<'a>>,
+        old: Option<Subschema<'a>>,
         [removed, narrowed]: [&'static str; 2],
         path: &str,
     ) {
-        match (
-            new.unwrap_or(&Json::Bool(true)),
-            old.unwrap_or(&Json::Bool(true)),
-        ) {
+        let allow_any = Json::Bool(true);
+        let new_json = new.map_or(&allow_any, |new| new.json);
+        let old_json = old.map_or(&allow_any, |old| old.json);
+
+        match (new_json, old_json) {
             (Json::Bool(true), _) | (_, Json::Bool(false)) => {}
             (Json::Bool(false), _) => {
                 self.add_incompatibility(removed, path, "has a closed content model")
@@ -218,38 +251,48 @@ impl<'a> CompatibilityChecker<'a> {
             }
             (_, _) => {
                 if let (Some(new), Some(old)) = (new, old) {
-                    self.compare_subschemas(new_at.child(new), old_at.child(old), path);
+                    self.compare_subschemas(new, old, path);
                 }
             }
         }
     }
 }
 
-fn content_model<'a>(
-    (subschema, object): (Subschema<'a>, &'a Object),
-    name: &str,
-) -> ContentModel<'a> {
-    let is_match =
-        |pattern: &str| regex::Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(name));
-    let patterns = keyword_object(object, "patternProperties")
-        .into_iter()
-        .flatten();
-    let matched: Vec<Subschema<'a>> = patterns
-        .filter(|(pattern, _)| is_match(pattern))
-        .map(|(_, json)| subschema.child(json))
-        .collect();
+/// Returns what an object schema allows for the property `name`, which it does not declare.
+fn content_model<'a>(schema: &TypedSchema<'a>, name: &str) -> ContentModel<'a> {
+    let mut matched = Vec::new();
+    for (pattern, json) in keyword_entries(schema.keywords, "patternProperties") {
+        if let Ok(pattern) = regex::Regex::new(pattern)
+            && pattern.is_match(name)
+        {
+            matched.push(schema.child(json));
+        }
+    }
     if !matched.is_empty() {
         return ContentModel::PartiallyOpen(matched);
     }
-    match object.get("additionalProperties") {
-        None | Some(Json::Bool(true)) => ContentModel::Open,
-        Some(Json::Bool(false)) => ContentModel::Closed,
-        Some(schema) => ContentModel::PartiallyOpen(vec![subschema.child(schema)]),
-    }
+
+    ContentModel::of_additional(schema.keyword("additionalProperties"))
 }
 
-fn keyword_object<'a>(object: &'a Object, keyword: &str) -> Option<&'a Object> {
-    object.get(keyword).and_then(Json::as_object)
+/// Returns the entries of a keyword whose value is an object, such as `properties`.
+fn keyword_entries<'a>(
+    object: &'a Object,
+    keyword: &str,
+) -> impl Iterator<Item = (&'a String, &'a Json)> {
+    object
+        .get(keyword)
+        .and_then(Json::as_object)
+        .into_iter()
+        .flatten()
+}
+
+fn keyword_entry<'a>(object: &'a Object, keyword: &str, name: &str) -> Option<&'a Json> {
+    object.get(keyword)?.get(name)
+}
+
+fn nested_path(path: &str, keyword: &str, name: &str) -> String {
+    child_path(&child_path(path, keyword), name)
 }
 
 fn is_required(object: &Object, name: &str) -> bool {
