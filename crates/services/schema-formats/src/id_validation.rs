@@ -1,7 +1,7 @@
 //! Schema ID validation: checks that a record references a schema registered under its topic's subject. Only the ID
 //! prefix or the GUID header is checked, not the data.
 
-use crate::registry::{RegistryState, context_of};
+use crate::registry::{Guid, RegistryState, context_of};
 use crate::wire_format;
 use record::RecordView;
 
@@ -16,25 +16,21 @@ pub fn schema_id_validator(
     topic: &str,
     (keys, values): (bool, bool),
 ) -> SchemaIdValidator {
-    let part = |is_enabled: bool, key_or_value: &'static str, header: &'static str| {
-        is_enabled.then(|| SubjectValidator {
-            key_or_value,
-            header,
-            subject: state.subject_for_topic(topic, key_or_value),
-            last_valid_id: None,
-        })
-    };
-    let mut key = part(keys, "key", wire_format::KEY_HEADER);
-    let mut value = part(values, "value", wire_format::VALUE_HEADER);
+    let mut key_validator =
+        keys.then(|| SubjectValidator::new(&state, topic, "key", wire_format::KEY_HEADER));
+    let mut value_validator =
+        values.then(|| SubjectValidator::new(&state, topic, "value", wire_format::VALUE_HEADER));
+
     Box::new(move |record| {
-        let of_key = key
-            .as_mut()
-            .and_then(|part| part.rejection_reason(&state, record.key?, record));
-        of_key.or_else(|| {
-            value
-                .as_mut()
-                .and_then(|part| part.rejection_reason(&state, record.value?, record))
-        })
+        if let Some(validator) = &mut key_validator
+            && let Some(key) = record.key
+            && let Some(reason) = validator.rejection_reason(&state, key, record)
+        {
+            return Some(reason);
+        }
+
+        let validator = value_validator.as_mut()?;
+        validator.rejection_reason(&state, record.value?, record)
     })
 }
 
@@ -49,40 +45,46 @@ struct SubjectValidator {
 }
 
 impl SubjectValidator {
+    fn new(
+        state: &RegistryState,
+        topic: &str,
+        key_or_value: &'static str,
+        header: &'static str,
+    ) -> SubjectValidator {
+        SubjectValidator {
+            key_or_value,
+            header,
+            subject: state.subject_for_topic(topic, key_or_value),
+            last_valid_id: None,
+        }
+    }
+
     fn rejection_reason(
         &mut self,
         state: &RegistryState,
         data: &[u8],
         record: &RecordView<'_>,
     ) -> Option<String> {
-        let found = wire_format::split_schema_id(data).map(|(id, _)| id);
-        if found.is_some() && found == self.last_valid_id {
+        let schema_id = wire_format::split_schema_id(data).map(|(id, _)| id);
+        if schema_id.is_some() && schema_id == self.last_valid_id {
             return None;
         }
-        let mut headers = record.headers();
-        let guid = headers
-            .find(|(name, _)| name == self.header)
-            .and_then(|(_, value)| wire_format::split_header_guid(value?));
-        let SubjectValidator {
-            key_or_value,
-            subject,
-            ..
-        } = self;
-        if let Some((guid, _)) = guid {
-            let is_known = state
-                .schema_by_guid(&guid.to_string())
-                .is_ok_and(|(_, ids)| {
-                    ids.iter().any(|(context, id)| {
-                        context_of(subject) == context && state.subject_has_id(subject, *id)
-                    })
-                });
-            return (!is_known).then(|| {
-                format!("the {key_or_value} uses schema {guid}, which is not registered under subject {subject}")
-            });
+
+        let key_or_value = self.key_or_value;
+        let subject = &self.subject;
+
+        if let Some(guid) = self.header_guid(record) {
+            if subject_has_guid(state, subject, guid) {
+                return None;
+            }
+            return Some(format!(
+                "the {key_or_value} uses schema {guid}, which is not registered under subject {subject}"
+            ));
         }
-        match found {
+
+        match schema_id {
             Some(id) if state.subject_has_id(subject, id) => {
-                self.last_valid_id = found;
+                self.last_valid_id = Some(id);
                 None
             }
             Some(id) => Some(format!(
@@ -93,6 +95,23 @@ impl SubjectValidator {
             )),
         }
     }
+
+    /// Returns the schema GUID in the record's header, if there is one.
+    fn header_guid(&self, record: &RecordView<'_>) -> Option<Guid> {
+        let (_, value) = record.headers().find(|(name, _)| name == self.header)?;
+        let (guid, _) = wire_format::split_header_guid(value?)?;
+        Some(guid)
+    }
+}
+
+/// Returns whether a subject has a non-deleted version with this GUID.
+fn subject_has_guid(state: &RegistryState, subject: &str, guid: Guid) -> bool {
+    let Ok((_, ids)) = state.schema_by_guid(&guid.to_string()) else {
+        return false;
+    };
+
+    ids.iter()
+        .any(|(context, id)| context_of(subject) == context && state.subject_has_id(subject, *id))
 }
 
 #[cfg(test)]

@@ -78,49 +78,58 @@ impl Endpoint {
 
     fn has_path(&self, path: &[&str]) -> bool {
         let mut parts = self.path.split('/').filter(|part| !part.is_empty());
-        let is_same = path.iter().all(|segment| {
-            parts
-                .next()
-                .is_some_and(|part| part.starts_with('{') || part == *segment)
-        });
-        is_same && parts.next().is_none()
+        for segment in path {
+            let Some(part) = parts.next() else {
+                return false;
+            };
+            let is_parameter = part.starts_with('{');
+            if !is_parameter && part != *segment {
+                return false;
+            }
+        }
+
+        parts.next().is_none()
     }
 
+    /// Returns the endpoint's OpenAPI Operation Object.
     fn to_operation_json(self) -> Json {
-        let parameter = |name: &str, location: &str, kind: &str| json!({"name": name, "in": location, "required": location == "path", "schema": {"type": kind}});
-        let in_query = self.query.iter().map(|word| {
-            let (name, kind) = word.split_once(':').unwrap_or((word, "string"));
-            parameter(name, "query", kind)
-        });
-        let in_path = self
-            .path_parameter_names()
-            .map(|name| parameter(name, "path", "string"));
-        let content = |(schema, types): (&str, &[&str])| -> Json {
-            let schema = json!({"schema": {"$ref": format!("#/components/schemas/{schema}")}});
-            Json::Object(
-                types
-                    .iter()
-                    .map(|kind| ((*kind).to_owned(), schema.clone()))
-                    .collect(),
-            )
-        };
-        let done = match self.response {
-            Some(response) => (
-                "200",
-                json!({"description": "The response", "content": content(response)}),
-            ),
+        let (status, response) = match self.response {
+            Some((schema, types)) => {
+                let content = content_json(schema, types);
+                (
+                    "200",
+                    json!({"description": "The response", "content": content}),
+                )
+            }
             None => ("204", json!({"description": "Done"})),
         };
-        let mut call = json!({
+
+        let mut operation = json!({
             "summary": self.summary,
             "operationId": self.operation_id(),
-            "parameters": in_path.chain(in_query).collect::<Vec<_>>(),
-            "responses": {done.0: done.1, "default": {"$ref": "#/components/responses/Refused"}},
+            "parameters": self.parameters_json(),
+            "responses": {status: response, "default": {"$ref": "#/components/responses/Refused"}},
         });
-        if let Some(body) = self.body {
-            call["requestBody"] = json!({"required": true, "content": content(body)});
+        if let Some((schema, types)) = self.body {
+            let content = content_json(schema, types);
+            operation["requestBody"] = json!({"required": true, "content": content});
         }
-        call
+
+        operation
+    }
+
+    /// Describes the path parameters, followed by the query parameters.
+    fn parameters_json(&self) -> Vec<Json> {
+        let mut parameters = Vec::new();
+        for name in self.path_parameter_names() {
+            parameters.push(parameter_json(name, "path", "string"));
+        }
+        for parameter in self.query {
+            let (name, kind) = parameter.split_once(':').unwrap_or((parameter, "string"));
+            parameters.push(parameter_json(name, "query", kind));
+        }
+
+        parameters
     }
 
     /// Returns the operation ID, such as `get_subjects_subject_versions`.
@@ -134,6 +143,21 @@ impl Endpoint {
             .collect::<Vec<_>>()
             .join("_")
     }
+}
+
+fn parameter_json(name: &str, location: &str, kind: &str) -> Json {
+    json!({"name": name, "in": location, "required": location == "path", "schema": {"type": kind}})
+}
+
+/// Describes a body that has the same schema in each of the content `types`.
+fn content_json(schema: &str, types: &[&str]) -> Json {
+    let schema = json!({"schema": {"$ref": format!("#/components/schemas/{schema}")}});
+    Json::Object(
+        types
+            .iter()
+            .map(|kind| ((*kind).to_owned(), schema.clone()))
+            .collect(),
+    )
 }
 
 /// The result of an endpoint lookup.
@@ -170,6 +194,7 @@ pub fn build_document(title: &str, description: &str, calls: &[Endpoint], schema
             .or_insert_with(|| json!({}));
         path[call.method.to_ascii_lowercase()] = call.to_operation_json();
     }
+
     let error = json!({"application/json": {"schema": {"$ref": "#/components/schemas/Error"}}});
     json!({
         "openapi": "3.0.3",

@@ -18,7 +18,6 @@ pub use permissions::{AclResource, RequiredPermission};
 use request::{ParsedRequest, V1_MEDIA_TYPE};
 pub use request::{Request, Response, path_segments};
 use serde_json::{Value as Json, json};
-use std::sync::Arc;
 
 /// The outcome of routing a request.
 #[derive(Debug)]
@@ -67,6 +66,7 @@ pub fn route_request(state: &RegistryState, cluster: &str, request: &Request<'_>
         Ok(parsed) => parsed,
         Err(response) => return RouteOutcome::Respond(response),
     };
+
     let segments: Vec<&str> = parsed.path.iter().map(String::as_str).collect();
     let (context, path) = split_context(&segments);
     let router = Router {
@@ -75,44 +75,49 @@ pub fn route_request(state: &RegistryState, cluster: &str, request: &Request<'_>
         request: &parsed,
         context,
     };
+
     let routed = match match_endpoint(api::ENDPOINTS, parsed.method, path) {
         EndpointMatch::Found => router.route(path),
         EndpointMatch::WrongMethod => Err(RouteError::MethodNotAllowed),
         EndpointMatch::NotFound => Err(RouteError::NotFound),
     };
-    match routed {
-        Ok(Reply::Json(json)) => {
-            RouteOutcome::Respond(Response::json(200, parsed.content_type, &json))
-        }
-        Ok(Reply::Text(body)) => RouteOutcome::Respond(Response {
-            status: 200,
-            content_type: Some(parsed.content_type),
-            body,
-        }),
+
+    routed_outcome(routed, parsed.content_type)
+}
+
+/// Converts the result of routing to a response, or to a change with its pending response.
+fn routed_outcome(routed: RouteResult, content_type: &'static str) -> RouteOutcome {
+    let response = match routed {
         Ok(Reply::Change(change)) => {
-            let base64_schema = match &change {
-                RegistryChange::Register { schema, .. } => {
-                    Some(schema.text.clone()).filter(|_| is_serialized_protobuf(schema))
-                }
-                _ => None,
+            let pending = PendingResponse {
+                content_type,
+                base64_schema: base64_schema(&change),
             };
-            RouteOutcome::Change(
-                change,
-                PendingResponse {
-                    content_type: parsed.content_type,
-                    base64_schema,
-                },
-            )
+            return RouteOutcome::Change(change, pending);
         }
-        Err(RouteError::Rejected(error)) => {
-            RouteOutcome::Respond(Response::from_error(parsed.content_type, &error))
-        }
-        Err(RouteError::NotFound) => {
-            RouteOutcome::Respond(Response::http_error(404, "HTTP 404 Not Found"))
-        }
+        Ok(Reply::Json(json)) => Response::json(200, content_type, &json),
+        Ok(Reply::Text(body)) => Response {
+            status: 200,
+            content_type: Some(content_type),
+            body,
+        },
+        Err(RouteError::Rejected(error)) => Response::from_error(content_type, &error),
+        Err(RouteError::NotFound) => Response::http_error(404, "HTTP 404 Not Found"),
         Err(RouteError::MethodNotAllowed) => {
-            RouteOutcome::Respond(Response::http_error(405, "HTTP 405 Method Not Allowed"))
+            Response::http_error(405, "HTTP 405 Method Not Allowed")
         }
+    };
+
+    RouteOutcome::Respond(response)
+}
+
+/// Returns the schema text of a registration, if the client sent it in base64.
+fn base64_schema(change: &RegistryChange) -> Option<String> {
+    match change {
+        RegistryChange::Register { schema, .. } if is_serialized_protobuf(schema) => {
+            Some(schema.text.clone())
+        }
+        _ => None,
     }
 }
 
@@ -162,15 +167,20 @@ struct Router<'a> {
 }
 
 impl Router<'_> {
+    /// Routes a request by its path, without the context prefix.
     fn route(&self, path: &[&str]) -> RouteResult {
         match path {
             [] => self.require_method("GET", || Ok(json!({}))),
-            ["subjects"] => self.require_method("GET", || Ok(self.state.subjects_json(&self.list_filter()?))),
+            ["subjects"] => {
+                self.require_method("GET", || Ok(self.state.subjects_json(&self.list_filter()?)))
+            }
             ["subjects", subject, rest @ ..] => self.route_subject(&self.qualify(subject), rest),
             ["schemas", rest @ ..] => self.route_schemas(rest),
             ["contexts"] => self.require_method("GET", || Ok(self.state.contexts_json())),
             ["contexts", context] => match self.request.method {
-                "DELETE" => Ok(Reply::Change(RegistryChange::DeleteContext { context: (*context).to_owned() })),
+                "DELETE" => Ok(Reply::Change(RegistryChange::DeleteContext {
+                    context: (*context).to_owned(),
+                })),
                 _ => Err(RouteError::MethodNotAllowed),
             },
             ["compatibility", "subjects", subject, "versions", rest @ ..] => {
@@ -183,14 +193,21 @@ impl Router<'_> {
                 self.route_mode(rest.first().map(|subject| self.qualify(subject)))
             }
             ["associations", rest @ ..] => self.route_associations(rest),
-            ["v1", "metadata", "id"] => self.require_method("GET", || {
-                let clusters = json!({"kafka-cluster": self.cluster, "schema-registry-cluster": "schema-registry"});
-                Ok(json!({"scope": {"path": [], "clusters": clusters}}))
-            }),
+            ["v1", "metadata", "id"] => self.require_method("GET", || Ok(self.cluster_ids_json())),
             ["openapi.json"] => self.require_method("GET", || Ok(api::openapi_document())),
-            ["v1", "metadata", "deployment"] => self.require_method("GET", || Ok(json!({"attributes": []}))),
+            ["v1", "metadata", "deployment"] => {
+                self.require_method("GET", || Ok(json!({"attributes": []})))
+            }
             _ => Err(RouteError::NotFound),
         }
+    }
+
+    fn cluster_ids_json(&self) -> Json {
+        let clusters = json!({
+            "kafka-cluster": self.cluster,
+            "schema-registry-cluster": "schema-registry",
+        });
+        json!({"scope": {"path": [], "clusters": clusters}})
     }
 
     fn require_method(
@@ -198,10 +215,11 @@ impl Router<'_> {
         method: &str,
         reply: impl FnOnce() -> Result<Json, RegistryError>,
     ) -> RouteResult {
-        match self.request.method == method {
-            true => Ok(Reply::Json(reply()?)),
-            false => Err(RouteError::MethodNotAllowed),
+        if self.request.method != method {
+            return Err(RouteError::MethodNotAllowed);
         }
+
+        Ok(Reply::Json(reply()?))
     }
 
     /// Qualifies a subject with the context in the path.
@@ -220,6 +238,7 @@ impl Router<'_> {
             )),
             None => prefix.map(str::to_owned),
         };
+
         Ok(ListFilter {
             prefix,
             deleted: request.bool_param("deleted"),
@@ -238,55 +257,29 @@ impl Router<'_> {
         }
     }
 
+    /// Routes a request for `/subjects/{subject}/{path}`.
     fn route_subject(&self, subject: &str, path: &[&str]) -> RouteResult {
-        let (state, request) = (self.state, self.request);
-        let owned = || subject.to_owned();
+        let request = self.request;
+
         match (request.method, path) {
-            ("POST", []) => {
-                let schema =
-                    NewSchema::from_json(&request.body_as_json("lookUpSchemaUnderSubject")?)?;
-                Ok(Reply::Json(state.lookup_schema(
-                    subject,
-                    &schema,
-                    request.bool_param("normalize"),
-                    request.bool_param("deleted"),
-                )?))
-            }
+            ("POST", []) => self.lookup_schema(subject),
             ("DELETE", []) => Ok(Reply::Change(RegistryChange::DeleteSubject {
-                subject: owned(),
+                subject: subject.to_owned(),
                 permanent: request.bool_param("permanent"),
             })),
-            ("GET", ["versions"]) => Ok(Reply::Json(
-                state.versions_json(subject, &self.list_filter()?)?,
-            )),
+            ("GET", ["versions"]) => {
+                let versions = self.state.versions_json(subject, &self.list_filter()?)?;
+                Ok(Reply::Json(versions))
+            }
             ("POST", ["versions"]) => {
                 let schema = NewSchema::from_json(&request.body_as_json("register")?)?;
                 Ok(Reply::Change(RegistryChange::Register {
-                    subject: owned(),
+                    subject: subject.to_owned(),
                     schema,
                     normalize: request.bool_param("normalize"),
                 }))
             }
-            ("GET", ["metadata"]) => {
-                let values = request
-                    .query_values("value")
-                    .map(str::to_owned)
-                    .map(Some)
-                    .chain(std::iter::repeat(None));
-                let properties: Vec<_> = request
-                    .query_values("key")
-                    .map(str::to_owned)
-                    .zip(values)
-                    .collect();
-                let version = state.latest_with_metadata(
-                    subject,
-                    &properties,
-                    request.bool_param("deleted"),
-                )?;
-                Ok(Reply::Json(
-                    state.version_json(version, self.requested_format())?,
-                ))
-            }
+            ("GET", ["metadata"]) => self.latest_with_metadata(subject),
             (_, ["versions", version, rest @ ..]) => {
                 self.route_version(subject, VersionSelector::parse(version)?, rest)
             }
@@ -295,33 +288,60 @@ impl Router<'_> {
         }
     }
 
+    fn lookup_schema(&self, subject: &str) -> RouteResult {
+        let schema = NewSchema::from_json(&self.request.body_as_json("lookUpSchemaUnderSubject")?)?;
+        let normalize = self.request.bool_param("normalize");
+        let deleted_too = self.request.bool_param("deleted");
+
+        let version = self
+            .state
+            .lookup_schema(subject, &schema, normalize, deleted_too)?;
+        Ok(Reply::Json(version))
+    }
+
+    /// Responds with the newest version that has the query's properties. The nth `key` is paired with the nth `value`.
+    fn latest_with_metadata(&self, subject: &str) -> RouteResult {
+        let mut values = self.request.query_values("value");
+        let mut properties = Vec::new();
+        for key in self.request.query_values("key") {
+            let value = values.next().map(str::to_owned);
+            properties.push((key.to_owned(), value));
+        }
+
+        let deleted_too = self.request.bool_param("deleted");
+        let version = self
+            .state
+            .latest_with_metadata(subject, &properties, deleted_too)?;
+        let json = self.state.version_json(version, self.requested_format())?;
+        Ok(Reply::Json(json))
+    }
+
+    /// Routes a request for `/subjects/{subject}/versions/{which}/{path}`.
     fn route_version(&self, subject: &str, which: VersionSelector, path: &[&str]) -> RouteResult {
+        let state = self.state;
         let request = self.request;
-        let find = || {
-            self.state
-                .find_version(subject, which, request.bool_param("deleted"))
-        };
+        let deleted_too = request.bool_param("deleted");
+
         match (request.method, path) {
-            ("GET", []) => Ok(Reply::Json(
-                self.state.version_json(find()?, self.requested_format())?,
-            )),
-            ("GET", ["schema"]) => Ok(Reply::Text(
-                self.state
-                    .text_in_format(find()?, self.requested_format())?
-                    .into_owned(),
-            )),
-            ("GET", ["referencedby"]) => Ok(Reply::Json(json!(
-                self.state
-                    .referencing_schema_ids(find()?, request.bool_param("deleted"))
-            ))),
-            ("DELETE", []) => {
-                let (subject, permanent) = (subject.to_owned(), request.bool_param("permanent"));
-                Ok(Reply::Change(RegistryChange::DeleteVersion {
-                    subject,
-                    version: which,
-                    permanent,
-                }))
+            ("GET", []) => {
+                let version = state.find_version(subject, which, deleted_too)?;
+                let json = state.version_json(version, self.requested_format())?;
+                Ok(Reply::Json(json))
             }
+            ("GET", ["schema"]) => {
+                let version = state.find_version(subject, which, deleted_too)?;
+                self.schema_text(version)
+            }
+            ("GET", ["referencedby"]) => {
+                let version = state.find_version(subject, which, deleted_too)?;
+                let ids = state.referencing_schema_ids(version, deleted_too);
+                Ok(Reply::Json(json!(ids)))
+            }
+            ("DELETE", []) => Ok(Reply::Change(RegistryChange::DeleteVersion {
+                subject: subject.to_owned(),
+                version: which,
+                permanent: request.bool_param("permanent"),
+            })),
             ("POST", ["tags"]) => {
                 let tags = request.body_as_object("tags")?;
                 Ok(Reply::Change(RegistryChange::Tag {
@@ -335,8 +355,18 @@ impl Router<'_> {
         }
     }
 
+    fn schema_text(&self, version: &SchemaVersion) -> RouteResult {
+        let text = self
+            .state
+            .text_in_format(version, self.requested_format())?;
+        Ok(Reply::Text(text.into_owned()))
+    }
+
+    /// Routes a request for `/schemas/{path}`.
     fn route_schemas(&self, path: &[&str]) -> RouteResult {
-        let (state, request) = (self.state, self.request);
+        let state = self.state;
+        let request = self.request;
+
         match path {
             [] => self.require_method("GET", || match request.query_param("ruleType") {
                 // This registry does not support data contract rules, so filtering by `ruleType` matches no schemas.
@@ -348,22 +378,17 @@ impl Router<'_> {
                 let id = id
                     .parse()
                     .map_err(|_| RegistryError::new(404, "HTTP 404 Not Found"))?;
-                let subject = request
-                    .query_param("subject")
-                    .map(|subject| self.qualify(subject));
-                let subject = subject.or_else(|| self.context.map(|_| self.qualify("")));
+                let subject = id_lookup_subject(request, self.context);
                 self.route_schema_id(id, subject.as_deref(), rest)
             }
             ["guids", guid] if request.method == "GET" => {
-                let found = state.schema_by_guid(guid)?.0;
-                Ok(Reply::Text(state.serialize_version(
-                    found,
-                    self.requested_format(),
-                    &["subject", "version", "id"],
-                )?))
+                let (version, _) = state.schema_by_guid(guid)?;
+                let omitted = ["subject", "version", "id"];
+                let text = state.serialize_version(version, self.requested_format(), &omitted)?;
+                Ok(Reply::Text(text))
             }
             ["guids", guid, "ids"] => self.require_method("GET", || {
-                let ids = state.schema_by_guid(guid)?.1;
+                let (_, ids) = state.schema_by_guid(guid)?;
                 Ok(ids
                     .into_iter()
                     .map(|(context, id)| json!({"context": context, "id": id}))
@@ -373,46 +398,52 @@ impl Router<'_> {
         }
     }
 
+    /// Routes a request for `/schemas/ids/{id}/{path}`.
     fn route_schema_id(&self, id: i32, subject: Option<&str>, path: &[&str]) -> RouteResult {
-        let (state, request) = (self.state, self.request);
-        if request.method != "GET" {
+        if self.request.method != "GET" {
             return Err(RouteError::MethodNotAllowed);
         }
-        let version =
-            || -> Result<&Arc<SchemaVersion>, RegistryError> { state.schema_by_id(id, subject) };
-        let uses = || state.subject_versions_with_id(id, subject, request.bool_param("deleted"));
-        Ok(match path {
-            [] => {
-                let mut text =
-                    state.serialize_version(version()?, self.requested_format(), &["id"])?;
-                if request.bool_param("fetchMaxId") {
-                    text.truncate(text.len() - 1);
-                    text.push_str(&format!(",\"maxId\":{}}}", state.highest_id(subject)));
-                }
-                Reply::Text(text)
-            }
-            ["schema"] => Reply::Text(
-                state
-                    .text_in_format(version()?, self.requested_format())?
-                    .into_owned(),
-            ),
+
+        let state = self.state;
+        let deleted_too = self.request.bool_param("deleted");
+        match path {
+            [] => self.schema_by_id(id, subject),
+            ["schema"] => self.schema_text(state.schema_by_id(id, subject)?),
             ["subjects"] => {
+                let uses = state.subject_versions_with_id(id, subject, deleted_too)?;
                 let mut subjects: Vec<String> =
-                    uses()?.into_iter().map(|(subject, _)| subject).collect();
+                    uses.into_iter().map(|(subject, _)| subject).collect();
                 subjects.dedup();
-                Reply::Json(json!(subjects))
+                Ok(Reply::Json(json!(subjects)))
             }
             ["versions"] => {
-                let uses = uses()?.into_iter();
-                Reply::Json(
-                    uses.map(|(subject, version)| json!({"subject": subject, "version": version}))
-                        .collect(),
-                )
+                let uses = state.subject_versions_with_id(id, subject, deleted_too)?;
+                let versions = uses
+                    .into_iter()
+                    .map(|(subject, version)| json!({"subject": subject, "version": version}));
+                Ok(Reply::Json(versions.collect()))
             }
-            _ => return Err(RouteError::NotFound),
-        })
+            _ => Err(RouteError::NotFound),
+        }
     }
 
+    fn schema_by_id(&self, id: i32, subject: Option<&str>) -> RouteResult {
+        let version = self.state.schema_by_id(id, subject)?;
+        let mut text = self
+            .state
+            .serialize_version(version, self.requested_format(), &["id"])?;
+
+        if self.request.bool_param("fetchMaxId") {
+            // The object is already serialized, so the field replaces its closing brace.
+            let max_id = self.state.highest_id(subject);
+            text.truncate(text.len() - 1);
+            text.push_str(&format!(",\"maxId\":{max_id}}}"));
+        }
+
+        Ok(Reply::Text(text))
+    }
+
+    /// Routes a request for `/compatibility/subjects/{subject}/versions/{path}`.
     fn route_compatibility(&self, subject: &str, path: &[&str]) -> RouteResult {
         let request = self.request;
         let which = match (request.method, path) {
@@ -421,21 +452,21 @@ impl Router<'_> {
             (_, [] | [_]) => return Err(RouteError::MethodNotAllowed),
             _ => return Err(RouteError::NotFound),
         };
+
         let schema =
             NewSchema::from_json(&request.body_as_json("testCompatibilityBySubjectName")?)?;
-        let conflict = self.state.test_compatibility(
-            subject,
-            which,
-            &schema,
-            request.bool_param("normalize"),
-        )?;
+        let normalize = request.bool_param("normalize");
+        let conflict = self
+            .state
+            .test_compatibility(subject, which, &schema, normalize)?;
+
         let mut json = json!({"is_compatible": conflict.is_none()});
         if request.bool_param("verbose") {
-            json["messages"] = json!(
-                conflict
-                    .map(|conflict| conflict.confluent_messages())
-                    .unwrap_or_default()
-            );
+            let messages = match conflict {
+                Some(conflict) => conflict.confluent_messages(),
+                None => Vec::new(),
+            };
+            json["messages"] = json!(messages);
         }
         Ok(Reply::Json(json))
     }
@@ -456,13 +487,18 @@ impl Router<'_> {
         })
     }
 
+    /// Routes a request for `/mode` or `/mode/{subject}`.
     fn route_mode(&self, subject: Option<String>) -> RouteResult {
         let request = self.request;
+
         Ok(match request.method {
-            "GET" => Reply::Json(self.state.mode_json(
-                config_scope(&subject),
-                request.bool_param("defaultToGlobal"),
-            )?),
+            "GET" => {
+                let default_to_global = request.bool_param("defaultToGlobal");
+                Reply::Json(
+                    self.state
+                        .mode_json(config_scope(&subject), default_to_global)?,
+                )
+            }
             "PUT" => {
                 let body = request.body_as_object("updateMode")?;
                 let mode = body
@@ -481,37 +517,56 @@ impl Router<'_> {
         })
     }
 
+    /// Routes a request for `/associations/{path}`.
     fn route_associations(&self, path: &[&str]) -> RouteResult {
         let request = self.request;
-        let association_types: Vec<String> = request
+
+        match (request.method, path) {
+            ("POST" | "PUT", []) => {
+                let new = NewAssociation::from_json(&request.body_as_json("createAssociation")?)?;
+                Ok(Reply::Change(RegistryChange::Associate(new)))
+            }
+            ("GET", ["subjects", subject]) => Ok(self.list_associations(&[("subject", subject)])),
+            ("GET", ["resources", namespace, name]) => {
+                Ok(self
+                    .list_associations(&[("resourceNamespace", namespace), ("resourceName", name)]))
+            }
+            ("GET", ["resources", id]) => Ok(self.list_associations(&[("resourceId", id)])),
+            ("DELETE", ["resources", id]) => Ok(Reply::Change(RegistryChange::Dissociate {
+                resource: (*id).to_owned(),
+                resource_type: request.query_param("resourceType").map(str::to_owned),
+                association_types: self.association_types(),
+            })),
+            (_, [] | ["subjects" | "resources", _] | ["resources", _, _]) => {
+                Err(RouteError::MethodNotAllowed)
+            }
+            _ => Err(RouteError::NotFound),
+        }
+    }
+
+    /// Lists the associations that have the field values `by`, and the types that the query requests.
+    fn list_associations(&self, by: &[(&str, &str)]) -> Reply {
+        let mut by = by.to_vec();
+        if let Some(resource_type) = self.request.query_param("resourceType") {
+            by.push(("resourceType", resource_type));
+        }
+
+        Reply::Json(self.state.associations_json(&by, &self.association_types()))
+    }
+
+    fn association_types(&self) -> Vec<String> {
+        self.request
             .query_values("associationType")
             .map(str::to_owned)
-            .collect();
-        let kind = request.query_param("resourceType");
-        let list = |by: &[(&str, &str)]| {
-            let kind = kind.map(|kind| ("resourceType", kind));
-            let by: Vec<(&str, &str)> = by.iter().copied().chain(kind).collect();
-            Reply::Json(self.state.associations_json(&by, &association_types))
-        };
-        Ok(match (request.method, path) {
-            ("POST" | "PUT", []) => Reply::Change(RegistryChange::Associate(
-                NewAssociation::from_json(&request.body_as_json("createAssociation")?)?,
-            )),
-            ("GET", ["subjects", subject]) => list(&[("subject", subject)]),
-            ("GET", ["resources", namespace, name]) => {
-                list(&[("resourceNamespace", namespace), ("resourceName", name)])
-            }
-            ("GET", ["resources", id]) => list(&[("resourceId", id)]),
-            ("DELETE", ["resources", id]) => Reply::Change(RegistryChange::Dissociate {
-                resource: (*id).to_owned(),
-                resource_type: kind.map(str::to_owned),
-                association_types,
-            }),
-            (_, [] | ["subjects" | "resources", _] | ["resources", _, _]) => {
-                return Err(RouteError::MethodNotAllowed);
-            }
-            _ => return Err(RouteError::NotFound),
-        })
+            .collect()
+    }
+}
+
+/// Returns the subject under which a schema ID is looked up: the query's subject, or else only the path's context.
+fn id_lookup_subject(request: &ParsedRequest<'_>, context: Option<&str>) -> Option<String> {
+    match request.query_param("subject") {
+        Some(subject) => Some(qualify(context.unwrap_or_default(), subject)),
+        None => context.map(|context| qualify(context, "")),
     }
 }
 

@@ -1,12 +1,15 @@
 //! Associations, which map a topic to subjects other than `TOPIC-value` and `TOPIC-key`. Newer Confluent clients query
 //! them before producing or consuming.
 
-use super::record::{DEFAULT_TENANT, RecordKey};
+use super::record::{DEFAULT_TENANT, Record, RecordKey};
 use super::state::RegistryState;
 use super::{ChangePlan, Guid, RegistryError, subject};
 use serde_json::{Map, Value as Json, json};
 use std::sync::Arc;
 use types::Timestamp;
+
+/// The lifecycle of a subject that lives as long as its topic. Such an association is also called frozen.
+const STRONG_LIFECYCLE: &str = "STRONG";
 
 /// A request to associate subjects with a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,41 +33,70 @@ impl NewAssociation {
     /// # Errors
     /// Returns an error if a required field is missing.
     pub fn from_json(json: &Json) -> Result<NewAssociation, RegistryError> {
-        let text = |json: &Json, name: &str, default: Option<&str>| {
-            let value = json
-                .get(name)
-                .and_then(Json::as_str)
-                .or(default)
-                .filter(|text| !text.is_empty());
-            let missing = || {
-                RegistryError::new(
-                    42212,
-                    format!("The association specified an invalid value for property: '{name}'"),
-                )
-            };
-            value.map(str::to_owned).ok_or_else(missing)
-        };
-        let subject = |one: &Json| {
-            Ok((
-                text(one, "subject", None)?,
-                text(one, "associationType", Some("value"))?,
-                text(one, "lifecycle", Some("STRONG"))?,
-            ))
-        };
-        let subjects = json
-            .get("associations")
-            .and_then(Json::as_array)
-            .into_iter()
-            .flatten();
+        let name = string_property(json, "resourceName", None)?;
+        let namespace = string_property(json, "resourceNamespace", Some("-"))?;
+        let id = string_property(json, "resourceId", None)?;
+        let resource_type = string_property(json, "resourceType", Some("topic"))?;
+
+        let mut subjects = Vec::new();
+        for association in json["associations"].as_array().into_iter().flatten() {
+            let subject = string_property(association, "subject", None)?;
+            let association_type = string_property(association, "associationType", Some("value"))?;
+            let lifecycle = string_property(association, "lifecycle", Some(STRONG_LIFECYCLE))?;
+            subjects.push((subject, association_type, lifecycle));
+        }
+
         Ok(NewAssociation {
-            name: text(json, "resourceName", None)?,
-            namespace: text(json, "resourceNamespace", Some("-"))?,
-            id: text(json, "resourceId", None)?,
-            resource_type: text(json, "resourceType", Some("topic"))?,
-            subjects: subjects
-                .map(subject)
-                .collect::<Result<_, RegistryError>>()?,
+            name,
+            namespace,
+            id,
+            resource_type,
+            subjects,
         })
+    }
+
+    fn key(&self, subject: &str, purpose: &str) -> AssociationKey {
+        AssociationKey {
+            name: self.name.clone(),
+            namespace: self.namespace.clone(),
+            resource_type: self.resource_type.clone(),
+            association_type: purpose.to_owned(),
+            subject: subject.to_owned(),
+        }
+    }
+
+    /// Returns the record that stores the association `key`.
+    fn to_record(&self, key: AssociationKey, lifecycle: &str) -> Record {
+        let guid = Guid::compute(&format!("{}{}", key.to_json(), self.id), &[], None);
+        let value = json!({
+            "guid": guid.to_string(),
+            "tenant": DEFAULT_TENANT,
+            "resourceName": self.name,
+            "resourceNamespace": self.namespace,
+            "resourceId": self.id,
+            "resourceType": self.resource_type,
+            "associationType": key.association_type,
+            "subject": key.subject,
+            "lifecycle": lifecycle,
+            "frozen": lifecycle == STRONG_LIFECYCLE,
+        });
+
+        RecordKey::Association(key).to_record(&value)
+    }
+}
+
+/// Returns a non-empty string property of a request, or `default` if the property is not a string.
+fn string_property(
+    json: &Json,
+    name: &str,
+    default: Option<&str>,
+) -> Result<String, RegistryError> {
+    match json[name].as_str().or(default) {
+        Some(text) if !text.is_empty() => Ok(text.to_owned()),
+        _ => Err(RegistryError::new(
+            42212,
+            format!("The association specified an invalid value for property: '{name}'"),
+        )),
     }
 }
 
@@ -130,11 +162,13 @@ impl Association {
             .iter()
             .map(|name| ((*name).to_owned(), json!(self.string_field(name))))
             .collect();
+
         if self.value.get("frozen") == Some(&Json::Bool(true)) {
             view.insert("frozen".to_owned(), Json::Bool(true));
         }
         view.insert("createTs".to_owned(), json!(self.created_at.0));
         view.insert("updateTs".to_owned(), json!(self.updated_at.0));
+
         Json::Object(view)
     }
 }
@@ -149,18 +183,17 @@ impl RegistryState {
         let Some(value) = value.as_object().cloned() else {
             return;
         };
+
         let created_at = self
             .associations
             .get(&key)
-            .map_or(written, |known| known.created_at);
-        self.associations.insert(
-            key,
-            Arc::new(Association {
-                value,
-                created_at,
-                updated_at: written,
-            }),
-        );
+            .map_or(written, |existing| existing.created_at);
+        let association = Association {
+            value,
+            created_at,
+            updated_at: written,
+        };
+        self.associations.insert(key, Arc::new(association));
     }
 
     /// Returns the subject for a topic's `key` or `value` schemas.
@@ -180,13 +213,14 @@ impl RegistryState {
     #[must_use]
     pub fn associations_json(&self, by: &[(&str, &str)], kinds: &[String]) -> Json {
         let is_match = |association: &&Arc<Association>| {
-            by.iter()
-                .all(|(name, value)| association.string_field(name) == *value)
-                && (kinds.is_empty()
-                    || kinds
-                        .iter()
-                        .any(|kind| kind == association.string_field("associationType")))
+            let has_values = by
+                .iter()
+                .all(|(name, value)| association.string_field(name) == *value);
+            let association_type = association.string_field("associationType");
+            let has_type = kinds.is_empty() || kinds.iter().any(|kind| kind == association_type);
+            has_values && has_type
         };
+
         self.associations
             .values()
             .filter(is_match)
@@ -194,76 +228,88 @@ impl RegistryState {
             .collect()
     }
 
+    /// Plans the associations of a request, except those that already exist with the same topic ID and lifecycle.
     pub(super) fn associate(&self, new: &NewAssociation) -> Result<ChangePlan, RegistryError> {
         let mut records = Vec::new();
         let mut created = Vec::new();
+
         for (subject, purpose, lifecycle) in &new.subjects {
-            let default_subject = format!(":.{}:{}-{purpose}", new.namespace, new.name);
-            let is_frozen = lifecycle == "STRONG";
-            if is_frozen && *subject != default_subject {
-                let message = "The association specified an invalid value for property: 'subject'";
-                return Err(RegistryError::new(
-                    42212,
-                    format!(
-                        "{message}, detail: frozen associations must use subject '{default_subject}'"
-                    ),
-                ));
-            }
-            if self
-                .live_versions(&subject::canonical_name(subject))
-                .next()
-                .is_none()
+            self.check_association(new, subject, purpose, lifecycle)?;
+
+            let key = new.key(subject, purpose);
+            if let Some(existing) = self.associations.get(&key)
+                && existing.string_field("resourceId") == new.id
+                && existing.string_field("lifecycle") == lifecycle
             {
-                return Err(RegistryError::new(
-                    40907,
-                    format!("No active (non-deleted) version exists for subject '{subject}'"),
-                ));
-            }
-            let key = AssociationKey {
-                name: new.name.clone(),
-                namespace: new.namespace.clone(),
-                resource_type: new.resource_type.clone(),
-                association_type: purpose.clone(),
-                subject: subject.clone(),
-            };
-            let is_same = |known: &Arc<Association>| {
-                known.string_field("resourceId") == new.id
-                    && known.string_field("lifecycle") == lifecycle
-            };
-            if self.associations.get(&key).is_some_and(is_same) {
                 continue;
             }
-            let guid = Guid::compute(&format!("{}{}", key.to_json(), new.id), &[], None);
-            let value = json!({"guid": guid.to_string(), "tenant": DEFAULT_TENANT, "resourceName": new.name, "resourceNamespace": new.namespace,
-                "resourceId": new.id, "resourceType": new.resource_type, "associationType": purpose, "subject": subject,
-                "lifecycle": lifecycle, "frozen": is_frozen});
-            records.push(RecordKey::Association(key).to_record(&value));
+
+            records.push(new.to_record(key, lifecycle));
             created.push(
                 json!({"subject": subject, "associationType": purpose, "lifecycle": lifecycle}),
             );
         }
-        let mut response = json!({"resourceName": new.name, "resourceNamespace": new.namespace, "resourceId": new.id, "resourceType": new.resource_type});
+
+        let mut response = json!({
+            "resourceName": new.name,
+            "resourceNamespace": new.namespace,
+            "resourceId": new.id,
+            "resourceType": new.resource_type,
+        });
         if !created.is_empty() {
             response["associations"] = Json::Array(created);
         }
         Ok(ChangePlan { records, response })
     }
 
+    /// Checks that a subject has a live version, and that a frozen association uses the topic's default subject.
+    fn check_association(
+        &self,
+        new: &NewAssociation,
+        subject: &str,
+        purpose: &str,
+        lifecycle: &str,
+    ) -> Result<(), RegistryError> {
+        let default_subject = format!(":.{}:{}-{purpose}", new.namespace, new.name);
+        if lifecycle == STRONG_LIFECYCLE && subject != default_subject {
+            let message = "The association specified an invalid value for property: 'subject'";
+            return Err(RegistryError::new(
+                42212,
+                format!(
+                    "{message}, detail: frozen associations must use subject '{default_subject}'"
+                ),
+            ));
+        }
+
+        let name = subject::canonical_name(subject);
+        if self.live_versions(&name).next().is_none() {
+            return Err(RegistryError::new(
+                40907,
+                format!("No active (non-deleted) version exists for subject '{subject}'"),
+            ));
+        }
+
+        Ok(())
+    }
+
+    /// Plans the deletion of the associations of the resource `id`. A missing `kind` or empty `purposes` matches all.
     pub(super) fn dissociate(
         &self,
         id: &str,
         kind: Option<&str>,
         purposes: &[String],
     ) -> ChangePlan {
-        let is_match = |(key, association): &(&AssociationKey, &Arc<Association>)| {
-            association.string_field("resourceId") == id
-                && kind.is_none_or(|kind| kind == key.resource_type)
-                && (purposes.is_empty() || purposes.contains(&key.association_type))
-        };
-        let matching = self.associations.iter().filter(is_match);
-        let records = matching
-            .map(|(key, _)| RecordKey::Association(key.clone()).tombstone())
-            .collect();
+        let mut records = Vec::new();
+        for (key, association) in &self.associations {
+            let has_id = association.string_field("resourceId") == id;
+            let has_kind = kind.is_none_or(|kind| kind == key.resource_type);
+            let has_purpose = purposes.is_empty() || purposes.contains(&key.association_type);
+
+            if has_id && has_kind && has_purpose {
+                records.push(RecordKey::Association(key.clone()).tombstone());
+            }
+        }
+
         ChangePlan {
             records,
             response: Json::Null,

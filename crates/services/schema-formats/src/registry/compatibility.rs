@@ -130,17 +130,18 @@ impl RegistryState {
     ) -> Result<Option<IncompatibleVersion>, RegistryError> {
         let level = self.compatibility_level(Some(subject));
         let group = self.compatibility_group(subject);
-        let group_of = |metadata: Option<&SchemaMetadata>| {
-            group.as_ref().map(|group| {
-                metadata
-                    .and_then(|metadata| metadata.properties.get(group))
-                    .cloned()
-            })
-        };
-        let is_comparable = |version: &&Arc<SchemaVersion>| {
-            group_of(version.metadata.as_ref()) == group_of(metadata)
-        };
-        let earlier = self.live_versions(subject).rev().filter(is_comparable);
+
+        // With a compatibility group, only versions that have the same value of that property are compared.
+        let earlier = self
+            .live_versions(subject)
+            .rev()
+            .filter(|version| match &group {
+                Some(group) => {
+                    property(version.metadata.as_ref(), group) == property(metadata, group)
+                }
+                None => true,
+            });
+
         let count = if level.is_transitive() { usize::MAX } else { 1 };
         self.find_conflict_in(schema, earlier.take(count), level)
     }
@@ -152,24 +153,16 @@ impl RegistryState {
         versions: impl Iterator<Item = &'a Arc<SchemaVersion>>,
         level: CompatibilityLevel,
     ) -> Result<Option<IncompatibleVersion>, RegistryError> {
-        for version in versions.filter(|_| level != CompatibilityLevel::None) {
+        if level == CompatibilityLevel::None {
+            return Ok(None);
+        }
+
+        for version in versions {
             let old = self.parse_version_schema(version)?;
-            let mut differences = Some(Vec::new());
-            for roles in level.directions_to_check() {
-                let (reader, writer) = if *roles == ReaderWriterLabels::BACKWARD {
-                    (schema, &old)
-                } else {
-                    (&old, schema)
-                };
-                match (
-                    reader.find_incompatibilities(writer, *roles),
-                    &mut differences,
-                ) {
-                    (Some(found), Some(all)) => all.extend(found),
-                    _ => differences = None,
-                }
-            }
-            if differences.as_ref().is_none_or(|found| !found.is_empty()) {
+            let differences = find_differences(schema, &old, level);
+
+            let is_compatible = differences.as_ref().is_some_and(Vec::is_empty);
+            if !is_compatible {
                 return Ok(Some(IncompatibleVersion {
                     version: Arc::clone(version),
                     level,
@@ -177,8 +170,33 @@ impl RegistryState {
                 }));
             }
         }
+
         Ok(None)
     }
+}
+
+fn property<'a>(metadata: Option<&'a SchemaMetadata>, name: &str) -> Option<&'a String> {
+    metadata?.properties.get(name)
+}
+
+/// Returns the incompatibilities in the directions that `level` checks, or `None` if the schema types differ.
+fn find_differences(
+    new: &Schema,
+    old: &Schema,
+    level: CompatibilityLevel,
+) -> Option<Vec<Incompatibility>> {
+    let mut differences = Vec::new();
+
+    for roles in level.directions_to_check() {
+        let in_direction = if *roles == ReaderWriterLabels::BACKWARD {
+            new.find_incompatibilities(old, *roles)?
+        } else {
+            old.find_incompatibilities(new, *roles)?
+        };
+        differences.extend(in_direction);
+    }
+
+    Some(differences)
 }
 
 /// An existing version that a new schema is incompatible with.

@@ -1,7 +1,7 @@
 //! Two-step deletion. A soft delete hides a version, but data with its ID stays readable. A permanent delete then
 //! removes it.
 
-use super::record::{RecordKey, version_record};
+use super::record::{Record, RecordKey, version_record};
 use super::settings::Mode;
 use super::state::{RegistryState, SchemaVersion, VersionSelector};
 use super::{ChangePlan, RegistryError, subject};
@@ -9,6 +9,7 @@ use serde_json::{Value as Json, json};
 use std::sync::Arc;
 
 impl RegistryState {
+    /// Plans a soft delete of a live version, or a permanent delete of a soft-deleted one.
     pub(super) fn delete_version(
         &self,
         name: &str,
@@ -17,39 +18,40 @@ impl RegistryState {
     ) -> Result<ChangePlan, RegistryError> {
         let name = self.resolve_alias(name);
         self.check_deletion(&name)?;
-        let version =
-            self.find_version(&name, which, which != VersionSelector::Latest || permanent)?;
+
+        let deleted_too = permanent || which != VersionSelector::Latest;
+        let version = self.find_version(&name, which, deleted_too)?;
         let number = version.version;
-        let record = match (permanent, version.is_deleted) {
-            (true, false) => {
-                let message = format!(
-                    "Subject '{name}' Version {number} was not deleted first before being permanently deleted"
-                );
-                return Err(RegistryError::new(40407, message));
-            }
-            (false, true) => {
-                let message = format!(
-                    "Subject '{name}' Version {number} was soft deleted.Set permanent=true to delete permanently"
-                );
-                return Err(RegistryError::new(40406, message));
-            }
-            (true, true) => RecordKey::Schema {
-                subject: name,
-                version: number,
-            }
-            .tombstone(),
-            (false, false) => version_record(&SchemaVersion {
+
+        if permanent && !version.is_deleted {
+            let message = format!(
+                "Subject '{name}' Version {number} was not deleted first before being permanently deleted"
+            );
+            return Err(RegistryError::new(40407, message));
+        }
+        if !permanent && version.is_deleted {
+            let message = format!(
+                "Subject '{name}' Version {number} was soft deleted.Set permanent=true to delete permanently"
+            );
+            return Err(RegistryError::new(40406, message));
+        }
+        self.check_not_referenced(version, permanent)?;
+
+        let record = if permanent {
+            version_tombstone(&name, number)
+        } else {
+            version_record(&SchemaVersion {
                 is_deleted: true,
                 ..SchemaVersion::clone(version)
-            }),
+            })
         };
-        self.check_not_referenced(version, permanent)?;
         Ok(ChangePlan {
             records: vec![record],
             response: json!(number),
         })
     }
 
+    /// Plans a soft or permanent delete of all versions of a subject.
     pub(super) fn delete_subject(
         &self,
         name: &str,
@@ -57,6 +59,7 @@ impl RegistryState {
     ) -> Result<ChangePlan, RegistryError> {
         let name = self.resolve_alias(name);
         self.check_deletion(&name)?;
+
         if self
             .associations
             .values()
@@ -67,79 +70,89 @@ impl RegistryState {
                 format!("An association already exists for subject '{name}'"),
             ));
         }
-        let all: Vec<&Arc<SchemaVersion>> = self.versions(&name).collect();
-        let live: Vec<&Arc<SchemaVersion>> = self.live_versions(&name).collect();
-        match (all.is_empty(), live.last(), permanent) {
-            (true, _, _) => Err(RegistryError::subject_not_found(&name)),
-            (_, None, false) => {
-                let message = format!(
-                    "Subject '{name}' was soft deleted.Set permanent=true to delete permanently"
-                );
-                Err(RegistryError::new(40404, message))
-            }
-            (_, Some(_), true) => {
-                let message = format!(
-                    "Subject '{name}' was not deleted first before being permanently deleted"
-                );
-                Err(RegistryError::new(40405, message))
-            }
-            (_, Some(last), false) => {
-                live.iter()
-                    .try_for_each(|version| self.check_not_referenced(version, false))?;
-                let key = RecordKey::DeleteSubject {
-                    subject: name.clone(),
-                };
-                let record = key.to_record(&json!({"subject": name, "version": last.version}));
-                Ok(ChangePlan {
-                    records: vec![record],
-                    response: version_numbers(&live),
-                })
-            }
-            (_, None, true) => {
-                all.iter()
-                    .try_for_each(|version| self.check_not_referenced(version, true))?;
-                let key = |version: &&Arc<SchemaVersion>| RecordKey::Schema {
-                    subject: name.clone(),
-                    version: version.version,
-                };
-                // Delete versions from highest to lowest, so that the registry still knows which version numbers are
-                // taken if only some of the tombstones are written.
-                let records = all
-                    .iter()
-                    .rev()
-                    .map(|version| key(version).tombstone())
-                    .collect();
-                Ok(ChangePlan {
-                    records,
-                    response: version_numbers(&all),
-                })
-            }
+
+        if self.versions(&name).next().is_none() {
+            return Err(RegistryError::subject_not_found(&name));
+        }
+
+        if permanent {
+            self.delete_subject_permanently(&name)
+        } else {
+            self.soft_delete_subject(&name)
         }
     }
 
+    fn soft_delete_subject(&self, name: &str) -> Result<ChangePlan, RegistryError> {
+        let live: Vec<&Arc<SchemaVersion>> = self.live_versions(name).collect();
+        let Some(last) = live.last() else {
+            let message = format!(
+                "Subject '{name}' was soft deleted.Set permanent=true to delete permanently"
+            );
+            return Err(RegistryError::new(40404, message));
+        };
+
+        for version in &live {
+            self.check_not_referenced(version, false)?;
+        }
+
+        let key = RecordKey::DeleteSubject {
+            subject: name.to_owned(),
+        };
+        let record = key.to_record(&json!({"subject": name, "version": last.version}));
+        Ok(ChangePlan {
+            records: vec![record],
+            response: version_numbers(&live),
+        })
+    }
+
+    fn delete_subject_permanently(&self, name: &str) -> Result<ChangePlan, RegistryError> {
+        if self.live_versions(name).next().is_some() {
+            let message =
+                format!("Subject '{name}' was not deleted first before being permanently deleted");
+            return Err(RegistryError::new(40405, message));
+        }
+
+        let versions: Vec<&Arc<SchemaVersion>> = self.versions(name).collect();
+        for version in &versions {
+            self.check_not_referenced(version, true)?;
+        }
+
+        // Delete versions from highest to lowest, so that the registry still knows which version numbers are
+        // taken if only some of the tombstones are written.
+        let records = versions
+            .iter()
+            .rev()
+            .map(|version| version_tombstone(name, version.version))
+            .collect();
+        Ok(ChangePlan {
+            records,
+            response: version_numbers(&versions),
+        })
+    }
+
+    /// Plans the deletion of a context that has no subjects. Writes nothing if the context does not exist.
     pub(super) fn delete_context(&self, context: &str) -> Result<ChangePlan, RegistryError> {
         let context = context.trim_matches(':');
-        if self
+        let has_subjects = self
             .subjects
             .keys()
-            .any(|subject| subject::context_of(subject) == context)
-        {
+            .any(|subject| subject::context_of(subject) == context);
+        if has_subjects {
             let context = subject::display_context(context);
             return Err(RegistryError::new(
                 42211,
                 format!("The specified context '{context}' is not empty."),
             ));
         }
-        let is_known = self.contexts.contains(context);
-        let records = is_known
-            .then(|| {
-                RecordKey::Context {
-                    context: context.to_owned(),
-                }
-                .tombstone()
-            })
-            .into_iter()
-            .collect();
+
+        let mut records = Vec::new();
+        if self.contexts.contains(context) {
+            let key = RecordKey::Context {
+                context: context.to_owned(),
+            };
+            records.push(key.tombstone());
+        }
+
         Ok(ChangePlan {
             records,
             response: Json::Null,
@@ -176,6 +189,14 @@ impl RegistryState {
             format!("One or more references exist to the schema {key}."),
         ))
     }
+}
+
+fn version_tombstone(subject: &str, version: i32) -> Record {
+    let key = RecordKey::Schema {
+        subject: subject.to_owned(),
+        version,
+    };
+    key.tombstone()
 }
 
 fn version_numbers(versions: &[&Arc<SchemaVersion>]) -> Json {

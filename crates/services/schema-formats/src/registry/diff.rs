@@ -8,6 +8,15 @@ use serde_json::Value as Json;
 /// followed by all new lines.
 const MAX_DIFF_LINES: usize = 2000;
 
+const NEWER_READS_OLDER: ReaderWriterLabels = ReaderWriterLabels {
+    reader: "newer",
+    writer: "older",
+};
+const OLDER_READS_NEWER: ReaderWriterLabels = ReaderWriterLabels {
+    reader: "older",
+    writer: "newer",
+};
+
 /// The differences between an older and a newer version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VersionDiff {
@@ -23,11 +32,14 @@ impl SchemaVersion {
     /// Returns the schema text for display, with JSON indented.
     #[must_use]
     pub fn pretty_text(&self) -> String {
-        let json = serde_json::from_str::<Json>(&self.text)
-            .ok()
-            .filter(|_| self.kind != SchemaType::Protobuf);
-        let pretty = json.and_then(|json| serde_json::to_string_pretty(&json).ok());
-        pretty.unwrap_or_else(|| self.text.trim_end().to_owned())
+        if self.kind != SchemaType::Protobuf
+            && let Ok(json) = serde_json::from_str::<Json>(&self.text)
+            && let Ok(pretty) = serde_json::to_string_pretty(&json)
+        {
+            return pretty;
+        }
+
+        self.text.trim_end().to_owned()
     }
 }
 
@@ -41,57 +53,73 @@ impl RegistryState {
         old: &SchemaVersion,
         new: &SchemaVersion,
     ) -> Result<VersionDiff, RegistryError> {
-        let (older, newer) = (
-            self.parse_version_schema(old)?,
-            self.parse_version_schema(new)?,
-        );
-        let reasons = |reader: &Schema, writer: &Schema, roles| {
-            let found = reader.find_incompatibilities(writer, roles)?;
-            Some(
-                found
-                    .into_iter()
-                    .map(|difference| difference.description)
-                    .collect(),
-            )
-        };
-        let (old, new) = (old.pretty_text(), new.pretty_text());
+        let older = self.parse_version_schema(old)?;
+        let newer = self.parse_version_schema(new)?;
+
+        let lines = diff_lines(&old.pretty_text(), &new.pretty_text())
+            .into_iter()
+            .map(|(mark, text)| (mark, text.to_owned()))
+            .collect();
+
         Ok(VersionDiff {
-            lines: diff_lines(&old, &new)
-                .into_iter()
-                .map(|(mark, text)| (mark, text.to_owned()))
-                .collect(),
-            backward: reasons(
-                &newer,
-                &older,
-                ReaderWriterLabels {
-                    reader: "newer",
-                    writer: "older",
-                },
-            ),
-            forward: reasons(
-                &older,
-                &newer,
-                ReaderWriterLabels {
-                    reader: "older",
-                    writer: "newer",
-                },
-            ),
+            lines,
+            backward: incompatibilities(&newer, &older, NEWER_READS_OLDER),
+            forward: incompatibilities(&older, &newer, OLDER_READS_NEWER),
         })
     }
 }
 
+/// Describes why `reader` cannot read all data written with `writer`. Returns `None` if their schema types differ.
+fn incompatibilities(
+    reader: &Schema,
+    writer: &Schema,
+    labels: ReaderWriterLabels,
+) -> Option<Vec<String>> {
+    let differences = reader.find_incompatibilities(writer, labels)?;
+    Some(
+        differences
+            .into_iter()
+            .map(|difference| difference.description)
+            .collect(),
+    )
+}
+
 /// Returns a line diff based on the longest common subsequence, with each line marked as removed, added or unchanged.
 fn diff_lines<'a>(old: &'a str, new: &'a str) -> Vec<(char, &'a str)> {
-    let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
-    if old.len().max(new.len()) > MAX_DIFF_LINES {
-        return old
-            .into_iter()
-            .map(|line| ('-', line))
-            .chain(new.into_iter().map(|line| ('+', line)))
-            .collect();
+    let old: Vec<&str> = old.lines().collect();
+    let new: Vec<&str> = new.lines().collect();
+
+    let mut lines = Vec::new();
+    let mut i = 0;
+    let mut j = 0;
+    if old.len().max(new.len()) <= MAX_DIFF_LINES {
+        let common = common_subsequence_lengths(&old, &new);
+
+        while i < old.len() && j < new.len() {
+            if old[i] == new[j] {
+                lines.push((' ', old[i]));
+                i += 1;
+                j += 1;
+            } else if common[i + 1][j] >= common[i][j + 1] {
+                lines.push(('-', old[i]));
+                i += 1;
+            } else {
+                lines.push(('+', new[j]));
+                j += 1;
+            }
+        }
     }
-    // common[i][j] is the length of the longest common subsequence of old[i..] and new[j..].
+
+    // What remains is the end of one text, or all of both if they are too long to compare.
+    lines.extend(old[i..].iter().map(|line| ('-', *line)));
+    lines.extend(new[j..].iter().map(|line| ('+', *line)));
+    lines
+}
+
+/// Returns a table whose entry `[i][j]` is the length of the longest common subsequence of `old[i..]` and `new[j..]`.
+fn common_subsequence_lengths(old: &[&str], new: &[&str]) -> Vec<Vec<u32>> {
     let mut common = vec![vec![0_u32; new.len() + 1]; old.len() + 1];
+
     for i in (0..old.len()).rev() {
         for j in (0..new.len()).rev() {
             common[i][j] = if old[i] == new[j] {
@@ -101,20 +129,8 @@ fn diff_lines<'a>(old: &'a str, new: &'a str) -> Vec<(char, &'a str)> {
             };
         }
     }
-    let (mut i, mut j, mut out) = (0, 0, Vec::new());
-    while i < old.len() || j < new.len() {
-        if i < old.len() && j < new.len() && old[i] == new[j] {
-            out.push((' ', old[i]));
-            (i, j) = (i + 1, j + 1);
-        } else if j == new.len() || (i < old.len() && common[i + 1][j] >= common[i][j + 1]) {
-            out.push(('-', old[i]));
-            i += 1;
-        } else {
-            out.push(('+', new[j]));
-            j += 1;
-        }
-    }
-    out
+
+    common
 }
 
 #[cfg(test)]

@@ -18,17 +18,20 @@ impl Guid {
     ) -> Guid {
         let mut hash = md5::Context::new();
         hash.consume(text);
+
         for reference in references {
             hash.consume(&reference.name);
             hash.consume(&reference.subject);
             hash.consume(reference.version.to_be_bytes());
         }
+
         if let Some(metadata) = metadata {
             hash.consume([1]);
-            metadata
-                .strings_in_hash_order()
-                .for_each(|text| hash.consume(text));
+            for text in metadata.strings_in_hash_order() {
+                hash.consume(text);
+            }
         }
+
         Guid(u128::from_be_bytes(hash.finalize().0))
     }
 
@@ -39,7 +42,11 @@ impl Guid {
         let is_guid = text.len() == 36
             && digits.len() == 32
             && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-        is_guid.then(|| u128::from_str_radix(&digits, 16).ok().map(Guid))?
+        if !is_guid {
+            return None;
+        }
+
+        u128::from_str_radix(&digits, 16).ok().map(Guid)
     }
 }
 

@@ -19,35 +19,26 @@ impl SchemaMetadata {
     /// Parses metadata from JSON. Returns `None` if it is empty.
     #[must_use]
     pub fn from_json(json: &Json) -> Option<SchemaMetadata> {
-        let texts = |json: &Json| {
-            json.as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(Json::as_str)
-                .map(str::to_owned)
-                .collect()
-        };
-        let part = |name: &str| {
-            json.get(name)
-                .and_then(Json::as_object)
-                .into_iter()
-                .flatten()
-        };
-        let property = |(name, value): (&String, &Json)| {
-            (
-                name.clone(),
-                value
-                    .as_str()
-                    .map_or_else(|| value.to_string(), str::to_owned),
-            )
-        };
-        let metadata = SchemaMetadata {
-            tags: part("tags")
-                .map(|(path, tags)| (path.clone(), texts(tags)))
-                .collect(),
-            properties: part("properties").map(property).collect(),
-            sensitive: json.get("sensitive").map(texts).unwrap_or_default(),
-        };
+        let mut metadata = SchemaMetadata::default();
+
+        if let Json::Object(tags_by_path) = &json["tags"] {
+            for (path, tags) in tags_by_path {
+                metadata.tags.insert(path.clone(), string_set(tags));
+            }
+        }
+
+        if let Json::Object(properties) = &json["properties"] {
+            for (name, value) in properties {
+                let text = match value {
+                    Json::String(text) => text.clone(),
+                    other => other.to_string(),
+                };
+                metadata.properties.insert(name.clone(), text);
+            }
+        }
+
+        metadata.sensitive = string_set(&json["sensitive"]);
+
         (metadata != SchemaMetadata::default()).then_some(metadata)
     }
 
@@ -55,27 +46,17 @@ impl SchemaMetadata {
     #[must_use]
     pub fn to_json(&self) -> Json {
         let mut json = Map::new();
+
         if !self.tags.is_empty() {
-            json.insert(
-                "tags".to_owned(),
-                json!(
-                    self.tags
-                        .iter()
-                        .map(|(k, v)| (k.clone(), json!(v)))
-                        .collect::<Map<_, _>>()
-                ),
-            );
+            json.insert("tags".to_owned(), json!(self.tags));
         }
         if !self.properties.is_empty() {
-            let properties = self
-                .properties
-                .iter()
-                .map(|(k, v)| (k.clone(), Json::from(v.as_str())));
-            json.insert("properties".to_owned(), Json::Object(properties.collect()));
+            json.insert("properties".to_owned(), json!(self.properties));
         }
         if !self.sensitive.is_empty() {
             json.insert("sensitive".to_owned(), json!(self.sensitive));
         }
+
         Json::Object(json)
     }
 
@@ -106,4 +87,17 @@ impl SchemaMetadata {
             .chain(&self.sensitive)
             .map(String::as_str)
     }
+}
+
+/// Returns the strings in a JSON array. Ignores any other value.
+fn string_set(json: &Json) -> BTreeSet<String> {
+    let Json::Array(items) = json else {
+        return BTreeSet::new();
+    };
+
+    items
+        .iter()
+        .filter_map(Json::as_str)
+        .map(str::to_owned)
+        .collect()
 }

@@ -36,6 +36,7 @@ impl RecordKey {
         let json: Json = serde_json::from_slice(key).ok()?;
         let text = |name: &str| json.get(name).and_then(Json::as_str).map(str::to_owned);
         let subject = || text("subject");
+
         Some(match json.get("keytype")?.as_str()? {
             "SCHEMA" => {
                 let version = i32::try_from(json.get("version")?.as_i64()?).ok()?;
@@ -65,6 +66,7 @@ impl RecordKey {
             Some(subject) => json!({"keytype": kind, "subject": subject, "magic": 0}),
             None => json!({"keytype": kind, "magic": 0}),
         };
+
         let json = match self {
             RecordKey::Schema { subject, version } => {
                 json!({"keytype": "SCHEMA", "subject": subject, "version": version, "magic": 1})
@@ -78,6 +80,7 @@ impl RecordKey {
             }
             RecordKey::Association(key) => key.to_json(),
         };
+
         json.to_string()
     }
 
@@ -116,24 +119,21 @@ pub(super) fn version_record(version: &SchemaVersion) -> Record {
     value.insert("version".to_owned(), json!(version.version));
     value.insert("id".to_owned(), json!(version.id));
     value.insert("schemaType".to_owned(), json!(version.kind.name()));
+
     if !version.references.is_empty() {
-        value.insert(
-            "references".to_owned(),
-            version
-                .references
-                .iter()
-                .map(super::Reference::to_json)
-                .collect(),
-        );
+        let references = version.references.iter().map(super::Reference::to_json);
+        value.insert("references".to_owned(), references.collect());
     }
     if let Some(metadata) = &version.metadata {
         value.insert("metadata".to_owned(), metadata.to_json());
     }
+
     value.insert("schema".to_owned(), json!(version.text));
     value.insert("deleted".to_owned(), json!(version.is_deleted));
-    RecordKey::Schema {
+
+    let key = RecordKey::Schema {
         subject: version.subject.clone(),
         version: version.version,
-    }
-    .to_record(&Json::Object(value))
+    };
+    key.to_record(&Json::Object(value))
 }

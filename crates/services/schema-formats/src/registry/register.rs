@@ -5,7 +5,7 @@ use super::guid::Guid;
 use super::metadata::SchemaMetadata;
 use super::record::{DEFAULT_TENANT, RecordKey, version_record};
 use super::settings::Mode;
-use super::state::{Reference, RegistryState, SchemaVersion, VersionSelector};
+use super::state::{LATEST_VERSION, Reference, RegistryState, SchemaVersion, VersionSelector};
 use super::{ChangePlan, RegistryError, subject};
 use crate::schema::{Schema, SchemaType};
 use serde_json::{Value as Json, json};
@@ -38,42 +38,61 @@ impl NewSchema {
     /// # Errors
     /// Returns an error if a field has the wrong type.
     pub fn from_json(json: &Json) -> Result<NewSchema, RegistryError> {
-        let type_error =
-            |name: &str| RegistryError::new(400, format!("`{name}` has a value of the wrong type"));
-        let part = |name: &str| json.get(name).filter(|value| !value.is_null());
-        let text = |name: &str| {
-            part(name)
-                .map(|v| {
-                    v.as_str()
-                        .map(str::to_owned)
-                        .ok_or_else(|| type_error(name))
-                })
-                .transpose()
-        };
-        let number = |name: &str| {
-            let as_i32 = |value: &Json| value.as_i64().and_then(|value| i32::try_from(value).ok());
-            part(name)
-                .map(|value| as_i32(value).ok_or_else(|| type_error(name)))
-                .transpose()
-        };
-        let references = match part("references") {
-            None => Vec::new(),
-            Some(list) => {
-                let list = list.as_array().ok_or_else(|| type_error("references"))?;
-                list.iter()
-                    .map(|one| Reference::from_json(one).ok_or_else(|| type_error("references")))
-                    .collect::<Result<_, _>>()?
-            }
-        };
+        let references = parse_references(json)?;
+        let text = string_field(json, "schema")?;
+        let kind = string_field(json, "schemaType")?;
+        let metadata = non_null_field(json, "metadata").and_then(SchemaMetadata::from_json);
+        let version = int_field(json, "version")?;
+        let id = int_field(json, "id")?;
+
         Ok(NewSchema {
-            text: text("schema")?.unwrap_or_default(),
-            kind: text("schemaType")?,
+            text: text.unwrap_or_default(),
+            kind,
             references,
-            metadata: part("metadata").and_then(SchemaMetadata::from_json),
-            version: number("version")?.filter(|version| *version > 0),
-            id: number("id")?.filter(|id| *id >= 0),
+            metadata,
+            version: version.filter(|version| *version > 0),
+            id: id.filter(|id| *id >= 0),
         })
     }
+}
+
+fn parse_references(json: &Json) -> Result<Vec<Reference>, RegistryError> {
+    let Some(value) = non_null_field(json, "references") else {
+        return Ok(Vec::new());
+    };
+
+    let items = value.as_array().ok_or_else(|| type_error("references"))?;
+    items
+        .iter()
+        .map(|item| Reference::from_json(item).ok_or_else(|| type_error("references")))
+        .collect()
+}
+
+fn string_field(json: &Json, name: &str) -> Result<Option<String>, RegistryError> {
+    match non_null_field(json, name) {
+        None => Ok(None),
+        Some(Json::String(text)) => Ok(Some(text.clone())),
+        Some(_) => Err(type_error(name)),
+    }
+}
+
+fn int_field(json: &Json, name: &str) -> Result<Option<i32>, RegistryError> {
+    let Some(value) = non_null_field(json, name) else {
+        return Ok(None);
+    };
+
+    let number = value.as_i64().ok_or_else(|| type_error(name))?;
+    i32::try_from(number)
+        .map(Some)
+        .map_err(|_| type_error(name))
+}
+
+fn non_null_field<'a>(json: &'a Json, name: &str) -> Option<&'a Json> {
+    json.get(name).filter(|value| !value.is_null())
+}
+
+fn type_error(name: &str) -> RegistryError {
+    RegistryError::new(400, format!("`{name}` has a value of the wrong type"))
 }
 
 /// A request's schema in the form that the registry would store.
@@ -84,6 +103,15 @@ pub struct CanonicalSchema {
     text: String,
     references: Vec<Reference>,
     metadata: Option<SchemaMetadata>,
+}
+
+impl CanonicalSchema {
+    /// Returns whether `version` has this schema's type and references, and its metadata if it has any.
+    fn matches_except_text(&self, version: &SchemaVersion) -> bool {
+        version.kind == self.kind
+            && version.references == self.references
+            && (self.metadata.is_none() || version.metadata == self.metadata)
+    }
 }
 
 impl RegistryState {
@@ -97,22 +125,15 @@ impl RegistryState {
         let kind = new.kind.as_deref().unwrap_or("AVRO");
         let kind = SchemaType::from_name(&kind.to_ascii_uppercase())
             .ok_or_else(|| RegistryError::invalid_schema(format!("Invalid schema type {kind}")))?;
-        let mut references = new.references.clone();
-        for reference in references
-            .iter_mut()
-            .filter(|reference| reference.version == -1)
-        {
-            let named = subject::qualify(subject::context_of(name), &reference.subject);
-            if let Some(latest) = self.live_versions(&named).next_back() {
-                reference.version = latest.version;
-            }
-        }
+
+        let references = self.pin_latest_references(name, &new.references);
         let schema = self.parse_schema(kind, &new.text, &references)?;
         let text = if normalize || self.should_normalize(name) {
             schema.normalized_text()
         } else {
             schema.text()
         };
+
         let metadata = self.merged_metadata(name, new.metadata.as_ref());
         Ok(CanonicalSchema {
             kind,
@@ -123,6 +144,24 @@ impl RegistryState {
         })
     }
 
+    /// Replaces each reference to the latest version with that version's number. Subjects are looked up in the context
+    /// of the subject `name`.
+    fn pin_latest_references(&self, name: &str, references: &[Reference]) -> Vec<Reference> {
+        let mut references = references.to_vec();
+
+        for reference in &mut references {
+            if reference.version != LATEST_VERSION {
+                continue;
+            }
+            let referenced = subject::qualify(subject::context_of(name), &reference.subject);
+            if let Some(latest) = self.live_versions(&referenced).next_back() {
+                reference.version = latest.version;
+            }
+        }
+
+        references
+    }
+
     /// Returns the subject's newest version that is identical to `target`. Metadata is compared only if `target` has
     /// metadata.
     fn find_identical_version(
@@ -131,16 +170,10 @@ impl RegistryState {
         target: &CanonicalSchema,
         deleted_too: bool,
     ) -> Option<&Arc<SchemaVersion>> {
-        let is_match = |version: &&Arc<SchemaVersion>| {
-            (deleted_too || !version.is_deleted)
-                && version.kind == target.kind
-                && version.references == target.references
-                && (target.metadata.is_none() || version.metadata == target.metadata)
-        };
         self.versions(name)
             .rev()
-            .filter(is_match)
-            .find(|version| version.text == target.text)
+            .filter(|version| deleted_too || !version.is_deleted)
+            .find(|version| target.matches_except_text(version) && version.text == target.text)
     }
 
     /// Returns the newest version that is equivalent to `target` but may be stored with different text, for example
@@ -152,19 +185,21 @@ impl RegistryState {
         deleted_too: bool,
     ) -> Option<&Arc<SchemaVersion>> {
         let normalized = target.schema.normalized_text();
-        let is_equivalent = |version: &&Arc<SchemaVersion>| {
-            (deleted_too || !version.is_deleted)
-                && version.kind == target.kind
-                && version.references == target.references
-                && (target.metadata.is_none() || version.metadata == target.metadata)
-                && (version.text == normalized
-                    || self
-                        .parse_version_schema(version)
-                        .is_ok_and(|schema| schema.text() == target.text))
+        let has_equivalent_text = |version: &SchemaVersion| {
+            version.text == normalized
+                || self
+                    .parse_version_schema(version)
+                    .is_ok_and(|schema| schema.text() == target.text)
         };
-        self.versions(name).rev().find(is_equivalent)
+
+        self.versions(name)
+            .rev()
+            .filter(|version| deleted_too || !version.is_deleted)
+            .find(|version| target.matches_except_text(version) && has_equivalent_text(version))
     }
 
+    /// Plans the registration of a schema under a subject. If the subject already has the schema, the plan has no
+    /// records and responds with the existing version.
     pub(super) fn register(
         &self,
         name: &str,
@@ -173,64 +208,40 @@ impl RegistryState {
     ) -> Result<ChangePlan, RegistryError> {
         let name = self.resolve_alias(name);
         let mode = self.mode(Some(&name));
-        let found = |version: &SchemaVersion, with_time| ChangePlan {
-            records: Vec::new(),
-            response: register_response(version, with_time),
-        };
+        let is_import = mode == Mode::Import;
+
         if new.text.trim().is_empty() {
-            let latest = self.live_versions(&name).next_back();
-            return latest
-                .map(|version| found(version, false))
-                .ok_or_else(|| RegistryError::invalid_schema("Empty schema"));
+            return match self.live_versions(&name).next_back() {
+                Some(latest) => Ok(respond_with_existing(latest, Timestamps::Omit)),
+                None => Err(RegistryError::invalid_schema("Empty schema")),
+            };
         }
+
         let mut schema = self.canonicalize_schema(&name, new, normalize)?;
-        if let Some(version) = new.version.filter(|_| mode != Mode::Import) {
-            let mut metadata = schema.metadata.take().unwrap_or_default();
+        if !is_import && let Some(version) = new.version {
+            let metadata = schema.metadata.get_or_insert_default();
             metadata
                 .properties
                 .insert(VERSION_PROPERTY.to_owned(), version.to_string());
-            schema.metadata = Some(metadata);
         }
-        if new.id.is_none() || mode != Mode::Import {
+
+        let imports_id = is_import && new.id.is_some();
+        if !imports_id {
             if let Some(version) = self.find_identical_version(&name, &schema, false) {
-                return Ok(found(version, false));
+                return Ok(respond_with_existing(version, Timestamps::Omit));
             }
             if let Some(version) = self.find_equivalent(&name, &schema, false) {
-                return Ok(found(version, true));
+                return Ok(respond_with_existing(version, Timestamps::Include));
             }
         }
-        match (mode, new.id) {
-            (Mode::ReadOnly | Mode::ReadOnlyOverride, _) => {
-                return Err(RegistryError::forbidden_by_mode(
-                    &name,
-                    "is in read-only mode",
-                ));
-            }
-            (Mode::Forward, _) => {
-                return Err(RegistryError::forbidden_by_mode(
-                    &name,
-                    "is in forward mode",
-                ));
-            }
-            (Mode::ReadWrite, Some(_)) => {
-                return Err(RegistryError::forbidden_by_mode(
-                    &name,
-                    "is not in import mode",
-                ));
-            }
-            (Mode::Import, None) => {
-                return Err(RegistryError::forbidden_by_mode(
-                    &name,
-                    "is not in read-write mode",
-                ));
-            }
-            (Mode::ReadWrite, None) | (Mode::Import, Some(_)) => {}
-        }
+
+        check_mode_allows_registration(&name, mode, new.id)?;
+
         let highest = self
             .versions(&name)
             .next_back()
             .map_or(0, |version| version.version);
-        if mode != Mode::Import {
+        if !is_import {
             if new.version.is_some_and(|version| version != highest + 1) {
                 return Err(RegistryError::invalid_schema(
                     "Version is not one more than previous version",
@@ -238,6 +249,7 @@ impl RegistryState {
             }
             self.check_compatibility(&name, &schema)?;
         }
+
         let version = new.version.unwrap_or(highest + 1);
         self.records_for_new_version(&name, schema, version, new.id)
     }
@@ -270,20 +282,8 @@ impl RegistryState {
     ) -> Result<ChangePlan, RegistryError> {
         let context = subject::context_of(name);
         let guid = Guid::compute(&schema.text, &schema.references, schema.metadata.as_ref());
-        if let Some(id) = id
-            && self
-                .versions_with_id(context, id)
-                .any(|other| other.guid != guid)
-        {
-            let context = subject::display_context(context);
-            let message =
-                format!("Overwrite new schema with id {id} in context {context} is not permitted.");
-            return Err(RegistryError::new(42205, message));
-        }
-        let id = id
-            .or_else(|| self.id_for_guid(context, guid))
-            .or_else(|| self.next_id(context));
-        let id = id.ok_or_else(|| RegistryError::new(50001, "no schema IDs are left"))?;
+        let id = self.assign_id(context, guid, id)?;
+
         let mut records = Vec::new();
         if context != subject::DEFAULT_CONTEXT && !self.contexts.contains(context) {
             let key = RecordKey::Context {
@@ -291,18 +291,17 @@ impl RegistryState {
             };
             records.push(key.to_record(&json!({"tenant": DEFAULT_TENANT, "context": context})));
         }
-        if let Some(old) = self
-            .find_identical_version(name, &schema, true)
-            .filter(|old| old.is_deleted && old.version != version)
+        if let Some(old) = self.find_identical_version(name, &schema, true)
+            && old.is_deleted
+            && old.version != version
         {
-            records.push(
-                RecordKey::Schema {
-                    subject: name.to_owned(),
-                    version: old.version,
-                }
-                .tombstone(),
-            );
+            let key = RecordKey::Schema {
+                subject: name.to_owned(),
+                version: old.version,
+            };
+            records.push(key.tombstone());
         }
+
         let version = SchemaVersion {
             subject: name.to_owned(),
             version,
@@ -316,10 +315,38 @@ impl RegistryState {
             timestamp: Timestamp(0),
         };
         records.push(version_record(&version));
+
         Ok(ChangePlan {
             records,
-            response: register_response(&version, false),
+            response: register_response(&version, Timestamps::Omit),
         })
+    }
+
+    /// Returns the ID for the schema with `guid`: the requested one, the one that it already has, or a new one.
+    fn assign_id(
+        &self,
+        context: &str,
+        guid: Guid,
+        requested: Option<i32>,
+    ) -> Result<i32, RegistryError> {
+        let Some(id) = requested else {
+            let id = self
+                .id_for_guid(context, guid)
+                .or_else(|| self.next_id(context));
+            return id.ok_or_else(|| RegistryError::new(50001, "no schema IDs are left"));
+        };
+
+        if self
+            .versions_with_id(context, id)
+            .any(|other| other.guid != guid)
+        {
+            let context = subject::display_context(context);
+            let message =
+                format!("Overwrite new schema with id {id} in context {context} is not permitted.");
+            return Err(RegistryError::new(42205, message));
+        }
+
+        Ok(id)
     }
 
     /// Looks up a schema under a subject.
@@ -334,20 +361,22 @@ impl RegistryState {
         deleted_too: bool,
     ) -> Result<Json, RegistryError> {
         let name = self.resolve_alias(name);
-        if !self
+        let has_versions = self
             .versions(&name)
-            .any(|version| deleted_too || !version.is_deleted)
-        {
+            .any(|version| deleted_too || !version.is_deleted);
+        if !has_versions {
             return Err(RegistryError::subject_not_found(&name));
         }
+
         let schema = self.canonicalize_schema(&name, new, normalize)?;
-        let found = self
+        let version = self
             .find_identical_version(&name, &schema, deleted_too)
             .or_else(|| self.find_equivalent(&name, &schema, deleted_too));
-        let found = found.ok_or_else(RegistryError::schema_not_found)?;
-        let mut json = register_response(found, false);
+        let version = version.ok_or_else(RegistryError::schema_not_found)?;
+
+        let mut json = register_response(version, Timestamps::Omit);
         if let Some(json) = json.as_object_mut() {
-            json.insert("subject".to_owned(), json!(found.subject));
+            json.insert("subject".to_owned(), json!(version.subject));
         }
         Ok(json)
     }
@@ -366,27 +395,58 @@ impl RegistryState {
     ) -> Result<Option<IncompatibleVersion>, RegistryError> {
         let name = self.resolve_alias(name);
         let schema = self.canonicalize_schema(&name, new, normalize)?;
+
         let version = match which {
             None => return self.first_conflict(&name, &schema.schema, schema.metadata.as_ref()),
             Some(VersionSelector::Latest) => self.live_versions(&name).next_back(),
             Some(VersionSelector::Number(number)) => {
-                let found = self
+                let version = self
                     .live_versions(&name)
                     .find(|version| version.version == number);
-                Some(found.ok_or_else(|| RegistryError::version_not_found(number))?)
+                Some(version.ok_or_else(|| RegistryError::version_not_found(number))?)
             }
         };
-        self.find_conflict_in(
-            &schema.schema,
-            version.into_iter(),
-            self.compatibility_level(Some(&name)),
-        )
+
+        let level = self.compatibility_level(Some(&name));
+        self.find_conflict_in(&schema.schema, version.into_iter(), level)
+    }
+}
+
+/// Checks that a subject in `mode` accepts a new version. A request must have an ID if and only if it is an import.
+fn check_mode_allows_registration(
+    name: &str,
+    mode: Mode,
+    id: Option<i32>,
+) -> Result<(), RegistryError> {
+    let reason = match mode {
+        Mode::ReadOnly | Mode::ReadOnlyOverride => "is in read-only mode",
+        Mode::Forward => "is in forward mode",
+        Mode::ReadWrite if id.is_some() => "is not in import mode",
+        Mode::Import if id.is_none() => "is not in read-write mode",
+        Mode::ReadWrite | Mode::Import => return Ok(()),
+    };
+
+    Err(RegistryError::forbidden_by_mode(name, reason))
+}
+
+/// Whether a response has the version's `ts` and `deleted` fields.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Timestamps {
+    Include,
+    Omit,
+}
+
+/// Returns the plan for a registration that writes nothing.
+fn respond_with_existing(version: &SchemaVersion, timestamps: Timestamps) -> ChangePlan {
+    ChangePlan {
+        records: Vec::new(),
+        response: register_response(version, timestamps),
     }
 }
 
 /// Returns the response to a registration.
-fn register_response(version: &SchemaVersion, with_time: bool) -> Json {
-    let mut json = super::view::version_to_json(version, with_time);
+fn register_response(version: &SchemaVersion, timestamps: Timestamps) -> Json {
+    let mut json = super::view::version_to_json(version, timestamps == Timestamps::Include);
     if let Some(json) = json.as_object_mut() {
         json.shift_remove("subject");
     }

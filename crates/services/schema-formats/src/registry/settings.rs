@@ -6,7 +6,6 @@ use super::record::{Record, RecordKey};
 use super::state::RegistryState;
 use super::{ChangePlan, RegistryError, subject};
 use serde_json::{Map, Value as Json, json};
-use std::sync::Arc;
 
 /// The names of the configs that the registry stores, in serialization order. Configs for Confluent's data contract
 /// rules are left out, because this registry does not enforce rules and storing them would suggest that it does.
@@ -72,13 +71,14 @@ pub(super) struct Config(Map<String, Json>);
 impl Config {
     /// Parses configs as stored in the topic.
     pub(super) fn from_stored(value: &Json) -> Config {
-        let known = |name: &&str| value.get(*name).filter(|value| !value.is_null()).cloned();
-        Config(
-            CONFIG_NAMES
-                .iter()
-                .filter_map(|name| Some(((*name).to_owned(), known(name)?)))
-                .collect(),
-        )
+        let mut configs = Map::new();
+        for name in CONFIG_NAMES {
+            if !value[name].is_null() {
+                configs.insert(name.to_owned(), value[name].clone());
+            }
+        }
+
+        Config(configs)
     }
 
     fn string_field(&self, name: &str) -> Option<&str> {
@@ -110,17 +110,17 @@ impl Config {
     /// Formats the configs for the response to a config update. That response uses the name `compatibility` instead of
     /// `compatibilityLevel`.
     fn to_update_response(&self) -> Json {
-        let rename = |(name, value): (&String, &Json)| {
-            (
-                if name == COMPATIBILITY_LEVEL_CONFIG {
-                    "compatibility".to_owned()
-                } else {
-                    name.clone()
-                },
-                value.clone(),
-            )
-        };
-        Json::Object(self.0.iter().map(rename).collect())
+        let mut response = Map::new();
+        for (name, value) in &self.0 {
+            let name = if name == COMPATIBILITY_LEVEL_CONFIG {
+                "compatibility"
+            } else {
+                name.as_str()
+            };
+            response.insert(name.to_owned(), value.clone());
+        }
+
+        Json::Object(response)
     }
 }
 
@@ -235,16 +235,20 @@ impl RegistryState {
         default_to_global: bool,
     ) -> Result<Json, RegistryError> {
         let specific = self.configs.get(subject.unwrap_or_default());
-        let Some(name) = subject.filter(|_| specific.is_none() && !default_to_global) else {
-            let mut config = specific.map(|config| config.0.clone()).unwrap_or_default();
-            config
-                .entry(COMPATIBILITY_LEVEL_CONFIG)
-                .or_insert_with(|| json!(self.compatibility_level(subject).name()));
-            return Ok(Json::Object(config));
-        };
-        let reason =
-            format!("Subject '{name}' does not have subject-level compatibility configured");
-        Err(RegistryError::new(40408, reason))
+        if let Some(name) = subject
+            && specific.is_none()
+            && !default_to_global
+        {
+            let reason =
+                format!("Subject '{name}' does not have subject-level compatibility configured");
+            return Err(RegistryError::new(40408, reason));
+        }
+
+        let mut config = specific.map(|config| config.0.clone()).unwrap_or_default();
+        config
+            .entry(COMPATIBILITY_LEVEL_CONFIG)
+            .or_insert_with(|| json!(self.compatibility_level(subject).name()));
+        Ok(Json::Object(config))
     }
 
     /// Returns the subject, context or global mode as JSON.
@@ -267,16 +271,17 @@ impl RegistryState {
         }
     }
 
+    /// Plans an update of the subject, context or global configs. Ignores unknown names and null values.
     pub(super) fn set_config(
         &self,
         subject: Option<&str>,
         updates: &Map<String, Json>,
     ) -> Result<ChangePlan, RegistryError> {
-        let mut config = self
-            .configs
-            .get(subject.unwrap_or_default())
-            .map(|known| known.0.clone())
-            .unwrap_or_default();
+        let mut config = match self.configs.get(subject.unwrap_or_default()) {
+            Some(current) => current.0.clone(),
+            None => Map::new(),
+        };
+
         for (name, value) in updates {
             let name = if name == "compatibility" {
                 COMPATIBILITY_LEVEL_CONFIG
@@ -286,26 +291,15 @@ impl RegistryState {
             if !CONFIG_NAMES.contains(&name) || value.is_null() {
                 continue;
             }
-            let value = match name {
-                COMPATIBILITY_LEVEL_CONFIG => {
-                    json!(
-                        value
-                            .as_str()
-                            .and_then(CompatibilityLevel::parse)
-                            .ok_or_else(CompatibilityLevel::unknown_level_error)?
-                            .name()
-                    )
-                }
-                "normalize" => json!(value.as_bool().unwrap_or(false)),
-                _ => value.clone(),
-            };
-            config.insert(name.to_owned(), value);
+            config.insert(name.to_owned(), canonical_config_value(name, value)?);
         }
+
+        // This puts the configs in serialization order.
         let config = Config::from_stored(&Json::Object(config));
-        let record = RecordKey::Config {
+        let key = RecordKey::Config {
             subject: subject.map(str::to_owned),
-        }
-        .settings_record(subject, config.0.clone());
+        };
+        let record = key.settings_record(subject, config.0.clone());
         Ok(ChangePlan {
             records: vec![record],
             response: config.to_update_response(),
@@ -313,25 +307,25 @@ impl RegistryState {
     }
 
     pub(super) fn delete_config(&self, subject: Option<&str>) -> Result<ChangePlan, RegistryError> {
-        let known = self.configs.get(subject.unwrap_or_default());
-        let known = match (known, subject) {
+        let mut reply = match (self.configs.get(subject.unwrap_or_default()), subject) {
+            (Some(config), _) => config.0.clone(),
             (None, Some(subject)) => return Err(RegistryError::subject_not_found(subject)),
-            (known, _) => known.map(Arc::clone).unwrap_or_default(),
+            (None, None) => Map::new(),
         };
-        let mut reply = known.0.clone();
         reply
             .entry(COMPATIBILITY_LEVEL_CONFIG)
             .or_insert_with(|| json!(self.compatibility_level(subject).name()));
-        let record = RecordKey::Config {
+
+        let key = RecordKey::Config {
             subject: subject.map(str::to_owned),
-        }
-        .tombstone();
+        };
         Ok(ChangePlan {
-            records: vec![record],
+            records: vec![key.tombstone()],
             response: Json::Object(reply),
         })
     }
 
+    /// Plans a change of the subject, context or global mode. Without `force`, import mode requires an empty scope.
     pub(super) fn set_mode(
         &self,
         name: Option<&str>,
@@ -344,25 +338,17 @@ impl RegistryState {
                 "Invalid mode. Valid values are READWRITE, READONLY, IMPORT and FORWARD.",
             )
         })?;
+
         let mut records = Vec::new();
-        if mode == Mode::Import && !force && self.mode(name) != Mode::Import {
-            let in_scope = |subject: &str| match name {
-                None => true,
-                Some(name) if subject::split_context_and_name(name).1.is_empty() => {
-                    subject::context_of(subject) == subject::context_of(name)
-                }
-                Some(name) => subject == name,
-            };
-            if self
-                .subjects
-                .keys()
-                .any(|subject| in_scope(subject) && self.live_versions(subject).next().is_some())
-            {
+        let starts_import = mode == Mode::Import && self.mode(name) != Mode::Import;
+        if starts_import && !force {
+            if self.has_live_versions_in_scope(name) {
                 return Err(RegistryError::new(
                     42205,
                     "Cannot import since found existing subjects",
                 ));
             }
+
             // Clear the subject's soft-deleted versions, because their version numbers could conflict with those of the
             // imported versions.
             if let Some(subject) = name {
@@ -372,31 +358,59 @@ impl RegistryState {
                 records.push(key.settings_record(name, Map::new()));
             }
         }
+
+        let key = RecordKey::Mode {
+            subject: name.map(str::to_owned),
+        };
         let value = Map::from_iter([("mode".to_owned(), json!(mode.name()))]);
-        records.push(
-            RecordKey::Mode {
-                subject: name.map(str::to_owned),
-            }
-            .settings_record(name, value),
-        );
+        records.push(key.settings_record(name, value));
+
         Ok(ChangePlan {
             records,
             response: json!({"mode": mode.name()}),
         })
     }
 
-    pub(super) fn delete_mode(&self, subject: Option<&str>) -> Result<ChangePlan, RegistryError> {
-        let known = match (self.modes.get(subject.unwrap_or_default()), subject) {
-            (None, Some(subject)) => return Err(RegistryError::subject_not_found(subject)),
-            (known, _) => known.copied().unwrap_or(Mode::ReadWrite),
+    /// Returns whether the subject or context `name`, or the whole registry if it is `None`, has a live version.
+    fn has_live_versions_in_scope(&self, name: Option<&str>) -> bool {
+        let in_scope = |subject: &str| match name {
+            None => true,
+            Some(name) if subject::is_context(name) => {
+                subject::context_of(subject) == subject::context_of(name)
+            }
+            Some(name) => subject == name,
         };
-        let record = RecordKey::Mode {
+
+        self.subjects
+            .keys()
+            .any(|subject| in_scope(subject) && self.live_versions(subject).next().is_some())
+    }
+
+    pub(super) fn delete_mode(&self, subject: Option<&str>) -> Result<ChangePlan, RegistryError> {
+        let old_mode = match (self.modes.get(subject.unwrap_or_default()), subject) {
+            (Some(mode), _) => *mode,
+            (None, Some(subject)) => return Err(RegistryError::subject_not_found(subject)),
+            (None, None) => Mode::ReadWrite,
+        };
+
+        let key = RecordKey::Mode {
             subject: subject.map(str::to_owned),
-        }
-        .tombstone();
+        };
         Ok(ChangePlan {
-            records: vec![record],
-            response: json!({"mode": known.name()}),
+            records: vec![key.tombstone()],
+            response: json!({"mode": old_mode.name()}),
         })
+    }
+}
+
+/// Validates the value of a config, and returns it in the form in which it is stored.
+fn canonical_config_value(name: &str, value: &Json) -> Result<Json, RegistryError> {
+    match name {
+        COMPATIBILITY_LEVEL_CONFIG => match value.as_str().and_then(CompatibilityLevel::parse) {
+            Some(level) => Ok(json!(level.name())),
+            None => Err(CompatibilityLevel::unknown_level_error()),
+        },
+        "normalize" => Ok(json!(value.as_bool().unwrap_or(false))),
+        _ => Ok(value.clone()),
     }
 }

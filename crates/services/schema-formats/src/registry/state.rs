@@ -20,6 +20,8 @@ use types::Timestamp;
 
 /// Maximum number of direct and transitive references of a schema.
 const MAX_IMPORTS: usize = 1000;
+/// The version number that stands for the latest version in a request.
+pub(super) const LATEST_VERSION: i32 = -1;
 
 /// A version of a subject.
 #[derive(Clone, Debug, PartialEq)]
@@ -62,11 +64,15 @@ impl Reference {
     #[must_use]
     pub fn from_json(json: &Json) -> Option<Reference> {
         let text = |name: &str| json.get(name).and_then(Json::as_str).map(str::to_owned);
-        let version = json.get("version").map_or(Some(-1), Json::as_i64)?;
+        let version = match json.get("version") {
+            Some(version) => i32::try_from(version.as_i64()?).ok()?,
+            None => LATEST_VERSION,
+        };
+
         Some(Reference {
             name: text("name")?,
             subject: text("subject")?,
-            version: i32::try_from(version).ok()?,
+            version,
         })
     }
 
@@ -74,6 +80,13 @@ impl Reference {
     #[must_use]
     pub fn to_json(&self) -> Json {
         json!({"name": self.name, "subject": self.subject, "version": self.version})
+    }
+
+    fn version_key(&self) -> SubjectVersion {
+        (
+            Arc::from(subject::canonical_name(&self.subject)),
+            self.version,
+        )
     }
 }
 
@@ -94,7 +107,7 @@ impl VersionSelector {
     pub fn parse(text: &str) -> Result<VersionSelector, RegistryError> {
         match text.parse() {
             _ if text == "latest" => Ok(VersionSelector::Latest),
-            Ok(-1) => Ok(VersionSelector::Latest),
+            Ok(LATEST_VERSION) => Ok(VersionSelector::Latest),
             Ok(number @ 1..) => Ok(VersionSelector::Number(number)),
             _ => Err(RegistryError::new(
                 42202,
@@ -142,6 +155,7 @@ impl RegistryState {
             return;
         };
         let value: Option<Json> = value.and_then(|value| serde_json::from_slice(value).ok());
+
         match (key, value) {
             (RecordKey::Schema { subject, version }, None) => {
                 self.remove_version(&subject, version)
@@ -151,47 +165,58 @@ impl RegistryState {
                     self.put_version(version);
                 }
             }
-            (RecordKey::Config { subject }, value) => {
-                let name = Arc::from(subject.unwrap_or_default());
-                match value {
-                    Some(value) => self
-                        .configs
-                        .insert(name, Arc::new(Config::from_stored(&value))),
-                    None => self.configs.remove(&name),
-                };
-            }
-            (RecordKey::Mode { subject }, value) => {
-                let name = Arc::from(subject.unwrap_or_default());
-                match value
-                    .as_ref()
-                    .and_then(|value| Mode::parse(value.get("mode")?.as_str()?))
-                {
-                    Some(mode) => self.modes.insert(name, mode),
-                    None => self.modes.remove(&name),
-                };
-            }
+            (RecordKey::Config { subject }, value) => self.apply_config(subject, value.as_ref()),
+            (RecordKey::Mode { subject }, value) => self.apply_mode(subject, value.as_ref()),
             (RecordKey::DeleteSubject { subject }, Some(value)) => {
                 let up_to = value.get("version").and_then(Json::as_i64).unwrap_or(0);
                 self.mark_deleted(&subject, up_to);
             }
-            (RecordKey::ClearSubject { subject }, Some(_)) => {
-                let versions: Vec<i32> = self
-                    .versions(&subject)
-                    .map(|version| version.version)
-                    .collect();
-                versions
-                    .into_iter()
-                    .for_each(|version| self.remove_version(&subject, version));
-            }
+            (RecordKey::ClearSubject { subject }, Some(_)) => self.clear_subject(&subject),
             (RecordKey::Context { context }, Some(_)) => {
                 self.contexts.insert(Arc::from(context));
             }
-            (RecordKey::Context { context }, None) => drop(self.contexts.remove(&*context)),
-            (RecordKey::Association(key), value) => match value {
-                Some(value) => self.put_association(key, &value, written),
-                None => drop(self.associations.remove(&key)),
-            },
+            (RecordKey::Context { context }, None) => {
+                self.contexts.remove(&*context);
+            }
+            (RecordKey::Association(key), Some(value)) => {
+                self.put_association(key, &value, written)
+            }
+            (RecordKey::Association(key), None) => {
+                self.associations.remove(&key);
+            }
             (RecordKey::DeleteSubject { .. } | RecordKey::ClearSubject { .. }, None) => {}
+        }
+    }
+
+    fn apply_config(&mut self, subject: Option<String>, value: Option<&Json>) {
+        let name = Arc::from(subject.unwrap_or_default());
+
+        match value {
+            Some(value) => self
+                .configs
+                .insert(name, Arc::new(Config::from_stored(value))),
+            None => self.configs.remove(&name),
+        };
+    }
+
+    fn apply_mode(&mut self, subject: Option<String>, value: Option<&Json>) {
+        let name = Arc::from(subject.unwrap_or_default());
+        let mode_name = value.and_then(|value| value["mode"].as_str());
+
+        match mode_name.and_then(Mode::parse) {
+            Some(mode) => self.modes.insert(name, mode),
+            None => self.modes.remove(&name),
+        };
+    }
+
+    fn clear_subject(&mut self, subject: &str) {
+        let versions: Vec<i32> = self
+            .versions(subject)
+            .map(|version| version.version)
+            .collect();
+
+        for version in versions {
+            self.remove_version(subject, version);
         }
     }
 
@@ -201,6 +226,7 @@ impl RegistryState {
         let Some(RecordKey::Schema { subject, .. }) = RecordKey::parse(key) else {
             return;
         };
+
         let value: Option<Json> = serde_json::from_slice(value).ok();
         let id = value
             .and_then(|value| value.get("id")?.as_i64())
@@ -210,38 +236,50 @@ impl RegistryState {
         }
     }
 
+    /// Adds or replaces a version, and indexes it by ID and by GUID.
     fn put_version(&mut self, version: SchemaVersion) {
         let context: Arc<str> = Arc::from(subject::context_of(&version.subject));
-        let version_key = (Arc::from(&*version.subject), version.version);
-        let used = self.ids.get(&(Arc::clone(&context), version.id));
+        let subject: Arc<str> = Arc::from(&*version.subject);
+
         // If the ID already belongs to a different schema, keep the earlier schema. Replacing it would make existing
         // data with that ID unreadable.
-        let id_in_use = used.is_some_and(|version_keys| {
-            version_keys.iter().any(|used| {
-                *used != version_key
-                    && self
-                        .version_at(used)
-                        .is_some_and(|other| other.guid != version.guid)
-            })
-        });
-        if id_in_use {
+        if self.is_id_taken(&context, &version) {
             return;
         }
-        self.remove_version(&version_key.0, version_key.1);
+
+        self.remove_version(&subject, version.version);
         self.mark_id_used(&context, version.id);
-        self.ids
+
+        let uses = self
+            .ids
             .entry((Arc::clone(&context), version.id))
-            .or_default()
-            .insert(version_key.clone());
+            .or_default();
+        uses.insert((Arc::clone(&subject), version.version));
+
         let ids = self.ids_by_guid.entry((context, version.guid)).or_default();
         ids.retain(|id| *id != version.id);
         ids.push(version.id);
-        self.subjects
-            .entry(version_key.0)
-            .or_default()
-            .insert(version_key.1, Arc::new(version));
+
+        let versions = self.subjects.entry(subject).or_default();
+        versions.insert(version.version, Arc::new(version));
     }
 
+    /// Returns whether another version uses the ID of `version` for a different schema.
+    fn is_id_taken(&self, context: &Arc<str>, version: &SchemaVersion) -> bool {
+        let Some(uses) = self.ids.get(&(Arc::clone(context), version.id)) else {
+            return false;
+        };
+
+        uses.iter()
+            .filter_map(|key| self.version_at(key))
+            .any(|other| {
+                let is_replaced =
+                    other.subject == version.subject && other.version == version.version;
+                !is_replaced && other.guid != version.guid
+            })
+    }
+
+    /// Removes a version. If it was the last use of its ID, also removes the ID from both indexes.
     fn remove_version(&mut self, subject: &str, version: i32) {
         let Some(versions) = self.subjects.get_mut(subject) else {
             return;
@@ -249,23 +287,27 @@ impl RegistryState {
         let Some(removed) = versions.remove(&version) else {
             return;
         };
+
         if versions.is_empty() {
             self.subjects.remove(subject);
         }
+
         let context: Arc<str> = Arc::from(subject::context_of(subject));
-        let key = (Arc::clone(&context), removed.id);
-        let Some(version_keys) = self.ids.get_mut(&key) else {
+        let id_key = (Arc::clone(&context), removed.id);
+        let Some(uses) = self.ids.get_mut(&id_key) else {
             return;
         };
-        version_keys.remove(&(Arc::from(subject), version));
-        if version_keys.is_empty() {
-            self.ids.remove(&key);
-            let key = (context, removed.guid);
-            let ids = self.ids_by_guid.entry(key.clone()).or_default();
-            ids.retain(|id| *id != removed.id);
-            if ids.is_empty() {
-                self.ids_by_guid.remove(&key);
-            }
+        uses.remove(&(Arc::from(subject), version));
+        if !uses.is_empty() {
+            return;
+        }
+        self.ids.remove(&id_key);
+
+        let guid_key = (context, removed.guid);
+        let ids = self.ids_by_guid.entry(guid_key.clone()).or_default();
+        ids.retain(|id| *id != removed.id);
+        if ids.is_empty() {
+            self.ids_by_guid.remove(&guid_key);
         }
     }
 
@@ -332,23 +374,19 @@ impl RegistryState {
     /// Returns the subjects that `version` references, directly or indirectly.
     #[must_use]
     pub fn referenced_subjects(&self, version: &SchemaVersion) -> BTreeSet<Arc<str>> {
-        let (mut seen, mut stack) = (
-            BTreeSet::new(),
-            version.references.iter().collect::<Vec<_>>(),
-        );
+        let mut seen = BTreeSet::new();
+        let mut stack: Vec<&Reference> = version.references.iter().collect();
+
         while let Some(reference) = stack.pop() {
-            let key = (
-                Arc::from(subject::canonical_name(&reference.subject)),
-                reference.version,
-            );
-            let references = self
-                .version_at(&key)
-                .into_iter()
-                .flat_map(|version| &version.references);
-            if seen.insert(key) {
-                stack.extend(references);
+            let key = reference.version_key();
+            let referenced = self.version_at(&key);
+
+            let is_new = seen.insert(key);
+            if is_new && let Some(referenced) = referenced {
+                stack.extend(&referenced.references);
             }
         }
+
         seen.into_iter().map(|(subject, _)| subject).collect()
     }
 
@@ -360,82 +398,95 @@ impl RegistryState {
         &self,
         references: &[Reference],
     ) -> Result<Vec<ReferencedSchema>, RegistryError> {
-        let mut found = Vec::new();
+        let mut imports = Vec::new();
         let mut seen = BTreeSet::new();
-        // Each reference is popped from the stack twice. The first time, the references of its own schema are pushed.
-        // The second time, its schema is added to the result.
-        let mut stack: Vec<(&Reference, bool)> = references
-            .iter()
-            .rev()
-            .map(|reference| (reference, false))
-            .collect();
-        while let Some((reference, is_ready)) = stack.pop() {
-            let version_key = (
-                Arc::from(subject::canonical_name(&reference.subject)),
-                reference.version,
-            );
-            let version = self.version_at(&version_key).ok_or_else(|| {
-                let Reference { name, subject, version } = reference;
-                RegistryError::invalid_schema(format!(
-                    "No schema reference found for subject \"{subject}\" and version {version} ({name})"
-                ))
-            })?;
-            if is_ready {
-                found.push(ReferencedSchema {
-                    name: reference.name.clone(),
-                    text: version.text.clone(),
-                });
-            } else if seen.insert(version_key) {
-                if seen.len() > MAX_IMPORTS {
-                    return Err(RegistryError::invalid_schema(format!(
-                        "the schema references more than {MAX_IMPORTS} other schemas"
-                    )));
+        let mut stack: Vec<ImportStep<'_>> =
+            references.iter().rev().map(ImportStep::Expand).collect();
+
+        while let Some(step) = stack.pop() {
+            let reference = match step {
+                ImportStep::Expand(reference) => reference,
+                ImportStep::Emit(reference, version) => {
+                    imports.push(ReferencedSchema {
+                        name: reference.name.clone(),
+                        text: version.text.clone(),
+                    });
+                    continue;
                 }
-                stack.push((reference, true));
-                stack.extend(
-                    version
-                        .references
-                        .iter()
-                        .rev()
-                        .map(|reference| (reference, false)),
-                );
+            };
+
+            let key = reference.version_key();
+            let version = self
+                .version_at(&key)
+                .ok_or_else(|| missing_reference_error(reference))?;
+            let is_new = seen.insert(key);
+            if !is_new {
+                continue;
             }
+            if seen.len() > MAX_IMPORTS {
+                return Err(RegistryError::invalid_schema(format!(
+                    "the schema references more than {MAX_IMPORTS} other schemas"
+                )));
+            }
+
+            // The schema's own references are above it on the stack, so they are emitted first.
+            stack.push(ImportStep::Emit(reference, version));
+            stack.extend(version.references.iter().rev().map(ImportStep::Expand));
         }
-        Ok(found)
+
+        Ok(imports)
     }
 }
 
+/// A step of the depth-first search in [`RegistryState::resolve_imports`].
+enum ImportStep<'a> {
+    /// Pushes the references of the referenced schema.
+    Expand(&'a Reference),
+    /// Adds the referenced schema to the result.
+    Emit(&'a Reference, &'a SchemaVersion),
+}
+
+fn missing_reference_error(reference: &Reference) -> RegistryError {
+    let Reference {
+        name,
+        subject,
+        version,
+    } = reference;
+    RegistryError::invalid_schema(format!(
+        "No schema reference found for subject \"{subject}\" and version {version} ({name})"
+    ))
+}
+
+/// Parses the value of a schema record. Returns `None` if it is malformed.
 fn read_version(
     subject: String,
     version: i32,
     value: &Json,
     timestamp: Timestamp,
 ) -> Option<SchemaVersion> {
-    let references = value
-        .get("references")
-        .and_then(Json::as_array)
-        .into_iter()
-        .flatten();
-    let references: Vec<Reference> = references.filter_map(Reference::from_json).collect();
+    let text = value["schema"].as_str()?.to_owned();
+    let id = i32::try_from(value["id"].as_i64()?).ok()?;
+    let kind = match value["schemaType"].as_str() {
+        Some(name) => SchemaType::from_name(name)?,
+        None => SchemaType::Avro,
+    };
+
+    let references: Vec<Reference> = match &value["references"] {
+        Json::Array(items) => items.iter().filter_map(Reference::from_json).collect(),
+        _ => Vec::new(),
+    };
     let metadata = value.get("metadata").and_then(SchemaMetadata::from_json);
-    let text = value.get("schema")?.as_str()?.to_owned();
-    let kind = value
-        .get("schemaType")
-        .and_then(Json::as_str)
-        .map_or(Some(SchemaType::Avro), SchemaType::from_name)?;
+
     Some(SchemaVersion {
         subject,
         version,
-        id: i32::try_from(value.get("id")?.as_i64()?).ok()?,
+        id,
         kind,
         guid: Guid::compute(&text, &references, metadata.as_ref()),
         references,
         metadata,
         text,
-        is_deleted: value
-            .get("deleted")
-            .and_then(Json::as_bool)
-            .unwrap_or(false),
+        is_deleted: value["deleted"].as_bool().unwrap_or(false),
         timestamp,
     })
 }

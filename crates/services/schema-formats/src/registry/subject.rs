@@ -9,7 +9,8 @@ pub const ALL_CONTEXTS: &str = ":*:";
 /// Returns the context of a subject.
 #[must_use]
 pub fn context_of(subject: &str) -> &str {
-    split_context_and_name(subject).0
+    let (context, _) = split_context_and_name(subject);
+    context
 }
 
 /// Returns the topic that a subject belongs to, which is the subject name without its context prefix and its `-key` or
@@ -17,7 +18,7 @@ pub fn context_of(subject: &str) -> &str {
 /// to a topic with the same name.
 #[must_use]
 pub fn topic_of(subject: &str) -> &str {
-    let name = split_context_and_name(subject).1;
+    let (_, name) = split_context_and_name(subject);
     name.strip_suffix("-value")
         .or_else(|| name.strip_suffix("-key"))
         .unwrap_or(name)
@@ -26,7 +27,8 @@ pub fn topic_of(subject: &str) -> &str {
 /// Returns whether `name` is a whole context, such as `:.team:`, instead of a subject.
 #[must_use]
 pub fn is_context(name: &str) -> bool {
-    split_context_and_name(name).1.is_empty()
+    let (_, unqualified) = split_context_and_name(name);
+    unqualified.is_empty()
 }
 
 /// Adds a context prefix to a subject name and returns the name as the registry stores it. `context` may be written as
@@ -53,12 +55,13 @@ pub(super) fn canonical_name(subject: &str) -> String {
 
 /// Splits a subject into its context and unqualified name.
 pub(super) fn split_context_and_name(subject: &str) -> (&str, &str) {
-    let qualified = subject
-        .strip_prefix(':')
-        .filter(|rest| rest.starts_with('.'));
-    qualified
-        .and_then(|rest| rest.split_once(':'))
-        .unwrap_or((DEFAULT_CONTEXT, subject))
+    if subject.starts_with(":.")
+        && let Some((context, name)) = subject[1..].split_once(':')
+    {
+        return (context, name);
+    }
+
+    (DEFAULT_CONTEXT, subject)
 }
 
 /// Returns the key under which a context's configs are stored, such as `:.team:`. Returns `None` for the default

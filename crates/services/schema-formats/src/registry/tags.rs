@@ -9,7 +9,14 @@ use serde_json::{Map, Value as Json};
 /// The Avro schema attribute from which Confluent's clients read tags.
 const TAGS_ATTRIBUTE: &str = "confluent:tags";
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TagChange {
+    Add,
+    Remove,
+}
+
 impl RegistryState {
+    /// Plans a new version that is the version `which` with the request's tags removed and added.
     pub(super) fn update_tags(
         &self,
         name: &str,
@@ -24,37 +31,19 @@ impl RegistryState {
             );
             return Err(RegistryError::invalid_schema(message));
         }
-        let unreadable =
-            |error: serde_json::Error| RegistryError::invalid_schema(error.to_string());
-        let mut json: Json = serde_json::from_str(&version.text).map_err(unreadable)?;
-        for (list, is_added) in [("tagsToRemove", false), ("tagsToAdd", true)] {
-            for change in request
-                .get(list)
-                .and_then(Json::as_array)
-                .into_iter()
-                .flatten()
-            {
-                let path = change
-                    .pointer("/schemaEntity/entityPath")
-                    .and_then(Json::as_str)
-                    .unwrap_or_default();
-                let entity = find_record_or_field(&mut json, "", path).ok_or_else(|| {
-                    RegistryError::invalid_schema(format!("path '{path}' not found in the schema"))
-                })?;
-                let tags = change
-                    .get("tags")
-                    .and_then(Json::as_array)
-                    .cloned()
-                    .unwrap_or_default();
-                add_or_remove_tags(entity, &tags, is_added);
-            }
-        }
+
+        let mut json: Json = serde_json::from_str(&version.text)
+            .map_err(|error| RegistryError::invalid_schema(error.to_string()))?;
+        change_tags(&mut json, request.get("tagsToRemove"), TagChange::Remove)?;
+        change_tags(&mut json, request.get("tagsToAdd"), TagChange::Add)?;
+
         let next = self
             .versions(&version.subject)
             .next_back()
             .map_or(1, |last| last.version + 1);
         let mut metadata = version.metadata.clone().unwrap_or_default();
         metadata.properties.remove(VERSION_PROPERTY);
+
         let new = NewSchema {
             text: json.to_string(),
             kind: Some(version.kind.name().to_owned()),
@@ -67,20 +56,49 @@ impl RegistryState {
     }
 }
 
-fn add_or_remove_tags(entity: &mut Map<String, Json>, tags: &[Json], is_added: bool) {
-    let mut known = entity
-        .get(TAGS_ATTRIBUTE)
-        .and_then(Json::as_array)
-        .cloned()
-        .unwrap_or_default();
-    known.retain(|tag| !tags.contains(tag));
-    if is_added {
-        known.extend(tags.iter().cloned());
+/// Applies one list of a request to the schema. Each entry names a record or field, and the tags to add or remove.
+fn change_tags(
+    schema: &mut Json,
+    entries: Option<&Json>,
+    change: TagChange,
+) -> Result<(), RegistryError> {
+    let Some(Json::Array(entries)) = entries else {
+        return Ok(());
+    };
+
+    for entry in entries {
+        let path = entry
+            .pointer("/schemaEntity/entityPath")
+            .and_then(Json::as_str)
+            .unwrap_or_default();
+        let Some(entity) = find_record_or_field(schema, "", path) else {
+            return Err(RegistryError::invalid_schema(format!(
+                "path '{path}' not found in the schema"
+            )));
+        };
+
+        add_or_remove_tags(entity, &tag_list(entry.get("tags")), change);
     }
-    match known.is_empty() {
-        true => drop(entity.shift_remove(TAGS_ATTRIBUTE)),
-        false => drop(entity.insert(TAGS_ATTRIBUTE.to_owned(), Json::Array(known))),
+
+    Ok(())
+}
+
+fn add_or_remove_tags(entity: &mut Map<String, Json>, tags: &[Json], change: TagChange) {
+    let mut entity_tags = tag_list(entity.get(TAGS_ATTRIBUTE));
+    entity_tags.retain(|tag| !tags.contains(tag));
+    if change == TagChange::Add {
+        entity_tags.extend(tags.iter().cloned());
     }
+
+    if entity_tags.is_empty() {
+        entity.shift_remove(TAGS_ATTRIBUTE);
+    } else {
+        entity.insert(TAGS_ATTRIBUTE.to_owned(), Json::Array(entity_tags));
+    }
+}
+
+fn tag_list(json: Option<&Json>) -> Vec<Json> {
+    json.and_then(Json::as_array).cloned().unwrap_or_default()
 }
 
 /// Finds the record or field at a path such as `ns.Order.total`.
@@ -89,60 +107,62 @@ fn find_record_or_field<'a>(
     space: &str,
     path: &str,
 ) -> Option<&'a mut Map<String, Json>> {
-    match json {
-        Json::Array(branches) => branches
-            .iter_mut()
-            .find_map(|branch| find_record_or_field(branch, space, path)),
-        Json::Object(object) => {
-            let text = |name: &str| {
-                object
-                    .get(name)
-                    .and_then(Json::as_str)
-                    .unwrap_or_default()
-                    .to_owned()
-            };
-            let (name, own_space) = (text("name"), text("namespace"));
-            let space = if own_space.is_empty() {
-                space.to_owned()
-            } else {
-                own_space
-            };
-            let full = if space.is_empty() || name.contains('.') {
-                name
-            } else {
-                format!("{space}.{name}")
-            };
-            if full == path && !full.is_empty() {
-                return Some(object);
-            }
-            let field_name = path
-                .strip_prefix(&full)
-                .and_then(|rest| rest.strip_prefix('.'))
-                .map(str::to_owned);
-            for inner in ["items", "values", "type"] {
-                if object.get(inner).is_some_and(|inner| {
-                    find_record_or_field(&mut inner.clone(), &space, path).is_some()
-                }) {
-                    return find_record_or_field(object.get_mut(inner)?, &space, path);
-                }
-            }
-            let fields = object.get_mut("fields")?.as_array_mut()?;
-            for field in fields {
-                let is_match = field
-                    .get("name")
-                    .and_then(Json::as_str)
-                    .is_some_and(|name| Some(name) == field_name.as_deref());
-                if is_match {
-                    return field.as_object_mut();
-                }
-                if field.get("type").is_some_and(|inner| {
-                    find_record_or_field(&mut inner.clone(), &space, path).is_some()
-                }) {
-                    return find_record_or_field(field.get_mut("type")?, &space, path);
-                }
-            }
-            None
+    let object = match json {
+        Json::Object(object) => object,
+        Json::Array(branches) => {
+            return branches
+                .iter_mut()
+                .find_map(|branch| find_record_or_field(branch, space, path));
         }
-        _ => None,
+        _ => return None,
+    };
+
+    let (space, full_name) = namespace_and_full_name(object, space);
+    if full_name == path && !full_name.is_empty() {
+        return Some(object);
     }
+
+    for keyword in ["items", "values", "type"] {
+        if contains_path(object.get(keyword), &space, path) {
+            return find_record_or_field(object.get_mut(keyword)?, &space, path);
+        }
+    }
+
+    let field_name = path
+        .strip_prefix(&full_name)
+        .and_then(|rest| rest.strip_prefix('.'));
+    for field in object.get_mut("fields")?.as_array_mut()? {
+        if field_name.is_some() && field["name"].as_str() == field_name {
+            return field.as_object_mut();
+        }
+        if contains_path(field.get("type"), &space, path) {
+            return find_record_or_field(field.get_mut("type")?, &space, path);
+        }
+    }
+
+    None
+}
+
+/// Returns whether a type has a record or field at `path`. Searches a copy, because the search borrows mutably.
+fn contains_path(json: Option<&Json>, space: &str, path: &str) -> bool {
+    json.is_some_and(|json| find_record_or_field(&mut json.clone(), space, path).is_some())
+}
+
+/// Returns the namespace and the full name of a type that is defined within the namespace `enclosing`.
+fn namespace_and_full_name(object: &Map<String, Json>, enclosing: &str) -> (String, String) {
+    let name = object
+        .get("name")
+        .and_then(Json::as_str)
+        .unwrap_or_default();
+    let space = match object.get("namespace").and_then(Json::as_str) {
+        None | Some("") => enclosing,
+        Some(space) => space,
+    };
+
+    let full_name = if space.is_empty() || name.contains('.') {
+        name.to_owned()
+    } else {
+        format!("{space}.{name}")
+    };
+    (space.to_owned(), full_name)
 }

@@ -50,11 +50,14 @@ impl ListFilter {
     fn matches_subject(&self, subject: &str) -> bool {
         let prefix = self.prefix.as_deref().unwrap_or(ALL_CONTEXTS);
         match prefix.strip_prefix(ALL_CONTEXTS) {
-            Some(name) => subject::split_context_and_name(subject).1.starts_with(name),
+            Some(name_prefix) => {
+                let (_, name) = subject::split_context_and_name(subject);
+                name.starts_with(name_prefix)
+            }
             None if prefix.starts_with(":.") => {
-                let (context, name) = subject::split_context_and_name(prefix);
-                let (prefix_context, rest) = subject::split_context_and_name(subject);
-                context == prefix_context && rest.starts_with(name)
+                let (prefix_context, name_prefix) = subject::split_context_and_name(prefix);
+                let (context, name) = subject::split_context_and_name(subject);
+                context == prefix_context && name.starts_with(name_prefix)
             }
             None => subject.starts_with(prefix),
         }
@@ -86,6 +89,7 @@ impl Serialize for VersionResponse<'_> {
             include_timestamp,
         } = self;
         let mut map = serializer.serialize_map(None)?;
+
         if !omitted_fields.contains(&"subject") {
             map.serialize_entry("subject", &version.subject)?;
         }
@@ -95,6 +99,7 @@ impl Serialize for VersionResponse<'_> {
         if !omitted_fields.contains(&"id") {
             map.serialize_entry("id", &version.id)?;
         }
+
         map.serialize_entry("guid", &format_args!("{}", version.guid))?;
         map.serialize_entry("schemaType", version.kind.name())?;
         if !version.references.is_empty() {
@@ -108,11 +113,13 @@ impl Serialize for VersionResponse<'_> {
         if let Some(metadata) = &version.metadata {
             map.serialize_entry("metadata", &metadata.to_json())?;
         }
+
         map.serialize_entry("schema", text)?;
         if *include_timestamp {
             map.serialize_entry("ts", &version.timestamp.0)?;
             map.serialize_entry("deleted", &version.is_deleted)?;
         }
+
         map.end()
     }
 }
@@ -144,14 +151,9 @@ impl RegistryState {
                     .versions(subject)
                     .any(|version| selection.matches_version(version))
         };
-        json!(
-            selection.paginate(
-                self.subjects
-                    .keys()
-                    .filter(is_match)
-                    .map(|subject| subject.to_string())
-            )
-        )
+
+        let subjects = self.subjects.keys().filter(is_match);
+        json!(selection.paginate(subjects.map(|subject| subject.to_string())))
     }
 
     /// Returns all contexts.
@@ -172,26 +174,26 @@ impl RegistryState {
     /// Returns the versions of all subjects that match `selection`.
     #[must_use]
     pub fn schemas_json(&self, selection: &ListFilter) -> Json {
-        let versions = |subject: &Arc<str>| {
-            let selected = self
-                .versions(subject)
-                .filter(|version| selection.matches_version(version));
-            let count = if selection.latest_only { 1 } else { usize::MAX };
-            let mut selected: Vec<&Arc<SchemaVersion>> = selected.rev().take(count).collect();
-            selected.reverse();
-            selected
-        };
-        let subjects = self
+        let versions = self
             .subjects
             .keys()
-            .filter(|subject| selection.matches_subject(subject));
-        Json::Array(
-            selection.paginate(
-                subjects
-                    .flat_map(versions)
-                    .map(|version| version_to_json(version, true)),
-            ),
-        )
+            .filter(|subject| selection.matches_subject(subject))
+            .flat_map(|subject| self.selected_versions(subject, selection));
+
+        Json::Array(selection.paginate(versions.map(|version| version_to_json(version, true))))
+    }
+
+    /// Returns the versions of a subject that match `selection`, in order.
+    fn selected_versions(&self, subject: &str, selection: &ListFilter) -> Vec<&Arc<SchemaVersion>> {
+        let mut selected = self
+            .versions(subject)
+            .filter(|version| selection.matches_version(version));
+
+        if selection.latest_only {
+            selected.next_back().into_iter().collect()
+        } else {
+            selected.collect()
+        }
     }
 
     /// Returns a subject's version numbers.
@@ -205,10 +207,11 @@ impl RegistryState {
             .filter(|version| selection.matches_version(version))
             .map(|version| version.version)
             .collect();
-        match selected.is_empty() {
-            true => Err(RegistryError::subject_not_found(&name)),
-            false => Ok(json!(selection.paginate(selected.into_iter()))),
+        if selected.is_empty() {
+            return Err(RegistryError::subject_not_found(&name));
         }
+
+        Ok(json!(selection.paginate(selected.into_iter())))
     }
 
     /// Returns one version of a subject.
@@ -229,6 +232,7 @@ impl RegistryState {
         if versions.peek().is_none() {
             return Err(RegistryError::subject_not_found(&name));
         }
+
         match which {
             VersionSelector::Latest => versions
                 .next_back()
@@ -312,22 +316,31 @@ impl RegistryState {
         name: Option<&str>,
     ) -> Result<&Arc<SchemaVersion>, RegistryError> {
         let context = name.map_or(DEFAULT_CONTEXT, subject::context_of);
-        let in_context = |name: &str, context: &str| {
-            let name = subject::qualify(context, name);
-            self.versions_with_id(context, id)
-                .find(|version| version.subject == name)
-        };
-        let preferred = name.and_then(|name| in_context(name, context));
-        let elsewhere = || {
-            let name = name.filter(|_| context == DEFAULT_CONTEXT)?;
-            self.contexts
-                .iter()
-                .find_map(|context| in_context(name, context))
-        };
-        let found = preferred
-            .or_else(elsewhere)
-            .or_else(|| self.versions_with_id(context, id).next());
-        found.ok_or_else(|| RegistryError::new(40403, format!("Schema {id} not found")))
+
+        if let Some(name) = name {
+            if let Some(version) = self.version_with_id(context, name, id) {
+                return Ok(version);
+            }
+
+            if context == DEFAULT_CONTEXT {
+                for other_context in &self.contexts {
+                    if let Some(version) = self.version_with_id(other_context, name, id) {
+                        return Ok(version);
+                    }
+                }
+            }
+        }
+
+        self.versions_with_id(context, id)
+            .next()
+            .ok_or_else(|| RegistryError::new(40403, format!("Schema {id} not found")))
+    }
+
+    /// Returns the first version with this ID of the subject `name` in `context`.
+    fn version_with_id(&self, context: &str, name: &str, id: i32) -> Option<&Arc<SchemaVersion>> {
+        let name = subject::qualify(context, name);
+        self.versions_with_id(context, id)
+            .find(|version| version.subject == name)
     }
 
     /// Returns whether a subject has a non-deleted version with this ID.
@@ -399,20 +412,25 @@ impl RegistryState {
     pub fn schema_by_guid(&self, guid: &str) -> Result<SchemaWithIds<'_>, RegistryError> {
         let unknown = || RegistryError::new(40403, format!("Schema {guid} not found"));
         let target = Guid::parse(guid).ok_or_else(unknown)?;
+
         let mut ids: Vec<(String, i32)> = Vec::new();
-        let mut found = None;
-        for context in
-            std::iter::once(DEFAULT_CONTEXT).chain(self.contexts.iter().map(AsRef::as_ref))
-        {
+        let mut first_version = None;
+        let other_contexts = self.contexts.iter().map(AsRef::as_ref);
+        for context in std::iter::once(DEFAULT_CONTEXT).chain(other_contexts) {
             let Some(id) = self.id_for_guid(context, target) else {
                 continue;
             };
-            found = found.or_else(|| self.versions_with_id(context, id).next());
-            if !ids.iter().any(|(known, _)| known == context) {
+
+            if first_version.is_none() {
+                first_version = self.versions_with_id(context, id).next();
+            }
+            if !ids.iter().any(|(listed, _)| listed == context) {
                 ids.push((context.to_owned(), id));
             }
         }
-        found.map(|version| (version, ids)).ok_or_else(unknown)
+
+        let version = first_version.ok_or_else(unknown)?;
+        Ok((version, ids))
     }
 
     /// Returns the newest version whose metadata has all the `target` properties. A property given without a value
@@ -426,21 +444,20 @@ impl RegistryState {
         target: &[(String, Option<String>)],
         deleted_too: bool,
     ) -> Result<&Arc<SchemaVersion>, RegistryError> {
+        // This fails with a more specific error if the subject does not exist.
         self.find_version(name, VersionSelector::Latest, deleted_too)?;
-        let has = |version: &SchemaVersion, (name, value): &(String, Option<String>)| {
-            let found = version
-                .metadata
-                .as_ref()
-                .and_then(|metadata| metadata.properties.get(name));
-            found.is_some_and(|found| value.as_ref().is_none_or(|value| value == found))
-        };
+
         let name = self.resolve_alias(name);
         let mut versions = self
             .versions(&name)
             .rev()
             .filter(|version| deleted_too || !version.is_deleted);
         versions
-            .find(|version| target.iter().all(|property| has(version, property)))
+            .find(|version| {
+                target
+                    .iter()
+                    .all(|(key, value)| has_property(version, key, value.as_deref()))
+            })
             .ok_or_else(RegistryError::schema_not_found)
     }
 
@@ -452,39 +469,46 @@ impl RegistryState {
     /// Returns each version that references the subject `name`, with the version number that it references.
     #[must_use]
     pub fn versions_referencing(&self, name: &str) -> Vec<(&SchemaVersion, i32)> {
-        let mut found = Vec::new();
-        for other in self
-            .subjects
-            .values()
-            .flat_map(|versions| versions.values())
-        {
-            let references = other
-                .references
-                .iter()
-                .filter(|one| subject::canonical_name(&one.subject) == name);
-            found.extend(references.map(|reference| (&**other, reference.version)));
+        let mut referencing = Vec::new();
+        for version in self.all_versions() {
+            for reference in &version.references {
+                if subject::canonical_name(&reference.subject) == name {
+                    referencing.push((version, reference.version));
+                }
+            }
         }
-        found
+
+        referencing
     }
 
     /// Returns the IDs of the schemas that reference a version.
     #[must_use]
     pub fn referencing_schema_ids(&self, version: &SchemaVersion, deleted_too: bool) -> Vec<i32> {
-        let refers = |other: &&Arc<SchemaVersion>| {
-            (deleted_too || !other.is_deleted)
-                && other.references.iter().any(|reference| {
-                    reference.version == version.version
-                        && subject::canonical_name(&reference.subject) == version.subject
-                })
+        let is_target = |reference: &super::Reference| {
+            reference.version == version.version
+                && subject::canonical_name(&reference.subject) == version.subject
         };
-        let all = self
-            .subjects
-            .values()
-            .flat_map(|versions| versions.values());
-        all.filter(refers)
-            .map(|other| other.id)
-            .collect::<BTreeSet<i32>>()
-            .into_iter()
-            .collect()
+
+        let mut ids = BTreeSet::new();
+        for other in self.all_versions() {
+            let is_visible = deleted_too || !other.is_deleted;
+            if is_visible && other.references.iter().any(is_target) {
+                ids.insert(other.id);
+            }
+        }
+
+        ids.into_iter().collect()
     }
+}
+
+/// Returns whether a version's metadata has the property `key`, with the value `expected` if that is given.
+fn has_property(version: &SchemaVersion, key: &str, expected: Option<&str>) -> bool {
+    let Some(metadata) = &version.metadata else {
+        return false;
+    };
+    let Some(value) = metadata.properties.get(key) else {
+        return false;
+    };
+
+    expected.is_none_or(|expected| expected == value)
 }

@@ -93,7 +93,10 @@ pub(super) fn openapi_document() -> Json {
     let flag = || json!({"type": "boolean"});
     let object = |fields: Json| json!({"type": "object", "properties": fields});
     let list = |item: &str| json!({"type": "array", "items": {"$ref": format!("#/components/schemas/{item}")}});
-    let references = json!({"type": "array", "items": object(json!({"name": text(), "subject": text(), "version": number()}))});
+
+    let reference = object(json!({"name": text(), "subject": text(), "version": number()}));
+    let references = json!({"type": "array", "items": reference});
+
     let schemas = json!({
         "Anything": {},
         "Name": text(),
@@ -118,6 +121,7 @@ pub(super) fn openapi_document() -> Json {
         })),
         "Error": object(json!({"error_code": number(), "message": text()})),
     });
+
     let description = "The Confluent Schema Registry API. Each path is also available under /contexts/{context}, for the subjects \
          of that context.";
     describe("Thalweg schema registry", description, ENDPOINTS, &schemas)

@@ -69,15 +69,21 @@ impl RequiredPermission {
     /// Returns the permissions to read the schema with `id` and all schemas that it references.
     #[must_use]
     pub fn for_schema_subjects(state: &RegistryState, id: i32) -> Vec<RequiredPermission> {
-        let referenced = state
-            .schema_by_id(id, None)
-            .into_iter()
-            .flat_map(|version| state.referenced_subjects(version));
-        let referenced = referenced
-            .map(|subject| RequiredPermission::for_subject_topic(Operation::Describe, &subject));
-        RequiredPermission::for_any_subject(&state.subjects_with_id(id, None))
-            .into_iter()
-            .chain(referenced)
+        let subjects = state.subjects_with_id(id, None);
+        let mut needed = Vec::from_iter(RequiredPermission::for_any_subject(&subjects));
+
+        if let Ok(version) = state.schema_by_id(id, None) {
+            needed.extend(RequiredPermission::for_references(state, version));
+        }
+        needed
+    }
+
+    /// Returns the permissions to read all schemas that `version` references, directly or indirectly.
+    fn for_references(state: &RegistryState, version: &SchemaVersion) -> Vec<RequiredPermission> {
+        state
+            .referenced_subjects(version)
+            .iter()
+            .map(|subject| RequiredPermission::for_subject_topic(Operation::Describe, subject))
             .collect()
     }
 
@@ -131,17 +137,17 @@ fn permissions_for_route(
     let Ok(parsed) = ParsedRequest::parse(request) else {
         return Vec::new();
     };
+
     let segments: Vec<&str> = parsed.path.iter().map(String::as_str).collect();
     let (context, path) = super::split_context(&segments);
+    let target = AuthorizationTarget {
+        state,
+        request: &parsed,
+        context,
+    };
+
     match match_endpoint(ENDPOINTS, parsed.method, path) {
-        EndpointMatch::Found => needed(
-            &AuthorizationTarget {
-                state,
-                request: &parsed,
-                context,
-            },
-            path,
-        ),
+        EndpointMatch::Found => needed(&target, path),
         EndpointMatch::WrongMethod | EndpointMatch::NotFound => Vec::new(),
     }
 }
@@ -152,147 +158,149 @@ impl AuthorizationTarget<'_> {
     }
 
     fn permissions_for_path(&self, path: &[&str]) -> Vec<RequiredPermission> {
-        let state = self.state;
-        let on = |operation, subject: &str| {
-            RequiredPermission::for_subject(state, operation, &self.qualify(subject))
-        };
-        let describe =
-            |resource: AclResource| vec![RequiredPermission::new(Operation::Describe, resource)];
-        let mut needed = match (self.request.method, path) {
-            ("POST", ["subjects", subject, "versions", ..]) => on(Operation::Write, subject),
-            ("DELETE", ["subjects", subject, ..]) => on(Operation::Delete, subject),
-            (_, ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..]) => {
-                on(Operation::Describe, subject)
-            }
-            ("GET", ["config" | "mode", subject] | ["associations", "subjects", subject]) => {
-                vec![RequiredPermission::for_subject_topic(
-                    Operation::Describe,
-                    subject,
-                )]
-            }
-            (_, ["config" | "mode", subject]) if !is_context(subject) => {
-                vec![RequiredPermission::for_subject_topic(
-                    Operation::AlterConfigs,
-                    subject,
-                )]
-            }
-            ("GET", ["associations", "resources", _, topic]) => {
-                describe(AclResource::Topic((*topic).to_owned()))
-            }
-            ("GET", ["schemas", "ids", id, ..]) => {
-                let subjects = id
-                    .parse()
-                    .map(|id| state.subjects_with_id(id, self.id_lookup_subject().as_deref()));
-                RequiredPermission::for_any_subject(&subjects.unwrap_or_default())
-                    .into_iter()
-                    .collect()
-            }
-            ("GET", ["schemas", "guids", guid, ..]) => {
-                RequiredPermission::for_any_subject(&state.subjects_with_guid(guid))
-                    .into_iter()
-                    .collect()
-            }
-            ("GET", ["subjects" | "schemas" | "contexts"] | ["associations", ..]) => {
-                describe(AclResource::Cluster)
-            }
-            ("GET", _) => Vec::new(),
-            _ => vec![RequiredPermission::cluster_admin()],
-        };
+        let mut needed = self.permissions_for_endpoint(path);
+
         // With `format=resolved`, the response includes the referenced schemas, so the user needs permission to read
         // those too.
         if self.request.query_param("format") == Some("resolved") {
-            let subjects = self
-                .returned_versions(path)
-                .into_iter()
-                .flat_map(|version| state.referenced_subjects(version));
-            needed.extend(subjects.map(|subject| {
-                RequiredPermission::for_subject_topic(Operation::Describe, &subject)
-            }));
+            for version in self.returned_versions(path) {
+                needed.extend(RequiredPermission::for_references(self.state, version));
+            }
         }
+
         needed
     }
 
-    fn id_lookup_subject(&self) -> Option<String> {
-        self.request
-            .query_param("subject")
-            .or(self.context.map(|_| ""))
-            .map(|subject| self.qualify(subject))
+    /// Returns the permissions on the resource that the method and path address. The first matching rule applies.
+    fn permissions_for_endpoint(&self, path: &[&str]) -> Vec<RequiredPermission> {
+        use Operation::{AlterConfigs, Delete, Describe, Write};
+
+        match (self.request.method, path) {
+            ("POST", ["subjects", subject, "versions", ..]) => self.on_subject(Write, subject),
+            ("DELETE", ["subjects", subject, ..]) => self.on_subject(Delete, subject),
+            (_, ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..]) => {
+                self.on_subject(Describe, subject)
+            }
+
+            ("GET", ["config" | "mode", subject] | ["associations", "subjects", subject]) => {
+                vec![RequiredPermission::for_subject_topic(Describe, subject)]
+            }
+            (_, ["config" | "mode", subject]) if !is_context(subject) => {
+                vec![RequiredPermission::for_subject_topic(AlterConfigs, subject)]
+            }
+            ("GET", ["associations", "resources", _, topic]) => {
+                let topic = AclResource::Topic((*topic).to_owned());
+                vec![RequiredPermission::new(Describe, topic)]
+            }
+
+            ("GET", ["schemas", "ids", id, ..]) => Vec::from_iter(self.permission_for_id(id)),
+            ("GET", ["schemas", "guids", guid, ..]) => {
+                let subjects = self.state.subjects_with_guid(guid);
+                Vec::from_iter(RequiredPermission::for_any_subject(&subjects))
+            }
+
+            ("GET", ["subjects" | "schemas" | "contexts"] | ["associations", ..]) => {
+                vec![RequiredPermission::new(Describe, AclResource::Cluster)]
+            }
+            ("GET", _) => Vec::new(),
+            _ => vec![RequiredPermission::cluster_admin()],
+        }
+    }
+
+    fn on_subject(&self, operation: Operation, subject: &str) -> Vec<RequiredPermission> {
+        RequiredPermission::for_subject(self.state, operation, &self.qualify(subject))
+    }
+
+    /// Returns the permission to read the schema with `id`, or `None` if there is no such schema.
+    fn permission_for_id(&self, id: &str) -> Option<RequiredPermission> {
+        let id = id.parse().ok()?;
+        let subject = super::id_lookup_subject(self.request, self.context);
+
+        RequiredPermission::for_any_subject(&self.state.subjects_with_id(id, subject.as_deref()))
     }
 
     /// Returns the schema versions whose text could appear in the response to this request.
     fn returned_versions(&self, path: &[&str]) -> Vec<&SchemaVersion> {
-        let state = self.state;
-        let found = match path {
-            ["subjects", subject, "metadata"] => {
-                return state
-                    .versions(&state.resolve_alias(&self.qualify(subject)))
-                    .map(AsRef::as_ref)
-                    .collect();
-            }
-            ["subjects", subject, "versions", version, ..] => VersionSelector::parse(version)
-                .and_then(|which| {
-                    state.find_version(
-                        &self.qualify(subject),
-                        which,
-                        self.request.bool_param("deleted"),
-                    )
-                })
-                .ok(),
-            ["schemas", "ids", id, ..] => id.parse().ok().and_then(|id| {
-                state
-                    .schema_by_id(id, self.id_lookup_subject().as_deref())
-                    .ok()
-            }),
-            ["schemas", "guids", guid] => {
-                state.schema_by_guid(guid).ok().map(|(version, _)| version)
-            }
-            _ => None,
-        };
-        found.into_iter().map(AsRef::as_ref).collect()
+        if let ["subjects", subject, "metadata"] = path {
+            let subject = self.state.resolve_alias(&self.qualify(subject));
+            return self.state.versions(&subject).map(AsRef::as_ref).collect();
+        }
+
+        Vec::from_iter(self.addressed_version(path))
     }
 
-    fn permissions_for_body(&self, path: &[&str]) -> Vec<RequiredPermission> {
-        let (state, body) = (
-            self.state,
-            self.request.body_as_json("").unwrap_or_default(),
-        );
-        let admin_if = |is_needed: bool| {
-            is_needed
-                .then(RequiredPermission::cluster_admin)
-                .into_iter()
-                .collect::<Vec<_>>()
+    /// Returns the one version that the path addresses by number, ID or GUID, if it exists.
+    fn addressed_version(&self, path: &[&str]) -> Option<&SchemaVersion> {
+        let state = self.state;
+
+        let version = match path {
+            ["subjects", subject, "versions", version, ..] => {
+                let which = VersionSelector::parse(version).ok()?;
+                let deleted_too = self.request.bool_param("deleted");
+                state.find_version(&self.qualify(subject), which, deleted_too)
+            }
+            ["schemas", "ids", id, ..] => {
+                let subject = super::id_lookup_subject(self.request, self.context);
+                state.schema_by_id(id.parse().ok()?, subject.as_deref())
+            }
+            ["schemas", "guids", guid] => state.schema_by_guid(guid).map(|(version, _)| version),
+            _ => return None,
         };
-        match (self.request.method, path) {
-            ("PUT", ["config", _]) => {
-                admin_if(body.get("alias").is_some_and(|alias| !alias.is_null()))
-            }
+
+        version.ok().map(AsRef::as_ref)
+    }
+
+    /// Returns the permissions for changing an alias, starting an import, or sending a schema with references.
+    fn permissions_for_body(&self, path: &[&str]) -> Vec<RequiredPermission> {
+        let body = self.request.body_as_json("").unwrap_or_default();
+
+        let needs_admin = match (self.request.method, path) {
+            ("PUT", ["config", _]) => !body["alias"].is_null(),
             ("DELETE", ["config", subject]) => {
-                admin_if(state.resolve_alias(&self.qualify(subject)) != self.qualify(subject))
+                let subject = self.qualify(subject);
+                self.state.resolve_alias(&subject) != subject
             }
-            ("PUT", ["mode", _]) => admin_if(
-                body.get("mode")
-                    .and_then(Json::as_str)
-                    .and_then(Mode::parse)
-                    == Some(Mode::Import),
-            ),
+            ("PUT", ["mode", _]) => {
+                body["mode"].as_str().and_then(Mode::parse) == Some(Mode::Import)
+            }
             ("POST", ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..]) => {
-                let schema = NewSchema::from_json(&body).unwrap_or_default();
-                // Importing a schema with an explicit ID requires ALTER on the cluster, because all subjects in a
-                // context share one ID space.
-                let mode = state.mode(Some(&state.resolve_alias(&self.qualify(subject))));
-                let mut needed = admin_if(schema.id.is_some() && mode == Mode::Import);
-                let referenced: BTreeSet<&str> = schema
-                    .references
-                    .iter()
-                    .map(|one| one.subject.as_str())
-                    .collect();
-                needed.extend(referenced.into_iter().map(|subject| {
-                    RequiredPermission::for_subject_topic(Operation::Describe, subject)
-                }));
-                needed
+                return self.permissions_for_schema(subject, &body);
             }
-            _ => Vec::new(),
+            _ => false,
+        };
+
+        if needs_admin {
+            vec![RequiredPermission::cluster_admin()]
+        } else {
+            Vec::new()
         }
+    }
+
+    /// Returns the permissions that the ID and the references of a request's schema require.
+    fn permissions_for_schema(&self, subject: &str, body: &Json) -> Vec<RequiredPermission> {
+        let schema = NewSchema::from_json(body).unwrap_or_default();
+        let mut needed = Vec::new();
+
+        // Importing a schema with an explicit ID requires ALTER on the cluster, because all subjects in a
+        // context share one ID space.
+        let subject = self.state.resolve_alias(&self.qualify(subject));
+        if schema.id.is_some() && self.state.mode(Some(&subject)) == Mode::Import {
+            needed.push(RequiredPermission::cluster_admin());
+        }
+
+        let referenced: BTreeSet<&str> = schema
+            .references
+            .iter()
+            .map(|reference| reference.subject.as_str())
+            .collect();
+        for subject in referenced {
+            needed.push(RequiredPermission::for_subject_topic(
+                Operation::Describe,
+                subject,
+            ));
+        }
+
+        needed
     }
 }
 

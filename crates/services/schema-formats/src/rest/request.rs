@@ -76,38 +76,25 @@ pub(super) struct ParsedRequest<'a> {
 }
 
 impl<'a> ParsedRequest<'a> {
+    /// Parses a request. Returns the error response if its `Accept` or `Content-Type` header is unsupported.
     pub(super) fn parse(request: &Request<'a>) -> Result<ParsedRequest<'a>, Response> {
         let accept = request.accept.unwrap_or("*/*");
         let content_type = negotiate_content_type(accept)
             .ok_or_else(|| Response::http_error(406, "HTTP 406 Not Acceptable"))?;
-        let sent = request
-            .content_type
-            .map(strip_media_params)
-            .filter(|sent| !sent.is_empty());
-        if !request.body.is_empty()
-            && sent.is_some_and(|sent| !SUPPORTED_MEDIA_TYPES.contains(&sent))
-        {
+
+        let body_type = strip_media_params(request.content_type.unwrap_or_default());
+        let is_supported = body_type.is_empty() || SUPPORTED_MEDIA_TYPES.contains(&body_type);
+        if !request.body.is_empty() && !is_supported {
             return Err(Response::from_error(
                 content_type,
                 &RegistryError::new(415, "HTTP 415 Unsupported Media Type"),
             ));
         }
-        let pair = |part: &str| {
-            let (name, value) = part.split_once('=').unwrap_or((part, ""));
-            (
-                percent_decode(&name.replace('+', " ")),
-                percent_decode(&value.replace('+', " ")),
-            )
-        };
+
         Ok(ParsedRequest {
             method: request.method,
             path: path_segments(request.path),
-            query: request
-                .query
-                .split('&')
-                .filter(|part| !part.is_empty())
-                .map(pair)
-                .collect(),
+            query: parse_query(request.query),
             content_type,
             body: request.body,
         })
@@ -176,6 +163,19 @@ pub fn path_segments(path: &str) -> Vec<String> {
         .filter(|part| !part.is_empty())
         .map(percent_decode)
         .collect()
+}
+
+/// Splits a query string into decoded names and values.
+fn parse_query(query: &str) -> Vec<(String, String)> {
+    let decode = |text: &str| percent_decode(&text.replace('+', " "));
+
+    let mut params = Vec::new();
+    for param in query.split('&').filter(|param| !param.is_empty()) {
+        let (name, value) = param.split_once('=').unwrap_or((param, ""));
+        params.push((decode(name), decode(value)));
+    }
+
+    params
 }
 
 /// Strips the parameters from a media type.
