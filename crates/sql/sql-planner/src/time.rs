@@ -2,7 +2,7 @@
 
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{Offset, TimeZone};
-use jiff::{SignedDuration, Timestamp};
+use jiff::{Span, Timestamp};
 use std::iter::Peekable;
 use std::str::{Chars, FromStr};
 
@@ -258,7 +258,7 @@ impl DateTimeFields {
 
         if let Some(day_of_year) = self.day_of_year {
             let new_year = Date::new(year, 1, 1).ok()?;
-            let elapsed = SignedDuration::from_hours(24 * (day_of_year - 1));
+            let elapsed = Span::new().try_days(day_of_year - 1).ok()?;
             return new_year.checked_add(elapsed).ok();
         }
 
@@ -709,5 +709,15 @@ mod tests {
         );
         assert_eq!(convert_zone(0, &utc, &paris), Some(3_600_000));
         assert!(lookup_zone("+05:30").is_some() && lookup_zone("Nowhere/Land").is_none());
+    }
+
+    #[test]
+    fn day_of_year_out_of_range_is_rejected() {
+        let pattern = DateTimePattern::new("D").expect("the pattern should parse");
+        let parse = |text| pattern.parse_timestamp(text, &TimeZone::UTC);
+
+        assert_eq!(parse("2"), Some(86_400_000));
+        assert_eq!(parse("1000000000000000"), None);
+        assert_eq!(parse("9223372036854775807"), None);
     }
 }

@@ -7,7 +7,7 @@ use crate::time::{
     DateTimePattern, MS_PER_DAY, convert_zone, date_from_epoch_days, lookup_zone, to_epoch_days,
 };
 use crate::value::Value;
-use jiff::ToSpan;
+use jiff::Span;
 use jiff::tz::TimeZone;
 use std::cell::RefCell;
 
@@ -230,8 +230,19 @@ fn add_months(millis: i64, months: i64) -> Option<i64> {
     let days = i32::try_from(millis.div_euclid(MS_PER_DAY)).ok()?;
     let time_of_day = millis.rem_euclid(MS_PER_DAY);
 
-    let date = date_from_epoch_days(days)?
-        .checked_add(months.months())
-        .ok()?;
+    let span = Span::new().try_months(months).ok()?;
+    let date = date_from_epoch_days(days)?.checked_add(span).ok()?;
     Some(i64::from(to_epoch_days(date)?) * MS_PER_DAY + time_of_day)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn month_count_out_of_range_gives_null() {
+        assert_eq!(add_months(0, 1), Some(31 * MS_PER_DAY));
+        assert_eq!(add_months(0, 1_000_000), None);
+        assert_eq!(add_months(0, -1_000_000), None);
+    }
 }
