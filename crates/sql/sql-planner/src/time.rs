@@ -157,6 +157,9 @@ fn read_clock(text: &str) -> Option<Time> {
     let hour = parse_or(parts.next(), 0)?;
     let minute = parse_or(parts.next(), 0)?;
     let second = parse_or(parts.next(), 0)?;
+    if parts.next().is_some() {
+        return None;
+    }
 
     if fraction.len() > 9 || !fraction.bytes().all(|digit| digit.is_ascii_digit()) {
         return None;
@@ -719,5 +722,11 @@ mod tests {
         assert_eq!(parse("2"), Some(86_400_000));
         assert_eq!(parse("1000000000000000"), None);
         assert_eq!(parse("9223372036854775807"), None);
+    }
+
+    #[test]
+    fn time_with_extra_parts_is_rejected() {
+        assert_eq!(read_timestamp("1970-01-01T00:00:30"), Some(30_000));
+        assert_eq!(read_timestamp("1970-01-01T00:00:30:40"), None);
     }
 }
