@@ -119,9 +119,16 @@ struct ShareSession {
 }
 
 impl ShareSession {
+    /// Forgets a backoff that has expired. Otherwise, a session with nothing to fetch would keep waking `poll`.
+    fn clear_expired_backoff(&mut self, now: Instant) {
+        if self.retry_at.is_some_and(|retry_at| retry_at <= now) {
+            self.retry_at = None;
+        }
+    }
+
     /// Returns whether to send a fetch now, given the assigned partitions that the broker leads.
-    fn should_fetch(&self, now: Instant, assigned: &BTreeSet<TopicIdPartition>) -> bool {
-        let is_backing_off = self.retry_at.is_some_and(|retry_at| retry_at > now);
+    fn should_fetch(&self, assigned: &BTreeSet<TopicIdPartition>) -> bool {
+        let is_backing_off = self.retry_at.is_some();
         if self.has_in_flight_request || self.is_idle || is_backing_off {
             return false;
         }
@@ -533,7 +540,8 @@ impl ShareConsumer {
         let now = Instant::now();
         for (node, partitions) in by_leader {
             let session = self.sessions.entry(node).or_default();
-            if session.should_fetch(now, &partitions) {
+            session.clear_expired_backoff(now);
+            if session.should_fetch(&partitions) {
                 self.start_fetch(node, partitions);
             }
         }
@@ -578,7 +586,6 @@ impl ShareConsumer {
         };
 
         session.has_in_flight_request = true;
-        session.retry_at = None;
         session.partitions = partitions.clone();
         session.epoch = next_session_epoch(session.epoch);
 
@@ -808,10 +815,9 @@ async fn send_share_fetch(
 
 #[cfg(test)]
 mod tests {
-    use super::{ShareConsumer, ShareConsumerOptions};
+    use super::*;
     use crate::testing::{ProduceFault, TOPIC, with_broker};
     use std::collections::VecDeque;
-    use types::ErrorCode;
 
     /// Regression test: if the heartbeat response with a member's assignment was lost, the member never consumed any
     /// records again. The coordinator resends an assignment only in response to a full heartbeat, so the member must
@@ -842,6 +848,26 @@ mod tests {
                     broker.state.borrow().coordinator_requests,
                     [all, "nothing new", "nothing new", all]
                 );
+            },
+        )
+        .await;
+    }
+
+    #[tokio::test]
+    async fn expired_backoff_is_cleared_with_nothing_to_fetch() {
+        with_broker(
+            1,
+            |_| {},
+            async |client, _| {
+                let mut consumer = ShareConsumer::new(client, ShareConsumerOptions::default());
+                consumer.sessions.entry(1).or_default().retry_at = Some(Instant::now());
+
+                consumer
+                    .start_fetches()
+                    .await
+                    .expect("there should be no leader to look up");
+
+                assert_eq!(consumer.sessions[&1].retry_at, None);
             },
         )
         .await;
