@@ -223,6 +223,8 @@ pub struct ShareConsumer {
     /// coordinator resends the assignment.
     last_heartbeat_ok: bool,
     assigned: BTreeSet<TopicIdPartition>,
+    /// The names of the fetched topics. The client's metadata can be invalidated while a fetch is in flight.
+    topic_names: BTreeMap<Uuid, String>,
     sessions: BTreeMap<i32, ShareSession>,
     in_flight_fetches: JoinSet<CompletedShareFetch>,
     ready: Vec<ShareRecords>,
@@ -244,6 +246,7 @@ impl ShareConsumer {
             next_heartbeat_at: Instant::now(),
             last_heartbeat_ok: false,
             assigned: BTreeSet::new(),
+            topic_names: BTreeMap::new(),
             sessions: BTreeMap::new(),
             in_flight_fetches: JoinSet::new(),
             ready: Vec::new(),
@@ -530,6 +533,7 @@ impl ShareConsumer {
 
             let leader = self.client.leader(&topic, key.partition.0).await?;
             by_leader.entry(leader).or_default().insert(key);
+            self.topic_names.insert(key.topic_id, topic);
         }
 
         // A broker that leads no assigned partition may still have partitions to forget, or acknowledgments to receive.
@@ -615,6 +619,8 @@ impl ShareConsumer {
             Ok(frame) => Arc::new(frame),
             Err(error) if error.is_retriable() => {
                 session.reset(fetched.node, &error);
+                // A broker that is down cannot report that its partitions have a new leader.
+                self.invalidate_leaders(&fetched.partitions);
                 return Ok(());
             }
             Err(error) => return Err(error),
@@ -632,8 +638,7 @@ impl ShareConsumer {
 
         session.is_idle = true;
         for topic in &response.responses {
-            let metadata = self.client.metadata();
-            let Some(name) = metadata.topic_name(topic.topic_id) else {
+            let Some(name) = self.topic_names.get(&topic.topic_id) else {
                 continue;
             };
 
@@ -663,6 +668,15 @@ impl ShareConsumer {
             session.is_idle = false;
         }
         Ok(())
+    }
+
+    /// Makes the next fetch look up the leaders of these partitions again.
+    fn invalidate_leaders(&self, partitions: &BTreeSet<TopicIdPartition>) {
+        for key in partitions {
+            if let Some(name) = self.topic_names.get(&key.topic_id) {
+                self.client.invalidate_topic(name);
+            }
+        }
     }
 }
 
@@ -868,6 +882,48 @@ mod tests {
                     .expect("there should be no leader to look up");
 
                 assert_eq!(consumer.sessions[&1].retry_at, None);
+            },
+        )
+        .await;
+    }
+
+    /// Returns a fetch of the mock broker's partition from node 1 that failed with a retriable error.
+    fn failed_fetch() -> CompletedShareFetch {
+        let key = TopicIdPartition {
+            topic_id: Uuid::ZERO,
+            partition: PartitionId(0),
+        };
+        CompletedShareFetch {
+            node: 1,
+            partitions: BTreeSet::from([key]),
+            response: Err(Error::broker(
+                "fetch",
+                ErrorCode::RequestTimedOut.code(),
+                None,
+            )),
+        }
+    }
+
+    #[tokio::test]
+    async fn failed_fetch_invalidates_the_leader() {
+        with_broker(
+            1,
+            |_| {},
+            async |client, _| {
+                let mut consumer =
+                    ShareConsumer::new(client.clone(), ShareConsumerOptions::default());
+                client
+                    .leader(TOPIC, 0)
+                    .await
+                    .expect("the partition should have a leader");
+                consumer.topic_names.insert(Uuid::ZERO, TOPIC.into());
+                consumer.sessions.insert(1, ShareSession::default());
+
+                consumer
+                    .handle_response(failed_fetch())
+                    .expect("the error should be retriable");
+
+                assert!(client.metadata().partition(TOPIC, 0).is_none());
             },
         )
         .await;
