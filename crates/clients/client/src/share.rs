@@ -113,6 +113,10 @@ struct ShareSession {
     /// Acknowledgments not yet sent to the broker.
     pending_acks: BTreeMap<TopicIdPartition, AcknowledgedRanges>,
     has_in_flight_request: bool,
+    /// Whether the fetch in flight carries acknowledgments.
+    has_in_flight_acks: bool,
+    /// Why acknowledgments were rejected or dropped since the last commit, which has yet to report it.
+    ack_error: Option<Error>,
     /// Whether the last response contained no records.
     is_idle: bool,
     retry_at: Option<Instant>,
@@ -151,7 +155,11 @@ impl ShareSession {
         // The request that opens a session cannot carry acknowledgments.
         let pending_acks = std::mem::take(&mut self.pending_acks);
         if !is_opening {
+            self.has_in_flight_acks = !pending_acks.is_empty();
             requested.extend(pending_acks);
+        } else if !pending_acks.is_empty() {
+            let code = ErrorCode::ShareSessionNotFound.code();
+            self.ack_error = Some(Error::broker("cannot acknowledge records", code, None));
         }
 
         fetch_topics(requested)
@@ -175,7 +183,13 @@ impl ShareSession {
     /// Starts a new session after a backoff. The broker will redeliver any records that were not acknowledged.
     fn reset(&mut self, node: i32, error: &Error) {
         tracing::debug!(%error, "resetting the share session with node {node}");
+
+        if self.has_in_flight_acks || !self.pending_acks.is_empty() {
+            self.ack_error = Some(error.clone());
+        }
+
         *self = ShareSession {
+            ack_error: self.ack_error.take(),
             retry_at: Some(Instant::now() + INITIAL_BACKOFF),
             ..ShareSession::default()
         };
@@ -349,9 +363,17 @@ impl ShareConsumer {
     ///
     /// # Errors
     ///
-    /// Fails if a broker rejects them. The records are then redelivered.
+    /// Fails if a broker rejected any acknowledgment since the last commit, including one that a poll sent, or if one
+    /// was lost with its share session. The records may then be redelivered.
     pub async fn commit(&mut self) -> Result<(), Error> {
         self.wait_for_fetches().await?;
+
+        let mut earlier_outcome = Ok(());
+        for session in self.sessions.values_mut() {
+            if let Some(error) = session.ack_error.take() {
+                earlier_outcome = Err(error);
+            }
+        }
 
         let nodes: Vec<i32> = self.sessions.keys().copied().collect();
         for node in nodes {
@@ -369,7 +391,7 @@ impl ShareConsumer {
             self.send_acks(node, epoch, acks).await?;
         }
 
-        Ok(())
+        earlier_outcome
     }
 
     /// Leaves the group, which immediately releases the acquired records to other members.
@@ -636,6 +658,7 @@ impl ShareConsumer {
             return Ok(());
         }
 
+        session.has_in_flight_acks = false;
         session.is_idle = true;
         for topic in &response.responses {
             let Some(name) = self.topic_names.get(&topic.topic_id) else {
@@ -643,6 +666,11 @@ impl ShareConsumer {
             };
 
             for data in &topic.partitions {
+                if let Err(error) = check_acks(&self.options.group, name, data) {
+                    tracing::warn!(%error, "records were acknowledged too late and will be redelivered");
+                    session.ack_error = Some(error);
+                }
+
                 if has_stale_metadata(&context, name, data)? {
                     self.client.invalidate_topic(name);
                     session.is_idle = false;
@@ -691,15 +719,19 @@ fn is_session_lost(error: &Error) -> bool {
     )
 }
 
-/// Checks the errors of a fetched partition, and returns whether to look up its leader again before retrying. A failed
-/// acknowledgment is only logged.
+/// Fails if the broker rejected the acknowledgments that a fetch carried for this partition.
+fn check_acks(group: &str, topic: &str, data: &PartitionData<'_>) -> Result<(), Error> {
+    let partition = data.partition_index;
+    Error::check_error_code(
+        format!("cannot acknowledge records of share group {group}, {topic}-{partition}"),
+        data.acknowledge_error_code,
+        data.acknowledge_error_message.as_deref(),
+    )
+}
+
+/// Checks the error of a fetched partition, and returns whether to look up its leader again before retrying.
 fn has_stale_metadata(context: &str, topic: &str, data: &PartitionData<'_>) -> Result<bool, Error> {
     let label = format!("{topic}-{}", data.partition_index);
-
-    let ack_message = data.acknowledge_error_message.as_deref();
-    if let Err(error) = Error::check_error_code(context, data.acknowledge_error_code, ack_message) {
-        tracing::warn!(%error, partition = label, "records were acknowledged too late and will be redelivered");
-    }
 
     let Err(error) = Error::check_error_code(format!("{context}, {label}"), data.error_code, None)
     else {
@@ -924,6 +956,33 @@ mod tests {
                     .expect("the error should be retriable");
 
                 assert!(client.metadata().partition(TOPIC, 0).is_none());
+            },
+        )
+        .await;
+    }
+
+    #[tokio::test]
+    async fn commit_reports_acknowledgments_lost_with_a_fetch() {
+        with_broker(
+            1,
+            |_| {},
+            async |client, _| {
+                let mut consumer = ShareConsumer::new(client, ShareConsumerOptions::default());
+                let fetch = failed_fetch();
+                let session = consumer.sessions.entry(1).or_default();
+                session.epoch = 1;
+                for key in &fetch.partitions {
+                    let ranges = AcknowledgedRanges::from([(0, (0, AcknowledgeType::Accepted))]);
+                    session.pending_acks.insert(*key, ranges);
+                }
+                session.take_fetch_topics(&fetch.partitions);
+                consumer.in_flight_fetches.spawn(std::future::ready(fetch));
+
+                assert!(consumer.commit().await.is_err());
+                assert!(
+                    consumer.commit().await.is_ok(),
+                    "the loss should be reported once"
+                );
             },
         )
         .await;
