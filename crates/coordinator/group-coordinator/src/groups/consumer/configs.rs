@@ -36,16 +36,11 @@ impl GroupConfigOverrides {
         for group in image.config_resources(GROUP_RESOURCE) {
             let mut overrides = defaults;
             for (name, value) in image.configs(GROUP_RESOURCE, group) {
+                let number = value.trim().parse().ok();
                 match name {
-                    "consumer.session.timeout.ms" => {
-                        overrides.session_timeout_ms = value.parse().ok()
-                    }
-                    "consumer.heartbeat.interval.ms" => {
-                        overrides.heartbeat_interval_ms = value.parse().ok()
-                    }
-                    "consumer.assignment.interval.ms" => {
-                        overrides.assignment_interval_ms = value.parse().ok()
-                    }
+                    "consumer.session.timeout.ms" => overrides.session_timeout_ms = number,
+                    "consumer.heartbeat.interval.ms" => overrides.heartbeat_interval_ms = number,
+                    "consumer.assignment.interval.ms" => overrides.assignment_interval_ms = number,
                     _ => {}
                 }
             }
@@ -68,4 +63,28 @@ pub(crate) struct ConsumerGroupConfig<'a> {
     /// The metadata log offset of the most recent topic creation. Regex subscriptions that were resolved before this
     /// offset must be resolved again.
     pub(crate) last_new_topic_offset: i64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use metadata::MetadataChanges;
+    use protocol::messages::config_record::ConfigRecord;
+
+    #[test]
+    fn whitespace_around_a_value_is_ignored() {
+        let record = ConfigRecord {
+            resource_type: GROUP_RESOURCE,
+            resource_name: "g".into(),
+            name: "consumer.session.timeout.ms".into(),
+            value: Some(" 50000 ".into()),
+            ..ConfigRecord::default()
+        };
+        let mut image = MetadataImage::default();
+        image.apply(&record.into(), &mut MetadataChanges::default());
+
+        let overrides = GroupConfigOverrides::from_image(&image, 1).for_group("g");
+
+        assert_eq!(overrides.session_timeout_ms, Some(50_000));
+    }
 }
