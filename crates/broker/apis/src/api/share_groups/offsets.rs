@@ -45,7 +45,7 @@ use share_coordinator::ShareStateSummary;
 use share_coordinator::coordinator::Reply as ShareCoordinatorReply;
 use share_coordinator::sessions::TopicIdPartition;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, Uuid};
 
@@ -143,7 +143,9 @@ async fn describe_group(
 
     let image = broker.context.image();
     let (partitions_by_topic, unavailable_topics) = match requested_group.topics {
-        Some(topics) => resolve_topics(caller, &image, topics),
+        Some(topics) => resolve_topics(&image, topics, |name| {
+            caller.check(Operation::Describe, Resource::topic(name))
+        }),
         None => (
             list_partitions(broker, caller, &image, &group).await?,
             Vec::new(),
@@ -180,26 +182,27 @@ async fn describe_group(
 }
 
 /// Looks up the requested topics. Returns the partitions to describe, and the results for the topics that do not exist
-/// or that the caller may not describe.
+/// or that `authorize` denies.
 fn resolve_topics(
-    caller: &Caller,
     image: &MetadataImage,
     topics: Vec<DescribeShareGroupOffsetsRequestTopic<'static>>,
+    authorize: impl Fn(&str) -> Result<(), ApiError>,
 ) -> (PartitionsByTopicId, Vec<Topic<'static>>) {
     let mut partitions_by_topic = PartitionsByTopicId::new();
     let mut unavailable_topics = Vec::new();
 
     for requested in topics {
         let name = requested.topic_name;
-        let denial = caller
-            .check(Operation::Describe, Resource::topic(&name))
-            .err();
+        let denial = authorize(&name).err();
 
         if denial.is_none()
             && let Some(topic) = image.topics().by_name(&name)
         {
-            let indexes = requested.partitions.into_iter().collect();
-            partitions_by_topic.insert(topic.id(), (name.into_owned(), indexes));
+            // A request can list a topic more than once.
+            let (_, indexes) = partitions_by_topic
+                .entry(topic.id())
+                .or_insert_with(|| (name.into_owned(), BTreeSet::new()));
+            indexes.extend(requested.partitions);
         } else {
             let result = unavailable_topic_result(name, &requested.partitions, denial.as_ref());
             unavailable_topics.push(result);
@@ -624,8 +627,7 @@ mod tests {
     use protocol::messages::topic_record::TopicRecord;
     use protocol::metadata_record::MetadataRecord;
 
-    #[test]
-    fn denied_change_does_not_reveal_the_topic_id() {
+    fn image_with_topic() -> MetadataImage {
         let record = MetadataRecord::Topic(TopicRecord {
             name: "t".into(),
             topic_id: Uuid(7),
@@ -633,6 +635,12 @@ mod tests {
         });
         let mut image = MetadataImage::default();
         image.apply(&record, &mut MetadataChanges::default());
+        image
+    }
+
+    #[test]
+    fn denied_change_does_not_reveal_the_topic_id() {
+        let image = image_with_topic();
 
         let returned_id = |code| {
             let requested = AlterShareGroupOffsetsRequestTopic {
@@ -644,5 +652,20 @@ mod tests {
 
         assert_eq!(returned_id(ErrorCode::TopicAuthorizationFailed), Uuid::ZERO);
         assert_eq!(returned_id(ErrorCode::InvalidRequest), Uuid(7));
+    }
+
+    #[test]
+    fn topic_listed_twice_keeps_all_its_partitions() {
+        let entry = |partition| DescribeShareGroupOffsetsRequestTopic {
+            topic_name: "t".into(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+
+        let (partitions_by_topic, _) =
+            resolve_topics(&image_with_topic(), vec![entry(0), entry(1)], |_| Ok(()));
+
+        let (_, indexes) = &partitions_by_topic[&Uuid(7)];
+        assert_eq!(*indexes, BTreeSet::from([0, 1]));
     }
 }
