@@ -65,6 +65,7 @@ struct ResetTarget {
 impl ResetTarget {
     /// Returns the target that the options other than `--to` select. Clap allows only one of them.
     fn to_target(&self) -> OffsetResetTarget {
+        // Times are clamped to 0, because brokers give negative timestamps special meanings.
         if self.to_earliest {
             OffsetResetTarget::Earliest
         } else if let Some(offset) = self.to_offset {
@@ -72,9 +73,9 @@ impl ResetTarget {
         } else if let Some(shift) = self.shift_by {
             OffsetResetTarget::Shift(shift)
         } else if let Some(time_ms) = self.to_datetime {
-            OffsetResetTarget::Time(time_ms)
+            OffsetResetTarget::Time(time_ms.max(0))
         } else if let Some(duration_ms) = self.by_duration {
-            OffsetResetTarget::Time(now_ms().saturating_sub(duration_ms))
+            OffsetResetTarget::Time(now_ms().saturating_sub(duration_ms).max(0))
         } else {
             OffsetResetTarget::Latest
         }
@@ -359,5 +360,24 @@ mod tests {
         for bad in ["", ":1", "rides:", "rides:x", "rides:-1", "rides:1,"] {
             assert!(parse_topic_selection(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn times_before_1970_are_clamped() {
+        let target = |to_datetime: Option<i64>, by_duration: Option<i64>| {
+            let options = ResetTarget {
+                to: None,
+                to_earliest: false,
+                to_latest: false,
+                to_offset: None,
+                to_datetime,
+                shift_by: None,
+                by_duration,
+            };
+            options.to_target()
+        };
+
+        assert_eq!(target(Some(-1), None), OffsetResetTarget::Time(0));
+        assert_eq!(target(None, Some(i64::MAX)), OffsetResetTarget::Time(0));
     }
 }
