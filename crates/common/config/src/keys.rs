@@ -170,6 +170,7 @@ keys! {
     THALWEG_DISK_SLOW_THRESHOLD_MS: Key<i64> = "thalweg.disk.slow.threshold.ms";
     THALWEG_DISK_STALL_TIMEOUT_MS: Key<i64> = "thalweg.disk.stall.timeout.ms";
     THALWEG_GROUP_LAG_HISTORY: Key<bool> = "thalweg.group.lag.history";
+    THALWEG_INSECURE_LISTENERS: Key<bool> = "thalweg.insecure.listeners";
     THALWEG_LOG_SCRUB_BYTES_PER_SECOND: Key<i64> = "thalweg.log.scrub.bytes.per.second";
     THALWEG_LOG_SCRUB_INTERVAL_MS: Key<i64> = "thalweg.log.scrub.interval.ms";
     THALWEG_LOG_SYNC_THREADS_PER_DATA_DIR: Key<i64> = "thalweg.log.sync.threads.per.data.dir";
@@ -177,7 +178,10 @@ keys! {
     THALWEG_METRICS_SERIES_MAX: Key<i64> = "thalweg.metrics.series.max";
     THALWEG_REMOTE_LOG_DELETED_TOPIC_RETENTION_MS: DynamicKey = "thalweg.remote.log.deleted.topic.retention.ms";
     THALWEG_SASL_PLAIN_SCRAM_ENABLE: Key<bool> = "thalweg.sasl.plain.scram.enable";
+    THALWEG_SERVICES_MAX_CONNECTIONS_PER_IP: Key<i64> = "thalweg.services.max.connections.per.ip";
+    THALWEG_SERVICES_MEMORY_MAX_BYTES: Key<i64> = "thalweg.services.memory.max.bytes";
     THALWEG_SLOW_REQUEST_THRESHOLD_MS: DynamicKey = "thalweg.slow.request.threshold.ms";
+    THALWEG_SQL_MEMORY_MAX_BYTES: Key<i64> = "thalweg.sql.memory.max.bytes";
     THALWEG_STRAY_REPLICA_RETENTION_MS: Key<i64> = "thalweg.stray.replica.retention.ms";
     THALWEG_UNCLEAN_RECOVERY_TIMEOUT_MS: Key<i64> = "thalweg.unclean.recovery.timeout.ms";
     TRANSACTIONAL_ID_EXPIRATION_MS: Key<i64> = "transactional.id.expiration.ms";

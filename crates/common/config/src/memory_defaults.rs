@@ -155,7 +155,7 @@ mod tests {
             .expect("the lowered configs should be valid")
             .config;
         let cleaner_bytes = config
-            .get_i64("log.cleaner.dedupe.buffer.size")
+            .file_value::<i64>(crate::keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE)
             .unsigned_abs();
         [
             config.request_bytes_max as u64,

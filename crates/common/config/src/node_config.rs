@@ -194,21 +194,6 @@ impl NodeConfig {
         RawConfigValues { set: &self.set }.get_or_default(name)
     }
 
-    /// Returns the value of an integer config.
-    ///
-    /// # Panics
-    ///
-    /// Panics if `name` has no integer value or default. That is a bug in the caller, since values are validated at
-    /// startup.
-    #[must_use]
-    pub fn get_i64(&self, name: &str) -> i64 {
-        let text = self
-            .value(name)
-            .unwrap_or_else(|| panic!("{name} has no value"));
-        text.parse()
-            .unwrap_or_else(|_| panic!("{name} is not an integer"))
-    }
-
     /// Returns the inter-broker listener: the client listener named by `inter.broker.listener.name` or
     /// `security.inter.broker.protocol`, or else the first client listener.
     #[must_use]

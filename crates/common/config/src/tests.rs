@@ -59,7 +59,7 @@ fn parses_kafka_default_server_properties() {
             .host,
         "localhost"
     );
-    assert_eq!(config.get_i64("log.retention.hours"), 168);
+    assert_eq!(config.value("log.retention.hours"), Some("168"));
 }
 
 #[test]

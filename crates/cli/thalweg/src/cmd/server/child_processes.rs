@@ -10,7 +10,7 @@ use authorizer::Action;
 use cli_common::options::LogOptions;
 use cli_common::output::Failure;
 use cli_common::sql::FORWARDING_SECRET_SETTING;
-use config::{NodeConfig, SecurityProtocol};
+use config::{Key, NodeConfig, SecurityProtocol, keys};
 use http_server::{ListenError, Listener, ListenerOptions};
 use schema_registry::{FailedLogin, LoginGate};
 use server::{Node, ServiceHost};
@@ -40,7 +40,7 @@ const DEFAULT_SQL_STATE_DIR: &str = "__cluster_metadata-0/sql";
 struct ChildProcessKind {
     name: &'static str,
     subcommand: &'static str,
-    memory_config: &'static str,
+    memory_config: Key<i64>,
     ports: &'static [PortConfig],
 }
 
@@ -56,7 +56,7 @@ struct PortConfig {
 const HTTP_SERVICES: ChildProcessKind = ChildProcessKind {
     name: "services",
     subcommand: "services",
-    memory_config: "thalweg.services.memory.max.bytes",
+    memory_config: keys::THALWEG_SERVICES_MEMORY_MAX_BYTES,
     ports: &[
         PortConfig {
             port: ServicePort::SchemaRegistry,
@@ -79,7 +79,7 @@ const HTTP_SERVICES: ChildProcessKind = ChildProcessKind {
 const SQL_SERVER: ChildProcessKind = ChildProcessKind {
     name: "sql",
     subcommand: "supervised",
-    memory_config: "thalweg.sql.memory.max.bytes",
+    memory_config: keys::THALWEG_SQL_MEMORY_MAX_BYTES,
     ports: &[
         PortConfig {
             port: ServicePort::Sql,
@@ -340,12 +340,12 @@ impl ChildProcessKind {
         settings: BTreeMap<String, String>,
     ) -> Result<ProcessSpec, Failure> {
         let config = host.config();
-        let number = |name| usize::try_from(config.get_i64(name)).unwrap_or(usize::MAX);
+        let number = |key: Key<i64>| usize::try_from(config.get(key)).unwrap_or(usize::MAX);
         let launch = LaunchConfig {
             access: cluster_access(host),
             settings,
             memory_bytes_max: number(self.memory_config),
-            connections_per_address: number("thalweg.services.max.connections.per.ip"),
+            connections_per_address: number(keys::THALWEG_SERVICES_MAX_CONNECTIONS_PER_IP),
             is_audited: non_empty_config_value(&config, "thalweg.audit.log").is_some(),
             salt_seed: network::random_hex(),
         };
@@ -389,9 +389,7 @@ impl ChildProcessKind {
         let http = ListenerOptions {
             tls: access.tls_server()?,
             has_authentication: access.logins.is_some(),
-            allow_unauthenticated_remote: config
-                .value("thalweg.insecure.listeners")
-                .is_some_and(|set| set.eq_ignore_ascii_case("true")),
+            allow_unauthenticated_remote: config.get(keys::THALWEG_INSECURE_LISTENERS),
             ..ListenerOptions::default()
         };
 

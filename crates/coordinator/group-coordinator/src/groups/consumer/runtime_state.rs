@@ -62,7 +62,7 @@ pub struct TopicAuthorizer(pub Arc<dyn Fn(&str) -> bool + Send + Sync>);
 
 impl fmt::Debug for TopicAuthorizer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Sight")
+        f.write_str("TopicAuthorizer")
     }
 }
 

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::cmd::environment::{CLUSTER_ID, Environment, INITIAL_CONTROLLERS};
 use cli_common::output::Failure;
-use config::NodeConfig;
+use config::{NodeConfig, keys};
 use metadata::MetadataVersion;
 use network::{Channel, ChannelOptions, ClientSecurity};
 use partition_log::{MetaProperties, RealDisk};
@@ -128,7 +128,7 @@ fn needs_format(dirs: &[PathBuf], cluster_id: Option<&str>) -> Result<bool, Fail
 fn bootstrap_servers(config: &NodeConfig) -> impl Iterator<Item = &str> {
     config::list_items(
         config
-            .value("controller.quorum.bootstrap.servers")
+            .text(keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS)
             .unwrap_or_default(),
     )
 }
@@ -192,7 +192,7 @@ fn first_voters(
     if is_only_controller(config) {
         return standalone_voters(config, rng).map(Some);
     }
-    if config.value("controller.quorum.auto.join.enable") == Some("true") {
+    if config.get(keys::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE) {
         return Ok(None);
     }
 
