@@ -1,5 +1,6 @@
 //! SQL values and their Postgres text and binary formats.
 
+use crate::messages::MESSAGE_BYTES_MAX;
 use crate::types::PgType;
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -55,61 +56,77 @@ pub struct Interval {
 
 impl Interval {
     fn to_text(self) -> String {
-        let date = [
-            (self.months / 12, "year", 'Y'),
-            (self.months % 12, "mon", 'M'),
-            (self.days, "day", 'D'),
-        ];
-        let date = date.into_iter().filter(|(count, ..)| *count != 0);
-        let sign = if self.micros < 0 { "-" } else { "" };
         if self.is_iso_8601 {
-            let date: String = date
-                .map(|(count, _, unit)| format!("{count}{unit}"))
-                .collect();
-            let whole = [
-                (self.micros / 3_600_000_000, 'H'),
-                (self.micros / 60_000_000 % 60, 'M'),
-            ];
-            let mut time: String = whole
-                .iter()
-                .filter(|(count, _)| *count != 0)
-                .map(|(count, unit)| format!("{count}{unit}"))
-                .collect();
-            let micros = self.micros % 60_000_000;
-            if micros != 0 || date.is_empty() && time.is_empty() {
-                let seconds = format_decimal(i128::from(micros), 6);
-                time = format!(
-                    "{time}{}S",
-                    seconds.trim_end_matches('0').trim_end_matches('.')
-                );
+            self.to_iso_8601_text()
+        } else {
+            self.to_postgres_text()
+        }
+    }
+
+    /// Formats the interval as in `P1Y2M3DT4H5M6.5S`. Parts that are zero are omitted, unless all are.
+    fn to_iso_8601_text(self) -> String {
+        let mut date = String::new();
+        for (count, unit) in [
+            (self.months / 12, 'Y'),
+            (self.months % 12, 'M'),
+            (self.days, 'D'),
+        ] {
+            if count != 0 {
+                date += &format!("{count}{unit}");
             }
-            return format!("P{date}{}{time}", if time.is_empty() { "" } else { "T" });
         }
+
+        let mut time = String::new();
+        let minutes = self.micros / MICROS_PER_MINUTE;
+        for (count, unit) in [(minutes / 60, 'H'), (minutes % 60, 'M')] {
+            if count != 0 {
+                time += &format!("{count}{unit}");
+            }
+        }
+
+        let micros = self.micros % MICROS_PER_MINUTE;
+        if micros != 0 || (date.is_empty() && time.is_empty()) {
+            let seconds = format_decimal(i128::from(micros), 6);
+            time += seconds.trim_end_matches('0').trim_end_matches('.');
+            time += "S";
+        }
+
+        if time.is_empty() {
+            format!("P{date}")
+        } else {
+            format!("P{date}T{time}")
+        }
+    }
+
+    /// Formats the interval as in `1 year 2 mons 3 days 04:05:06.5`. Parts that are zero are omitted, unless all are.
+    fn to_postgres_text(self) -> String {
+        let mut parts = Vec::new();
         // A positive part has an explicit sign if it follows a negative one.
-        let (mut parts, mut follows_negative) = (Vec::new(), false);
-        for (count, unit, _) in date {
-            let (plus, plural) = (
-                if follows_negative && count > 0 {
-                    "+"
-                } else {
-                    ""
-                },
-                if count == 1 { "" } else { "s" },
-            );
-            parts.push(format!("{plus}{count} {unit}{plural}"));
-            follows_negative = count < 0;
+        let mut positive_sign = "";
+
+        for (count, unit) in [
+            (self.months / 12, "year"),
+            (self.months % 12, "mon"),
+            (self.days, "day"),
+        ] {
+            if count == 0 {
+                continue;
+            }
+
+            let sign = if count > 0 { positive_sign } else { "" };
+            let plural = if count == 1 { "" } else { "s" };
+            parts.push(format!("{sign}{count} {unit}{plural}"));
+            positive_sign = if count < 0 { "+" } else { "" };
         }
+
         if self.micros != 0 || parts.is_empty() {
-            let sign = if follows_negative && self.micros > 0 {
-                "+"
-            } else {
-                sign
-            };
+            let sign = if self.micros < 0 { "-" } else { positive_sign };
             parts.push(format!(
                 "{sign}{}",
                 format_time(self.micros.saturating_abs())
             ));
         }
+
         parts.join(" ")
     }
 }
@@ -117,6 +134,16 @@ impl Interval {
 /// Days from the Unix epoch to the Postgres epoch, 2000-01-01.
 const POSTGRES_EPOCH_DAYS: i32 = 10_957;
 const MICROS_PER_DAY: i64 = 86_400_000_000;
+const POSTGRES_EPOCH_MICROS: i64 = POSTGRES_EPOCH_DAYS as i64 * MICROS_PER_DAY;
+const MICROS_PER_MINUTE: i64 = 60_000_000;
+const MICROS_PER_SECOND: i64 = 1_000_000;
+/// The Gregorian calendar repeats after an era of 400 years, which has this many days.
+const DAYS_PER_ERA: i64 = 146_097;
+/// Days from 0000-03-01, on which the first era starts, to the Unix epoch.
+const ERA_START_TO_UNIX_EPOCH_DAYS: i64 = 719_468;
+/// The values of the sign field in a binary `numeric`.
+const NUMERIC_POSITIVE: i16 = 0;
+const NUMERIC_NEGATIVE: i16 = 0x4000;
 /// Maximum number of digits after the decimal point.
 pub(crate) const MAX_SCALE: u32 = 1000;
 
@@ -128,18 +155,20 @@ impl Datum {
 
     /// Parses a decimal number. Returns `None` if it is malformed or has too many digits.
     pub(crate) fn parse_numeric(text: &str) -> Option<Datum> {
-        let (sign, digits) = text
-            .strip_prefix('-')
-            .map_or((1, text.trim_start_matches('+')), |digits| (-1, digits));
-        let (int_part, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-        let all = format!("{int_part}{fraction}");
-        let is_number = !all.is_empty()
-            && fraction.len() <= MAX_SCALE as usize
-            && all.bytes().all(|byte| byte.is_ascii_digit());
-        is_number
-            .then(|| all.parse::<i128>().ok())
-            .flatten()
-            .map(|all| Datum::Numeric(sign * all, fraction.len() as u32))
+        let (sign, unsigned) = match text.strip_prefix('-') {
+            Some(unsigned) => (-1, unsigned),
+            None => (1, text.trim_start_matches('+')),
+        };
+        let (int_part, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+
+        let digits = format!("{int_part}{fraction}");
+        let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+        if !is_number || fraction.len() > MAX_SCALE as usize {
+            return None;
+        }
+
+        let unscaled: i128 = digits.parse().ok()?;
+        Some(Datum::Numeric(sign * unscaled, fraction.len() as u32))
     }
 
     /// Returns the length in bytes of a text or binary value, and 0 for other values.
@@ -203,42 +232,34 @@ impl Datum {
             (Datum::Time(a), Datum::Time(b)) | (Datum::Timestamp(a), Datum::Timestamp(b)) => {
                 a.cmp(b)
             }
-            (Datum::Date(days), Datum::Timestamp(at)) => {
-                i64::from(*days).saturating_mul(MICROS_PER_DAY).cmp(at)
+            (Datum::Date(days), Datum::Timestamp(micros)) => {
+                i64::from(*days).saturating_mul(MICROS_PER_DAY).cmp(micros)
             }
-            (Datum::Timestamp(at), Datum::Date(days)) => {
-                at.cmp(&i64::from(*days).saturating_mul(MICROS_PER_DAY))
+            (Datum::Timestamp(micros), Datum::Date(days)) => {
+                micros.cmp(&i64::from(*days).saturating_mul(MICROS_PER_DAY))
             }
-            (Datum::Numeric(a, s), Datum::Numeric(b, t)) if s == t => a.cmp(b),
+            (Datum::Numeric(a, a_scale), Datum::Numeric(b, b_scale)) if a_scale == b_scale => {
+                a.cmp(b)
+            }
             (Datum::Array(a), Datum::Array(b)) => {
-                let first = a
-                    .iter()
-                    .zip(b.iter())
-                    .map(|(a, b)| cmp_nulls_last(a, b))
-                    .find(|order| order.is_ne());
-                first.unwrap_or_else(|| a.len().cmp(&b.len()))
+                compare_common_prefix(a.iter(), b.iter()).then(a.len().cmp(&b.len()))
             }
-            (Datum::Record(a), Datum::Record(b)) => {
-                let first = a
-                    .iter()
-                    .zip(b.iter())
-                    .map(|((_, a), (_, b))| cmp_nulls_last(a, b))
-                    .find(|order| order.is_ne());
-                first.unwrap_or(Ordering::Equal)
-            }
+            (Datum::Record(a), Datum::Record(b)) => compare_common_prefix(
+                a.iter().map(|(_, value)| value),
+                b.iter().map(|(_, value)| value),
+            ),
             _ => self.as_float()?.partial_cmp(&other.as_float()?)?,
         })
     }
 
     /// Casts the value to another type. Returns `None` if that type cannot represent it.
     pub(crate) fn cast(&self, to: PgType) -> Option<Datum> {
-        if let (Some(item), Datum::Array(items)) = (to.element_type(), self) {
-            return items
-                .iter()
-                .map(|one| one.cast(item))
-                .collect::<Option<Vec<_>>>()
-                .map(|all| Datum::Array(all.into()));
+        if let (Some(element_type), Datum::Array(items)) = (to.element_type(), self) {
+            let items: Option<Vec<Datum>> =
+                items.iter().map(|item| item.cast(element_type)).collect();
+            return Some(Datum::Array(items?.into()));
         }
+
         Some(match (self, to) {
             (Datum::Null, _) => Datum::Null,
             (Datum::Text(text), to) => return parse_datum(text, to),
@@ -254,10 +275,12 @@ impl Datum {
             (Datum::Int(number), PgType::NUMERIC) => Datum::Numeric(i128::from(*number), 0),
             (Datum::Float(number), PgType::NUMERIC) => Datum::parse_numeric(&number.to_string())?,
             (Datum::Int(number), PgType::BOOL) => Datum::Bool(*number != 0),
-            (Datum::Timestamp(at), PgType::DATE) => {
-                Datum::Date(i32::try_from(at.div_euclid(MICROS_PER_DAY)).ok()?)
+            (Datum::Timestamp(micros), PgType::DATE) => {
+                Datum::Date(i32::try_from(micros.div_euclid(MICROS_PER_DAY)).ok()?)
             }
-            (Datum::Timestamp(at), PgType::TIME) => Datum::Time(at.rem_euclid(MICROS_PER_DAY)),
+            (Datum::Timestamp(micros), PgType::TIME) => {
+                Datum::Time(micros.rem_euclid(MICROS_PER_DAY))
+            }
             (Datum::Date(days), PgType::TIMESTAMP | PgType::TIMESTAMPTZ) => {
                 Datum::Timestamp(i64::from(*days).checked_mul(MICROS_PER_DAY)?)
             }
@@ -272,42 +295,22 @@ impl Datum {
             Datum::Text(text) | Datum::NamedOid(_, text) => text.to_string(),
             Datum::Bool(value) => if *value { "t" } else { "f" }.to_owned(),
             Datum::Int(number) => number.to_string(),
-            Datum::Float(number) if number.is_infinite() => {
-                format!("{}Infinity", if *number < 0.0 { "-" } else { "" })
-            }
+            Datum::Float(f64::INFINITY) => "Infinity".to_owned(),
+            Datum::Float(f64::NEG_INFINITY) => "-Infinity".to_owned(),
             Datum::Float(number) => number.to_string(),
             Datum::Numeric(unscaled, scale) => format_decimal(*unscaled, *scale),
-            Datum::Bytes(bytes) => format!(
-                "\\x{}",
-                bytes
-                    .iter()
-                    .map(|byte| format!("{byte:02x}"))
-                    .collect::<String>()
-            ),
+            Datum::Bytes(bytes) => {
+                let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+                format!("\\x{hex}")
+            }
             Datum::Date(days) => format_date(i64::from(*days)),
             Datum::Time(micros) => format_time(*micros),
-            Datum::Timestamp(micros) => {
-                format!(
-                    "{} {}+00",
-                    format_date(micros.div_euclid(MICROS_PER_DAY)),
-                    format_time(micros.rem_euclid(MICROS_PER_DAY))
-                )
-            }
-            Datum::LocalTimestamp(micros) => Datum::Timestamp(*micros)
-                .to_text()
-                .trim_end_matches("+00")
-                .to_owned(),
+            Datum::Timestamp(micros) => format!("{}+00", format_timestamp(*micros, ' ')),
+            Datum::LocalTimestamp(micros) => format_timestamp(*micros, ' '),
             Datum::Interval(interval) => interval.to_text(),
             Datum::Array(items) => {
-                let item = |item: &Datum| match item {
-                    Datum::Null => "NULL".to_owned(),
-                    Datum::Array(_) => item.to_text(),
-                    other => quote_array_element(&other.to_text()),
-                };
-                format!(
-                    "{{{}}}",
-                    items.iter().map(item).collect::<Vec<_>>().join(",")
-                )
+                let items: Vec<String> = items.iter().map(format_array_element).collect();
+                format!("{{{}}}", items.join(","))
             }
             Datum::Record(fields) => {
                 let fields: Vec<String> = fields.iter().map(|(_, value)| value.to_text()).collect();
@@ -318,9 +321,10 @@ impl Datum {
 
     /// Encodes the value in the Postgres binary format of a type.
     pub(crate) fn to_binary(&self, ty: PgType) -> Vec<u8> {
-        if let (Some(item), Datum::Array(items)) = (ty.element_type(), self) {
-            return array_bytes(items, item);
+        if let (Some(element_type), Datum::Array(items)) = (ty.element_type(), self) {
+            return array_bytes(items, element_type);
         }
+
         match (self, ty) {
             (value, PgType::INT2) => (value.as_int().unwrap_or(0) as i16).to_be_bytes().to_vec(),
             (value, PgType::INT8) => value.as_int().unwrap_or(0).to_be_bytes().to_vec(),
@@ -342,22 +346,22 @@ impl Datum {
                 .to_be_bytes()
                 .to_vec(),
             (Datum::Time(micros), _) => micros.to_be_bytes().to_vec(),
-            (
-                Datum::Interval(Interval {
+            (Datum::Interval(interval), _) => {
+                let Interval {
                     months,
                     days,
                     micros,
                     ..
-                }),
-                _,
-            ) => [
-                &micros.to_be_bytes()[..],
-                &days.to_be_bytes(),
-                &months.to_be_bytes(),
-            ]
-            .concat(),
+                } = interval;
+                [
+                    &micros.to_be_bytes()[..],
+                    &days.to_be_bytes(),
+                    &months.to_be_bytes(),
+                ]
+                .concat()
+            }
             (Datum::Timestamp(micros) | Datum::LocalTimestamp(micros), _) => micros
-                .saturating_sub(i64::from(POSTGRES_EPOCH_DAYS) * MICROS_PER_DAY)
+                .saturating_sub(POSTGRES_EPOCH_MICROS)
                 .to_be_bytes()
                 .to_vec(),
             (value, PgType::NUMERIC) => encode_numeric(&value.to_text()),
@@ -374,6 +378,35 @@ pub(crate) fn cmp_nulls_last(a: &Datum, b: &Datum) -> Ordering {
     }
 }
 
+/// Returns the order of the first pair of values that differ, or `Equal` if one sequence ends before that.
+fn compare_common_prefix<'d>(
+    left: impl Iterator<Item = &'d Datum>,
+    right: impl Iterator<Item = &'d Datum>,
+) -> Ordering {
+    for (left, right) in left.zip(right) {
+        let order = cmp_nulls_last(left, right);
+        if order.is_ne() {
+            return order;
+        }
+    }
+
+    Ordering::Equal
+}
+
+/// Formats an `int2vector` or `oidvector`, which Postgres prints without the braces that arrays have.
+pub(crate) fn format_vector(items: &[Datum]) -> String {
+    let items: Vec<String> = items.iter().map(Datum::to_text).collect();
+    items.join(" ")
+}
+
+fn format_array_element(item: &Datum) -> String {
+    match item {
+        Datum::Null => "NULL".to_owned(),
+        Datum::Array(_) => item.to_text(),
+        other => quote_array_element(&other.to_text()),
+    }
+}
+
 fn format_decimal(unscaled: i128, scale: u32) -> String {
     let digits = format!(
         "{:0>width$}",
@@ -381,11 +414,10 @@ fn format_decimal(unscaled: i128, scale: u32) -> String {
         width = scale as usize + 1
     );
     let (int_part, fraction) = digits.split_at(digits.len() - scale as usize);
+
+    let sign = if unscaled < 0 { "-" } else { "" };
     let dot = if fraction.is_empty() { "" } else { "." };
-    format!(
-        "{}{int_part}{dot}{fraction}",
-        if unscaled < 0 { "-" } else { "" }
-    )
+    format!("{sign}{int_part}{dot}{fraction}")
 }
 
 /// Quotes an array element if necessary.
@@ -402,22 +434,10 @@ fn quote_array_element(text: &str) -> String {
 
 /// Parses text as a value of the given type.
 pub(crate) fn parse_datum(text: &str, ty: PgType) -> Option<Datum> {
-    if let Some(item) = ty.element_type() {
-        let items = if matches!(ty, PgType::INT2VECTOR | PgType::OIDVECTOR) {
-            text.split_whitespace()
-                .map(|item| Some(item.to_owned()))
-                .collect()
-        } else {
-            array_items(text)?
-        };
-        let read =
-            |one: Option<String>| one.map_or(Some(Datum::Null), |text| parse_datum(&text, item));
-        return items
-            .into_iter()
-            .map(read)
-            .collect::<Option<Vec<_>>>()
-            .map(|items| Datum::Array(items.into()));
+    if let Some(element_type) = ty.element_type() {
+        return parse_array(text, ty, element_type);
     }
+
     let trimmed = text.trim();
     Some(match ty {
         PgType::BOOL => match trimmed.to_lowercase().as_str() {
@@ -434,147 +454,210 @@ pub(crate) fn parse_datum(text: &str, ty: PgType) -> Option<Datum> {
         PgType::DATE => Datum::Date(read_date(trimmed)?),
         PgType::TIMESTAMP | PgType::TIMESTAMPTZ => Datum::Timestamp(read_timestamp(trimmed)?),
         PgType::TIME => Datum::Time(read_time(trimmed)?),
-        PgType::BYTEA => {
-            let hex = trimmed.strip_prefix("\\x")?;
-            let byte = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
-            Datum::Bytes(
-                (0..hex.len())
-                    .step_by(2)
-                    .map(byte)
-                    .collect::<Option<Vec<u8>>>()?
-                    .into(),
-            )
-        }
+        PgType::BYTEA => Datum::Bytes(parse_hex(trimmed.strip_prefix("\\x")?)?.into()),
         _ => Datum::text(text),
     })
+}
+
+fn parse_array(text: &str, ty: PgType, element_type: PgType) -> Option<Datum> {
+    let item_texts = if ty.is_vector() {
+        text.split_whitespace()
+            .map(|item| Some(item.to_owned()))
+            .collect()
+    } else {
+        array_items(text)?
+    };
+
+    let mut items = Vec::new();
+    for item_text in item_texts {
+        items.push(match item_text {
+            Some(text) => parse_datum(&text, element_type)?,
+            None => Datum::Null,
+        });
+    }
+
+    Some(Datum::Array(items.into()))
+}
+
+fn parse_hex(hex: &str) -> Option<Vec<u8>> {
+    let byte_at = |start: usize| u8::from_str_radix(hex.get(start..start + 2)?, 16).ok();
+    (0..hex.len()).step_by(2).map(byte_at).collect()
 }
 
 /// Splits an array literal such as `{a,"b c",NULL}` into elements. Nested arrays are not parsed.
 fn array_items(text: &str) -> Option<Vec<Option<String>>> {
     let inner = text.trim().strip_prefix('{')?.strip_suffix('}')?;
-    let (mut items, mut item, mut is_quoted, mut was_quoted) =
-        (Vec::new(), String::new(), false, false);
+
+    let mut items = Vec::new();
+    let mut item = String::new();
+    let mut is_in_quotes = false;
+    let mut was_quoted = false;
+
     let mut chars = inner.chars();
-    let end = |item: &mut String, was_quoted: &mut bool| {
-        let (text, quoted) = (std::mem::take(item), std::mem::take(was_quoted));
-        if !quoted && text.eq_ignore_ascii_case("null") {
-            None
-        } else {
-            Some(text)
-        }
-    };
     while let Some(ch) = chars.next() {
         match ch {
             '\\' => item.extend(chars.next()),
             '"' => {
-                is_quoted = !is_quoted;
+                is_in_quotes = !is_in_quotes;
                 was_quoted = true;
             }
-            ',' if !is_quoted => items.push(end(&mut item, &mut was_quoted)),
+            ',' if !is_in_quotes => {
+                items.push(unless_null(item, was_quoted));
+                item = String::new();
+                was_quoted = false;
+            }
             other => item.push(other),
         }
     }
+
     if !inner.is_empty() {
-        items.push(end(&mut item, &mut was_quoted));
+        items.push(unless_null(item, was_quoted));
     }
     Some(items)
 }
 
+/// Returns an array element, or `None` if it is the word `NULL` without quotes.
+fn unless_null(item: String, was_quoted: bool) -> Option<String> {
+    let is_null = !was_quoted && item.eq_ignore_ascii_case("null");
+    if is_null { None } else { Some(item) }
+}
+
+/// Parses a date such as `2024-02-29` into days since the Unix epoch.
 fn read_date(text: &str) -> Option<i32> {
-    let mut parts = text.splitn(3, '-').map(|part| part.parse::<i64>().ok());
-    let (year, month, day) = (parts.next()??, parts.next()??, parts.next()??);
+    let mut parts = text.splitn(3, '-');
+    let year: i64 = parts.next()?.parse().ok()?;
+    let month: i64 = parts.next()?.parse().ok()?;
+    let day: i64 = parts.next()?.parse().ok()?;
     if !(1..=12).contains(&month) || !(1..=31).contains(&day) || !(-4712..=9999).contains(&year) {
         return None;
     }
-    // Convert the date to days since the Unix epoch, using Howard Hinnant's `days_from_civil` algorithm.
+
+    // This is Howard Hinnant's `days_from_civil` algorithm. Its years start in March and end with the leap day.
     let year = if month <= 2 { year - 1 } else { year };
-    let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));
-    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    i32::try_from(era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468).ok()
+    let era = year.div_euclid(400);
+    let year_of_era = year.rem_euclid(400);
+    let months_since_march = (month + 9) % 12;
+    let day_of_year = (153 * months_since_march + 2) / 5 + day - 1;
+    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
+
+    i32::try_from(era * DAYS_PER_ERA + day_of_era - ERA_START_TO_UNIX_EPOCH_DAYS).ok()
 }
 
 /// Parses a time such as `12:30:05.25` into microseconds.
 fn read_time(text: &str) -> Option<i64> {
     let (clock, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let mut parts = clock
-        .split(':')
-        .map(|part| part.parse::<u16>().ok().map(i64::from));
-    let (hours, minutes, seconds) = (
-        parts.next()??,
-        parts.next()??,
-        parts.next().unwrap_or(Some(0))?,
-    );
-    let fraction: i64 = format!("{fraction:0<6}").get(..6)?.parse().ok()?;
-    Some(((hours * 60 + minutes) * 60 + seconds) * 1_000_000 + fraction)
+
+    let mut parts = clock.split(':');
+    let hours = read_clock_field(parts.next()?)?;
+    let minutes = read_clock_field(parts.next()?)?;
+    let seconds = read_clock_field(parts.next().unwrap_or("0"))?;
+    let micros: i64 = format!("{fraction:0<6}").get(..6)?.parse().ok()?;
+
+    Some(((hours * 60 + minutes) * 60 + seconds) * MICROS_PER_SECOND + micros)
 }
 
+fn read_clock_field(text: &str) -> Option<i64> {
+    text.parse::<u16>().ok().map(i64::from)
+}
+
+/// Parses a date with an optional time and zone into microseconds since the Unix epoch.
 fn read_timestamp(text: &str) -> Option<i64> {
-    let (day, clock) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
-    let zone_at = clock.find(['Z', 'z', '+', '-']).unwrap_or(clock.len());
-    let (clock, zone) = clock.split_at(zone_at);
-    let minutes = match zone.trim_start_matches(['Z', 'z']) {
-        "" => 0,
-        zone => {
-            let offset = zone.get(1..)?;
-            let (hours, minutes) = offset.split_once(':').unwrap_or((offset, "0"));
-            let minutes = i64::from(hours.parse::<u16>().ok()?) * 60
-                + i64::from(minutes.parse::<u16>().ok()?);
-            if zone.starts_with('-') {
-                -minutes
-            } else {
-                minutes
-            }
-        }
-    };
-    Some(
-        i64::from(read_date(day)?) * MICROS_PER_DAY + read_time(clock.trim())?
-            - minutes * 60_000_000,
-    )
+    let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
+    let zone_start = time.find(['Z', 'z', '+', '-']).unwrap_or(time.len());
+    let (clock, zone) = time.split_at(zone_start);
+
+    let offset_minutes = read_zone_offset_minutes(zone)?;
+    let local_micros = i64::from(read_date(date)?) * MICROS_PER_DAY + read_time(clock.trim())?;
+
+    Some(local_micros - offset_minutes * MICROS_PER_MINUTE)
+}
+
+/// Parses a zone such as `Z`, `+02` or `-03:30` into minutes east of UTC. An empty zone is UTC.
+fn read_zone_offset_minutes(zone: &str) -> Option<i64> {
+    let zone = zone.trim_start_matches(['Z', 'z']);
+    if zone.is_empty() {
+        return Some(0);
+    }
+
+    let offset = zone.get(1..)?;
+    let (hours, minutes) = offset.split_once(':').unwrap_or((offset, "0"));
+    let minutes = read_clock_field(hours)? * 60 + read_clock_field(minutes)?;
+
+    Some(if zone.starts_with('-') {
+        -minutes
+    } else {
+        minutes
+    })
+}
+
+/// Formats microseconds since the Unix epoch, with `separator` between the date and the time.
+fn format_timestamp(micros: i64, separator: char) -> String {
+    let date = format_date(micros.div_euclid(MICROS_PER_DAY));
+    let time = format_time(micros.rem_euclid(MICROS_PER_DAY));
+
+    format!("{date}{separator}{time}")
 }
 
 /// Formats a Gregorian date, using Howard Hinnant's `civil_from_days`.
 fn format_date(days: i64) -> String {
-    let shifted = days + 719_468;
-    let (era, day) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let (day, month) = (
-        day - (153 * month + 2) / 5 + 1,
-        if month < 10 { month + 3 } else { month - 9 },
-    );
-    format!(
-        "{:04}-{month:02}-{day:02}",
-        year + era * 400 + i64::from(month <= 2)
-    )
+    let days_since_first_era = days + ERA_START_TO_UNIX_EPOCH_DAYS;
+    let era = days_since_first_era.div_euclid(DAYS_PER_ERA);
+    let day_of_era = days_since_first_era.rem_euclid(DAYS_PER_ERA);
+
+    // The algorithm's years start in March, so that they end with the leap day.
+    let year_of_era =
+        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    let months_since_march = (5 * day_of_year + 2) / 153;
+
+    let day = day_of_year - (153 * months_since_march + 2) / 5 + 1;
+    let month = (months_since_march + 2) % 12 + 1;
+    let march_year = era * 400 + year_of_era;
+    let year = if month <= 2 {
+        march_year + 1
+    } else {
+        march_year
+    };
+
+    format!("{year:04}-{month:02}-{day:02}")
 }
 
 fn format_time(micros: i64) -> String {
-    let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
+    let seconds = micros / MICROS_PER_SECOND;
+    let fraction = micros % MICROS_PER_SECOND;
     let clock = format!(
         "{:02}:{:02}:{:02}",
         seconds / 3600,
         seconds / 60 % 60,
         seconds % 60
     );
-    if rest == 0 {
+
+    if fraction == 0 {
         clock
     } else {
-        format!("{clock}.{rest:06}")
+        format!("{clock}.{fraction:06}")
             .trim_end_matches('0')
             .to_owned()
     }
 }
 
+/// Encodes a one-dimensional array whose elements have the type `ty`.
 fn array_bytes(items: &[Datum], ty: PgType) -> Vec<u8> {
+    const LOWER_BOUND: i32 = 1;
+
     let has_null = items.iter().any(Datum::is_null);
     let dimensions: i32 = if items.is_empty() { 0 } else { 1 };
     let mut bytes = [dimensions, i32::from(has_null), ty.0 as i32]
         .map(i32::to_be_bytes)
         .concat();
     if dimensions > 0 {
-        bytes.extend([items.len() as i32, 1].map(i32::to_be_bytes).concat());
+        bytes.extend(
+            [items.len() as i32, LOWER_BOUND]
+                .map(i32::to_be_bytes)
+                .concat(),
+        );
     }
+
     for item in items {
         if item.is_null() {
             bytes.extend((-1_i32).to_be_bytes());
@@ -584,31 +667,23 @@ fn array_bytes(items: &[Datum], ty: PgType) -> Vec<u8> {
             bytes.extend(item);
         }
     }
+
     bytes
 }
 
 /// Encodes a decimal as a binary `numeric`, in groups of four digits.
-fn encode_numeric(digits: &str) -> Vec<u8> {
-    let (is_negative, digits) = digits
-        .strip_prefix('-')
-        .map_or((false, digits), |digits| (true, digits));
-    let (int_part, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    let filled = format!(
-        "{int_part:0>width$}{fraction}",
-        width = int_part.len().next_multiple_of(4)
-    );
-    let filled = format!(
-        "{filled:0<width$}",
-        width = filled.len().next_multiple_of(4)
-    );
-    let mut groups: Vec<i16> = filled
-        .as_bytes()
-        .chunks(4)
-        .map(|four| {
-            four.iter()
-                .fold(0, |n, digit| n * 10 + i16::from(digit.saturating_sub(b'0')))
-        })
-        .collect();
+fn encode_numeric(text: &str) -> Vec<u8> {
+    let is_negative = text.starts_with('-');
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    let (int_part, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+
+    // Pad with zeros on both sides, so that the decimal point falls between two groups.
+    let int_width = int_part.len().next_multiple_of(4);
+    let fraction_width = fraction.len().next_multiple_of(4);
+    let digits = format!("{int_part:0>int_width$}{fraction:0<fraction_width$}");
+    let mut groups: Vec<i16> = digits.as_bytes().chunks(4).map(digit_group_value).collect();
+
+    // The weight is the power of 10,000 of the first group. Leading and trailing zero groups are not stored.
     let mut weight = int_part.len().div_ceil(4) as i16 - 1;
     while groups.first() == Some(&0) {
         groups.remove(0);
@@ -617,101 +692,105 @@ fn encode_numeric(digits: &str) -> Vec<u8> {
     while groups.last() == Some(&0) {
         groups.pop();
     }
-    let sign = if is_negative && !groups.is_empty() {
-        0x4000
+
+    let is_zero = groups.is_empty();
+    let weight = if is_zero { 0 } else { weight };
+    let sign = if is_negative && !is_zero {
+        NUMERIC_NEGATIVE
     } else {
-        0
+        NUMERIC_POSITIVE
     };
-    let head = [
-        groups.len() as i16,
-        if groups.is_empty() { 0 } else { weight },
-        sign,
-        fraction.len() as i16,
-    ];
-    head.iter()
+    let header = [groups.len() as i16, weight, sign, fraction.len() as i16];
+
+    header
+        .iter()
         .chain(&groups)
-        .flat_map(|number| number.to_be_bytes())
+        .flat_map(|word| word.to_be_bytes())
         .collect()
+}
+
+fn digit_group_value(digits: &[u8]) -> i16 {
+    digits.iter().fold(0, |value, digit| {
+        value * 10 + i16::from(digit.saturating_sub(b'0'))
+    })
 }
 
 /// Decodes a binary `numeric` to decimal text. Returns `None` if it is malformed or not finite.
 fn decode_numeric(value: &[u8]) -> Option<String> {
     let words: Vec<i16> = value
         .chunks(2)
-        .map(|two| two.try_into().map(i16::from_be_bytes).ok())
+        .map(|pair| pair.try_into().map(i16::from_be_bytes).ok())
         .collect::<Option<_>>()?;
     let [count, weight, sign, scale, groups @ ..] = words.as_slice() else {
         return None;
     };
-    let (weight, scale) = (i32::from(*weight), usize::try_from(*scale).ok()?);
+
+    let weight = i32::from(*weight);
+    let scale = usize::try_from(*scale).ok()?;
+    let sign = match *sign {
+        NUMERIC_POSITIVE => "",
+        NUMERIC_NEGATIVE => "-",
+        _ => return None,
+    };
     let is_valid = groups.len() == usize::try_from(*count).ok()?
-        && groups.iter().all(|four| (0..10_000).contains(four));
-    if !is_valid || ![0, 0x4000].contains(sign) {
+        && groups.iter().all(|group| (0..10_000).contains(group));
+    if !is_valid {
         return None;
     }
-    let four = |at: i32| {
-        usize::try_from(at)
+
+    // The group at index `weight` is the last one before the decimal point.
+    let int_part = format_digit_groups(groups, 0..=weight);
+    let int_part = int_part.trim_start_matches('0');
+    let fraction = format_digit_groups(groups, weight + 1..=weight + scale.div_ceil(4) as i32);
+
+    let dot = if scale == 0 { "" } else { "." };
+    Some(format!("{sign}{int_part:0>1}{dot}{}", &fraction[..scale]))
+}
+
+/// Formats the groups at `indexes` with four digits each. A group outside `groups` is zero.
+fn format_digit_groups(groups: &[i16], indexes: std::ops::RangeInclusive<i32>) -> String {
+    let mut digits = String::new();
+    for index in indexes {
+        let group = usize::try_from(index)
             .ok()
-            .and_then(|at| groups.get(at))
-            .copied()
-            .unwrap_or(0)
-    };
-    let text = |positions: std::ops::RangeInclusive<i32>| {
-        positions
-            .map(|at| format!("{:04}", four(at)))
-            .collect::<String>()
-    };
-    let int_part = text(0..=weight);
-    let fraction = text(weight + 1..=weight + scale.div_ceil(4) as i32);
-    let (sign, dot) = (
-        if *sign == 0 { "" } else { "-" },
-        if scale == 0 { "" } else { "." },
-    );
-    Some(format!(
-        "{sign}{:0>1}{dot}{}",
-        int_part.trim_start_matches('0'),
-        &fraction[..scale]
-    ))
+            .and_then(|index| groups.get(index));
+        digits += &format!("{:04}", group.unwrap_or(&0));
+    }
+
+    digits
 }
 
 /// Converts a parameter from binary format to text.
 fn binary_to_text(value: &[u8], ty: PgType) -> Option<String> {
-    let int = || match value.len() {
-        2 => Some(i64::from(i16::from_be_bytes(value.try_into().ok()?))),
-        4 if ty == PgType::OID => Some(i64::from(u32::from_be_bytes(value.try_into().ok()?))),
-        4 => Some(i64::from(i32::from_be_bytes(value.try_into().ok()?))),
-        8 => Some(i64::from_be_bytes(value.try_into().ok()?)),
-        _ => None,
-    };
-    if let Some(item) = ty.element_type() {
-        return binary_array_to_text(value, item);
+    if let Some(element_type) = ty.element_type() {
+        return binary_array_to_text(value, element_type);
     }
+
     Some(match ty {
         PgType::BOOL => if value == [0] { "f" } else { "t" }.to_owned(),
-        PgType::INT2 | PgType::INT4 | PgType::INT8 | PgType::OID => int()?.to_string(),
+        PgType::INT2 | PgType::INT4 | PgType::INT8 | PgType::OID => {
+            read_binary_int(value, ty)?.to_string()
+        }
         PgType::FLOAT4 => format!("{:e}", f32::from_be_bytes(value.try_into().ok()?)),
         PgType::FLOAT8 => format!("{:e}", f64::from_be_bytes(value.try_into().ok()?)),
         PgType::NUMERIC => decode_numeric(value)?,
         PgType::DATE => {
-            format_date(i64::from(i32::try_from(int()?).ok()?) + i64::from(POSTGRES_EPOCH_DAYS))
+            let days = i32::try_from(read_binary_int(value, ty)?).ok()?;
+            format_date(i64::from(days) + i64::from(POSTGRES_EPOCH_DAYS))
         }
         PgType::TIMESTAMP | PgType::TIMESTAMPTZ => {
-            let micros = int()?.checked_add(i64::from(POSTGRES_EPOCH_DAYS) * MICROS_PER_DAY)?;
-            format!(
-                "{}T{}",
-                format_date(micros.div_euclid(MICROS_PER_DAY)),
-                format_time(micros.rem_euclid(MICROS_PER_DAY))
-            )
+            let micros = read_binary_int(value, ty)?.checked_add(POSTGRES_EPOCH_MICROS)?;
+            format_timestamp(micros, 'T')
         }
-        PgType::TIME => format_time(int().filter(|micros| (0..=MICROS_PER_DAY).contains(micros))?),
+        PgType::TIME => match read_binary_int(value, ty)? {
+            micros @ 0..=MICROS_PER_DAY => format_time(micros),
+            _ => return None,
+        },
         PgType::INTERVAL if value.len() == 16 => {
-            let word = |at: usize| value[at..at + 4].try_into().ok().map(i32::from_be_bytes);
             let micros = i64::from_be_bytes(value[..8].try_into().ok()?);
-            format!(
-                "{} months {} days {micros} microseconds",
-                word(12)?,
-                word(8)?
-            )
+            let days = read_i32_at(value, 8)?;
+            let months = read_i32_at(value, 12)?;
+            format!("{months} months {days} days {micros} microseconds")
         }
         PgType::BYTEA => Datum::Bytes(value.into()).to_text(),
         PgType(0)
@@ -725,26 +804,55 @@ fn binary_to_text(value: &[u8], ty: PgType) -> Option<String> {
     })
 }
 
-fn binary_array_to_text(value: &[u8], item: PgType) -> Option<String> {
-    let word = |at: usize| Some(i32::from_be_bytes(value.get(at..at + 4)?.try_into().ok()?));
-    if word(0)? == 0 {
+/// Reads a big-endian integer of 2, 4 or 8 bytes. Only a four-byte `oid` is unsigned.
+fn read_binary_int(value: &[u8], ty: PgType) -> Option<i64> {
+    match value.len() {
+        2 => Some(i64::from(i16::from_be_bytes(value.try_into().ok()?))),
+        4 if ty == PgType::OID => Some(i64::from(u32::from_be_bytes(value.try_into().ok()?))),
+        4 => Some(i64::from(i32::from_be_bytes(value.try_into().ok()?))),
+        8 => Some(i64::from_be_bytes(value.try_into().ok()?)),
+        _ => None,
+    }
+}
+
+fn read_i32_at(bytes: &[u8], offset: usize) -> Option<i32> {
+    Some(i32::from_be_bytes(
+        bytes.get(offset..offset + 4)?.try_into().ok()?,
+    ))
+}
+
+/// Converts a one-dimensional array from binary format to text.
+fn binary_array_to_text(value: &[u8], element_type: PgType) -> Option<String> {
+    // The header has five fields of four bytes: dimensions, flags, element type, length and lower bound.
+    const LENGTH_OFFSET: usize = 12;
+    const HEADER_BYTES: usize = 20;
+
+    let dimensions = read_i32_at(value, 0)?;
+    if dimensions == 0 {
         return Some("{}".to_owned());
     }
-    let (count, mut at, mut items) = (usize::try_from(word(12)?).ok()?, 20, Vec::new());
+    let count = usize::try_from(read_i32_at(value, LENGTH_OFFSET)?).ok()?;
+
     // Limit the total size of the text, because a short binary `numeric` can expand to thousands of digits.
-    let mut bytes_left = crate::MESSAGE_BYTES_MAX;
+    let mut bytes_left = MESSAGE_BYTES_MAX;
+    let mut offset = HEADER_BYTES;
+    let mut items = Vec::new();
     for _ in 0..count {
-        let length = word(at)?;
-        at += 4;
+        let length = read_i32_at(value, offset)?;
+        offset += 4;
         let Ok(length) = usize::try_from(length) else {
             items.push("NULL".to_owned());
             continue;
         };
-        let text = quote_array_element(&binary_to_text(value.get(at..at + length)?, item)?);
+
+        let element = value.get(offset..offset + length)?;
+        offset += length;
+
+        let text = quote_array_element(&binary_to_text(element, element_type)?);
         bytes_left = bytes_left.checked_sub(text.len())?;
         items.push(text);
-        at += length;
     }
+
     Some(format!("{{{}}}", items.join(",")))
 }
 
@@ -784,95 +892,120 @@ fn needs_cast(ty: PgType) -> bool {
     .contains(&ty)
 }
 
+/// Formats a parameter in text format as a SQL expression. See [`parameter_to_literal`].
 fn text_to_literal(text: Option<&str>, ty: PgType, is_typed: bool) -> Option<String> {
-    let cast = |literal: String| {
-        if is_typed {
-            format!("CAST({literal} AS {})", ty.name())
-        } else {
-            literal
-        }
-    };
-    let is_data = |ty: &PgType| {
-        needs_cast(*ty)
-            || [PgType::BOOL, PgType::NUMERIC, PgType::TEXT, PgType::VARCHAR].contains(ty)
-    };
     let Some(text) = text else {
         let has_type = needs_cast(ty) || ty == PgType::BOOL || ty == PgType::NUMERIC;
-        return Some(if has_type {
-            cast("NULL".to_owned())
-        } else {
-            "NULL".to_owned()
-        });
+        return Some(cast_if(is_typed && has_type, "NULL".to_owned(), ty));
     };
-    if let Some(item) = ty.element_type().filter(is_data) {
-        let items = array_items(text)?
-            .into_iter()
-            .map(|one| text_to_literal(one.as_deref(), item, is_typed));
-        let items = items.collect::<Option<Vec<String>>>()?;
+
+    if let Some(element_type) = ty.element_type()
+        && has_array_constructor(element_type)
+    {
+        let items = array_item_literals(text, element_type, is_typed)?;
         let array = format!("ARRAY[{}]", items.join(", "));
-        return Some(if items.is_empty() { cast(array) } else { array });
+        return Some(cast_if(is_typed && items.is_empty(), array, ty));
     }
+
+    scalar_to_literal(text, ty, is_typed)
+}
+
+/// Returns whether an array parameter with these elements is written as `ARRAY[..]` instead of as a string.
+fn has_array_constructor(element_type: PgType) -> bool {
+    needs_cast(element_type)
+        || matches!(
+            element_type,
+            PgType::BOOL | PgType::NUMERIC | PgType::TEXT | PgType::VARCHAR
+        )
+}
+
+/// Formats each element of an array in text format as a SQL expression.
+fn array_item_literals(text: &str, element_type: PgType, is_typed: bool) -> Option<Vec<String>> {
+    let items = array_items(text)?;
+    items
+        .iter()
+        .map(|item| text_to_literal(item.as_deref(), element_type, is_typed))
+        .collect()
+}
+
+/// Formats a value that is not `NULL` as a single SQL literal. See [`parameter_to_literal`].
+fn scalar_to_literal(text: &str, ty: PgType, is_typed: bool) -> Option<String> {
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
     let is_number = digits.starts_with(|ch: char| ch.is_ascii_digit() || ch == '.')
         && text.parse::<f64>().is_ok();
-    // Without the parentheses, a minus sign before the parameter would start a comment.
-    let number = |text: &str| {
-        if text.starts_with('-') {
-            format!("({text})")
-        } else {
-            text.to_owned()
+
+    Some(match ty {
+        PgType::BOOL => match parse_datum(text, ty)? {
+            Datum::Bool(true) => "TRUE".to_owned(),
+            _ => "FALSE".to_owned(),
+        },
+        PgType::INT2 | PgType::INT4 | PgType::INT8 => {
+            let number: i64 = text.trim().parse().ok()?;
+            cast_if(is_typed, number_literal(&number.to_string()), ty)
         }
-    };
-    // A value must not be mistaken for a reference to a session variable.
+        PgType::FLOAT4 | PgType::FLOAT8 if is_number && !is_typed => number_literal(text),
+        // A cast to `numeric` has a fixed scale, which would round the value.
+        PgType::NUMERIC if is_number && (!is_typed || text.contains(['.', 'e', 'E'])) => {
+            number_literal(text)
+        }
+        PgType::NUMERIC if is_number => number_literal(&format!("{text}.0")),
+        PgType::BYTEA => {
+            let bytes = parse_datum(text, ty)?.to_text();
+            let hex = &bytes["\\x".len()..];
+            if is_typed {
+                format!("X'{hex}'")
+            } else {
+                format!("TO_BYTES('{hex}', 'hex')")
+            }
+        }
+        _ => cast_if(is_typed && needs_cast(ty), string_literal(text), ty),
+    })
+}
+
+fn cast_if(condition: bool, literal: String, ty: PgType) -> String {
+    if condition {
+        format!("CAST({literal} AS {})", ty.name())
+    } else {
+        literal
+    }
+}
+
+fn number_literal(text: &str) -> String {
+    // Without the parentheses, a minus sign before the parameter would start a comment.
+    if text.starts_with('-') {
+        format!("({text})")
+    } else {
+        text.to_owned()
+    }
+}
+
+fn string_literal(text: &str) -> String {
     let quoted = format!("'{}'", text.replace('\'', "''"));
-    let quoted = if text.contains("${") {
+
+    // A value must not be mistaken for a reference to a session variable.
+    if text.contains("${") {
         format!("({})", quoted.replace("${", "$' || '{"))
     } else {
         quoted
-    };
-    Some(match ty {
-        PgType::BOOL => if parse_datum(text, ty)? == Datum::Bool(true) {
-            "TRUE"
-        } else {
-            "FALSE"
-        }
-        .to_owned(),
-        PgType::INT2 | PgType::INT4 | PgType::INT8 => {
-            cast(number(&text.trim().parse::<i64>().ok()?.to_string()))
-        }
-        PgType::FLOAT4 | PgType::FLOAT8 if is_number && !is_typed => number(text),
-        // A cast to `numeric` has a fixed scale, which would round the value.
-        PgType::NUMERIC if is_number && (!is_typed || text.contains(['.', 'e', 'E'])) => {
-            number(text)
-        }
-        PgType::NUMERIC if is_number => number(&format!("{text}.0")),
-        PgType::BYTEA if is_typed => format!("X'{}'", &parse_datum(text, ty)?.to_text()[2..]),
-        PgType::BYTEA => format!(
-            "TO_BYTES('{}', 'hex')",
-            &parse_datum(text, ty)?.to_text()[2..]
-        ),
-        _ if needs_cast(ty) => cast(quoted),
-        _ => quoted,
-    })
+    }
 }
 
 /// Returns the equivalent of `= ANY(array)`, or of `<> ALL(array)` if `is_negated`, for an array of unknown type in
 /// text format. Its elements become untyped literals, which take the type of the value that they are compared with.
 pub(crate) fn array_to_comparison(text: &str, is_negated: bool) -> Option<String> {
-    let items = array_items(text)?
-        .into_iter()
-        .map(|item| text_to_literal(item.as_deref(), PgType::UNKNOWN, false));
-    let items = items.collect::<Option<Vec<String>>>()?;
-    let (empty, operator) = if is_negated {
-        ("<> ALL(ARRAY[])", "NOT IN")
-    } else {
-        ("= ANY(ARRAY[])", "IN")
-    };
-    Some(if items.is_empty() {
-        empty.to_owned()
-    } else {
-        format!(" {operator} ({})", items.join(", "))
-    })
+    let items = array_item_literals(text, PgType::UNKNOWN, false)?;
+
+    if items.is_empty() {
+        let comparison = if is_negated {
+            "<> ALL(ARRAY[])"
+        } else {
+            "= ANY(ARRAY[])"
+        };
+        return Some(comparison.to_owned());
+    }
+
+    let operator = if is_negated { "NOT IN" } else { "IN" };
+    Some(format!(" {operator} ({})", items.join(", ")))
 }
 
 /// Returns a placeholder of a type, for describing a statement's columns before its parameters are bound.

@@ -1,5 +1,10 @@
 //! Errors that are reported to the client.
 
+/// A protocol violation that closes the connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ProtocolError(pub(crate) &'static str);
+
 /// A query error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]

@@ -2,8 +2,10 @@
 //!
 //! Only a successful [`Handshake`] creates a [`Connection`], so an unauthenticated client cannot run a statement.
 
+use crate::connection::Connection;
+use crate::error::ProtocolError;
 use crate::messages::{Reader, Writer, take_message, write_error};
-use crate::{CancelKey, Connection, ProtocolError};
+use crate::settings::SERVER_VERSION;
 use auth::{CredentialStore, SaslServer, SaslStepResult, ScramHash};
 
 /// Special request codes that a client sends instead of a protocol version in its first message.
@@ -11,10 +13,30 @@ const SSL_REQUEST_CODE: i32 = 80_877_103;
 const GSS_REQUEST_CODE: i32 = 80_877_104;
 const CANCEL_REQUEST_CODE: i32 = 80_877_102;
 
+/// The codes of the server's Authentication messages.
+const AUTHENTICATION_OK: i32 = 0;
+const AUTHENTICATION_SASL: i32 = 10;
+const AUTHENTICATION_SASL_CONTINUE: i32 = 11;
+const AUTHENTICATION_SASL_FINAL: i32 = 12;
+
+/// The settings that the server reports to a client after its login.
+const REPORTED_SETTINGS: [(&str, &str); 7] = [
+    ("server_version", SERVER_VERSION),
+    ("server_encoding", "UTF8"),
+    ("client_encoding", "UTF8"),
+    ("DateStyle", "ISO, MDY"),
+    ("TimeZone", "UTC"),
+    ("integer_datetimes", "on"),
+    ("standard_conforming_strings", "on"),
+];
+
 const SCRAM_MECHANISM: &str = "SCRAM-SHA-256";
 
 /// The size limit for messages of an unauthenticated client, in bytes.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024;
+
+/// The process ID and secret key with which a client cancels its statement from another connection.
+pub type CancelKey = (i32, i32);
 
 /// A connection that has not authenticated yet.
 pub struct Handshake<'a> {
@@ -101,6 +123,7 @@ impl<'a> Handshake<'a> {
         output: &mut Vec<u8>,
     ) -> Result<HandshakeStep<'a>, ProtocolError> {
         self.input.extend_from_slice(bytes);
+
         while let Some((kind, body)) =
             take_message(&mut self.input, self.login.is_some(), MESSAGE_BYTES_MAX)?
         {
@@ -111,11 +134,13 @@ impl<'a> Handshake<'a> {
                 }
                 Some(_) => return Err(ProtocolError("the client must authenticate first")),
             };
+
             let HandshakeStep::Pending(next) = progress else {
                 return Ok(progress);
             };
             self = next;
         }
+
         Ok(HandshakeStep::Pending(self))
     }
 
@@ -125,77 +150,100 @@ impl<'a> Handshake<'a> {
         output: &mut Vec<u8>,
     ) -> Result<HandshakeStep<'a>, ProtocolError> {
         match body.read_i32()? {
-            SSL_REQUEST_CODE if std::mem::take(&mut self.offers_tls) => {
-                if !self.input.is_empty() {
-                    return Err(ProtocolError("received unencrypted data after SSL request"));
-                }
-                output.push(b'S');
-                self.needs_tls = false;
-                return Ok(HandshakeStep::StartTls(self));
+            SSL_REQUEST_CODE if self.offers_tls => self.start_tls(output),
+            SSL_REQUEST_CODE | GSS_REQUEST_CODE => {
+                output.push(b'N');
+                Ok(HandshakeStep::Pending(self))
             }
-            SSL_REQUEST_CODE | GSS_REQUEST_CODE => output.push(b'N'),
             CANCEL_REQUEST_CODE => {
-                return Ok(HandshakeStep::Cancel((body.read_i32()?, body.read_i32()?)));
+                let process_id = body.read_i32()?;
+                let secret = body.read_i32()?;
+                Ok(HandshakeStep::Cancel((process_id, secret)))
             }
             _ if self.needs_tls => {
                 let message = "this server requires TLS: connect with sslmode=verify-full";
                 write_error(output, "28000", message, None);
-                return Ok(HandshakeStep::TlsRequired);
+                Ok(HandshakeStep::TlsRequired)
             }
             version if version >> 16 == 3 => {
-                while body.0.first().is_some_and(|byte| *byte != 0) {
-                    self.startup_parameters.push((
-                        body.read_cstring()?.to_owned(),
-                        body.read_cstring()?.to_owned(),
-                    ));
-                }
-                let Some(store) = self.credential_store else {
-                    return Ok(self.accept(None));
-                };
-                let user = self
-                    .startup_parameters
-                    .iter()
-                    .rfind(|(name, _)| name == "user");
-                let user = user.map_or("", |(_, value)| value.as_str());
-                let sasl_server = SaslServer::scram_for_user(ScramHash::Sha256, user);
-                self.login = Some(Box::new(Login {
-                    store,
-                    user: user.to_owned(),
-                    sasl_server,
-                    has_started: false,
-                }));
-                write_authentication(output, 10, format!("{SCRAM_MECHANISM}\0\0").as_bytes());
+                self.read_startup_parameters(body)?;
+                Ok(self.start_login(output))
             }
-            _ => return Err(ProtocolError("only protocol version 3 is supported")),
+            _ => Err(ProtocolError("only protocol version 3 is supported")),
         }
-        Ok(HandshakeStep::Pending(self))
     }
 
+    /// Accepts the client's request for TLS, which is offered only once.
+    fn start_tls(mut self, output: &mut Vec<u8>) -> Result<HandshakeStep<'a>, ProtocolError> {
+        if !self.input.is_empty() {
+            return Err(ProtocolError("received unencrypted data after SSL request"));
+        }
+
+        output.push(b'S');
+        self.offers_tls = false;
+        self.needs_tls = false;
+        Ok(HandshakeStep::StartTls(self))
+    }
+
+    fn read_startup_parameters(&mut self, body: &mut Reader<'_>) -> Result<(), ProtocolError> {
+        while body.0.first().is_some_and(|byte| *byte != 0) {
+            let name = body.read_cstring()?.to_owned();
+            let value = body.read_cstring()?.to_owned();
+            self.startup_parameters.push((name, value));
+        }
+
+        Ok(())
+    }
+
+    /// Asks the client to log in with SCRAM, or accepts it if the server requires no authentication.
+    fn start_login(mut self, output: &mut Vec<u8>) -> HandshakeStep<'a> {
+        let Some(store) = self.credential_store else {
+            return self.accept(None);
+        };
+
+        let user = self
+            .startup_parameters
+            .iter()
+            .rfind(|(name, _)| name == "user");
+        let user = user.map_or("", |(_, value)| value.as_str());
+        let sasl_server = SaslServer::scram_for_user(ScramHash::Sha256, user);
+        self.login = Some(Box::new(Login {
+            store,
+            user: user.to_owned(),
+            sasl_server,
+            has_started: false,
+        }));
+
+        write_authentication(
+            output,
+            AUTHENTICATION_SASL,
+            format!("{SCRAM_MECHANISM}\0\0").as_bytes(),
+        );
+        HandshakeStep::Pending(self)
+    }
+
+    /// Handles one message of the SCRAM exchange.
     fn authenticate(
         mut self,
         mut login: Box<Login<'a>>,
         body: &mut Reader<'_>,
         output: &mut Vec<u8>,
     ) -> Result<HandshakeStep<'a>, ProtocolError> {
-        let mut message = body.0;
-        if !std::mem::replace(&mut login.has_started, true) {
-            if body.read_cstring()? != SCRAM_MECHANISM {
-                return Err(ProtocolError(
-                    "only SCRAM-SHA-256 authentication is supported",
-                ));
-            }
-            let length = usize::try_from(body.read_i32()?)
-                .map_err(|_| ProtocolError("a login must include an initial SASL response"))?;
-            message = body.read_bytes(length)?;
-        }
+        let message = if login.has_started {
+            body.0
+        } else {
+            read_initial_response(body)?
+        };
+        login.has_started = true;
+
         Ok(match login.sasl_server.step(message, login.store) {
             Ok(SaslStepResult::Continue(challenge)) => {
-                write_authentication(output, 11, &challenge);
+                write_authentication(output, AUTHENTICATION_SASL_CONTINUE, &challenge);
                 self.login = Some(login);
                 HandshakeStep::Pending(self)
             }
             Ok(SaslStepResult::Done(server_final, authenticated)) => {
-                write_authentication(output, 12, &server_final);
+                write_authentication(output, AUTHENTICATION_SASL_FINAL, &server_final);
                 self.accept(Some(authenticated.user))
             }
             Err(_) => {
@@ -209,28 +257,37 @@ impl<'a> Handshake<'a> {
     fn accept(self, user: Option<String>) -> HandshakeStep<'a> {
         let mut connection = Connection::new(user, self.startup_parameters, self.input);
         let output = connection.output_buffer();
-        write_authentication(output, 0, &[]);
-        for (name, value) in [
-            ("server_version", crate::SERVER_VERSION),
-            ("server_encoding", "UTF8"),
-            ("client_encoding", "UTF8"),
-            ("DateStyle", "ISO, MDY"),
-            ("TimeZone", "UTC"),
-            ("integer_datetimes", "on"),
-            ("standard_conforming_strings", "on"),
-        ] {
+        write_authentication(output, AUTHENTICATION_OK, &[]);
+
+        for (name, value) in REPORTED_SETTINGS {
             Writer::write_message(output, b'S', |to| {
                 to.write_cstring(name);
                 to.write_cstring(value);
             });
         }
+
+        let (process_id, secret) = self.key;
         Writer::write_message(output, b'K', |to| {
-            to.write_i32(self.key.0);
-            to.write_i32(self.key.1);
+            to.write_i32(process_id);
+            to.write_i32(secret);
         });
+
         connection.send_ready_for_query();
         HandshakeStep::Ready(Box::new(connection))
     }
+}
+
+/// Reads a SASLInitialResponse, which names the mechanism before the client's first SCRAM message.
+fn read_initial_response<'b>(body: &mut Reader<'b>) -> Result<&'b [u8], ProtocolError> {
+    if body.read_cstring()? != SCRAM_MECHANISM {
+        return Err(ProtocolError(
+            "only SCRAM-SHA-256 authentication is supported",
+        ));
+    }
+
+    let length = usize::try_from(body.read_i32()?)
+        .map_err(|_| ProtocolError("a login must include an initial SASL response"))?;
+    body.read_bytes(length)
 }
 
 fn write_authentication(output: &mut Vec<u8>, code: i32, data: &[u8]) {

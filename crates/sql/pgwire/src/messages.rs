@@ -1,6 +1,9 @@
 //! Encoding and decoding of protocol messages.
 
-use crate::ProtocolError;
+use crate::error::ProtocolError;
+
+/// The size limit for a message, and for a statement with its parameters filled in, in bytes.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
 /// Removes the next message from `input`, if it is complete, and returns its type and body. Startup messages have no
 /// type byte; 0 is returned for them.
@@ -9,22 +12,27 @@ pub(crate) fn take_message(
     has_type: bool,
     bytes_max: usize,
 ) -> Result<Option<(u8, Vec<u8>)>, ProtocolError> {
-    let start = usize::from(has_type);
+    let start = if has_type { size_of::<u8>() } else { 0 };
     let Some(length) = input.get(start..).and_then(<[u8]>::first_chunk) else {
         return Ok(None);
     };
+
+    // The length counts its own four bytes, but not the type.
     let length = u32::from_be_bytes(*length) as usize;
     if !(4..=bytes_max).contains(&length) {
         return Err(ProtocolError(
             "invalid message length, or the client is using a different protocol",
         ));
     }
+
     let Some(body) = input.get(start + 4..start + length) else {
         return Ok(None);
     };
-    let message = (if has_type { input[0] } else { 0 }, body.to_vec());
+    let body = body.to_vec();
+    let kind = if has_type { input[0] } else { 0 };
+
     input.drain(..start + length);
-    Ok(Some(message))
+    Ok(Some((kind, body)))
 }
 
 /// Appends an ErrorResponse. `position` is the index of the offending character, counted from 1.
@@ -41,13 +49,9 @@ pub(crate) fn write_error(
         (b'C', code),
         (b'M', message),
     ];
-    write_fields(
-        output,
-        b'E',
-        fields
-            .into_iter()
-            .chain(position.as_deref().map(|position| (b'P', position))),
-    );
+    let position_field = position.as_deref().map(|position| (b'P', position));
+
+    write_fields(output, b'E', fields.into_iter().chain(position_field));
 }
 
 /// Appends a NoticeResponse.
@@ -57,17 +61,14 @@ pub(crate) fn write_notice(output: &mut Vec<u8>, severity: &str, message: &str) 
     } else {
         "00000"
     };
-    write_fields(
-        output,
-        b'N',
-        [
-            (b'S', severity),
-            (b'V', severity),
-            (b'C', code),
-            (b'M', message),
-        ]
-        .into_iter(),
-    );
+    let fields = [
+        (b'S', severity),
+        (b'V', severity),
+        (b'C', code),
+        (b'M', message),
+    ];
+
+    write_fields(output, b'N', fields.into_iter());
 }
 
 fn write_fields<'a>(

@@ -1,13 +1,17 @@
 //! The extended query protocol: prepared statements, parameters and portals.
 
-use crate::messages::{Reader, Writer};
-use crate::{
-    Connection, FrontendRequest, MAX_STATEMENT_TEXT_BYTES, MAX_STATEMENTS_OR_PORTALS,
-    MESSAGE_BYTES_MAX, PgType, Portal, PreparedStatement, ProtocolError, datum,
+use crate::connection::{
+    Connection, FrontendRequest, MAX_STATEMENT_TEXT_BYTES, MAX_STATEMENTS_OR_PORTALS, Portal,
+    PreparedStatement,
 };
+use crate::datum;
+use crate::error::{PgError, ProtocolError, query_error};
+use crate::messages::{MESSAGE_BYTES_MAX, Reader, Writer};
+use crate::rows::{BINARY_FORMAT_CODE, format_code};
+use crate::types::PgType;
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::{Token, Tokenizer};
+use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -15,66 +19,26 @@ use std::ops::Range;
 const MAX_PARAMETERS: usize = i16::MAX as usize;
 
 impl Connection {
+    /// Handles Bind, which creates a portal from a prepared statement and the values of its parameters.
     pub(super) fn handle_bind(&mut self, body: &mut Reader<'_>) -> Result<(), ProtocolError> {
-        let (portal, statement) = (body.read_cstring()?.to_owned(), body.read_cstring()?);
-        let formats = body.read_list(Reader::read_i16)?;
-        let values = body.read_list(|body| match body.read_i32()? {
-            -1 => Ok(None),
-            length => body
-                .read_bytes(
-                    usize::try_from(length)
-                        .map_err(|_| ProtocolError("invalid parameter length"))?,
-                )
-                .map(Some),
-        })?;
-        let results = body.read_list(Reader::read_i16)?;
-        let Some(PreparedStatement {
-            text,
-            parameter_type_oids,
-        }) = self.statements.get(statement)
-        else {
-            self.send_error("26000", "the prepared statement does not exist", None);
-            return Ok(());
+        let portal_name = body.read_cstring()?;
+        let statement_name = body.read_cstring()?;
+        let parameter_formats = body.read_list(Reader::read_i16)?;
+        let values = body.read_list(read_parameter_value)?;
+        let result_formats = body.read_list(Reader::read_i16)?;
+
+        let bound_text = match self.statements.get(statement_name) {
+            Some(statement) => bind_parameters(statement, &values, &parameter_formats),
+            None => query_error("26000", "the prepared statement does not exist"),
         };
-        let (template, mut literals, mut bytes) = (StatementTemplate::new(text), Vec::new(), 0);
-        for (at, value) in values.iter().enumerate() {
-            let is_binary = formats
-                .get(at)
-                .or(formats.first().filter(|_| formats.len() == 1))
-                == Some(&1);
-            let kind = parameter_type_oids.get(at).copied().unwrap_or(0);
-            let Some(literal) =
-                datum::parameter_to_literal(*value, PgType(kind), is_binary, template.is_typed)
-            else {
-                self.send_error(
-                    "22P03",
-                    "a parameter value is invalid for its type, or its binary format is not supported",
-                    None,
-                );
+        let text = match bound_text {
+            Ok(text) => text,
+            Err(error) => {
+                self.send_error(error.code, &error.message, None);
                 return Ok(());
-            };
-            bytes += literal.len();
-            literals.push(literal);
-            if bytes > MESSAGE_BYTES_MAX {
-                break;
             }
-        }
-        let untyped_list = |number: usize, is_negated: bool| {
-            let is_untyped = parameter_type_oids.get(number).is_none_or(|oid| *oid == 0);
-            let array = std::str::from_utf8(values.get(number).copied()??)
-                .ok()
-                .filter(|_| is_untyped)?;
-            datum::array_to_comparison(array, is_negated)
         };
-        let text = template.fill_with_lists(|number| literals.get(number).cloned(), untyped_list);
-        let Some(text) = text.filter(|_| bytes <= MESSAGE_BYTES_MAX) else {
-            self.send_error(
-                "54000",
-                "the statement with its parameters is larger than 1 MiB",
-                None,
-            );
-            return Ok(());
-        };
+
         if self.portals.len() >= MAX_STATEMENTS_OR_PORTALS
             || self.statement_text_bytes() > MAX_STATEMENT_TEXT_BYTES
         {
@@ -85,17 +49,15 @@ impl Connection {
             );
             return Ok(());
         }
-        let rows = VecDeque::new();
-        self.portals.insert(
-            portal,
-            Portal {
-                text,
-                result_formats: results,
-                rows,
-                bytes: 0,
-                tag: None,
-            },
-        );
+
+        let portal = Portal {
+            text,
+            result_formats,
+            rows: VecDeque::new(),
+            bytes: 0,
+            tag: None,
+        };
+        self.portals.insert(portal_name.to_owned(), portal);
         Writer::write_message(&mut self.output, b'2', |_| {});
         Ok(())
     }
@@ -104,44 +66,55 @@ impl Connection {
         &mut self,
         body: &mut Reader<'_>,
     ) -> Result<Option<FrontendRequest>, ProtocolError> {
-        let (kind, name) = (body.read_byte()?, body.read_cstring()?);
+        let kind = body.read_byte()?;
+        let name = body.read_cstring()?;
+
         if kind == b'P' {
-            let Some(portal) = self.portals.get(name) else {
-                match self.cursor_columns(name) {
-                    Some(columns) => self.send_row_description(&columns),
-                    None => self.send_error("34000", "the portal does not exist", None),
-                }
-                return Ok(None);
-            };
-            self.running_portal = Some((name.to_owned(), 0));
-            return Ok(Some(FrontendRequest::Describe(portal.text.clone())));
+            Ok(self.describe_portal(name))
+        } else {
+            Ok(self.describe_statement(name))
         }
-        let Some(PreparedStatement {
-            text,
-            parameter_type_oids,
-        }) = self.statements.get(name)
-        else {
-            self.send_error("26000", "the prepared statement does not exist", None);
-            return Ok(None);
+    }
+
+    /// Starts to describe a portal. A cursor of that name is described without the caller's help.
+    fn describe_portal(&mut self, name: &str) -> Option<FrontendRequest> {
+        let Some(portal) = self.portals.get(name) else {
+            match self.cursor_columns(name) {
+                Some(columns) => self.send_row_description(&columns),
+                None => self.send_error("34000", "the portal does not exist", None),
+            }
+            return None;
         };
-        let count = StatementTemplate::new(text)
-            .parameter_count()
-            .max(parameter_type_oids.len());
+
+        self.running_portal = Some((name.to_owned(), 0));
+        Some(FrontendRequest::Describe(portal.text.clone()))
+    }
+
+    fn describe_statement(&mut self, name: &str) -> Option<FrontendRequest> {
+        let Some(statement) = self.statements.get(name) else {
+            self.send_error("26000", "the prepared statement does not exist", None);
+            return None;
+        };
+
+        let referenced_count = StatementTemplate::new(&statement.text).parameter_count();
+        let count = referenced_count.max(statement.parameter_type_oids.len());
         if count > MAX_PARAMETERS {
             self.send_error(
                 "54023",
                 &format!("a statement can have at most {MAX_PARAMETERS} parameters"),
                 None,
             );
-            return Ok(None);
+            return None;
         }
-        let kinds = (0..count)
-            .map(|at| PgType(parameter_type_oids.get(at).copied().unwrap_or(0)))
+
+        let types = (0..count)
+            .map(|index| statement.parameter_type(index))
             .collect();
-        let demand = FrontendRequest::DescribeParameters(text.clone(), kinds);
+        let request = FrontendRequest::DescribeParameters(statement.text.clone(), types);
         self.running_portal = None;
         self.described = Some(name.to_owned());
-        Ok(Some(demand))
+
+        Some(request)
     }
 
     /// Sends the parameter types of a prepared statement. Returns the statement's SQL text, which the caller uses to
@@ -150,8 +123,11 @@ impl Connection {
     pub fn describe_parameters(&mut self, kinds: &[PgType]) -> String {
         Writer::write_message(&mut self.output, b't', |to| {
             to.write_i16(kinds.len() as i16);
-            kinds.iter().for_each(|kind| to.write_i32(kind.0 as i32));
+            for kind in kinds {
+                to.write_i32(kind.0 as i32);
+            }
         });
+
         let described = self
             .described
             .take()
@@ -160,9 +136,10 @@ impl Connection {
             return String::new();
         };
         statement.parameter_type_oids = kinds.iter().map(|kind| kind.0).collect();
+
         let template = StatementTemplate::new(&statement.text);
-        let filled =
-            template.fill(|at| datum::placeholder_literal(*kinds.get(at)?, template.is_typed));
+        let filled = template
+            .fill(|index| datum::placeholder_literal(*kinds.get(index)?, template.is_typed));
         filled.unwrap_or_else(|| statement.text.clone())
     }
 
@@ -170,49 +147,114 @@ impl Connection {
         &mut self,
         body: &mut Reader<'_>,
     ) -> Result<Option<FrontendRequest>, ProtocolError> {
-        let (name, most) = (
-            body.read_cstring()?.to_owned(),
-            usize::try_from(body.read_i32()?).unwrap_or(0),
-        );
+        let name = body.read_cstring()?.to_owned();
+        let rows_max = match usize::try_from(body.read_i32()?) {
+            Ok(0) | Err(_) => usize::MAX,
+            Ok(rows_max) => rows_max,
+        };
+
         let Some(portal) = self.portals.get(&name) else {
             self.send_error("34000", "the portal does not exist", None);
             return Ok(None);
         };
-        let most = if most == 0 { usize::MAX } else { most };
+
+        // A portal with a command tag has already run, and only has buffered rows left to send.
         if portal.tag.is_some() {
-            self.send_portal_rows(&name, most);
+            self.send_portal_rows(&name, rows_max);
             return Ok(None);
         }
+
         let text = portal.text.clone();
         if let Err(error) = self.check_buffer_limits() {
             self.send_error(error.code, &error.message, None);
             return Ok(None);
         }
-        self.running_portal = Some((name, most));
+
+        self.running_portal = Some((name, rows_max));
         Ok(Some(FrontendRequest::Execute(text)))
     }
 
     /// Sends a portal's next rows, followed by CommandComplete or PortalSuspended.
-    pub(super) fn send_portal_rows(&mut self, name: &str, most: usize) {
+    pub(super) fn send_portal_rows(&mut self, name: &str, rows_max: usize) {
         let Some(portal) = self.portals.get_mut(name) else {
             return;
         };
+
         // If the portal has at least as many rows as the client requested, report it as suspended, even if no rows
         // remain. The client then executes the portal again.
-        let is_full = portal.rows.len() >= most;
-        for row in portal.rows.drain(..most.min(portal.rows.len())) {
+        let is_full = portal.rows.len() >= rows_max;
+
+        for row in portal.rows.drain(..rows_max.min(portal.rows.len())) {
             portal.bytes -= size_of::<Vec<u8>>() + row.capacity();
             self.output.extend_from_slice(&row);
         }
         if portal.rows.len() < portal.rows.capacity() / 4 {
             portal.rows.shrink_to_fit();
         }
+
         match &portal.tag {
             Some(tag) if !is_full => {
                 Writer::write_message(&mut self.output, b'C', |to| to.write_cstring(tag))
             }
             _ => Writer::write_message(&mut self.output, b's', |_| {}),
         }
+    }
+}
+
+/// Reads the value of a parameter in a Bind message. Returns `None` for `NULL`.
+fn read_parameter_value<'a>(body: &mut Reader<'a>) -> Result<Option<&'a [u8]>, ProtocolError> {
+    let length = body.read_i32()?;
+    if length == -1 {
+        return Ok(None);
+    }
+
+    let length = usize::try_from(length).map_err(|_| ProtocolError("invalid parameter length"))?;
+    body.read_bytes(length).map(Some)
+}
+
+/// Returns the text of a statement in which each parameter is replaced by its value.
+fn bind_parameters(
+    statement: &PreparedStatement,
+    values: &[Option<&[u8]>],
+    formats: &[i16],
+) -> Result<String, PgError> {
+    let too_large = || {
+        query_error(
+            "54000",
+            "the statement with its parameters is larger than 1 MiB",
+        )
+    };
+    let template = StatementTemplate::new(&statement.text);
+
+    let mut literals = Vec::new();
+    let mut literal_bytes = 0;
+    for (index, value) in values.iter().enumerate() {
+        let ty = statement.parameter_type(index);
+        let is_binary = format_code(formats, index) == BINARY_FORMAT_CODE;
+        let Some(literal) = datum::parameter_to_literal(*value, ty, is_binary, template.is_typed)
+        else {
+            return query_error(
+                "22P03",
+                "a parameter value is invalid for its type, or its binary format is not supported",
+            );
+        };
+
+        literal_bytes += literal.len();
+        if literal_bytes > MESSAGE_BYTES_MAX {
+            return too_large();
+        }
+        literals.push(literal);
+    }
+
+    let untyped_list = |index: usize, is_negated: bool| match values.get(index) {
+        Some(Some(array)) if statement.parameter_type(index) == PgType(0) => {
+            datum::array_to_comparison(std::str::from_utf8(array).ok()?, is_negated)
+        }
+        _ => None,
+    };
+    match template.fill_with_lists(|index| literals.get(index).cloned(), untyped_list) {
+        Some(text) => Ok(text),
+        None => too_large(),
     }
 }
 
@@ -237,85 +279,105 @@ fn is_word(token: &Token, expected: &str) -> bool {
     matches!(token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(expected))
 }
 
+/// Returns the tokens other than whitespace and comments, each with its byte offset in `text`.
+fn locate_tokens<'t>(text: &str, tokens: &'t [TokenWithSpan]) -> Vec<(&'t Token, usize)> {
+    let mut significant = tokens
+        .iter()
+        .filter(|token| !matches!(token.token, Token::Whitespace(_)))
+        .peekable();
+    let mut located = Vec::new();
+
+    // The tokenizer reports lines and columns, so walk through the text to find the byte offsets.
+    let mut line = 1;
+    let mut column = 1;
+    for (offset, ch) in text.char_indices() {
+        let Some(token) = significant.peek() else {
+            break;
+        };
+        if token.span.start.line == line && token.span.start.column == column {
+            located.push((&token.token, offset));
+            significant.next();
+        }
+
+        if ch == '\n' {
+            line += 1;
+            column = 1;
+        } else {
+            column += 1;
+        }
+    }
+
+    located
+}
+
+/// Returns the parameter reference at `index` in `tokens`, if that token is one.
+fn parameter_reference(
+    text: &str,
+    tokens: &[(&Token, usize)],
+    index: usize,
+) -> Option<ParameterReference> {
+    let (Token::Placeholder(name), offset) = tokens[index] else {
+        return None;
+    };
+    let number: usize = name.strip_prefix('$')?.parse().ok()?;
+
+    let range = offset..offset + name.len();
+    if text.get(range.clone()) != Some(name.as_str()) {
+        return None;
+    }
+
+    Some(ParameterReference {
+        number: number.checked_sub(1)?,
+        range,
+        comparison: enclosing_comparison(tokens, index),
+    })
+}
+
+/// Returns the range of `= ANY(..)` or `<> ALL(..)` around the token at `index`, and whether it is the latter.
+fn enclosing_comparison(tokens: &[(&Token, usize)], index: usize) -> Option<(Range<usize>, bool)> {
+    let [
+        (operator, start),
+        (Token::Word(word), _),
+        (Token::LParen, _),
+        _,
+        (Token::RParen, end),
+    ] = tokens.get(index.saturating_sub(3)..index + 2)?
+    else {
+        return None;
+    };
+
+    let is_negated = match (operator, word.keyword) {
+        (Token::Eq, Keyword::ANY) => false,
+        (Token::Neq, Keyword::ALL) => true,
+        _ => return None,
+    };
+    Some((*start..*end + 1, is_negated))
+}
+
 impl<'a> StatementTemplate<'a> {
     /// Finds the references. A text that cannot be tokenized has none; it fails when it is parsed.
     pub(super) fn new(text: &'a str) -> StatementTemplate<'a> {
-        let tokenize = || {
+        let tokens = if text.contains('$') {
             Tokenizer::new(&PostgreSqlDialect {}, text)
                 .tokenize_with_location()
                 .unwrap_or_default()
-        };
-        let tokens = if text.contains('$') {
-            tokenize()
         } else {
             Vec::new()
         };
-        // The tokenizer reports lines and columns, so walk through the text to find the byte offsets.
-        let (mut line, mut column) = (1_u64, 1_u64);
-        let mut positions = text.char_indices().map(|(offset, ch)| {
-            let position = (offset, line, column);
-            (line, column) = if ch == '\n' {
-                (line + 1, 1)
-            } else {
-                (line, column + 1)
-            };
-            position
-        });
-        let significant = tokens
-            .iter()
-            .filter(|token| !matches!(token.token, Token::Whitespace(_)));
-        let located: Vec<(&Token, usize)> = significant
-            .map_while(|token| {
-                let start = (token.span.start.line, token.span.start.column);
-                Some((
-                    &token.token,
-                    positions
-                        .find(|(_, line, column)| (*line, *column) == start)?
-                        .0,
-                ))
-            })
+        let located = locate_tokens(text, &tokens);
+        let references = (0..located.len())
+            .filter_map(|index| parameter_reference(text, &located, index))
             .collect();
-        let reference = |(at, (token, offset)): (usize, &(&Token, usize))| {
-            let Token::Placeholder(name) = token else {
-                return None;
-            };
-            let number = name
-                .strip_prefix('$')?
-                .parse::<usize>()
-                .ok()?
-                .checked_sub(1)?;
-            let comparison = match located.get(at.saturating_sub(3)..at + 2) {
-                Some(
-                    [
-                        (operator, start),
-                        (Token::Word(word), _),
-                        (Token::LParen, _),
-                        _,
-                        (Token::RParen, end),
-                    ],
-                ) => matches!(
-                    (operator, word.keyword),
-                    (Token::Eq, Keyword::ANY) | (Token::Neq, Keyword::ALL)
-                )
-                .then(|| (*start..*end + 1, word.keyword == Keyword::ALL)),
-                _ => None,
-            };
-            let range = *offset..*offset + name.len();
-            (text.get(range.clone()) == Some(name.as_str())).then_some(ParameterReference {
-                number,
-                range,
-                comparison,
-            })
-        };
-        let references = located.iter().enumerate().filter_map(reference).collect();
+
         let is_change = matches!(
             located.first(),
             Some((Token::Word(word), _)) if matches!(word.keyword, Keyword::INSERT | Keyword::CREATE)
         );
         let is_continuous = located.windows(2).any(|pair| {
-            is_word(pair[0].0, "EMIT")
-                && (is_word(pair[1].0, "CHANGES") || is_word(pair[1].0, "FINAL"))
-        });
+matches!(pair, [(first, _), (second, _)]
+                if is_word(first, "EMIT") && (is_word(second, "CHANGES") || is_word(second, "FINAL")))
+});
+
         StatementTemplate {
             text,
             references,
@@ -334,20 +396,20 @@ impl<'a> StatementTemplate<'a> {
         literal: impl Fn(usize) -> Option<String>,
         list: impl Fn(usize, bool) -> Option<String>,
     ) -> Option<String> {
-        let (mut output, mut copied) = (String::new(), 0);
-        for ParameterReference {
-            number,
-            range,
-            comparison,
-        } in &self.references
-        {
-            let whole = comparison
-                .as_ref()
-                .and_then(|(range, is_negated)| Some((range, list(*number, *is_negated)?)));
-            let Some((range, replacement)) = whole.or_else(|| Some((range, literal(*number)?)))
-            else {
+        let mut output = String::new();
+        let mut copied = 0;
+
+        for reference in &self.references {
+            let (range, replacement) = if let Some((range, is_negated)) = &reference.comparison
+                && let Some(comparison) = list(reference.number, *is_negated)
+            {
+                (range, comparison)
+            } else if let Some(value) = literal(reference.number) {
+                (&reference.range, value)
+            } else {
                 continue;
             };
+
             output.push_str(&self.text[copied..range.start]);
             output.push_str(&replacement);
             copied = range.end;
@@ -355,6 +417,7 @@ impl<'a> StatementTemplate<'a> {
                 return None;
             }
         }
+
         Some(output + &self.text[copied..])
     }
 

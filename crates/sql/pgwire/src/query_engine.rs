@@ -3,22 +3,26 @@
 //! A query is compiled once, resolving names and types before any row is seen. The result is a tree of closures over an
 //! [`EvalContext`], which holds the current row and the rows of enclosing queries.
 
+mod compiler;
 mod expr;
 mod functions;
 mod limits;
 mod names;
+mod plan;
 mod row_sources;
 mod scalar;
 mod select;
+pub(crate) mod sorting;
 
 use crate::catalog::Catalog;
 use crate::datum::Datum;
-use crate::error::{PgError, Result, query_error, unsupported_error};
+use crate::error::{PgError, Result, query_error};
 use crate::settings::Settings;
 use crate::types::PgType;
+use compiler::Compiler;
 use limits::WorkBudget;
 pub use limits::{FixedMemoryLimit, QueryLimits};
-use select::Compiler;
+use plan::{EvalContext, ExecutionData, PlanNode};
 use sqlparser::ast::{SetExpr, Statement};
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::keywords::Keyword;
@@ -26,115 +30,6 @@ use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-
-/// The data for one execution of a query.
-pub(crate) struct ExecutionData<'a> {
-    pub(crate) catalog: &'a Catalog,
-    pub(crate) settings: RefCell<Settings>,
-    /// For each recursive `WITH` query, the rows that it produced in its most recent iteration.
-    pub(crate) working_tables: RefCell<Vec<Rows>>,
-    pub(crate) budget: WorkBudget<'a>,
-}
-
-pub(crate) type Row = Vec<Datum>;
-pub(crate) type Rows = Rc<Vec<Row>>;
-
-/// The evaluation context: the current row and the rows of enclosing queries.
-pub(crate) struct EvalContext<'a> {
-    pub(crate) data: &'a ExecutionData<'a>,
-    pub(crate) row: &'a [Datum],
-    /// When evaluating an aggregate, the rows of the current `GROUP BY` group.
-    pub(crate) group: Option<&'a [Row]>,
-    /// The window function values for the current row.
-    pub(crate) window_values: &'a [i64],
-    pub(crate) outer: Option<&'a EvalContext<'a>>,
-}
-
-impl EvalContext<'_> {
-    /// Returns a context at the same query level with a different row.
-    pub(crate) fn with_row<'b>(&'b self, row: &'b [Datum]) -> EvalContext<'b> {
-        EvalContext {
-            data: self.data,
-            row,
-            group: None,
-            window_values: &[],
-            outer: self.outer,
-        }
-    }
-
-    /// Returns the context for a subquery, with this row as its outer row.
-    pub(crate) fn subquery_context<'b>(&'b self) -> EvalContext<'b> {
-        EvalContext {
-            data: self.data,
-            row: &[],
-            group: None,
-            window_values: &[],
-            outer: Some(self),
-        }
-    }
-}
-
-pub(crate) type EvalFn = Rc<dyn Fn(&EvalContext<'_>) -> Result<Datum>>;
-
-/// A compiled expression.
-#[derive(Clone)]
-pub(crate) struct CompiledExpr {
-    pub(crate) ty: PgType,
-    /// The value, if it is constant across rows.
-    pub(crate) constant: Option<Datum>,
-    /// Whether the expression is set-returning: it yields an array whose elements become rows.
-    pub(crate) is_set: bool,
-    /// If the expression is a query parameter such as `$1`, the cell in which the parameter's inferred type is stored.
-    pub(crate) inferred_parameter_type: Option<Rc<Cell<PgType>>>,
-    pub(crate) eval_fn: EvalFn,
-}
-
-impl CompiledExpr {
-    pub(crate) fn new(
-        ty: PgType,
-        run: impl Fn(&EvalContext<'_>) -> Result<Datum> + 'static,
-    ) -> CompiledExpr {
-        CompiledExpr {
-            ty,
-            constant: None,
-            is_set: false,
-            inferred_parameter_type: None,
-            eval_fn: Rc::new(run),
-        }
-    }
-
-    pub(crate) fn constant(ty: PgType, value: Datum) -> CompiledExpr {
-        let known = value.clone();
-        CompiledExpr {
-            constant: Some(value),
-            ..CompiledExpr::new(ty, move |_| Ok(known.clone()))
-        }
-    }
-
-    pub(crate) fn evaluate(&self, env: &EvalContext<'_>) -> Result<Datum> {
-        env.data.budget.charge_evaluation(|| (self.eval_fn)(env))
-    }
-
-    pub(crate) fn is_true(&self, env: &EvalContext<'_>) -> Result<bool> {
-        Ok(self.evaluate(env)? == Datum::Bool(true))
-    }
-}
-
-/// A column that expressions can refer to.
-#[derive(Clone, Debug)]
-pub(crate) struct ScopeColumn {
-    pub(crate) table: String,
-    pub(crate) name: String,
-    pub(crate) ty: PgType,
-}
-
-/// A plan node that produces rows.
-pub(crate) struct PlanNode {
-    pub(crate) columns: Vec<ScopeColumn>,
-    pub(crate) rows_fn: RowsFn,
-}
-
-pub(crate) type RowsFn = Rc<dyn Fn(&EvalContext<'_>) -> Result<Rows>>;
 
 /// A query that is ready to run.
 pub struct Query {
@@ -145,10 +40,14 @@ pub struct Query {
 
 /// Replaces `OPERATOR(pg_catalog.=)` with `=`, because the parser rejects the long form before `ANY` and `ALL`.
 fn unqualify_equality(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    const LONG_FORM_TOKENS: usize = 6;
+    const EQUALS_INDEX: usize = 4;
+
     let mut output: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
     for token in tokens {
         output.push(token);
-        if let Some(last) = output.last_chunk::<6>()
+
+        if let Some(last) = output.last_chunk::<LONG_FORM_TOKENS>()
             && let [
                 Token::Word(word),
                 Token::LParen,
@@ -160,11 +59,12 @@ fn unqualify_equality(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
             && word.keyword == Keyword::OPERATOR
             && schema.value == "pg_catalog"
         {
-            let equals = last[4].clone();
-            output.truncate(output.len() - 6);
+            let equals = last[EQUALS_INDEX].clone();
+            output.truncate(output.len() - LONG_FORM_TOKENS);
             output.push(equals);
         }
     }
+
     output
 }
 
@@ -173,11 +73,13 @@ fn parse(text: &str, budget: &WorkBudget<'_>) -> Result<Option<sqlparser::ast::Q
     let tokens = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location();
     let tokens = tokens.or_else(|error| query_error("42601", error.to_string()))?;
     limits::check_tokens(&tokens, budget)?;
+
     let tokens = unqualify_equality(tokens);
     let statements = Parser::new(&PostgreSqlDialect {})
         .with_tokens_with_locations(tokens)
         .parse_statements();
     let statements = statements.or_else(|error| query_error("42601", error.to_string()))?;
+
     match <[Statement; 1]>::try_from(statements) {
         Ok([Statement::Query(query)])
             if !matches!(*query.body, SetExpr::Insert(_) | SetExpr::Update(_)) =>
@@ -225,38 +127,31 @@ impl Query {
         let Some(query) = parse(text, &budget)? else {
             return query_error("0A000", "only SELECT is supported here");
         };
+
+        let initial_type = |ty: PgType| if ty == PgType(0) { PgType::UNKNOWN } else { ty };
         let mut compiler = Compiler::new(catalog, &budget);
-        let slot = |ty: &PgType| Rc::new(Cell::new(if ty.0 == 0 { PgType::UNKNOWN } else { *ty }));
-        compiler.parameter_types = declared.iter().map(slot).collect();
+        compiler.parameter_types = declared
+            .iter()
+            .map(|ty| Rc::new(Cell::new(initial_type(*ty))))
+            .collect();
+
+        // Each parameter takes the first type to which the compiler casts it.
         compiler.compile_query(&query, None)?;
-        let known = |ty: PgType| {
-            if ty == PgType::UNKNOWN {
-                PgType::TEXT
-            } else {
-                ty
-            }
-        };
+
         Ok(compiler
             .parameter_types
             .iter()
-            .map(|ty| known(ty.get()))
+            .map(|ty| ty.get().or_text())
             .collect())
     }
 
     /// Returns the result columns.
     #[must_use]
     pub fn columns(&self) -> Vec<(String, PgType)> {
-        let known = |ty: PgType| {
-            if ty == PgType::UNKNOWN {
-                PgType::TEXT
-            } else {
-                ty
-            }
-        };
         self.node
             .columns
             .iter()
-            .map(|column| (column.name.clone(), known(column.ty)))
+            .map(|column| (column.name.clone(), column.ty.or_text()))
             .collect()
     }
 
@@ -286,11 +181,13 @@ impl Query {
             outer: None,
         };
         let rows = (self.node.rows_fn)(&env)?;
+
         // Count the full size of every result value against the query's work budget. Values that share memory here
         // become separate copies when the caller serializes the rows.
-        rows.iter()
-            .flatten()
-            .try_for_each(|value| data.budget.charge_memory(value.memory_bytes()))?;
+        for value in rows.iter().flatten() {
+            data.budget.charge_memory(value.memory_bytes())?;
+        }
+
         *settings = data.settings.take();
         drop(data);
         Ok(Rc::try_unwrap(rows).unwrap_or_else(|rows| rows.to_vec()))

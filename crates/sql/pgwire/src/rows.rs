@@ -1,7 +1,12 @@
 //! Encodes column descriptions and rows, as individual messages or as `COPY` output.
 
+use crate::connection::{Column, Connection, CopyFormat};
+use crate::datum::{Datum, format_vector};
 use crate::messages::Writer;
-use crate::{Column, Connection, CopyFormat, Datum, PgType};
+use crate::types::PgType;
+
+const TEXT_FORMAT_CODE: i16 = 0;
+pub(crate) const BINARY_FORMAT_CODE: i16 = 1;
 
 impl Connection {
     /// Sends the column description (RowDescription).
@@ -13,16 +18,17 @@ impl Connection {
         let formats = portal
             .map(|portal| portal.result_formats.as_slice())
             .unwrap_or_default();
+
         Writer::write_message(&mut self.output, b'T', |to| {
             to.write_i16(columns.len() as i16);
-            for (at, Column { name, ty }) in columns.iter().enumerate() {
+            for (index, Column { name, ty }) in columns.iter().enumerate() {
                 to.write_cstring(name);
-                to.write_i32(0);
-                to.write_i16(0);
+                to.write_i32(0); // The OID of the source table: none.
+                to.write_i16(0); // The column's number in that table.
                 to.write_i32(ty.0 as i32);
                 to.write_i16(ty.size());
-                to.write_i32(-1);
-                to.write_i16(format_code(formats, at));
+                to.write_i32(-1); // The type modifier: none.
+                to.write_i16(format_code(formats, index));
             }
         });
     }
@@ -35,20 +41,23 @@ impl Connection {
     /// Buffers a row, and returns the bytes that it occupies in its portal. That is 0 if the row went straight to the
     /// output, as it does unless the client asked for a limited number of rows.
     pub fn buffer_row(&mut self, row: &[Datum], columns: &[Column]) -> usize {
-        let Some((name, most)) = &self.running_portal else {
+        let Some((name, rows_max)) = &self.running_portal else {
             write_row(row, columns, &[], &mut self.output);
             return 0;
         };
         let Some(portal) = self.portals.get_mut(name) else {
             return 0;
         };
-        if *most == usize::MAX {
+
+        if *rows_max == usize::MAX {
             write_row(row, columns, &portal.result_formats, &mut self.output);
             return 0;
         }
+
         let mut message = Vec::new();
         write_row(row, columns, &portal.result_formats, &mut message);
         let length = size_of::<Vec<u8>>() + message.capacity();
+
         portal.bytes += length;
         portal.rows.push_back(message);
         length
@@ -59,7 +68,9 @@ impl Connection {
         Writer::write_message(&mut self.output, b'H', |to| {
             to.write_byte(u8::from(is_binary));
             to.write_i16(column_count as i16);
-            (0..column_count).for_each(|_| to.write_i16(i16::from(is_binary)));
+            for _ in 0..column_count {
+                to.write_i16(i16::from(is_binary));
+            }
         });
     }
 
@@ -87,9 +98,9 @@ impl Connection {
         Writer::write_message(&mut self.output, b'd', |to| match format {
             CopyFormat::Binary => {
                 to.write_i16(row.len() as i16);
-                row.iter()
-                    .zip(columns)
-                    .for_each(|(value, column)| write_value(value, column.ty, true, to));
+                for (value, column) in row.iter().zip(columns) {
+                    write_value(value, column.ty, BINARY_FORMAT_CODE, to);
+                }
             }
             CopyFormat::Text | CopyFormat::Csv(_) => {
                 to.write_raw(format_copy_line(row, format).as_bytes())
@@ -109,66 +120,71 @@ impl Connection {
 fn write_row(row: &[Datum], columns: &[Column], formats: &[i16], to: &mut Vec<u8>) {
     Writer::write_message(to, b'D', |to| {
         to.write_i16(row.len() as i16);
-        for (at, (value, column)) in row.iter().zip(columns).enumerate() {
-            write_value(value, column.ty, format_code(formats, at) == 1, to);
+        for (index, (value, column)) in row.iter().zip(columns).enumerate() {
+            write_value(value, column.ty, format_code(formats, index), to);
         }
     });
 }
 
 /// Formats a `COPY` row as text or CSV.
 fn format_copy_line(row: &[Datum], format: CopyFormat) -> String {
-    let value = |value: &Datum| match (value, format) {
-        (Datum::Null, CopyFormat::Csv(_)) => String::new(),
-        (Datum::Null, _) => "\\N".to_owned(),
-        (value, CopyFormat::Csv(delimiter)) => {
-            let text = value.to_text();
-            let is_plain = !text.is_empty() && !text.contains([delimiter, '"', '\n', '\r']);
-            if is_plain {
-                text
-            } else {
-                format!("\"{}\"", text.replace('"', "\"\""))
-            }
-        }
-        (value, _) => value
-            .to_text()
-            .replace('\\', "\\\\")
-            .replace('\t', "\\t")
-            .replace('\n', "\\n")
-            .replace('\r', "\\r"),
-    };
-    let values: Vec<String> = row.iter().map(value).collect();
-    let delimiter = if let CopyFormat::Csv(delimiter) = format {
-        delimiter
-    } else {
-        '\t'
-    };
-    values.join(&delimiter.to_string()) + "\n"
+    if let CopyFormat::Csv(delimiter) = format {
+        let fields: Vec<String> = row
+            .iter()
+            .map(|value| format_csv_field(value, delimiter))
+            .collect();
+        return fields.join(&delimiter.to_string()) + "\n";
+    }
+
+    let fields: Vec<String> = row.iter().map(format_tab_separated_field).collect();
+    fields.join("\t") + "\n"
 }
 
-fn write_value(value: &Datum, ty: PgType, is_binary: bool, to: &mut Writer<'_>) {
-    match (value, is_binary) {
-        (Datum::Null, _) => to.write_i32(-1),
-        (value, true) => to.write_length_prefixed(&value.to_binary(ty)),
-        (Datum::Array(items), false) if matches!(ty, PgType::INT2VECTOR | PgType::OIDVECTOR) => {
-            to.write_length_prefixed(
-                items
-                    .iter()
-                    .map(Datum::to_text)
-                    .collect::<Vec<_>>()
-                    .join(" ")
-                    .as_bytes(),
-            );
-        }
-        (Datum::Timestamp(_), false) if ty == PgType::TIMESTAMP => {
-            to.write_length_prefixed(value.to_text().trim_end_matches("+00").as_bytes())
-        }
-        (value, false) => to.write_length_prefixed(value.to_text().as_bytes()),
+fn format_csv_field(value: &Datum, delimiter: char) -> String {
+    if value.is_null() {
+        return String::new();
+    }
+
+    let text = value.to_text();
+    let is_plain = !text.is_empty() && !text.contains([delimiter, '"', '\n', '\r']);
+    if is_plain {
+        text
+    } else {
+        format!("\"{}\"", text.replace('"', "\"\""))
     }
 }
 
-fn format_code(formats: &[i16], at: usize) -> i16 {
+fn format_tab_separated_field(value: &Datum) -> String {
+    if value.is_null() {
+        return "\\N".to_owned();
+    }
+
+    value
+        .to_text()
+        .replace('\\', "\\\\")
+        .replace('\t', "\\t")
+        .replace('\n', "\\n")
+        .replace('\r', "\\r")
+}
+
+fn write_value(value: &Datum, ty: PgType, format_code: i16, to: &mut Writer<'_>) {
+    match value {
+        Datum::Null => to.write_i32(-1),
+        _ if format_code == BINARY_FORMAT_CODE => to.write_length_prefixed(&value.to_binary(ty)),
+        Datum::Array(items) if ty.is_vector() => {
+            to.write_length_prefixed(format_vector(items).as_bytes())
+        }
+        Datum::Timestamp(_) if ty == PgType::TIMESTAMP => {
+            to.write_length_prefixed(value.to_text().trim_end_matches("+00").as_bytes())
+        }
+        _ => to.write_length_prefixed(value.to_text().as_bytes()),
+    }
+}
+
+/// Returns the format of the column or parameter at `index`. A single code applies to all of them.
+pub(crate) fn format_code(formats: &[i16], index: usize) -> i16 {
     match formats {
-        [one] => *one,
-        several => several.get(at).copied().unwrap_or(0),
+        [code] => *code,
+        codes => codes.get(index).copied().unwrap_or(TEXT_FORMAT_CODE),
     }
 }

@@ -45,8 +45,11 @@ const MAX_VALUE_BYTES: usize = 1024;
 pub struct Settings(BTreeMap<&'static str, String>);
 
 fn find_setting(name: &str) -> Result<(&'static str, &'static str)> {
-    match DEFAULT_SETTINGS.iter().find(|(known, _)| *known == name) {
-        Some(found) => Ok(*found),
+    match DEFAULT_SETTINGS
+        .iter()
+        .find(|(setting_name, _)| *setting_name == name)
+    {
+        Some(setting) => Ok(*setting),
         None => query_error(
             "42704",
             format!("unrecognized configuration parameter \"{name}\""),
@@ -54,14 +57,49 @@ fn find_setting(name: &str) -> Result<(&'static str, &'static str)> {
     }
 }
 
+/// Returns the value to store when a client sets `name` to `value`, or `None` if that is not supported.
+fn accepted_value(name: &str, value: &str, default: &str) -> Option<String> {
+    let lower = value.to_lowercase();
+    let is_in = |choices: &[&str]| choices.contains(&lower.as_str());
+    let is_on = is_in(&["on", "true", "yes", "1"]);
+    let is_off = is_in(&["off", "false", "no", "0"]);
+    let mut parts = lower
+        .split(',')
+        .map(|part| part.trim().trim_matches(['"', '\'']));
+
+    let accepted = match name {
+        // No statement waits for a lock, so every lock timeout is met.
+        "application_name" | "lock_timeout" => value,
+        "jit" | "default_transaction_read_only" if is_on => "on",
+        "jit" | "default_transaction_read_only" if is_off => "off",
+        "client_min_messages" if is_in(&["notice", "warning", "error"]) => &lower,
+        "intervalstyle" if is_in(&["postgres", "iso_8601"]) => &lower,
+        // Every positive value selects the shortest exact format.
+        "extra_float_digits" if is_in(&["1", "2", "3"]) => value,
+        "client_encoding" if parts.all(|part| ["utf8", "utf-8", "unicode"].contains(&part)) => {
+            default
+        }
+        "datestyle" if parts.all(|part| ["iso", "mdy"].contains(&part)) => default,
+        "search_path" if parts.any(|part| part == "public") => value,
+        "standard_conforming_strings" if is_on => default,
+        "timezone" if is_in(&["utc", "etc/utc", "gmt", "etc/gmt", "0", "+00:00"]) => default,
+        _ if value.eq_ignore_ascii_case(default) => default,
+        _ => return None,
+    };
+
+    Some(accepted.to_owned())
+}
+
 impl Settings {
     /// Returns the value of a setting, or `None` if there is no such setting.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.0
-            .get(name)
-            .map(String::as_str)
-            .or_else(|| Some(find_setting(name).ok()?.1))
+        if let Some(value) = self.0.get(name) {
+            return Some(value);
+        }
+
+        let (_, default) = find_setting(name).ok()?;
+        Some(default)
     }
 
     /// Changes a setting, or restores its default if `value` is `None`.
@@ -71,52 +109,24 @@ impl Settings {
     pub fn set(&mut self, name: &str, value: Option<&str>) -> Result<()> {
         let (name, default) = find_setting(name)?;
         let value = value.unwrap_or(default);
+
         if value.len() > MAX_VALUE_BYTES {
             return query_error(
                 "22023",
                 format!("the value of {name} is longer than {MAX_VALUE_BYTES} bytes"),
             );
         }
-        let lower = value.to_lowercase();
-        let is_in = |choices: &[&str]| choices.contains(&lower.as_str());
-        let mut parts = lower
-            .split(',')
-            .map(|part| part.trim().trim_matches(['"', '\'']));
-        let (is_on, is_off) = (
-            is_in(&["on", "true", "yes", "1"]),
-            is_in(&["off", "false", "no", "0"]),
-        );
-        let accepted = match name {
-            "statement_timeout" => return unsupported_error("use SET to change statement_timeout"),
-            // No statement waits for a lock, so every lock timeout is met.
-            "application_name" | "lock_timeout" => Some(value),
-            "jit" | "default_transaction_read_only" if is_on => Some("on"),
-            "jit" | "default_transaction_read_only" => is_off.then_some("off"),
-            "client_min_messages" => {
-                is_in(&["notice", "warning", "error"]).then_some(lower.as_str())
-            }
-            "intervalstyle" => is_in(&["postgres", "iso_8601"]).then_some(lower.as_str()),
-            // Every positive value selects the shortest exact format.
-            "extra_float_digits" => is_in(&["1", "2", "3"]).then_some(value),
-            "client_encoding" => parts
-                .all(|part| ["utf8", "utf-8", "unicode"].contains(&part))
-                .then_some(default),
-            "datestyle" => parts
-                .all(|part| ["iso", "mdy"].contains(&part))
-                .then_some(default),
-            "search_path" => parts.any(|part| part == "public").then_some(value),
-            "standard_conforming_strings" => is_on.then_some(default),
-            "timezone" => {
-                is_in(&["utc", "etc/utc", "gmt", "etc/gmt", "0", "+00:00"]).then_some(default)
-            }
-            _ => value.eq_ignore_ascii_case(default).then_some(default),
-        };
-        let Some(accepted) = accepted else {
+        if name == "statement_timeout" {
+            return unsupported_error("use SET to change statement_timeout");
+        }
+
+        let Some(accepted) = accepted_value(name, value, default) else {
             return unsupported_error(format!(
                 "{name} = '{value}' is not supported; use '{default}'"
             ));
         };
-        self.0.insert(name, accepted.to_owned());
+
+        self.0.insert(name, accepted);
         Ok(())
     }
 

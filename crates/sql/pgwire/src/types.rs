@@ -100,22 +100,31 @@ pub(crate) const ALL_TYPES: &[TypeInfo] = &[
     (4089, "regnamespace", 4, 4090, 'N', "regnamespace"),
 ];
 
+/// `text[]`, which stands in for the array type of a type that has none.
+const TEXT_ARRAY: PgType = PgType(1009);
+
 impl PgType {
     pub(crate) fn type_info(self) -> Option<&'static TypeInfo> {
-        ALL_TYPES.iter().find(|row| row.0 == self.0)
+        ALL_TYPES.iter().find(|(oid, ..)| *oid == self.0)
+    }
+
+    /// Returns the type's name in `pg_type`, such as `int4`.
+    pub(crate) fn catalog_name(self) -> Option<&'static str> {
+        self.type_info().map(|(_, name, ..)| *name)
     }
 
     /// Returns the binary size in bytes, or -1 for a variable-length type.
     pub(crate) fn size(self) -> i16 {
-        self.type_info().map_or(-1, |row| row.2)
+        self.type_info().map_or(-1, |(_, _, size, ..)| *size)
     }
 
     /// Returns the array type whose elements have this type.
     #[must_use]
     pub fn array_type(self) -> PgType {
-        self.type_info().map_or(PgType(1009), |row| {
-            PgType(if row.3 == 0 { 1009 } else { row.3 })
-        })
+        match self.type_info() {
+            Some(&(_, _, _, array_oid, ..)) if array_oid != 0 => PgType(array_oid),
+            _ => TEXT_ARRAY,
+        }
     }
 
     /// Returns the element type of an array type.
@@ -123,10 +132,11 @@ impl PgType {
         match self {
             PgType::INT2VECTOR => Some(PgType::INT2),
             PgType::OIDVECTOR => Some(PgType::OID),
+            PgType(0) => None,
             PgType(oid) => ALL_TYPES
                 .iter()
-                .find(|row| row.3 == oid && oid != 0)
-                .map(|row| PgType(row.0)),
+                .find(|(_, _, _, array_oid, ..)| *array_oid == oid)
+                .map(|(element_oid, ..)| PgType(*element_oid)),
         }
     }
 
@@ -141,33 +151,59 @@ impl PgType {
             "string" => "text",
             "regprocedure" => "regproc",
             // These are the domain types that Postgres defines in `information_schema`.
-            "sql_identifier" | "cardinal_number" | "character_data" | "yes_or_no"
-            | "time_stamp" => {
-                return Some(if name == "cardinal_number" {
-                    PgType::INT4
-                } else {
-                    PgType::NAME
-                });
+            "cardinal_number" => return Some(PgType::INT4),
+            "sql_identifier" | "character_data" | "yes_or_no" | "time_stamp" => {
+                return Some(PgType::NAME);
             }
             other => other,
         };
-        if let Some(item) = name.strip_suffix("[]").or_else(|| name.strip_prefix('_')) {
-            return PgType::from_name(item).map(PgType::array_type);
+
+        if let Some(element_name) = name.strip_suffix("[]").or_else(|| name.strip_prefix('_')) {
+            return PgType::from_name(element_name).map(PgType::array_type);
         }
+
         ALL_TYPES
             .iter()
-            .find(|row| row.1 == name || row.5 == name)
-            .map(|row| PgType(row.0))
+            .find(|(_, catalog_name, .., display_name)| {
+                *catalog_name == name || *display_name == name
+            })
+            .map(|(oid, ..)| PgType(*oid))
     }
 
     /// Returns the display name.
     #[must_use]
     pub fn name(self) -> String {
         match (self.type_info(), self.element_type()) {
-            (Some(row), _) => row.5.to_owned(),
+            (Some((.., display_name)), _) => (*display_name).to_owned(),
             (None, Some(item)) => format!("{}[]", item.name()),
             (None, None) => "???".to_owned(),
         }
+    }
+
+    /// Returns this type, or `text` if it is not known.
+    pub(crate) fn or_text(self) -> PgType {
+        if self == PgType::UNKNOWN {
+            PgType::TEXT
+        } else {
+            self
+        }
+    }
+
+    /// Returns the first of `types` that is known, or `text` if none is.
+    pub(crate) fn first_known(mut types: impl Iterator<Item = PgType>) -> PgType {
+        types
+            .find(|ty| *ty != PgType::UNKNOWN)
+            .unwrap_or(PgType::TEXT)
+    }
+
+    /// Returns whether this is `int2vector` or `oidvector`.
+    pub(crate) fn is_vector(self) -> bool {
+        matches!(self, PgType::INT2VECTOR | PgType::OIDVECTOR)
+    }
+
+    /// Returns the subscript of the first element. Postgres indexes vectors from 0, and arrays from 1.
+    pub(crate) fn first_subscript(self) -> i64 {
+        if self.is_vector() { 0 } else { 1 }
     }
 
     pub(crate) fn is_text(self) -> bool {

@@ -1,21 +1,8 @@
 //! The rows of the system tables that describe views and their dependencies.
 
-use super::{
-    PG_CLASS_OID, PG_REWRITE_OID, Relation, SystemTableBuilder, USER_NAME, int_datum, oid_for_name,
-    text_datum,
-};
+use super::builder::{SystemTableBuilder, int_datum, text_datum};
+use super::objects::{PG_CLASS_OID, PG_REWRITE_OID, Relation, USER_NAME, View, oid_for_name};
 use crate::datum::Datum;
-
-/// The properties of a [`Relation`] that is a view.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct View {
-    /// The defining query or statement.
-    pub definition: String,
-    /// Whether the view is listed in `pg_matviews` instead of `pg_views`.
-    pub is_materialized: bool,
-    /// The names of the relations that the view reads.
-    pub inputs: Vec<String>,
-}
 
 impl SystemTableBuilder<'_> {
     /// Adds the rows that only a view has. `table` holds the columns that name it in `information_schema`.

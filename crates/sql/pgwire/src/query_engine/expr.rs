@@ -1,16 +1,18 @@
 //! Compiles expressions: resolves names, and infers the types of string literals from their context.
 
-use super::functions::compile_scalar_call;
-use super::names::{resolve_type, unqualified_name};
+use super::compiler::{Compiler, Scope};
+use super::functions::{compile_scalar_call, is_called_without_parens, record_field_type};
+use super::names::{normalize_ident, resolve_type, unqualified_name};
+use super::plan::{CompiledExpr, EvalContext, ScopeColumn, evaluate_all};
 use super::scalar::{
     arithmetic_result_type, eval_arithmetic, eval_predicate, is_test, matches_like,
 };
-use super::select::{Compiler, Scope, normalize_ident};
-use super::{CompiledExpr, EvalContext, Result, query_error, unsupported_error};
-use crate::datum::Datum;
+use crate::catalog::PG_CLASS_OID;
+use crate::datum::{Datum, format_vector};
+use crate::error::{Result, query_error, unsupported_error};
 use crate::types::PgType;
 use sqlparser::ast::{
-    AccessExpr, BinaryOperator, CaseWhen, DataType, Expr, FunctionArguments, Subscript,
+    AccessExpr, BinaryOperator, CaseWhen, DataType, Expr, FunctionArguments, Query, Subscript,
     TrimWhereField, UnaryOperator, Value,
 };
 use std::rc::Rc;
@@ -42,79 +44,103 @@ impl CompiledExpr {
         {
             parameter.set(to);
         }
+
         if self.ty == to {
             return self;
         }
-        let (from, is_set, known) = (self.ty, self.is_set, self.constant.clone());
-        if let (Some(value), false) = (&known, to.is_oid_alias())
-            && let Some(value) = value.cast(to)
+
+        // A cast to an OID alias needs the catalog, so it must wait until the query runs.
+        if !to.is_oid_alias()
+            && let Some(constant) = &self.constant
+            && let Some(value) = constant.cast(to)
         {
             return CompiledExpr::constant(to, value);
         }
-        let inner = self.eval_fn;
-        let run = move |env: &EvalContext<'_>| {
-            let value = inner(env)?;
-            let cast = match (&value, to.is_oid_alias()) {
-                (Datum::Null, _) => Some(Datum::Null),
-                (value, true) => env.data.catalog.resolve_object(value, to),
-                // Postgres prints `int2vector` and `oidvector` values without the braces that arrays have.
-                (Datum::Array(items), false)
-                    if matches!(from, PgType::INT2VECTOR | PgType::OIDVECTOR) && to.is_text() =>
-                {
-                    Some(Datum::text(
-                        items
-                            .iter()
-                            .map(Datum::to_text)
-                            .collect::<Vec<_>>()
-                            .join(" "),
-                    ))
-                }
-                (value, false) => value.cast(to),
-            };
-            match cast {
-                Some(cast) => Ok(cast),
-                None if to == PgType::REGCLASS => query_error(
-                    "42P01",
-                    format!("relation \"{}\" does not exist", value.to_text()),
-                ),
-                None => query_error(
-                    "22P02",
-                    format!(
-                        "invalid input syntax for type {}: \"{}\"",
-                        to.name(),
-                        value.to_text()
-                    ),
-                ),
-            }
-        };
+
+        let CompiledExpr {
+            ty: from,
+            is_set,
+            eval_fn,
+            ..
+        } = self;
         CompiledExpr {
             is_set,
-            ..CompiledExpr::new(to, run)
+            ..CompiledExpr::new(to, move |env| cast_value(&eval_fn(env)?, from, to, env))
         }
     }
 }
 
+/// Casts a value while the query runs. Fails if the type `to` cannot represent it.
+fn cast_value(value: &Datum, from: PgType, to: PgType, env: &EvalContext<'_>) -> Result<Datum> {
+    let cast = match value {
+        Datum::Null => Some(Datum::Null),
+        _ if to.is_oid_alias() => env.data.catalog.resolve_object(value, to),
+        Datum::Array(items) if from.is_vector() && to.is_text() => {
+            Some(Datum::text(format_vector(items)))
+        }
+        _ => value.cast(to),
+    };
+
+    match cast {
+        Some(cast) => Ok(cast),
+        None if to == PgType::REGCLASS => query_error(
+            "42P01",
+            format!("relation \"{}\" does not exist", value.to_text()),
+        ),
+        None => query_error(
+            "22P02",
+            format!(
+                "invalid input syntax for type {}: \"{}\"",
+                to.name(),
+                value.to_text()
+            ),
+        ),
+    }
+}
+
 /// Coerces two operands to comparable types. A string literal takes the type of the other operand.
-fn coerce_operands(a: CompiledExpr, b: CompiledExpr) -> (CompiledExpr, CompiledExpr) {
-    let target = |ty: PgType| if ty.is_oid_alias() { PgType::OID } else { ty };
-    match (a.ty, b.ty) {
-        (PgType::UNKNOWN, ty) if ty != PgType::UNKNOWN => {
-            let is_name = ty.is_oid_alias()
-                && a.constant
-                    .as_ref()
-                    .is_some_and(|value| value.as_int().is_none());
-            (a.cast(if is_name { ty } else { target(ty) }), b)
+fn coerce_operands(left: CompiledExpr, right: CompiledExpr) -> (CompiledExpr, CompiledExpr) {
+    match (left.ty, right.ty) {
+        (PgType::UNKNOWN, PgType::UNKNOWN) => (left, right),
+        (PgType::UNKNOWN, ty) => (coerce_literal(left, ty), right),
+        (ty, PgType::UNKNOWN) => (left, coerce_literal(right, ty)),
+        (text, number) if text.is_text() && number.is_number() => (left.cast(number), right),
+        (number, text) if number.is_number() && text.is_text() => (left, right.cast(number)),
+        _ => (left, right),
+    }
+}
+
+/// Casts a literal to `ty`. For an OID alias, only an object's name is looked up; anything else becomes a plain OID.
+fn coerce_literal(literal: CompiledExpr, ty: PgType) -> CompiledExpr {
+    let is_object_name = matches!(&literal.constant, Some(value) if value.as_int().is_none());
+
+    if ty.is_oid_alias() && !is_object_name {
+        literal.cast(PgType::OID)
+    } else {
+        literal.cast(ty)
+    }
+}
+
+/// Selects whether a comparison must hold for any element or for all of them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Quantifier {
+    Any,
+    All,
+}
+
+#[derive(Clone, Copy)]
+enum CaseSensitivity {
+    Sensitive,
+    Insensitive,
+}
+
+impl CaseSensitivity {
+    /// Returns the text of `value` in the form in which it is compared.
+    fn fold(self, value: &Datum) -> String {
+        match self {
+            CaseSensitivity::Sensitive => value.to_text(),
+            CaseSensitivity::Insensitive => value.to_text().to_lowercase(),
         }
-        (ty, PgType::UNKNOWN) if ty != PgType::UNKNOWN => {
-            let (b, a) = coerce_operands(b, a);
-            (a, b)
-        }
-        (ty, other) if ty.is_text() && other.is_number() => (a.cast(other), b),
-        (ty, other) if ty.is_number() && other.is_text() => {
-            let b = b.cast(ty);
-            (a, b)
-        }
-        _ => (a, b),
     }
 }
 
@@ -123,6 +149,7 @@ impl Compiler<'_> {
         self.compile_nested(1, |this| this.compile_common_expr(expr, scope))
     }
 
+    /// Compiles names, literals, casts and operators, and passes other expressions on.
     fn compile_common_expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         match expr {
             Expr::Identifier(ident) => self.resolve_column(None, &normalize_ident(ident), scope),
@@ -134,17 +161,7 @@ impl Compiler<'_> {
                 ),
                 _ => unsupported_error("incomplete qualified name"),
             },
-            Expr::Value(value) => match &value.value {
-                Value::Placeholder(name) => self.compile_parameter(name),
-                value => {
-                    let code = compile_literal(value)?;
-                    let bytes = code.constant.as_ref().map_or(0, Datum::byte_len);
-                    self.add_compiled_size(bytes / 64)?;
-                    // A cast to an array can make a value of each character.
-                    self.budget.charge_memory(bytes * size_of::<Datum>())?;
-                    Ok(code)
-                }
-            },
+            Expr::Value(value) => self.compile_value(&value.value),
             Expr::Nested(inner) => self.compile_expr(inner, scope),
             Expr::Collate { expr, collation } => match unqualified_name(collation).as_str() {
                 "default" | "C" | "POSIX" => self.compile_expr(expr, scope),
@@ -168,39 +185,36 @@ impl Compiler<'_> {
             }
             Expr::UnaryOp { op, expr } => self.compile_unary(op, expr, scope),
             Expr::BinaryOp { left, op, right } => self.compile_binary(left, op, right, scope),
-            Expr::IsNull(a) => self.compile_is_predicate(a, scope, |value| value.is_null()),
-            Expr::IsNotNull(a) => self.compile_is_predicate(a, scope, |value| !value.is_null()),
-            Expr::IsTrue(a) => {
-                self.compile_is_predicate(a, scope, |value| *value == Datum::Bool(true))
+            Expr::IsNull(operand) => {
+                self.compile_is_predicate(operand, scope, |value| value.is_null())
             }
-            Expr::IsNotTrue(a) => {
-                self.compile_is_predicate(a, scope, |value| *value != Datum::Bool(true))
+            Expr::IsNotNull(operand) => {
+                self.compile_is_predicate(operand, scope, |value| !value.is_null())
             }
-            Expr::IsFalse(a) => {
-                self.compile_is_predicate(a, scope, |value| *value == Datum::Bool(false))
+            Expr::IsTrue(operand) => {
+                self.compile_is_predicate(operand, scope, |value| *value == Datum::Bool(true))
             }
-            Expr::IsNotFalse(a) => {
-                self.compile_is_predicate(a, scope, |value| *value != Datum::Bool(false))
+            Expr::IsNotTrue(operand) => {
+                self.compile_is_predicate(operand, scope, |value| *value != Datum::Bool(true))
             }
-            Expr::IsDistinctFrom(a, b) => self.compile_distinct_from(a, b, scope, true),
-            Expr::IsNotDistinctFrom(a, b) => self.compile_distinct_from(a, b, scope, false),
+            Expr::IsFalse(operand) => {
+                self.compile_is_predicate(operand, scope, |value| *value == Datum::Bool(false))
+            }
+            Expr::IsNotFalse(operand) => {
+                self.compile_is_predicate(operand, scope, |value| *value != Datum::Bool(false))
+            }
+            Expr::IsDistinctFrom(left, right) => {
+                self.compile_distinct_from(left, right, scope, true)
+            }
+            Expr::IsNotDistinctFrom(left, right) => {
+                self.compile_distinct_from(left, right, scope, false)
+            }
             Expr::Between {
                 expr,
                 negated,
                 low,
                 high,
-            } => {
-                let low = self.compile_comparison(expr, ">=", low, scope)?;
-                let high = self.compile_comparison(expr, "<=", high, scope)?;
-                let negated = *negated;
-                Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-                    Ok(match (low.evaluate(env)?, high.evaluate(env)?) {
-                        (Datum::Bool(false), _) | (_, Datum::Bool(false)) => Datum::Bool(negated),
-                        (Datum::Bool(true), Datum::Bool(true)) => Datum::Bool(!negated),
-                        _ => Datum::Null,
-                    })
-                }))
-            }
+            } => self.compile_between(expr, low, high, *negated, scope),
             Expr::Like {
                 negated,
                 expr,
@@ -212,7 +226,7 @@ impl Compiler<'_> {
                 pattern,
                 escape_char.as_deref(),
                 *negated,
-                false,
+                CaseSensitivity::Sensitive,
                 scope,
             ),
             Expr::ILike {
@@ -221,7 +235,14 @@ impl Compiler<'_> {
                 pattern,
                 escape_char,
                 ..
-            } => self.compile_like(expr, pattern, escape_char.as_deref(), *negated, true, scope),
+            } => self.compile_like(
+                expr,
+                pattern,
+                escape_char.as_deref(),
+                *negated,
+                CaseSensitivity::Insensitive,
+                scope,
+            ),
             Expr::InList {
                 expr,
                 list,
@@ -236,22 +257,26 @@ impl Compiler<'_> {
                 negated,
             } => {
                 let values = Expr::Subquery(subquery.clone());
-                Ok(negate_if(
-                    self.compile_any_all(expr, &BinaryOperator::Eq, &values, false, scope)?,
-                    *negated,
-                ))
+                let is_in = self.compile_any_all(
+                    expr,
+                    &BinaryOperator::Eq,
+                    &values,
+                    Quantifier::Any,
+                    scope,
+                )?;
+                Ok(negate_if(is_in, *negated))
             }
             Expr::AnyOp {
                 left,
                 compare_op,
                 right,
                 ..
-            } => self.compile_any_all(left, compare_op, right, false, scope),
+            } => self.compile_any_all(left, compare_op, right, Quantifier::Any, scope),
             Expr::AllOp {
                 left,
                 compare_op,
                 right,
-            } => self.compile_any_all(left, compare_op, right, true, scope),
+            } => self.compile_any_all(left, compare_op, right, Quantifier::All, scope),
             Expr::Case {
                 operand,
                 conditions,
@@ -267,95 +292,145 @@ impl Compiler<'_> {
         }
     }
 
+    /// Compiles calls, subqueries and composite values, and passes other expressions on.
     fn compile_other_expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         match expr {
             Expr::Function(function) => self.compile_call(function, scope),
-            Expr::Exists { subquery, negated } => {
-                let (node, negated) = (self.compile_query(subquery, Some(scope))?, *negated);
-                Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-                    Ok(Datum::Bool(
-                        (node.rows_fn)(&env.subquery_context())?.is_empty() == negated,
-                    ))
-                }))
-            }
-            Expr::Subquery(query) => {
-                let node = self.compile_query(query, Some(scope))?;
-                let ty = node
-                    .columns
-                    .first()
-                    .map_or(PgType::TEXT, |column| column.ty);
-                Ok(CompiledExpr::new(ty, move |env| {
-                    match &(node.rows_fn)(&env.subquery_context())?[..] {
-                        [] => Ok(Datum::Null),
-                        [row] => Ok(row[0].clone()),
-                        _ => query_error(
-                            "21000",
-                            "more than one row returned by a subquery used as an expression",
-                        ),
-                    }
-                }))
-            }
-            Expr::Tuple(items) => {
-                let items = items
-                    .iter()
-                    .map(|item| self.compile_expr(item, scope))
-                    .collect::<Result<Vec<CompiledExpr>>>()?;
-                Ok(CompiledExpr::new(PgType::RECORD, move |env| {
-                    let fields = items
-                        .iter()
-                        .map(|item| Ok(("", item.evaluate(env)?)))
-                        .collect::<Result<Vec<_>>>()?;
-                    Ok(Datum::Record(fields.into()))
-                }))
-            }
-            Expr::Array(array) => {
-                let items = array
-                    .elem
-                    .iter()
-                    .map(|item| self.compile_expr(item, scope))
-                    .collect::<Result<Vec<CompiledExpr>>>()?;
-                let ty = items
-                    .iter()
-                    .map(|item| item.ty)
-                    .find(|ty| *ty != PgType::UNKNOWN)
-                    .unwrap_or(PgType::TEXT);
-                let items: Vec<CompiledExpr> =
-                    items.into_iter().map(|item| item.cast(ty)).collect();
-                Ok(CompiledExpr::new(ty.array_type(), move |env| {
-                    Ok(Datum::Array(
-                        items
-                            .iter()
-                            .map(|item| item.evaluate(env))
-                            .collect::<Result<Vec<_>>>()?
-                            .into(),
-                    ))
-                }))
-            }
+            Expr::Exists { subquery, negated } => self.compile_exists(subquery, *negated, scope),
+            Expr::Subquery(query) => Ok(self.compile_query(query, Some(scope))?.into_scalar()),
+            Expr::Tuple(fields) => self.compile_tuple(fields, scope),
+            Expr::Array(array) => self.compile_array(&array.elem, scope),
             Expr::CompoundFieldAccess { root, access_chain } => {
-                // In an expression such as `i.indkey[0]`, the first two identifiers form a qualified column name, so
-                // resolve them together.
-                let (root, rest) = match (&**root, &access_chain[..]) {
-                    (
-                        Expr::Identifier(table),
-                        [AccessExpr::Dot(Expr::Identifier(name)), rest @ ..],
-                    ) => (
-                        self.resolve_column(
-                            Some(&normalize_ident(table)),
-                            &normalize_ident(name),
-                            scope,
-                        )?,
-                        rest,
-                    ),
-                    (root, rest) => (self.compile_expr(root, scope)?, rest),
-                };
-                self.compile_nested(rest.len(), |this| {
-                    rest.iter().try_fold(root, |value, one| {
-                        this.compile_subscript_or_field(value, one, scope)
-                    })
-                })
+                self.compile_access_chain(root, access_chain, scope)
             }
             other => self.compile_keyword_function(other, scope),
         }
+    }
+
+    /// Compiles the expressions in order.
+    pub(super) fn compile_exprs<'e>(
+        &mut self,
+        exprs: impl IntoIterator<Item = &'e Expr>,
+        scope: &Scope<'_>,
+    ) -> Result<Vec<CompiledExpr>> {
+        let mut compiled = Vec::new();
+        for expr in exprs {
+            compiled.push(self.compile_expr(expr, scope)?);
+        }
+
+        Ok(compiled)
+    }
+
+    /// Compiles the expression of an optional clause.
+    pub(super) fn compile_optional(
+        &mut self,
+        expr: Option<&Expr>,
+        scope: &Scope<'_>,
+    ) -> Result<Option<CompiledExpr>> {
+        match expr {
+            Some(expr) => self.compile_expr(expr, scope).map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Compiles a parameter or a literal.
+    fn compile_value(&mut self, value: &Value) -> Result<CompiledExpr> {
+        if let Value::Placeholder(name) = value {
+            return self.compile_parameter(name);
+        }
+
+        let literal = compile_literal(value)?;
+        let bytes = literal.constant.as_ref().map_or(0, Datum::byte_len);
+        self.add_compiled_size(bytes / 64)?;
+        // A cast to an array can make a value of each character.
+        self.budget.charge_memory(bytes * size_of::<Datum>())?;
+
+        Ok(literal)
+    }
+
+    fn compile_between(
+        &mut self,
+        expr: &Expr,
+        low: &Expr,
+        high: &Expr,
+        negated: bool,
+        scope: &Scope<'_>,
+    ) -> Result<CompiledExpr> {
+        let low = self.compile_comparison(expr, ">=", low, scope)?;
+        let high = self.compile_comparison(expr, "<=", high, scope)?;
+
+        Ok(CompiledExpr::new(PgType::BOOL, move |env| {
+            Ok(match (low.evaluate(env)?, high.evaluate(env)?) {
+                (Datum::Bool(false), _) | (_, Datum::Bool(false)) => Datum::Bool(negated),
+                (Datum::Bool(true), Datum::Bool(true)) => Datum::Bool(!negated),
+                _ => Datum::Null,
+            })
+        }))
+    }
+
+    fn compile_exists(
+        &mut self,
+        subquery: &Query,
+        negated: bool,
+        scope: &Scope<'_>,
+    ) -> Result<CompiledExpr> {
+        let node = self.compile_query(subquery, Some(scope))?;
+
+        Ok(CompiledExpr::new(PgType::BOOL, move |env| {
+            let exists = !(node.rows_fn)(&env.subquery_context())?.is_empty();
+            Ok(Datum::Bool(exists != negated))
+        }))
+    }
+
+    fn compile_tuple(&mut self, fields: &[Expr], scope: &Scope<'_>) -> Result<CompiledExpr> {
+        let fields = self.compile_exprs(fields, scope)?;
+
+        Ok(CompiledExpr::new(PgType::RECORD, move |env| {
+            let values = evaluate_all(&fields, env)?;
+            Ok(Datum::Record(
+                values.into_iter().map(|value| ("", value)).collect(),
+            ))
+        }))
+    }
+
+    fn compile_array(&mut self, items: &[Expr], scope: &Scope<'_>) -> Result<CompiledExpr> {
+        let items = self.compile_exprs(items, scope)?;
+
+        let element_type = PgType::first_known(items.iter().map(|item| item.ty));
+        let items: Vec<CompiledExpr> = items
+            .into_iter()
+            .map(|item| item.cast(element_type))
+            .collect();
+
+        Ok(CompiledExpr::new(element_type.array_type(), move |env| {
+            Ok(Datum::Array(evaluate_all(&items, env)?.into()))
+        }))
+    }
+
+    /// Compiles an expression that is followed by subscripts and field names.
+    fn compile_access_chain(
+        &mut self,
+        root: &Expr,
+        chain: &[AccessExpr],
+        scope: &Scope<'_>,
+    ) -> Result<CompiledExpr> {
+        // In an expression such as `i.indkey[0]`, the first two identifiers form a qualified column name, so
+        // resolve them together.
+        let (mut value, accesses) = match (root, chain) {
+            (Expr::Identifier(table), [AccessExpr::Dot(Expr::Identifier(name)), rest @ ..]) => {
+                let table = normalize_ident(table);
+                let column = self.resolve_column(Some(&table), &normalize_ident(name), scope)?;
+                (column, rest)
+            }
+            _ => (self.compile_expr(root, scope)?, chain),
+        };
+
+        self.compile_nested(accesses.len(), |this| {
+            for access in accesses {
+                value = this.compile_subscript_or_field(value, access, scope)?;
+            }
+            Ok(value)
+        })
     }
 
     /// Compiles functions that have keyword syntax, such as `SUBSTRING`.
@@ -367,12 +442,13 @@ impl Compiler<'_> {
                 substring_for,
                 ..
             } => {
-                let parts = [Some(expr), substring_from.as_ref(), substring_for.as_ref()];
-                let arguments = parts
-                    .into_iter()
-                    .flatten()
-                    .map(|part| self.compile_expr(part, scope))
-                    .collect::<Result<_>>()?;
+                let parts = [
+                    Some(&**expr),
+                    substring_from.as_deref(),
+                    substring_for.as_deref(),
+                ];
+                let arguments = self.compile_exprs(parts.into_iter().flatten(), scope)?;
+
                 compile_scalar_call("substring", arguments)
             }
             Expr::Trim {
@@ -386,15 +462,13 @@ impl Compiler<'_> {
                     Some(TrimWhereField::Trailing) => "rtrim",
                     Some(TrimWhereField::Both) | None => "btrim",
                 };
-                let chars = trim_what
-                    .as_deref()
-                    .or_else(|| trim_characters.as_ref().and_then(|all| all.first()));
-                let parts = [Some(&**expr), chars];
-                let arguments = parts
-                    .into_iter()
-                    .flatten()
-                    .map(|part| self.compile_expr(part, scope))
-                    .collect::<Result<_>>()?;
+                let characters = match trim_what {
+                    Some(characters) => Some(&**characters),
+                    None => trim_characters.as_ref().and_then(|list| list.first()),
+                };
+
+                let arguments =
+                    self.compile_exprs(std::iter::once(&**expr).chain(characters), scope)?;
                 compile_scalar_call(name, arguments)
             }
             other => unsupported_error(format!(
@@ -406,14 +480,14 @@ impl Compiler<'_> {
     /// Compiles a parameter reference such as `$1`. This is used only to infer the parameter's type, so the expression
     /// evaluates to `NULL`.
     fn compile_parameter(&self, name: &str) -> Result<CompiledExpr> {
-        let number = name
-            .trim_start_matches('$')
-            .parse::<usize>()
-            .ok()
-            .and_then(|number| number.checked_sub(1));
-        let Some(ty) = number.and_then(|at| self.parameter_types.get(at)) else {
+        let index = match name.trim_start_matches('$').parse::<usize>() {
+            Ok(number) => number.checked_sub(1),
+            Err(_) => None,
+        };
+        let Some(ty) = index.and_then(|index| self.parameter_types.get(index)) else {
             return query_error("42P02", format!("there is no parameter {name}"));
         };
+
         Ok(CompiledExpr {
             inferred_parameter_type: Some(Rc::clone(ty)),
             ..CompiledExpr::constant(ty.get(), Datum::Null)
@@ -427,32 +501,28 @@ impl Compiler<'_> {
         name: &str,
         scope: &Scope<'_>,
     ) -> Result<CompiledExpr> {
-        let (mut depth, mut at) = (0, Some(scope));
-        while let Some(scope) = at {
-            let is_match = |column: &super::ScopeColumn| {
-                column.name == name && table.is_none_or(|table| column.table == table)
-            };
+        let is_match = |column: &ScopeColumn| {
+            column.name == name && table.is_none_or(|table| column.table == table)
+        };
+
+        let innermost_first = std::iter::successors(Some(scope), |scope| scope.outer);
+        for (depth, scope) in innermost_first.enumerate() {
             if let Some(index) = scope.columns.iter().position(is_match) {
                 scope.is_referenced.set(true);
-                return Ok(CompiledExpr::new(scope.columns[index].ty, move |env| {
-                    let mut env = env;
-                    for _ in 0..depth {
-                        env = env.outer.expect("a subquery should have an outer row");
-                    }
-                    Ok(env.row[index].clone())
-                }));
+                return Ok(column_reference(scope.columns[index].ty, depth, index));
             }
-            (depth, at) = (depth + 1, scope.outer);
         }
+
         if name == "tableoid" {
             return Ok(CompiledExpr::constant(
                 PgType::OID,
-                Datum::Int(crate::catalog::PG_CLASS_OID),
+                Datum::Int(PG_CLASS_OID),
             ));
         }
-        if table.is_none() && super::functions::is_called_without_parens(name) {
+        if table.is_none() && is_called_without_parens(name) {
             return compile_scalar_call(name, Vec::new());
         }
+
         let name = table.map_or_else(|| name.to_owned(), |table| format!("{table}.{name}"));
         query_error("42703", format!("column \"{name}\" does not exist"))
     }
@@ -464,6 +534,7 @@ impl Compiler<'_> {
         scope: &Scope<'_>,
     ) -> Result<CompiledExpr> {
         let value = self.compile_expr(expr, scope)?;
+
         match op {
             UnaryOperator::Not => Ok(CompiledExpr::new(PgType::BOOL, move |env| {
                 Ok(match value.evaluate(env)? {
@@ -475,11 +546,12 @@ impl Compiler<'_> {
             UnaryOperator::Minus => {
                 let ty = value.ty;
                 let zero = Datum::Int(0);
+
                 match &value.constant {
-                    Some(known) => Ok(CompiledExpr::constant(
-                        ty,
-                        eval_arithmetic("-", &zero, known, ty)?,
-                    )),
+                    Some(constant) => {
+                        let negated = eval_arithmetic("-", &zero, constant, ty)?;
+                        Ok(CompiledExpr::constant(ty, negated))
+                    }
                     None => Ok(CompiledExpr::new(ty, move |env| {
                         eval_arithmetic("-", &zero, &value.evaluate(env)?, ty)
                     })),
@@ -496,57 +568,20 @@ impl Compiler<'_> {
         right: &Expr,
         scope: &Scope<'_>,
     ) -> Result<CompiledExpr> {
-        if let BinaryOperator::And | BinaryOperator::Or = op {
-            let (a, b) = (
-                self.compile_expr(left, scope)?,
-                self.compile_expr(right, scope)?,
-            );
-            let decisive = Datum::Bool(matches!(op, BinaryOperator::Or));
-            return Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-                let first = a.evaluate(env)?;
-                if first == decisive {
-                    return Ok(first);
-                }
-                let second = b.evaluate(env)?;
-                Ok(if second == decisive || !first.is_null() {
-                    second
-                } else {
-                    first
-                })
-            }));
-        }
         let operator = operator_symbol(op);
         if is_test(&operator) {
             return self.compile_comparison(left, &operator, right, scope);
         }
-        let (a, b) = (
-            self.compile_expr(left, scope)?,
-            self.compile_expr(right, scope)?,
-        );
-        if operator == "||" {
-            let ty = if a.ty.element_type().is_some() {
-                a.ty
-            } else if b.ty.element_type().is_some() {
-                b.ty
-            } else {
-                PgType::TEXT
-            };
-            return Ok(CompiledExpr::new(ty, move |env| {
-                Ok(match (a.evaluate(env)?, b.evaluate(env)?) {
-                    (Datum::Null, _) | (_, Datum::Null) => Datum::Null,
-                    (Datum::Array(a), Datum::Array(b)) => {
-                        Datum::Array([&a[..], &b].concat().into())
-                    }
-                    (Datum::Array(a), b) => Datum::Array([&a[..], &[b]].concat().into()),
-                    (a, b) => Datum::text(a.to_text() + &b.to_text()),
-                })
-            }));
-        }
-        let ty = arithmetic_result_type(a.ty, b.ty);
-        let (a, b) = coerce_operands(a, b);
-        Ok(CompiledExpr::new(ty, move |env| {
-            eval_arithmetic(&operator, &a.evaluate(env)?, &b.evaluate(env)?, ty)
-        }))
+
+        let left = self.compile_expr(left, scope)?;
+        let right = self.compile_expr(right, scope)?;
+
+        Ok(match op {
+            BinaryOperator::And => logical_operator(left, right, Datum::Bool(false)),
+            BinaryOperator::Or => logical_operator(left, right, Datum::Bool(true)),
+            _ if operator == "||" => concatenation(left, right),
+            _ => arithmetic_operator(left, operator, right),
+        })
     }
 
     fn compile_comparison(
@@ -556,20 +591,22 @@ impl Compiler<'_> {
         right: &Expr,
         scope: &Scope<'_>,
     ) -> Result<CompiledExpr> {
-        let (a, b) = coerce_operands(
-            self.compile_expr(left, scope)?,
-            self.compile_expr(right, scope)?,
-        );
+        let left = self.compile_expr(left, scope)?;
+        let right = self.compile_expr(right, scope)?;
+        let (left, right) = coerce_operands(left, right);
         let operator = operator.to_owned();
-        Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-            let left = a.evaluate(env)?;
-            let right = b.evaluate(env)?;
 
+        Ok(CompiledExpr::new(PgType::BOOL, move |env| {
+            let left = left.evaluate(env)?;
+            let right = right.evaluate(env)?;
+
+            // The array operators compare each element of one operand with each element of the other.
             if let ("@>" | "<@" | "&&", Datum::Array(left), Datum::Array(right)) =
                 (operator.as_str(), &left, &right)
             {
                 env.data.budget.charge(left.len() * right.len())?;
             }
+
             eval_predicate(&operator, &left, &right)
         }))
     }
@@ -588,18 +625,23 @@ impl Compiler<'_> {
 
     fn compile_distinct_from(
         &mut self,
-        a: &Expr,
-        b: &Expr,
+        left: &Expr,
+        right: &Expr,
         scope: &Scope<'_>,
         is_distinct: bool,
     ) -> Result<CompiledExpr> {
-        let (a, b) = coerce_operands(self.compile_expr(a, scope)?, self.compile_expr(b, scope)?);
+        let left = self.compile_expr(left, scope)?;
+        let right = self.compile_expr(right, scope)?;
+        let (left, right) = coerce_operands(left, right);
+
         Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-            let (a, b) = (a.evaluate(env)?, b.evaluate(env)?);
-            let differs = if a.is_null() || b.is_null() {
-                a.is_null() != b.is_null()
+            let left = left.evaluate(env)?;
+            let right = right.evaluate(env)?;
+
+            let differs = if left.is_null() || right.is_null() {
+                left.is_null() != right.is_null()
             } else {
-                eval_predicate("<>", &a, &b)? == Datum::Bool(true)
+                eval_predicate("<>", &left, &right)? == Datum::Bool(true)
             };
             Ok(Datum::Bool(differs == is_distinct))
         }))
@@ -611,35 +653,27 @@ impl Compiler<'_> {
         pattern: &Expr,
         escape: Option<&Expr>,
         negated: bool,
-        ignores_case: bool,
+        case: CaseSensitivity,
         scope: &Scope<'_>,
     ) -> Result<CompiledExpr> {
-        let (value, pattern) = (
-            self.compile_expr(expr, scope)?,
-            self.compile_expr(pattern, scope)?,
-        );
-        let escape = escape
-            .map(|escape| self.compile_expr(escape, scope))
-            .transpose()?;
+        let value = self.compile_expr(expr, scope)?;
+        let pattern = self.compile_expr(pattern, scope)?;
+
+        let escape = self.compile_optional(escape, scope)?;
         let escape = match escape.and_then(|escape| escape.constant) {
             Some(escape) => escape.to_text().chars().next(),
             None => Some('\\'),
         };
+
         Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-            let (value, pattern) = (value.evaluate(env)?, pattern.evaluate(env)?);
+            let value = value.evaluate(env)?;
+            let pattern = pattern.evaluate(env)?;
             if value.is_null() || pattern.is_null() {
                 return Ok(Datum::Null);
             }
-            let text = |value: &Datum| {
-                if ignores_case {
-                    value.to_text().to_lowercase()
-                } else {
-                    value.to_text()
-                }
-            };
-            Ok(Datum::Bool(
-                matches_like(&text(&value), &text(&pattern), escape) != negated,
-            ))
+
+            let is_match = matches_like(&case.fold(&value), &case.fold(&pattern), escape);
+            Ok(Datum::Bool(is_match != negated))
         }))
     }
 
@@ -649,11 +683,13 @@ impl Compiler<'_> {
         list: &[Expr],
         scope: &Scope<'_>,
     ) -> Result<CompiledExpr> {
-        let tests = list
-            .iter()
-            .map(|item| self.compile_comparison(expr, "=", item, scope))
-            .collect::<Result<Vec<CompiledExpr>>>()?;
+        let mut tests = Vec::new();
+        for item in list {
+            tests.push(self.compile_comparison(expr, "=", item, scope)?);
+        }
+
         Ok(CompiledExpr::new(PgType::BOOL, move |env| {
+            // Without a match, the result is `NULL` if any comparison was `NULL`, and otherwise false.
             let mut result = Datum::Bool(false);
             for test in &tests {
                 match test.evaluate(env)? {
@@ -672,58 +708,52 @@ impl Compiler<'_> {
         left: &Expr,
         operator: &BinaryOperator,
         right: &Expr,
-        is_all: bool,
+        quantifier: Quantifier,
         scope: &Scope<'_>,
     ) -> Result<CompiledExpr> {
-        let (value, operator) = (self.compile_expr(left, scope)?, operator_symbol(operator));
-        let mut right = right;
-        while let Expr::Nested(inner) = right {
-            right = inner;
-        }
-        let items = if let Expr::Subquery(query) = right {
-            let node = self.compile_query(query, Some(scope))?;
-            let ty = node
-                .columns
-                .first()
-                .map_or(PgType::TEXT, |column| column.ty);
-            CompiledExpr::new(ty.array_type(), move |env| {
-                let rows = (node.rows_fn)(&env.subquery_context())?;
-                Ok(Datum::Array(
-                    rows.iter().map(|row| row[0].clone()).collect(),
-                ))
-            })
-        } else {
-            let items = self.compile_expr(right, scope)?;
-            let ty = if value.ty == PgType::UNKNOWN || value.ty.is_oid_alias() {
-                PgType::TEXT
-            } else {
-                value.ty
-            };
-            if items.ty == PgType::UNKNOWN {
-                items.cast(ty.array_type())
-            } else {
-                items
-            }
-        };
+        let value = self.compile_expr(left, scope)?;
+        let operator = operator_symbol(operator);
+        let items = self.compile_quantified_operand(right, value.ty, scope)?;
+
         let value = match items.ty.element_type() {
-            Some(item) if value.ty == PgType::UNKNOWN => value.cast(item),
+            Some(element_type) if value.ty == PgType::UNKNOWN => value.cast(element_type),
             _ => value,
         };
+
         Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-            let (value, items) = (value.evaluate(env)?, items.evaluate(env)?);
-            let Datum::Array(items) = items else {
-                return Ok(Datum::Null);
-            };
-            let mut result = Datum::Bool(is_all);
-            for item in items.iter() {
-                match eval_predicate(&operator, &value, item)? {
-                    Datum::Bool(is) if is != is_all => return Ok(Datum::Bool(is)),
-                    Datum::Null => result = Datum::Null,
-                    _ => {}
-                }
+            let value = value.evaluate(env)?;
+            match items.evaluate(env)? {
+                Datum::Array(items) => eval_quantified(&operator, &value, &items, quantifier),
+                _ => Ok(Datum::Null),
             }
-            Ok(result)
         }))
+    }
+
+    /// Compiles the operand of `ANY` or `ALL` to an array, whose elements are compared with a value of `value_type`.
+    fn compile_quantified_operand(
+        &mut self,
+        mut operand: &Expr,
+        value_type: PgType,
+        scope: &Scope<'_>,
+    ) -> Result<CompiledExpr> {
+        while let Expr::Nested(inner) = operand {
+            operand = inner;
+        }
+        if let Expr::Subquery(query) = operand {
+            return Ok(self.compile_query(query, Some(scope))?.into_array());
+        }
+
+        let items = self.compile_expr(operand, scope)?;
+        if items.ty != PgType::UNKNOWN {
+            return Ok(items);
+        }
+
+        let element_type = if value_type.is_oid_alias() {
+            PgType::TEXT
+        } else {
+            value_type.or_text()
+        };
+        Ok(items.cast(element_type.array_type()))
     }
 
     fn compile_case(
@@ -741,31 +771,27 @@ impl Compiler<'_> {
             };
             whens.push((condition, self.compile_expr(result, scope)?));
         }
-        let otherwise = otherwise
-            .map(|otherwise| self.compile_expr(otherwise, scope))
-            .transpose()?;
-        let results = whens
-            .iter()
-            .map(|(_, result)| result.ty)
-            .chain(otherwise.iter().map(|otherwise| otherwise.ty));
-        let ty = results
-            .into_iter()
-            .find(|ty| *ty != PgType::UNKNOWN)
-            .unwrap_or(PgType::TEXT);
+        let otherwise = self.compile_optional(otherwise, scope)?;
+
+        let results = whens.iter().map(|(_, result)| result).chain(&otherwise);
+        let ty = PgType::first_known(results.map(|result| result.ty));
         let whens: Vec<(CompiledExpr, CompiledExpr)> = whens
             .into_iter()
             .map(|(when, then)| (when, then.cast(ty)))
             .collect();
         let otherwise = otherwise.map(|otherwise| otherwise.cast(ty));
+
         Ok(CompiledExpr::new(ty, move |env| {
             for (when, then) in &whens {
                 if when.is_true(env)? {
                     return then.evaluate(env);
                 }
             }
-            otherwise
-                .as_ref()
-                .map_or(Ok(Datum::Null), |otherwise| otherwise.evaluate(env))
+
+            match &otherwise {
+                Some(otherwise) => otherwise.evaluate(env),
+                None => Ok(Datum::Null),
+            }
         }))
     }
 
@@ -779,50 +805,10 @@ impl Compiler<'_> {
         match access {
             AccessExpr::Subscript(Subscript::Index { index }) => {
                 let index = self.compile_expr(index, scope)?;
-                let ty = value.ty.element_type().unwrap_or(PgType::TEXT);
-                // Postgres indexes `int2vector` and `oidvector` from 0, and arrays from 1.
-                let first = if matches!(value.ty, PgType::INT2VECTOR | PgType::OIDVECTOR) {
-                    0
-                } else {
-                    1
-                };
-                Ok(CompiledExpr::new(ty, move |env| {
-                    let at = index
-                        .evaluate(env)?
-                        .as_int()
-                        .and_then(|index| usize::try_from(index.checked_sub(first)?).ok());
-                    Ok(match (value.evaluate(env)?, at) {
-                        (Datum::Array(items), Some(at)) => {
-                            items.get(at).cloned().unwrap_or_default()
-                        }
-                        _ => Datum::Null,
-                    })
-                }))
+                Ok(subscript(value, index))
             }
             AccessExpr::Dot(Expr::Identifier(field)) => {
-                let field = normalize_ident(field);
-                let ty = super::functions::record_field_type(&field);
-                let is_set = value.is_set;
-                let pick = move |value: &Datum| match value {
-                    Datum::Record(fields) => fields
-                        .iter()
-                        .find(|(name, _)| *name == field)
-                        .map(|(_, value)| value.clone())
-                        .unwrap_or_default(),
-                    _ => Datum::Null,
-                };
-                let run = move |env: &EvalContext<'_>| {
-                    Ok(match value.evaluate(env)? {
-                        Datum::Array(items) if is_set => {
-                            Datum::Array(items.iter().map(&pick).collect())
-                        }
-                        other => pick(&other),
-                    })
-                };
-                Ok(CompiledExpr {
-                    is_set,
-                    ..CompiledExpr::new(ty, run)
-                })
+                Ok(field_access(value, normalize_ident(field)))
             }
             other => unsupported_error(format!("unsupported expression: {other}")),
         }
@@ -834,16 +820,145 @@ impl Compiler<'_> {
         arguments: &FunctionArguments,
         scope: &Scope<'_>,
     ) -> Result<Option<Vec<CompiledExpr>>> {
-        let FunctionArguments::List(list) = arguments else {
-            let FunctionArguments::Subquery(query) = arguments else {
-                return Ok(Some(Vec::new()));
-            };
+        match arguments {
+            FunctionArguments::None => Ok(Some(Vec::new())),
+            FunctionArguments::List(list) => self.compile_arguments(&list.args, scope),
             // The argument is a subquery, as in `ARRAY(SELECT ..)`.
-            return self
-                .compile_expr(&Expr::Subquery(query.clone()), scope)
-                .map(|code| Some(vec![code]));
-        };
-        self.compile_arguments(&list.args, scope)
+            FunctionArguments::Subquery(query) => {
+                let argument = self.compile_expr(&Expr::Subquery(query.clone()), scope)?;
+                Ok(Some(vec![argument]))
+            }
+        }
+    }
+}
+
+/// Returns an expression that reads the column at `index` in the row of the query `depth` levels further out.
+fn column_reference(ty: PgType, depth: usize, index: usize) -> CompiledExpr {
+    CompiledExpr::new(ty, move |env| {
+        let mut env = env;
+        for _ in 0..depth {
+            env = env.outer.expect("a subquery should have an outer row");
+        }
+        Ok(env.row[index].clone())
+    })
+}
+
+/// Returns `AND` or `OR` in three-valued logic. An operand that equals `decisive` decides the result alone.
+fn logical_operator(left: CompiledExpr, right: CompiledExpr, decisive: Datum) -> CompiledExpr {
+    CompiledExpr::new(PgType::BOOL, move |env| {
+        let left = left.evaluate(env)?;
+        if left == decisive {
+            return Ok(left);
+        }
+
+        let right = right.evaluate(env)?;
+        if left.is_null() && right != decisive {
+            return Ok(Datum::Null);
+        }
+
+        Ok(right)
+    })
+}
+
+/// Returns `left || right`, for arrays or text.
+fn concatenation(left: CompiledExpr, right: CompiledExpr) -> CompiledExpr {
+    let array_type = [left.ty, right.ty]
+        .into_iter()
+        .find(|ty| ty.element_type().is_some());
+
+    CompiledExpr::new(array_type.unwrap_or(PgType::TEXT), move |env| {
+        Ok(match (left.evaluate(env)?, right.evaluate(env)?) {
+            (Datum::Null, _) | (_, Datum::Null) => Datum::Null,
+            (Datum::Array(left), Datum::Array(right)) => {
+                Datum::Array([&left[..], &right].concat().into())
+            }
+            (Datum::Array(items), item) => Datum::Array([&items[..], &[item]].concat().into()),
+            (left, right) => Datum::text(left.to_text() + &right.to_text()),
+        })
+    })
+}
+
+fn arithmetic_operator(left: CompiledExpr, operator: String, right: CompiledExpr) -> CompiledExpr {
+    let ty = arithmetic_result_type(left.ty, right.ty);
+    let (left, right) = coerce_operands(left, right);
+
+    CompiledExpr::new(ty, move |env| {
+        eval_arithmetic(&operator, &left.evaluate(env)?, &right.evaluate(env)?, ty)
+    })
+}
+
+/// Compares `value` with each item until one decides the result. If none does, a `NULL` comparison makes it `NULL`.
+fn eval_quantified(
+    operator: &str,
+    value: &Datum,
+    items: &[Datum],
+    quantifier: Quantifier,
+) -> Result<Datum> {
+    let mut result = Datum::Bool(quantifier == Quantifier::All);
+
+    for item in items {
+        match eval_predicate(operator, value, item)? {
+            Datum::Bool(true) if quantifier == Quantifier::Any => return Ok(Datum::Bool(true)),
+            Datum::Bool(false) if quantifier == Quantifier::All => return Ok(Datum::Bool(false)),
+            Datum::Null => result = Datum::Null,
+            _ => {}
+        }
+    }
+
+    Ok(result)
+}
+
+/// Returns `array[index]`, which is `NULL` if there is no such element.
+fn subscript(array: CompiledExpr, index: CompiledExpr) -> CompiledExpr {
+    let element_type = array.ty.element_type().unwrap_or(PgType::TEXT);
+    let first_subscript = array.ty.first_subscript();
+
+    CompiledExpr::new(element_type, move |env| {
+        let index = index.evaluate(env)?.as_int();
+        let position =
+            index.and_then(|index| usize::try_from(index.checked_sub(first_subscript)?).ok());
+
+        Ok(match (array.evaluate(env)?, position) {
+            (Datum::Array(items), Some(position)) => {
+                items.get(position).cloned().unwrap_or_default()
+            }
+            _ => Datum::Null,
+        })
+    })
+}
+
+/// Returns `(record).field`. For a set of records, it yields the set of their fields.
+fn field_access(record: CompiledExpr, field: String) -> CompiledExpr {
+    let ty = record_field_type(&field);
+    let is_set = record.is_set;
+
+    let eval_fn = move |env: &EvalContext<'_>| {
+        Ok(match record.evaluate(env)? {
+            Datum::Array(records) if is_set => Datum::Array(
+                records
+                    .iter()
+                    .map(|record| field_value(record, &field))
+                    .collect(),
+            ),
+            record => field_value(&record, &field),
+        })
+    };
+
+    CompiledExpr {
+        is_set,
+        ..CompiledExpr::new(ty, eval_fn)
+    }
+}
+
+/// Returns a field of a record, or `NULL` if the value has no such field.
+fn field_value(record: &Datum, field: &str) -> Datum {
+    let Datum::Record(fields) = record else {
+        return Datum::Null;
+    };
+
+    match fields.iter().find(|(name, _)| *name == field) {
+        Some((_, value)) => value.clone(),
+        None => Datum::Null,
     }
 }
 
@@ -856,19 +971,7 @@ fn unknown_type<T>(ty: &DataType) -> Result<T> {
 
 fn compile_literal(value: &Value) -> Result<CompiledExpr> {
     Ok(match value {
-        Value::Number(text, _) => match text.parse::<i64>() {
-            Ok(number) if i32::try_from(number).is_ok() => {
-                CompiledExpr::constant(PgType::INT4, Datum::Int(number))
-            }
-            Ok(number) => CompiledExpr::constant(PgType::INT8, Datum::Int(number)),
-            Err(_) => match Datum::parse_numeric(text)
-                .or_else(|| text.parse().ok().map(Datum::Float))
-            {
-                Some(number @ Datum::Float(_)) => CompiledExpr::constant(PgType::FLOAT8, number),
-                Some(number) => CompiledExpr::constant(PgType::NUMERIC, number),
-                None => return query_error("22003", format!("number {text} is out of range")),
-            },
-        },
+        Value::Number(text, _) => compile_number(text)?,
         Value::SingleQuotedString(text)
         | Value::EscapedStringLiteral(text)
         | Value::NationalStringLiteral(text) => {
@@ -884,4 +987,25 @@ fn compile_literal(value: &Value) -> Result<CompiledExpr> {
         }
         other => return unsupported_error(format!("unsupported literal: {other}")),
     })
+}
+
+/// Compiles a numeric literal to the first of `int4`, `int8`, `numeric` and `float8` that can represent it.
+fn compile_number(text: &str) -> Result<CompiledExpr> {
+    if let Ok(number) = text.parse::<i64>() {
+        let ty = if i32::try_from(number).is_ok() {
+            PgType::INT4
+        } else {
+            PgType::INT8
+        };
+        return Ok(CompiledExpr::constant(ty, Datum::Int(number)));
+    }
+
+    if let Some(number) = Datum::parse_numeric(text) {
+        return Ok(CompiledExpr::constant(PgType::NUMERIC, number));
+    }
+
+    match text.parse() {
+        Ok(number) => Ok(CompiledExpr::constant(PgType::FLOAT8, Datum::Float(number))),
+        Err(_) => query_error("22003", format!("number {text} is out of range")),
+    }
 }

@@ -1,17 +1,19 @@
 //! Aggregate, set-returning and scalar functions.
 // tidy: table, because each function is listed here with its type
 
+use super::compiler::{Compiler, Scope, WindowSpec};
 use super::limits::{check_size, check_total};
 use super::names::unqualified_name;
-use super::select::{Compiler, Scope};
-use super::{CompiledExpr, EvalContext, ExecutionData, Result, query_error, unsupported_error};
+use super::plan::{CompiledExpr, EvalContext, ExecutionData, evaluate_all};
+use super::sorting::{SortKey, SortOrder, compare_sort_keys};
 use crate::catalog::USER_NAME;
 use crate::datum::{Datum, cmp_nulls_last};
+use crate::error::{Result, query_error, unsupported_error};
 use crate::settings::DEFAULT_SETTINGS;
 use crate::types::PgType;
 use sqlparser::ast::{
     DuplicateTreatment, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
-    FunctionArguments, ObjectName, OrderByExpr, OrderBySort, WindowType,
+    FunctionArguments, ObjectName, OrderByExpr, WindowType,
 };
 
 const AGGREGATES: &[&str] = &["count", "min", "max", "array_agg", "string_agg", "bool_and"];
@@ -101,61 +103,74 @@ pub(super) fn as_array_items(value: &Datum) -> Option<&[Datum]> {
     }
 }
 
-fn trim(a: &[Datum], start: bool, end: bool) -> Option<Datum> {
-    let (value, chars) = (
-        a[0].to_text(),
-        a.get(1).map_or_else(|| " ".to_owned(), Datum::to_text),
-    );
-    let is_one = |ch: char| chars.contains(ch);
-    let value = if start {
-        value.trim_start_matches(is_one)
-    } else {
-        &value
-    };
-    some_text_datum(if end {
-        value.trim_end_matches(is_one)
-    } else {
-        value
+/// The ends of a string from which [`trim`] removes characters.
+#[derive(Clone, Copy)]
+enum TrimEnds {
+    Leading,
+    Trailing,
+    Both,
+}
+
+/// Removes the characters of the second argument, or else spaces, from the ends of the first.
+fn trim(arguments: &[Datum], ends: TrimEnds) -> Option<Datum> {
+    let text = arguments[0].to_text();
+    let characters = arguments
+        .get(1)
+        .map_or_else(|| " ".to_owned(), Datum::to_text);
+    let is_trimmed = |ch: char| characters.contains(ch);
+
+    some_text_datum(match ends {
+        TrimEnds::Leading => text.trim_start_matches(is_trimmed),
+        TrimEnds::Trailing => text.trim_end_matches(is_trimmed),
+        TrimEnds::Both => text.trim_matches(is_trimmed),
     })
 }
 
-fn generate_series(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
-    let (from, to, step) = (
-        a[0].as_int()?,
-        a[1].as_int()?,
-        a.get(2).map_or(Some(1), Datum::as_int)?,
-    );
+fn generate_series(arguments: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
+    let start = arguments[0].as_int()?;
+    let stop = arguments[1].as_int()?;
+    let step = match arguments.get(2) {
+        Some(step) => step.as_int()?,
+        None => 1,
+    };
     if step == 0 {
         return None;
     }
-    let next = |at: &i64| at.checked_add(step);
-    let is_in = |at: &i64| if step > 0 { *at <= to } else { *at >= to };
+
+    let is_in_range = |number: &i64| {
+        if step > 0 {
+            *number <= stop
+        } else {
+            *number >= stop
+        }
+    };
+    let numbers = std::iter::successors(Some(start), |number| number.checked_add(step));
+
     Some(Datum::Array(
-        std::iter::successors(Some(from), next)
-            .take_while(is_in)
-            .map(Datum::Int)
-            .collect(),
+        numbers.take_while(is_in_range).map(Datum::Int).collect(),
     ))
 }
 
-fn current_setting(a: &[Datum], data: &ExecutionData<'_>) -> Option<Datum> {
-    data.settings
-        .borrow()
-        .get(&a[0].to_text().to_lowercase())
-        .map(Datum::text)
+fn current_setting(arguments: &[Datum], data: &ExecutionData<'_>) -> Option<Datum> {
+    let name = arguments[0].to_text().to_lowercase();
+    data.settings.borrow().get(&name).map(Datum::text)
 }
 
-fn set_config(a: &[Datum], data: &ExecutionData<'_>) -> Result<Datum> {
-    if a[2] != Datum::Bool(false) {
+fn set_config(arguments: &[Datum], data: &ExecutionData<'_>) -> Result<Datum> {
+    if arguments[2] != Datum::Bool(false) {
         return unsupported_error(
             "the third argument of set_config must be false; use SET LOCAL instead",
         );
     }
-    let value = (!a[1].is_null()).then(|| a[1].to_text());
-    data.settings
-        .borrow_mut()
-        .set(&a[0].to_text().to_lowercase(), value.as_deref())?;
-    Ok(current_setting(a, data).unwrap_or_default())
+
+    let name = arguments[0].to_text().to_lowercase();
+    let value = match &arguments[1] {
+        Datum::Null => None,
+        value => Some(value.to_text()),
+    };
+    data.settings.borrow_mut().set(&name, value.as_deref())?;
+
+    Ok(current_setting(arguments, data).unwrap_or_default())
 }
 
 fn quote_ident(name: &str) -> String {
@@ -170,29 +185,38 @@ fn quote_ident(name: &str) -> String {
 }
 
 /// Implements `format` with the specifiers `%s`, `%I` and `%%`.
-fn format_text(a: &[Datum]) -> Result<Datum> {
-    let (pattern, mut values, mut text) = (a[0].to_text(), a[1..].iter(), String::new());
+fn format_text(arguments: &[Datum]) -> Result<Datum> {
+    let pattern = arguments[0].to_text();
+    let mut values = arguments[1..].iter();
+    let mut text = String::new();
+
     let mut chars = pattern.chars();
     while let Some(ch) = chars.next() {
-        match (ch == '%').then(|| chars.next()) {
-            None | Some(Some('%')) => text.push(ch),
-            Some(Some(specifier @ ('s' | 'I'))) => {
+        if ch != '%' {
+            text.push(ch);
+            continue;
+        }
+
+        match chars.next() {
+            Some('%') => text.push('%'),
+            Some(specifier @ ('s' | 'I')) => {
                 let Some(value) = values.next().map(Datum::to_text) else {
                     return query_error("22023", "too few arguments for format()");
                 };
-                text += &if specifier == 'I' {
-                    quote_ident(&value)
+                if specifier == 'I' {
+                    text.push_str(&quote_ident(&value));
                 } else {
-                    value
-                };
+                    text.push_str(&value);
+                }
             }
-            Some(_) => {
+            _ => {
                 return unsupported_error(
                     "format() supports only %s and %I on the system catalogs",
                 );
             }
         }
     }
+
     Ok(Datum::text(text))
 }
 
@@ -263,9 +287,9 @@ const SCALAR_FUNCTIONS: &[FunctionDef] = &[
     ("like_escape", PgType::TEXT, |a, _| Some(a[0].clone())),
     ("lower", PgType::TEXT, |a, _| some_text_datum(a[0].to_text().to_lowercase())),
     ("upper", PgType::TEXT, |a, _| some_text_datum(a[0].to_text().to_uppercase())),
-    ("btrim", PgType::TEXT, |a, _| trim(a, true, true)),
-    ("ltrim", PgType::TEXT, |a, _| trim(a, true, false)),
-    ("rtrim", PgType::TEXT, |a, _| trim(a, false, true)),
+    ("btrim", PgType::TEXT, |a, _| trim(a, TrimEnds::Both)),
+    ("ltrim", PgType::TEXT, |a, _| trim(a, TrimEnds::Leading)),
+    ("rtrim", PgType::TEXT, |a, _| trim(a, TrimEnds::Trailing)),
     ("replace", PgType::TEXT, |a, _| some_text_datum(a[0].to_text().replace(&a[1].to_text(), &a[2].to_text()))),
     ("substring", PgType::TEXT, |a, _| {
         let value = a[0].to_text();
@@ -278,8 +302,9 @@ const SCALAR_FUNCTIONS: &[FunctionDef] = &[
         some_text_datum(value.chars().skip(from).take(usize::try_from(most).unwrap_or(0)).collect::<String>())
     }),
     ("string_to_array", PgType(1009), |a, _| {
-        let (value, by) = (a[0].to_text(), a[1].to_text());
-        Some(Datum::Array(value.split(&by).map(Datum::text).collect()))
+        let text = a[0].to_text();
+        let delimiter = a[1].to_text();
+        Some(Datum::Array(text.split(&delimiter).map(Datum::text).collect()))
     }),
     ("array_to_string", PgType::TEXT, |a, _| {
         let values: Vec<String> =
@@ -324,18 +349,19 @@ impl Compiler<'_> {
         arguments: &[FunctionArg],
         scope: &Scope<'_>,
     ) -> Result<Option<Vec<CompiledExpr>>> {
-        let mut codes = Vec::new();
+        let mut compiled = Vec::new();
         for argument in arguments {
             match argument {
                 FunctionArg::Unnamed(FunctionArgExpr::Expr(expr))
                 | FunctionArg::Named {
                     arg: FunctionArgExpr::Expr(expr),
                     ..
-                } => codes.push(self.compile_expr(expr, scope)?),
+                } => compiled.push(self.compile_expr(expr, scope)?),
                 _ => return Ok(None),
             }
         }
-        Ok(Some(codes))
+
+        Ok(Some(compiled))
     }
 
     pub(super) fn compile_named_call(
@@ -363,44 +389,17 @@ impl Compiler<'_> {
                 "named windows and WITHIN GROUP are not supported on the system catalogs",
             );
         }
+
         if let Some(WindowType::WindowSpec(window)) = &function.over {
-            if name != "row_number" {
-                return unsupported_error(format!(
-                    "{name} is not supported as a window function; only row_number can be used with OVER"
-                ));
-            }
-            let parts = window
-                .partition_by
-                .iter()
-                .map(|part| self.compile_expr(part, scope))
-                .collect::<Result<_>>()?;
-            let by = self.compile_order_by(&window.order_by, scope)?;
-            let number = self.windows.len();
-            self.windows.push((parts, by));
-            return Ok(CompiledExpr::new(PgType::INT8, move |env| {
-                match env.window_values.get(number) {
-                    Some(number) => Ok(Datum::Int(*number)),
-                    None => query_error("42P20", "window functions are not allowed here"),
-                }
-            }));
+            return self.compile_window_call(&name, window, scope);
         }
+
         if name == "array"
             && let FunctionArguments::Subquery(query) = &function.args
         {
-            let node = self.compile_query(query, Some(scope))?;
-            let ty = node
-                .columns
-                .first()
-                .map_or(PgType::TEXT, |column| column.ty);
-            return Ok(CompiledExpr::new(ty.array_type(), move |env| {
-                Ok(Datum::Array(
-                    (node.rows_fn)(&env.subquery_context())?
-                        .iter()
-                        .map(|row| row[0].clone())
-                        .collect(),
-                ))
-            }));
+            return Ok(self.compile_query(query, Some(scope))?.into_array());
         }
+
         if AGGREGATES.contains(&name.as_str()) {
             if !scope.is_grouped {
                 return query_error(
@@ -410,19 +409,60 @@ impl Compiler<'_> {
             }
             return self.compile_aggregate(&name, function, scope);
         }
+
         let arguments = self.compile_arguments_or_wildcard(&function.args, scope)?;
         compile_scalar_call(&name, arguments.unwrap_or_default())
     }
 
+    /// Registers a window function with the current `SELECT`, and returns an expression that reads its value.
+    fn compile_window_call(
+        &mut self,
+        name: &str,
+        window: &sqlparser::ast::WindowSpec,
+        scope: &Scope<'_>,
+    ) -> Result<CompiledExpr> {
+        if name != "row_number" {
+            return unsupported_error(format!(
+                "{name} is not supported as a window function; only row_number can be used \
+                 with OVER"
+            ));
+        }
+
+        let partition_by = self.compile_exprs(&window.partition_by, scope)?;
+        let order_by = self.compile_order_by(&window.order_by, scope)?;
+
+        let window_index = self.windows.len();
+        self.windows.push(WindowSpec {
+            partition_by,
+            order_by,
+        });
+
+        Ok(CompiledExpr::new(PgType::INT8, move |env| {
+            match env.window_values.get(window_index) {
+                Some(row_number) => Ok(Datum::Int(*row_number)),
+                None => query_error("42P20", "window functions are not allowed here"),
+            }
+        }))
+    }
+
+    /// Compiles the `ORDER BY` of a window or an aggregate. `NULLS FIRST` and `NULLS LAST` have no effect here.
     fn compile_order_by(
         &mut self,
-        by: &[OrderByExpr],
+        order_by: &[OrderByExpr],
         scope: &Scope<'_>,
-    ) -> Result<Vec<(CompiledExpr, bool)>> {
-        let descends = |one: &OrderByExpr| matches!(one.options.sort, Some(OrderBySort::Desc));
-        by.iter()
-            .map(|one| Ok((self.compile_expr(&one.expr, scope)?, descends(one))))
-            .collect()
+    ) -> Result<Vec<SortKey>> {
+        let mut keys = Vec::new();
+        for key in order_by {
+            keys.push(SortKey {
+                expr: self.compile_expr(&key.expr, scope)?,
+                order: SortOrder {
+                    nulls_first: None,
+                    ..SortOrder::of(key)
+                },
+            });
+        }
+
+        Ok(keys)
     }
 
     fn compile_aggregate(
@@ -433,88 +473,106 @@ impl Compiler<'_> {
     ) -> Result<CompiledExpr> {
         // Compile the aggregate's arguments in an ungrouped scope, because they are evaluated for each row of the
         // group.
-        let rows = Scope::new(scope.columns, scope.outer);
-        let arguments = self.compile_arguments_or_wildcard(&function.args, &rows)?;
-        let (mut is_distinct, mut by) = (false, Vec::new());
+        let row_scope = Scope::new(scope.columns, scope.outer);
+        let arguments = self
+            .compile_arguments_or_wildcard(&function.args, &row_scope)?
+            .unwrap_or_default();
+
+        let mut is_distinct = false;
+        let mut order_by = Vec::new();
         if let FunctionArguments::List(list) = &function.args {
             is_distinct = matches!(list.duplicate_treatment, Some(DuplicateTreatment::Distinct));
             for clause in &list.clauses {
-                if let FunctionArgumentClause::OrderBy(order_by) = clause {
-                    by = self.compile_order_by(order_by, &rows)?;
+                if let FunctionArgumentClause::OrderBy(keys) = clause {
+                    order_by = self.compile_order_by(keys, &row_scope)?;
                 }
             }
         }
-        let filter = function
-            .filter
-            .as_ref()
-            .map(|filter| self.compile_expr(filter, &rows))
-            .transpose()?;
-        let first = arguments
-            .as_ref()
-            .and_then(|arguments| arguments.first())
-            .cloned();
-        let between = arguments
-            .as_ref()
-            .and_then(|arguments| arguments.get(1))
-            .cloned();
-        let input = first.as_ref().map_or(PgType::INT4, |first| first.ty);
-        let ty = match (name, input) {
-            ("count", _) => PgType::INT8,
-            ("array_agg", ty) => {
-                if ty == PgType::UNKNOWN {
-                    PgType::TEXT.array_type()
-                } else {
-                    ty.array_type()
-                }
-            }
-            ("string_agg", _) => PgType::TEXT,
-            ("bool_and", _) => PgType::BOOL,
-            (_, ty) => ty,
+
+        let aggregate = Aggregate {
+            name: name.to_owned(),
+            input: arguments.first().cloned(),
+            delimiter: arguments.get(1).cloned(),
+            filter: self.compile_optional(function.filter.as_deref(), &row_scope)?,
+            order_by,
+            is_distinct,
         };
-        let (name, keeps_null) = (name.to_owned(), name == "array_agg" || first.is_none());
-        Ok(CompiledExpr::new(ty, move |env| {
-            let mut values = Vec::new();
-            for row in env.group.unwrap_or_default() {
-                let inner = env.with_row(row);
-                if !filter
-                    .as_ref()
-                    .map_or(Ok(true), |filter| filter.is_true(&inner))?
-                {
-                    continue;
-                }
-                let value = first
-                    .as_ref()
-                    .map_or(Ok(Datum::Null), |first| first.evaluate(&inner))?;
-                if keeps_null || !value.is_null() {
-                    env.data.budget.charge_rows(1, by.len())?;
-                    let key = by
-                        .iter()
-                        .map(|(key, _)| key.evaluate(&inner))
-                        .collect::<Result<Vec<Datum>>>()?;
-                    values.push((key, value));
-                }
-            }
-            values.sort_by(|(a, _), (b, _)| {
-                let by = a.iter().zip(b).zip(&by).map(|((a, b), (_, descends))| {
-                    if *descends {
-                        cmp_nulls_last(b, a)
-                    } else {
-                        cmp_nulls_last(a, b)
-                    }
-                });
-                by.fold(std::cmp::Ordering::Equal, std::cmp::Ordering::then)
-            });
-            let mut values: Vec<Datum> = values.into_iter().map(|(_, value)| value).collect();
-            if is_distinct {
-                values.sort_by(cmp_nulls_last);
-                values.dedup();
-            }
-            let between = between
-                .as_ref()
-                .map(|between| between.evaluate(env))
-                .transpose()?;
-            compute_aggregate(&name, values, between)
+        Ok(CompiledExpr::new(aggregate.result_type(), move |env| {
+            aggregate.evaluate(env)
         }))
+    }
+}
+
+/// A compiled call of an aggregate function.
+struct Aggregate {
+    name: String,
+    /// The first argument. `None` for `count(*)`.
+    input: Option<CompiledExpr>,
+    /// The second argument, which only `string_agg` uses.
+    delimiter: Option<CompiledExpr>,
+    filter: Option<CompiledExpr>,
+    order_by: Vec<SortKey>,
+    is_distinct: bool,
+}
+
+impl Aggregate {
+    fn result_type(&self) -> PgType {
+        let input_type = self.input.as_ref().map_or(PgType::INT4, |input| input.ty);
+
+        match self.name.as_str() {
+            "count" => PgType::INT8,
+            "array_agg" => input_type.or_text().array_type(),
+            "string_agg" => PgType::TEXT,
+            "bool_and" => PgType::BOOL,
+            _ => input_type,
+        }
+    }
+
+    /// Computes the aggregate over the current group.
+    fn evaluate(&self, env: &EvalContext<'_>) -> Result<Datum> {
+        let mut values = self.sorted_inputs(env)?;
+        if self.is_distinct {
+            values.sort_by(cmp_nulls_last);
+            values.dedup();
+        }
+
+        let delimiter = match &self.delimiter {
+            Some(delimiter) => delimiter.evaluate(env)?,
+            None => Datum::Null,
+        };
+        compute_aggregate(&self.name, values, &delimiter)
+    }
+
+    /// Evaluates the input for each row of the group that passes the filter, and sorts the values by `ORDER BY`.
+    fn sorted_inputs(&self, env: &EvalContext<'_>) -> Result<Vec<Datum>> {
+        let keeps_nulls = self.name == "array_agg" || self.input.is_none();
+
+        let mut keyed_values = Vec::new();
+        for row in env.group.unwrap_or_default() {
+            let row_env = env.with_row(row);
+            if let Some(filter) = &self.filter
+                && !filter.is_true(&row_env)?
+            {
+                continue;
+            }
+
+            let value = match &self.input {
+                Some(input) => input.evaluate(&row_env)?,
+                None => Datum::Null,
+            };
+            if value.is_null() && !keeps_nulls {
+                continue;
+            }
+
+            env.data.budget.charge_rows(1, self.order_by.len())?;
+            let keys = self.order_by.iter().map(|key| key.expr.evaluate(&row_env));
+            keyed_values.push((keys.collect::<Result<Vec<Datum>>>()?, value));
+        }
+
+        let orders: Vec<SortOrder> = self.order_by.iter().map(|key| key.order).collect();
+        keyed_values.sort_by(|(left, _), (right, _)| compare_sort_keys(left, right, &orders));
+
+        Ok(keyed_values.into_iter().map(|(_, value)| value).collect())
     }
 }
 
@@ -523,121 +581,117 @@ pub(super) fn compile_scalar_call(
     name: &str,
     arguments: Vec<CompiledExpr>,
 ) -> Result<CompiledExpr> {
-    if arguments.len() < required_arguments(name) {
+    let required = required_arguments(name);
+    if arguments.len() < required {
         return query_error(
             "42883",
-            format!(
-                "function {name} takes at least {} arguments",
-                required_arguments(name)
-            ),
+            format!("function {name} takes at least {required} arguments"),
         );
     }
+
     match name {
-        "coalesce" | "nullif" => return compile_conditional(name, arguments),
-        "unnest" => {
-            let Some(array) = arguments.into_iter().next() else {
-                return query_error("42883", "unnest requires an array argument");
-            };
-            let array = if array.ty == PgType::UNKNOWN {
-                array.cast(PgType::TEXT.array_type())
-            } else {
-                array
-            };
-            let (ty, run) = (
-                array.ty.element_type().unwrap_or(PgType::TEXT),
-                array.eval_fn,
-            );
-            return Ok(CompiledExpr {
-                is_set: true,
-                ..CompiledExpr::new(ty, move |env| run(env))
-            });
-        }
-        "generate_subscripts" => {
-            let Some(array) = arguments.into_iter().next() else {
-                return query_error("42883", "generate_subscripts requires an array argument");
-            };
-            // Postgres indexes `int2vector` and `oidvector` from 0, and arrays from 1.
-            let first = i64::from(!matches!(array.ty, PgType::INT2VECTOR | PgType::OIDVECTOR));
-            let run = move |env: &EvalContext<'_>| {
-                let value = array.evaluate(env)?;
-                let count = as_array_items(&value).map_or(0, <[Datum]>::len) as i64;
-                Ok(Datum::Array(
-                    (first..first + count).map(Datum::Int).collect(),
-                ))
-            };
-            return Ok(CompiledExpr {
-                is_set: true,
-                ..CompiledExpr::new(PgType::INT4, run)
-            });
-        }
-        "set_config" => {
-            return Ok(CompiledExpr::new(PgType::TEXT, move |env| {
-                set_config(&eval_arguments(&arguments, env)?, env.data)
-            }));
-        }
-        "json_build_object" => {
-            return Ok(CompiledExpr::new(PgType::JSON, move |env| {
-                let parts = eval_arguments(&arguments, env)?;
-                let pair = |pair: &[Datum]| {
-                    format!(
-                        "{} : {}",
-                        datum_to_json(&pair[0]),
-                        pair.get(1).map_or("null".to_owned(), datum_to_json)
-                    )
-                };
-                Ok(Datum::text(format!(
-                    "{{{}}}",
-                    parts.chunks(2).map(pair).collect::<Vec<_>>().join(", ")
-                )))
-            }));
-        }
-        "format" => {
-            return Ok(CompiledExpr::new(PgType::TEXT, move |env| {
-                format_text(&eval_arguments(&arguments, env)?)
-            }));
-        }
-        _ => {}
+        "coalesce" | "nullif" => Ok(compile_conditional(name, arguments)),
+        "unnest" => compile_unnest(arguments),
+        "generate_subscripts" => compile_generate_subscripts(arguments),
+        "set_config" => Ok(CompiledExpr::new(PgType::TEXT, move |env| {
+            set_config(&eval_arguments(&arguments, env)?, env.data)
+        })),
+        "json_build_object" => Ok(CompiledExpr::new(PgType::JSON, move |env| {
+            Ok(json_build_object(&eval_arguments(&arguments, env)?))
+        })),
+        "format" => Ok(CompiledExpr::new(PgType::TEXT, move |env| {
+            format_text(&eval_arguments(&arguments, env)?)
+        })),
+        _ => compile_listed_call(name, arguments),
     }
-    let set = SET_RETURNING_FUNCTIONS
-        .iter()
-        .find(|(known, ..)| *known == name);
-    let Some((_, ty, run)) =
-        set.or_else(|| SCALAR_FUNCTIONS.iter().find(|(known, ..)| *known == name))
-    else {
+}
+
+fn compile_unnest(arguments: Vec<CompiledExpr>) -> Result<CompiledExpr> {
+    let Some(array) = arguments.into_iter().next() else {
+        return query_error("42883", "unnest requires an array argument");
+    };
+    let array = if array.ty == PgType::UNKNOWN {
+        array.cast(PgType::TEXT.array_type())
+    } else {
+        array
+    };
+
+    let element_type = array.ty.element_type().unwrap_or(PgType::TEXT);
+    let eval_array = array.eval_fn;
+    Ok(CompiledExpr::set_returning(element_type, move |env| {
+        eval_array(env)
+    }))
+}
+
+fn compile_generate_subscripts(arguments: Vec<CompiledExpr>) -> Result<CompiledExpr> {
+    let Some(array) = arguments.into_iter().next() else {
+        return query_error("42883", "generate_subscripts requires an array argument");
+    };
+    let first = array.ty.first_subscript();
+
+    Ok(CompiledExpr::set_returning(PgType::INT4, move |env| {
+        let value = array.evaluate(env)?;
+        let count = as_array_items(&value).map_or(0, <[Datum]>::len) as i64;
+        Ok(Datum::Array(
+            (first..first + count).map(Datum::Int).collect(),
+        ))
+    }))
+}
+
+/// Formats alternating keys and values as a JSON object. A last key without a value gets `null`.
+fn json_build_object(arguments: &[Datum]) -> Datum {
+    let mut members = Vec::new();
+    for pair in arguments.chunks(2) {
+        let key = datum_to_json(&pair[0]);
+        let value = datum_to_json(pair.get(1).unwrap_or(&Datum::Null));
+        members.push(format!("{key} : {value}"));
+    }
+
+    Datum::text(format!("{{{}}}", members.join(", ")))
+}
+
+/// Compiles a call of a function in `SET_RETURNING_FUNCTIONS` or `SCALAR_FUNCTIONS`.
+fn compile_listed_call(name: &str, arguments: Vec<CompiledExpr>) -> Result<CompiledExpr> {
+    let Some(&(name, listed_type, implementation)) = find_function(name) else {
         return query_error("42883", format!("function {name} does not exist"));
     };
-    let (is_set, run, ty) = (set.is_some(), *run, *ty);
+    let is_set = SET_RETURNING_FUNCTIONS
+        .iter()
+        .any(|(listed_name, ..)| *listed_name == name);
+
     // Some functions return the type of their first argument.
     let ty = match (name, arguments.first()) {
         ("array_remove", Some(first)) if first.ty != PgType::UNKNOWN => first.ty,
-        _ => ty,
+        _ => listed_type,
     };
-    let name = name.to_owned();
-    let run = move |env: &EvalContext<'_>| {
-        let values = arguments
-            .iter()
-            .map(|argument| argument.evaluate(env))
-            .collect::<Result<Vec<Datum>>>()?;
+
+    let eval_fn = move |env: &EvalContext<'_>| {
+        let values = evaluate_all(&arguments, env)?;
         if values.iter().any(Datum::is_null) {
             return Ok(Datum::Null);
         }
-        check_size(result_bytes(&name, &values))?;
-        Ok(run(&values, env.data).unwrap_or_default())
+
+        check_size(result_bytes(name, &values))?;
+        Ok(implementation(&values, env.data).unwrap_or_default())
     };
     Ok(CompiledExpr {
         is_set,
-        ..CompiledExpr::new(ty, run)
+        ..CompiledExpr::new(ty, eval_fn)
     })
+}
+
+fn find_function(name: &str) -> Option<&'static FunctionDef> {
+    let mut functions = SET_RETURNING_FUNCTIONS.iter().chain(SCALAR_FUNCTIONS);
+    functions.find(|(listed_name, ..)| *listed_name == name)
 }
 
 /// Evaluates the arguments of a function that concatenates its arguments. Fails if their combined size exceeds the
 /// limit for a single value.
 fn eval_arguments(arguments: &[CompiledExpr], env: &EvalContext<'_>) -> Result<Vec<Datum>> {
-    let values = arguments
-        .iter()
-        .map(|argument| argument.evaluate(env))
-        .collect::<Result<Vec<Datum>>>()?;
-    check_total(&values).map(|()| values)
+    let values = evaluate_all(arguments, env)?;
+    check_total(&values)?;
+
+    Ok(values)
 }
 
 /// Returns the minimum number of arguments that a function requires.
@@ -656,36 +710,38 @@ fn required_arguments(name: &str) -> usize {
         | "pg_get_keywords"
         | "pg_show_all_settings"
         | "json_build_object" => 0,
-        name => usize::from(
-            !is_called_without_parens(name)
-                && SCALAR_FUNCTIONS
-                    .iter()
-                    .chain(SET_RETURNING_FUNCTIONS)
-                    .any(|(known, ..)| *known == name),
-        ),
+        _ if is_called_without_parens(name) => 0,
+        _ if find_function(name).is_some() => 1,
+        _ => 0,
     }
 }
 
 /// Estimates the result size in bytes for the functions whose result can be much larger than their arguments.
-fn result_bytes(name: &str, a: &[Datum]) -> usize {
-    let matches = || a[0].to_text().matches(&a[1].to_text()).count();
+fn result_bytes(name: &str, arguments: &[Datum]) -> usize {
+    let text = |index: usize| arguments[index].to_text();
+    let match_count = || text(0).matches(&text(1)).count();
+
     match name {
-        "replace" => matches().saturating_mul(a[2].to_text().len()),
-        "string_to_array" => matches() * size_of::<Datum>(),
-        "parse_ident" => a[0].to_text().matches('.').count() * size_of::<Datum>(),
-        "array_to_string" => as_array_items(&a[0])
-            .map_or(0, <[Datum]>::len)
-            .saturating_mul(a[1].to_text().len()),
-        "generate_series" => {
-            let [from, to, step] =
-                [0, 1, 2].map(|at| i128::from(a.get(at).and_then(Datum::as_int).unwrap_or(1)));
-            let count = (to - from).checked_div(step).unwrap_or(0).max(0);
-            usize::try_from(count)
-                .unwrap_or(usize::MAX)
-                .saturating_mul(size_of::<Datum>())
+        "replace" => match_count().saturating_mul(text(2).len()),
+        "string_to_array" => match_count() * size_of::<Datum>(),
+        "parse_ident" => text(0).matches('.').count() * size_of::<Datum>(),
+        "array_to_string" => {
+            let item_count = as_array_items(&arguments[0]).map_or(0, <[Datum]>::len);
+            item_count.saturating_mul(text(1).len())
         }
+        "generate_series" => series_length(arguments).saturating_mul(size_of::<Datum>()),
         _ => 0,
     }
+}
+
+/// Estimates the number of values that `generate_series` returns.
+fn series_length(arguments: &[Datum]) -> usize {
+    let argument =
+        |index: usize| i128::from(arguments.get(index).and_then(Datum::as_int).unwrap_or(1));
+    let [start, stop, step] = [0, 1, 2].map(argument);
+
+    let length = (stop - start).checked_div(step).unwrap_or(0).max(0);
+    usize::try_from(length).unwrap_or(usize::MAX)
 }
 
 fn datum_to_json(value: &Datum) -> String {
@@ -698,47 +754,37 @@ fn datum_to_json(value: &Datum) -> String {
 }
 
 /// Compiles functions that return one of their arguments, such as COALESCE.
-fn compile_conditional(name: &str, arguments: Vec<CompiledExpr>) -> Result<CompiledExpr> {
-    let ty = arguments
-        .iter()
-        .map(|one| one.ty)
-        .find(|ty| *ty != PgType::UNKNOWN)
-        .unwrap_or(PgType::TEXT);
-    let arguments: Vec<CompiledExpr> = arguments.into_iter().map(|one| one.cast(ty)).collect();
-    let name = name.to_owned();
-    Ok(CompiledExpr::new(ty, move |env| {
-        let values = arguments
-            .iter()
-            .map(|one| one.evaluate(env))
-            .collect::<Result<Vec<Datum>>>()?;
-        let mut known = values.iter().filter(|value| !value.is_null());
-        Ok(match name.as_str() {
-            "nullif" => {
-                if values[0] == values[1] {
-                    None
-                } else {
-                    Some(&values[0])
-                }
-            }
-            _ => known.next(),
-        }
-        .cloned()
-        .unwrap_or_default())
-    }))
+fn compile_conditional(name: &str, arguments: Vec<CompiledExpr>) -> CompiledExpr {
+    let ty = PgType::first_known(arguments.iter().map(|argument| argument.ty));
+    let arguments: Vec<CompiledExpr> = arguments
+        .into_iter()
+        .map(|argument| argument.cast(ty))
+        .collect();
+    let is_nullif = name == "nullif";
+
+    CompiledExpr::new(ty, move |env| {
+        let values = evaluate_all(&arguments, env)?;
+
+        Ok(if !is_nullif {
+            values
+                .into_iter()
+                .find(|value| !value.is_null())
+                .unwrap_or_default()
+        } else if values[0] == values[1] {
+            Datum::Null
+        } else {
+            values[0].clone()
+        })
+    })
 }
 
 /// Computes an aggregate from its input values.
-fn compute_aggregate(name: &str, values: Vec<Datum>, between: Option<Datum>) -> Result<Datum> {
+fn compute_aggregate(name: &str, values: Vec<Datum>, delimiter: &Datum) -> Result<Datum> {
     if name == "string_agg" {
         check_total(&values)?;
-        check_size(
-            values.len().saturating_mul(
-                between
-                    .as_ref()
-                    .map_or(0, |between| between.to_text().len()),
-            ),
-        )?;
+        check_size(values.len().saturating_mul(delimiter.to_text().len()))?;
     }
+
     Ok(match name {
         "count" => Datum::Int(values.len() as i64),
         "min" => values
@@ -754,7 +800,7 @@ fn compute_aggregate(name: &str, values: Vec<Datum>, between: Option<Datum>) -> 
         "bool_and" => Datum::Bool(values.iter().all(|value| *value == Datum::Bool(true))),
         _ => {
             let texts: Vec<String> = values.iter().map(Datum::to_text).collect();
-            Datum::text(texts.join(&between.unwrap_or_default().to_text()))
+            Datum::text(texts.join(&delimiter.to_text()))
         }
     })
 }

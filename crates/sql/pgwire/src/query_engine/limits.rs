@@ -1,9 +1,7 @@
 //! Limits on what one query can use: stack depth, compiled size, and memory and time at run time.
 
-use super::select::Compiler;
-use super::{Result, query_error};
 use crate::datum::Datum;
-use crate::error::PgError;
+use crate::error::{PgError, Result, query_error};
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 use std::cell::Cell;
@@ -14,10 +12,10 @@ const TOKENS_MAX: usize = 100_000;
 /// Maximum depth of a query's syntax tree, as estimated by [`syntax_depth`].
 const MAX_SYNTAX_DEPTH: usize = 400;
 /// Maximum nesting depth of expressions, queries and joins, measured after `WITH` queries are expanded.
-const MAX_COMPILED_DEPTH: usize = 200;
+pub(super) const MAX_COMPILED_DEPTH: usize = 200;
 /// Maximum total number of expressions, queries and catalog rows in a compiled query. Expanding `WITH` queries can make
 /// this number grow exponentially with the length of the SQL text.
-const MAX_COMPILED_NODES: usize = 500_000;
+pub(super) const MAX_COMPILED_NODES: usize = 500_000;
 /// The limit on one computed value, in bytes. An array of a million numbers fits.
 const VALUE_BYTES_MAX: usize = 64 << 20;
 /// Maximum nesting depth of arrays and records, as in Postgres.
@@ -30,7 +28,7 @@ const MAX_IDENTIFIER_BYTES: usize = 1024;
 /// The estimated size of a token and its node in the syntax tree, in bytes.
 const TOKEN_BYTES: usize = 512;
 /// The estimated size of a compiled expression or query, in bytes.
-const COMPILED_NODE_BYTES: usize = 256;
+pub(super) const COMPILED_NODE_BYTES: usize = 256;
 /// The factor by which the memory of a row exceeds the size of its values. Operators copy rows, and vectors grow.
 const ROW_OVERHEAD_FACTOR: usize = 2;
 /// A query reserves memory in steps of this many bytes.
@@ -71,7 +69,7 @@ impl QueryLimits for FixedMemoryLimit {
     }
 }
 
-fn too_deep_error<T>() -> Result<T> {
+pub(super) fn too_deep_error<T>() -> Result<T> {
     query_error(
         "54001",
         "the query is nested too deeply; split it, or use IN (..) instead of many OR conditions",
@@ -85,8 +83,9 @@ pub(super) fn check_tokens(tokens: &[TokenWithSpan], budget: &WorkBudget<'_>) ->
         tokens
             .iter()
             .map(|token| &token.token)
-            .filter(|one| !matches!(one, Token::Whitespace(_)))
+            .filter(|token| !matches!(token, Token::Whitespace(_)))
     };
+
     if significant().count() > TOKENS_MAX {
         return query_error(
             "54000",
@@ -140,6 +139,19 @@ struct NestingLevel {
 }
 
 impl NestingLevel {
+    /// Counts a bracketed subexpression of depth `inner_depth` as part of the current item.
+    fn add_brackets(&mut self, inner_depth: usize) {
+        self.operator_count += 1;
+        self.inner = self.inner.max(inner_depth);
+    }
+
+    /// Starts the next item of a comma-separated list.
+    fn start_item(&mut self) {
+        self.max_item_depth = self.item_depth();
+        self.operator_count = 0;
+        self.inner = 0;
+    }
+
     fn item_depth(&self) -> usize {
         self.max_item_depth.max(self.operator_count + self.inner)
     }
@@ -153,7 +165,9 @@ impl NestingLevel {
 /// operator is assumed to add one level.
 fn syntax_depth<'t>(tokens: impl Iterator<Item = &'t Token>) -> usize {
     use Keyword as K;
-    let (mut level, mut outer) = (NestingLevel::default(), Vec::<NestingLevel>::new());
+
+    let mut level = NestingLevel::default();
+    let mut outer = Vec::<NestingLevel>::new();
     for token in tokens {
         match token {
             Token::LParen | Token::LBracket | Token::LBrace => {
@@ -162,13 +176,9 @@ fn syntax_depth<'t>(tokens: impl Iterator<Item = &'t Token>) -> usize {
             Token::RParen | Token::RBracket | Token::RBrace => {
                 let depth = level.depth();
                 level = outer.pop().unwrap_or_default();
-                (level.operator_count, level.inner) =
-                    (level.operator_count + 1, level.inner.max(depth));
+                level.add_brackets(depth);
             }
-            Token::Comma => {
-                (level.max_item_depth, level.operator_count, level.inner) =
-                    (level.item_depth(), 0, 0)
-            }
+            Token::Comma => level.start_item(),
             Token::Number(..)
             | Token::SingleQuotedString(_)
             | Token::Placeholder(_)
@@ -190,36 +200,9 @@ fn syntax_depth<'t>(tokens: impl Iterator<Item = &'t Token>) -> usize {
             _ => level.operator_count += 1,
         }
     }
+
+    // Brackets that were never closed count too.
     outer.iter().chain([&level]).map(NestingLevel::depth).sum()
-}
-
-impl Compiler<'_> {
-    /// Compiles a nested part of a query, counting it as `levels` more levels toward the nesting depth limit.
-    pub(super) fn compile_nested<T>(
-        &mut self,
-        levels: usize,
-        compile: impl FnOnce(&mut Self) -> Result<T>,
-    ) -> Result<T> {
-        self.add_compiled_size(levels)?;
-        if self.depth + levels > MAX_COMPILED_DEPTH {
-            return too_deep_error();
-        }
-        self.depth += levels;
-        self.max_depth = self.max_depth.max(self.depth);
-        let compiled = compile(self);
-        self.depth -= levels;
-        compiled
-    }
-
-    /// Adds `size` to the size of the compiled query, and fails if the total exceeds `MAX_COMPILED_NODES`.
-    pub(super) fn add_compiled_size(&mut self, size: usize) -> Result<()> {
-        self.size += size;
-        if self.size > MAX_COMPILED_NODES {
-            return query_error("54001", "the query is too complex; split it");
-        }
-
-        self.budget.charge_memory(size * COMPILED_NODE_BYTES)
-    }
 }
 
 /// Counts the work that a query has done, and estimates the memory that it holds.
@@ -279,6 +262,7 @@ impl<'a> WorkBudget<'a> {
         if self.limits.is_canceled() {
             return query_error("57014", "the statement was canceled");
         }
+
         self.used.set(self.used.get().saturating_add(work));
         if self.used.get() > MAX_WORK_UNITS {
             return query_error(
@@ -286,6 +270,7 @@ impl<'a> WorkBudget<'a> {
                 "the query needs too much memory or time; add a condition or LIMIT",
             );
         }
+
         Ok(())
     }
 

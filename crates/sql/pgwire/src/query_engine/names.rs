@@ -1,8 +1,21 @@
 //! Derives result column names and resolves type names.
 
-use super::select::normalize_ident;
 use crate::types::PgType;
-use sqlparser::ast::{AccessExpr, DataType, Expr, ObjectName, TrimWhereField};
+use sqlparser::ast::{
+    AccessExpr, DataType, Expr, Ident, ObjectName, Query, SelectItem, SetExpr, TrimWhereField,
+};
+
+/// The name of a result column for which no better name can be derived.
+const UNNAMED_COLUMN: &str = "?column?";
+
+/// Returns an identifier's name, lowercased unless it is quoted.
+pub(crate) fn normalize_ident(ident: &Ident) -> String {
+    if ident.quote_style.is_some() {
+        ident.value.clone()
+    } else {
+        ident.value.to_lowercase()
+    }
+}
 
 /// Returns the last part of a qualified name, lowercased unless it is quoted.
 pub(super) fn unqualified_name(name: &ObjectName) -> String {
@@ -31,21 +44,15 @@ pub(super) fn default_column_name(expr: &Expr) -> String {
         Expr::Function(function) => unqualified_name(&function.name),
         Expr::Cast {
             expr, data_type, ..
-        } => match default_column_name(expr).as_str() {
-            _ if is_cast_value(expr) => resolve_type(data_type)
-                .and_then(PgType::type_info)
-                .map_or("?column?", |row| row.1)
-                .to_owned(),
-            "?column?" => resolve_type(data_type)
-                .and_then(PgType::type_info)
-                .map_or("?column?", |row| row.1)
-                .to_owned(),
-            name => name.to_owned(),
-        },
-        Expr::TypedString(typed) => resolve_type(&typed.data_type)
-            .and_then(PgType::type_info)
-            .map_or("?column?", |row| row.1)
-            .to_owned(),
+        } => {
+            let name = default_column_name(expr);
+            if is_cast_value(expr) || name == UNNAMED_COLUMN {
+                type_column_name(data_type)
+            } else {
+                name
+            }
+        }
+        Expr::TypedString(typed) => type_column_name(&typed.data_type),
         Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => default_column_name(inner),
         Expr::CompoundFieldAccess { root, access_chain } => match access_chain.last() {
             Some(AccessExpr::Dot(field)) => default_column_name(field),
@@ -53,7 +60,7 @@ pub(super) fn default_column_name(expr: &Expr) -> String {
         },
         Expr::Case { else_result, .. } => {
             match else_result.as_deref().map(default_column_name).as_deref() {
-                None | Some("?column?") => "case".to_owned(),
+                None | Some(UNNAMED_COLUMN) => "case".to_owned(),
                 Some(name) => name.to_owned(),
             }
         }
@@ -68,17 +75,25 @@ pub(super) fn default_column_name(expr: &Expr) -> String {
         .to_owned(),
         Expr::Extract { .. } => "extract".to_owned(),
         Expr::Position { .. } => "position".to_owned(),
-        Expr::Subquery(query) => match &*query.body {
-            sqlparser::ast::SetExpr::Select(select) => match select.projection.first() {
-                Some(sqlparser::ast::SelectItem::UnnamedExpr(expr)) => default_column_name(expr),
-                Some(sqlparser::ast::SelectItem::ExprWithAlias { alias, .. }) => {
-                    normalize_ident(alias)
-                }
-                _ => "?column?".to_owned(),
-            },
-            _ => "?column?".to_owned(),
+        Expr::Subquery(query) => match first_select_item(query) {
+            Some(SelectItem::UnnamedExpr(expr)) => default_column_name(expr),
+            Some(SelectItem::ExprWithAlias { alias, .. }) => normalize_ident(alias),
+            _ => UNNAMED_COLUMN.to_owned(),
         },
-        _ => "?column?".to_owned(),
+        _ => UNNAMED_COLUMN.to_owned(),
+    }
+}
+
+/// Returns the name of a result column that is named after its type.
+fn type_column_name(data_type: &DataType) -> String {
+    let name = resolve_type(data_type).and_then(PgType::catalog_name);
+    name.unwrap_or(UNNAMED_COLUMN).to_owned()
+}
+
+fn first_select_item(query: &Query) -> Option<&SelectItem> {
+    match &*query.body {
+        SetExpr::Select(select) => select.projection.first(),
+        _ => None,
     }
 }
 
@@ -96,11 +111,13 @@ pub(super) fn resolve_type(ty: &DataType) -> Option<PgType> {
     let text = ty.to_string().to_lowercase();
     let is_char = text == "\"char\"" || text.ends_with(".\"char\"");
     let text = text.rsplit('.').next().unwrap_or(&text).replace('"', "");
+
     // Remove any length modifier, such as the `(20)` in `varchar(20)`, because it is ignored.
     let text = match (text.find('('), text.find(')')) {
         (Some(from), Some(to)) => format!("{}{}", &text[..from], &text[to + 1..]),
         _ => text,
     };
+
     if is_char {
         Some(PgType::CHAR)
     } else {

@@ -1,13 +1,14 @@
 //! Row sources: tables, functions, joins, `UNION`, `VALUES` and `WITH`.
 
-use super::functions::as_array_items;
-use super::names::{schema_name, unqualified_name};
-use super::select::{COLUMNS_MAX, CommonTableExpr, Compiler, ROWS_MAX, Scope, normalize_ident};
-use super::{
-    CompiledExpr, EvalContext, ExecutionData, PlanNode, Result, Row, Rows, RowsFn, ScopeColumn,
-    query_error, unsupported_error,
+use super::compiler::{COLUMNS_MAX, CommonTableExpr, Compiler, NamedCte, ROWS_MAX, Scope};
+use super::functions::{as_array_items, record_columns};
+use super::names::{normalize_ident, schema_name, unqualified_name};
+use super::plan::{
+    CompiledExpr, EvalContext, ExecutionData, PlanNode, Row, Rows, RowsFn, ScopeColumn,
+    are_all_true, evaluate_all,
 };
 use crate::datum::{Datum, cmp_nulls_last};
+use crate::error::{Result, query_error, unsupported_error};
 use crate::types::PgType;
 use sqlparser::ast::{
     Cte, Expr, FunctionArg, JoinConstraint, JoinOperator, ObjectName, Query, SetExpr, SetOperator,
@@ -33,12 +34,12 @@ impl PartialOrd for RowSetKey<'_> {
 
 impl Ord for RowSetKey<'_> {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        let by = self
+        let orders = self
             .0
             .iter()
             .zip(other.0)
-            .map(|(a, b)| cmp_nulls_last(a, b));
-        by.fold(std::cmp::Ordering::Equal, std::cmp::Ordering::then)
+            .map(|(left, right)| cmp_nulls_last(left, right));
+        orders.fold(std::cmp::Ordering::Equal, std::cmp::Ordering::then)
     }
 }
 
@@ -48,26 +49,50 @@ pub(super) fn first_occurrence_flags<'r>(rows: impl Iterator<Item = &'r Row>) ->
     rows.map(|row| seen.insert(RowSetKey(row))).collect()
 }
 
-/// Applies a table alias and its column names.
+/// Retains the items whose flag is true.
+pub(super) fn retain_flagged<T>(items: &mut Vec<T>, flags: Vec<bool>) {
+    let mut flags = flags.into_iter();
+    items.retain(|_| flags.next().unwrap_or(true));
+}
+
+/// Applies a table alias and its column names. Without an alias, the table is named `default_name`.
 fn apply_alias(
     mut columns: Vec<ScopeColumn>,
     alias: Option<&TableAlias>,
-    otherwise: &str,
+    default_name: &str,
 ) -> Vec<ScopeColumn> {
-    let table = alias.map_or_else(
-        || otherwise.to_owned(),
-        |alias| normalize_ident(&alias.name),
-    );
-    columns
-        .iter_mut()
-        .for_each(|column| column.table.clone_from(&table));
-    for (column, name) in columns
-        .iter_mut()
-        .zip(alias.iter().flat_map(|alias| &alias.columns))
-    {
-        column.name = normalize_ident(&name.name);
+    let table = aliased_name(alias, default_name);
+    for column in &mut columns {
+        column.table.clone_from(&table);
     }
+
+    if let Some(alias) = alias {
+        rename_columns(&mut columns, &aliased_column_names(alias));
+    }
+
     columns
+}
+
+fn aliased_name(alias: Option<&TableAlias>, default_name: &str) -> String {
+    match alias {
+        Some(alias) => normalize_ident(&alias.name),
+        None => default_name.to_owned(),
+    }
+}
+
+fn aliased_column_names(alias: &TableAlias) -> Vec<String> {
+    alias
+        .columns
+        .iter()
+        .map(|column| normalize_ident(&column.name))
+        .collect()
+}
+
+/// Renames as many of the leading columns as there are `names`.
+fn rename_columns(columns: &mut [ScopeColumn], names: &[String]) {
+    for (column, name) in columns.iter_mut().zip(names) {
+        column.name.clone_from(name);
+    }
 }
 
 impl Compiler<'_> {
@@ -81,65 +106,54 @@ impl Compiler<'_> {
     ) -> Result<PlanNode> {
         // Count each table and each join as one level of nesting, because at run time the evaluation of a join recurses
         // into its left input.
-        self.compile_nested(
-            from.iter().map(|table| 1 + table.joins.len()).sum(),
-            |this| {
-                let mut all = PlanNode {
-                    columns: Vec::new(),
-                    rows_fn: Rc::new(|_| Ok(Rc::new(vec![Row::new()]))),
-                };
-                for table in from {
-                    all = this.compile_join(all, &table.relation, None, outer)?;
-                    for join in &table.joins {
-                        all = this.compile_join(
-                            all,
-                            &join.relation,
-                            Some(&join.join_operator),
-                            outer,
-                        )?;
-                    }
-                    all = this.push_down_filters(all, tests)?;
+        let levels = from.iter().map(|table| 1 + table.joins.len()).sum();
+
+        self.compile_nested(levels, |this| {
+            // A single row without columns is the identity of the cross join.
+            let mut node = PlanNode::new(Vec::new(), |_| Ok(Rc::new(vec![Row::new()])));
+
+            for table in from {
+                node = this.compile_join(node, &table.relation, None, outer)?;
+                for join in &table.joins {
+                    node =
+                        this.compile_join(node, &join.relation, Some(&join.join_operator), outer)?;
                 }
-                Ok(all)
-            },
-        )
+                node = this.push_down_filters(node, tests)?;
+            }
+
+            Ok(node)
+        })
     }
 
     /// Filters the rows of `node` by the conditions in `tests` that refer only to the node's columns, and removes those
     /// conditions from `tests`.
     fn push_down_filters(&mut self, node: PlanNode, tests: &mut Vec<&Expr>) -> Result<PlanNode> {
-        let mut ready = Vec::new();
-        tests.retain(|test| {
-            let windows = self.windows.len();
-            if let Ok(code) = self.compile_expr(test, &Scope::new(&node.columns, None)) {
-                ready.push(code);
-                return false;
+        let mut filters = Vec::new();
+        for test in std::mem::take(tests) {
+            let window_count = self.windows.len();
+            match self.compile_expr(test, &Scope::new(&node.columns, None)) {
+                Ok(filter) => filters.push(filter),
+                Err(_) => {
+                    self.windows.truncate(window_count);
+                    tests.push(test);
+                }
             }
-            self.windows.truncate(windows);
-            true
-        });
-        if ready.is_empty() {
+        }
+        if filters.is_empty() {
             return Ok(node);
         }
-        let (columns, run) = (node.columns, node.rows_fn);
-        let run = move |env: &EvalContext<'_>| {
+
+        let PlanNode { columns, rows_fn } = node;
+        Ok(PlanNode::new(columns, move |env| {
             let mut retained = Vec::new();
-            for row in run(env)?.iter() {
-                let inner = env.with_row(row);
-                if ready
-                    .iter()
-                    .try_fold(true, |all, test| Ok(all && test.is_true(&inner)?))?
-                {
+            for row in rows_fn(env)?.iter() {
+                if are_all_true(&filters, &env.with_row(row))? {
                     env.data.budget.charge_rows(1, row.len())?;
                     retained.push(row.clone());
                 }
             }
             Ok(Rc::new(retained))
-        };
-        Ok(PlanNode {
-            columns,
-            rows_fn: Rc::new(run),
-        })
+        }))
     }
 
     fn compile_join(
@@ -149,17 +163,19 @@ impl Compiler<'_> {
         join_operator: Option<&JoinOperator>,
         outer: Option<&Scope<'_>>,
     ) -> Result<PlanNode> {
-        let (keeps_left, keeps_right, constraint) = match join_operator {
-            None | Some(JoinOperator::CrossJoin(_)) => (false, false, &JoinConstraint::None),
-            Some(JoinOperator::Join(on) | JoinOperator::Inner(on)) => (false, false, on),
-            Some(JoinOperator::Left(on) | JoinOperator::LeftOuter(on)) => (true, false, on),
-            Some(JoinOperator::Right(on) | JoinOperator::RightOuter(on)) => (false, true, on),
-            Some(JoinOperator::FullOuter(on)) => (true, true, on),
+        let (kind, constraint) = match join_operator {
+            None | Some(JoinOperator::CrossJoin(_)) => (JoinKind::Inner, &JoinConstraint::None),
+            Some(JoinOperator::Join(on) | JoinOperator::Inner(on)) => (JoinKind::Inner, on),
+            Some(JoinOperator::Left(on) | JoinOperator::LeftOuter(on)) => (JoinKind::Left, on),
+            Some(JoinOperator::Right(on) | JoinOperator::RightOuter(on)) => (JoinKind::Right, on),
+            Some(JoinOperator::FullOuter(on)) => (JoinKind::Full, on),
             Some(other) => return unsupported_error(format!("unsupported join type: {other:?}")),
         };
-        let around = Scope::new(&left.columns, outer);
-        let right = self.compile_table_factor(right, &around)?;
-        let is_lateral = around.is_referenced.get();
+
+        let left_scope = Scope::new(&left.columns, outer);
+        let right = self.compile_table_factor(right, &left_scope)?;
+        let is_lateral = left_scope.is_referenced.get();
+
         let columns = [&left.columns[..], &right.columns[..]].concat();
         self.charge_columns(&right.columns)?;
         if columns.len() > COLUMNS_MAX {
@@ -168,74 +184,24 @@ impl Compiler<'_> {
                 format!("a join can have at most {COLUMNS_MAX} columns"),
             );
         }
-        let on = self.compile_join_constraint(
+
+        let conditions = self.compile_join_constraint(
             constraint,
             &left.columns,
             &right.columns,
             &columns,
             outer,
         )?;
-        let widths = (left.columns.len(), right.columns.len());
-        let (left, right) = (left.rows_fn, right.rows_fn);
-        let run = move |env: &EvalContext<'_>| {
-            let lefts = left(env)?;
-            let once = if is_lateral {
-                None
-            } else {
-                Some(right(&env.subquery_context())?)
-            };
-            let mut rows = Vec::new();
-            let mut matched = vec![false; once.as_ref().map_or(0, |rows| rows.len())];
-            for one in lefts.iter() {
-                let right_rows: Rows = match &once {
-                    Some(rows) => rows.clone(),
-                    None => right(&env.with_row(one).subquery_context())?,
-                };
-                let mut has_match = false;
-                for (at, other) in right_rows.iter().enumerate() {
-                    let row = [&one[..], &other[..]].concat();
-                    env.data.budget.charge(1 + row.len())?;
-                    if on.iter().try_fold(true, |all, test| {
-                        Ok(all && test.is_true(&env.with_row(&row))?)
-                    })? {
-                        has_match = true;
-                        matched
-                            .get_mut(at)
-                            .into_iter()
-                            .for_each(|matched| *matched = true);
-                        env.data.budget.charge_rows(1, row.len())?;
-                        rows.push(row);
-                    }
-                }
-                if keeps_left && !has_match {
-                    env.data.budget.charge_rows(1, widths.0 + widths.1)?;
-                    rows.push([&one[..], &vec![Datum::Null; widths.1]].concat());
-                }
-                if rows.len() > ROWS_MAX {
-                    return query_error(
-                        "54000",
-                        "this join produces more than 5,000,000 rows; add a condition",
-                    );
-                }
-            }
-            if let (true, Some(right_rows)) = (keeps_right, &once) {
-                env.data
-                    .budget
-                    .charge_rows(right_rows.len(), widths.0 + widths.1)?;
-                let unmatched = right_rows
-                    .iter()
-                    .zip(&matched)
-                    .filter(|(_, matched)| !**matched);
-                rows.extend(
-                    unmatched.map(|(other, _)| [&vec![Datum::Null; widths.0][..], other].concat()),
-                );
-            }
-            Ok(Rc::new(rows))
+        let join = NestedLoopJoin {
+            kind,
+            left_width: left.columns.len(),
+            right_width: right.columns.len(),
+            left: left.rows_fn,
+            right: right.rows_fn,
+            is_lateral,
+            conditions,
         };
-        Ok(PlanNode {
-            columns,
-            rows_fn: Rc::new(run),
-        })
+        Ok(PlanNode::new(columns, move |env| join.run(env)))
     }
 
     /// Counts the memory of the column list of a row source, which a short alias can make large.
@@ -255,22 +221,6 @@ impl Compiler<'_> {
         both: &[ScopeColumn],
         outer: Option<&Scope<'_>>,
     ) -> Result<Vec<CompiledExpr>> {
-        let same = |name: &str| -> Result<CompiledExpr> {
-            let index_of =
-                |columns: &[ScopeColumn]| columns.iter().position(|column| column.name == name);
-            let (Some(a), Some(b)) = (index_of(left), index_of(right)) else {
-                return query_error(
-                    "42703",
-                    format!("column \"{name}\" must exist on both sides of the join"),
-                );
-            };
-            let b = left.len() + b;
-            Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-                Ok(Datum::Bool(
-                    env.row[a].compare(&env.row[b]).is_some_and(|o| o.is_eq()),
-                ))
-            }))
-        };
         match constraint {
             JoinConstraint::None => Ok(Vec::new()),
             JoinConstraint::On(test) => {
@@ -278,7 +228,7 @@ impl Compiler<'_> {
             }
             JoinConstraint::Using(names) => names
                 .iter()
-                .map(|name| same(&unqualified_name(name)))
+                .map(|name| using_condition(&unqualified_name(name), left, right))
                 .collect(),
             JoinConstraint::Natural => unsupported_error("write JOIN .. ON .."),
         }
@@ -322,65 +272,48 @@ impl Compiler<'_> {
                 with_ordinality,
                 ..
             } => {
-                let sets = array_exprs
-                    .iter()
-                    .map(|array| self.compile_expr(array, around))
-                    .collect::<Result<Vec<CompiledExpr>>>()?;
-                let item = |code: &CompiledExpr| {
-                    (code.ty.element_type().unwrap_or(PgType::TEXT), code.clone())
-                };
-                Ok(set_rows(
-                    "unnest",
-                    sets.iter().map(item).collect(),
-                    alias.as_ref(),
-                    *with_ordinality,
-                ))
+                let mut sets = Vec::new();
+                for array in self.compile_exprs(array_exprs, around)? {
+                    sets.push((array.ty.element_type().unwrap_or(PgType::TEXT), array));
+                }
+
+                Ok(set_rows("unnest", sets, alias.as_ref(), *with_ordinality))
             }
             TableFactor::Derived {
                 subquery, alias, ..
             } => {
-                let node = self.compile_query(subquery, Some(around))?;
-                Ok(PlanNode {
-                    columns: apply_alias(node.columns, alias.as_ref(), ""),
-                    rows_fn: node.rows_fn,
-                })
+                let mut node = self.compile_query(subquery, Some(around))?;
+                node.columns = apply_alias(node.columns, alias.as_ref(), "");
+
+                Ok(node)
             }
             TableFactor::NestedJoin {
                 table_with_joins,
                 alias,
             } => {
-                let node = self.compile_from(
-                    std::slice::from_ref(table_with_joins),
-                    &mut Vec::new(),
-                    Some(around),
-                )?;
-                let columns = match alias {
-                    Some(_) => apply_alias(node.columns, alias.as_ref(), ""),
-                    None => node.columns,
-                };
-                Ok(PlanNode {
-                    columns,
-                    rows_fn: node.rows_fn,
-                })
+                let tables = std::slice::from_ref(&**table_with_joins);
+                let mut node = self.compile_from(tables, &mut Vec::new(), Some(around))?;
+                if alias.is_some() {
+                    node.columns = apply_alias(node.columns, alias.as_ref(), "");
+                }
+
+                Ok(node)
             }
             other => unsupported_error(format!("{other} is not supported as a row source")),
         }
     }
 
+    /// Compiles a reference to a CTE or, if there is none of that name, to a system table.
     fn compile_table(&mut self, name: &ObjectName, alias: Option<&TableAlias>) -> Result<PlanNode> {
-        let (schema, name) = (schema_name(name), unqualified_name(name));
-        let known = self
-            .ctes
-            .iter()
-            .rposition(|(known, ..)| schema.is_none() && *known == name);
-        if let Some(at) = known {
-            return self.compile_cte_reference(at, alias, &name);
+        let schema = schema_name(name);
+        let name = unqualified_name(name);
+
+        if schema.is_none()
+            && let Some(cte_index) = self.ctes.iter().rposition(|cte| cte.name == name)
+        {
+            return self.compile_cte_reference(cte_index, alias, &name);
         }
-        let named = |(column, ty): &(String, PgType)| ScopeColumn {
-            table: String::new(),
-            name: column.clone(),
-            ty: *ty,
-        };
+
         let Some(table) = self.catalog.find_system_table(schema.as_deref(), &name) else {
             if self.catalog.is_user_relation(schema.as_deref(), &name) {
                 return unsupported_error(format!(
@@ -390,26 +323,30 @@ impl Compiler<'_> {
             let name = schema.map_or_else(|| name.clone(), |schema| format!("{schema}.{name}"));
             return query_error("42P01", format!("relation \"{name}\" does not exist"));
         };
-        let columns = apply_alias(table.columns.iter().map(named).collect(), alias, &name);
+
+        let columns = table
+            .columns
+            .iter()
+            .map(|(name, ty)| ScopeColumn::unqualified(name.clone(), *ty));
+        let columns = apply_alias(columns.collect(), alias, &name);
+
         self.add_compiled_size(table.rows.len())?;
         self.budget
             .charge_memory(table.rows.len() * table.columns.len() * size_of::<Datum>())?;
         let rows = Rc::new(table.rows.clone());
-        Ok(PlanNode {
-            columns,
-            rows_fn: Rc::new(move |_| Ok(rows.clone())),
-        })
+
+        Ok(PlanNode::new(columns, move |_| Ok(rows.clone())))
     }
 
-    /// Compiles a reference to the CTE at index `at`.
+    /// Compiles a reference to the CTE at `cte_index`.
     fn compile_cte_reference(
         &mut self,
-        at: usize,
+        cte_index: usize,
         alias: Option<&TableAlias>,
         name: &str,
     ) -> Result<PlanNode> {
-        let (_, names, common) = self.ctes[at].clone();
-        let mut node = match common {
+        let cte = self.ctes[cte_index].clone();
+        let mut node = match cte.definition {
             CommonTableExpr::Rows {
                 columns,
                 rows_fn,
@@ -417,107 +354,80 @@ impl Compiler<'_> {
             } => self.compile_nested(depth, |_| Ok(PlanNode { columns, rows_fn }))?,
             CommonTableExpr::Query(query) => {
                 // A CTE sees only the CTEs defined before it.
-                let later = self.ctes.split_off(at);
+                let later = self.ctes.split_off(cte_index);
                 let node = self.compile_query(&query, None);
                 self.ctes.extend(later);
                 node?
             }
         };
-        node.columns
-            .iter_mut()
-            .zip(names)
-            .for_each(|(column, name)| column.name = name);
-        Ok(PlanNode {
-            columns: apply_alias(node.columns, alias, name),
-            rows_fn: node.rows_fn,
-        })
+
+        rename_columns(&mut node.columns, &cte.column_names);
+        node.columns = apply_alias(node.columns, alias, name);
+
+        Ok(node)
     }
 
     /// Registers a CTE, compiling it now if it is recursive.
     pub(super) fn register_cte(&mut self, table: &Cte, may_recur: bool) -> Result<()> {
         let name = normalize_ident(&table.alias.name);
-        let names: Vec<String> = table
-            .alias
-            .columns
-            .iter()
-            .map(|column| normalize_ident(&column.name))
-            .collect();
-        let recurs = may_recur
-            && table
-                .query
-                .to_string()
-                .to_lowercase()
-                .matches(&name)
-                .count()
-                > 0;
-        let SetExpr::SetOperation {
-            left,
-            op: SetOperator::Union,
-            right,
-            set_quantifier,
-        } = &*table.query.body
-        else {
-            self.ctes.push((
-                name,
-                names,
-                CommonTableExpr::Query(Rc::new((*table.query).clone())),
-            ));
-            return Ok(());
-        };
-        if !recurs {
-            self.ctes.push((
-                name,
-                names,
-                CommonTableExpr::Query(Rc::new((*table.query).clone())),
-            ));
-            return Ok(());
-        }
+        let column_names = aliased_column_names(&table.alias);
+        let may_read_itself = may_recur && table.query.to_string().to_lowercase().contains(&name);
 
-        let outer_max_depth = std::mem::replace(&mut self.max_depth, self.depth);
-        let mut first = self.compile_set_expr(left, None)?;
-        first
-            .columns
-            .iter_mut()
-            .zip(&names)
-            .for_each(|(column, name)| column.name.clone_from(name));
-        let number = self.recursive_cte_count;
-        self.recursive_cte_count += 1;
-        let columns = first.columns.clone();
-        let last: RowsFn = Rc::new(move |env| Ok(env.data.working_tables.borrow()[number].clone()));
-        self.ctes.push((
-            name.clone(),
-            Vec::new(),
-            CommonTableExpr::Rows {
-                columns: columns.clone(),
-                rows_fn: last,
-                depth: 0,
+        let cte = match &*table.query.body {
+            SetExpr::SetOperation {
+                left,
+                op: SetOperator::Union,
+                right,
+                set_quantifier,
+            } if may_read_itself => {
+                self.compile_recursive_cte(name, &column_names, left, right, set_quantifier)?
+            }
+            _ => NamedCte {
+                name,
+                column_names,
+                definition: CommonTableExpr::Query(Rc::new((*table.query).clone())),
             },
-        ));
-        let next = self.compile_set_expr(right, None)?;
+        };
+
+        self.ctes.push(cte);
+        Ok(())
+    }
+
+    /// Compiles the CTE `initial UNION recursive`.
+    fn compile_recursive_cte(
+        &mut self,
+        name: String,
+        column_names: &[String],
+        initial: &SetExpr,
+        recursive: &SetExpr,
+        quantifier: &SetQuantifier,
+    ) -> Result<NamedCte> {
+        let outer_max_depth = std::mem::replace(&mut self.max_depth, self.depth);
+
+        let mut initial = self.compile_set_expr(initial, None)?;
+        rename_columns(&mut initial.columns, column_names);
+        let columns = initial.columns.clone();
+
+        // Inside the recursive term, the CTE's name refers to the rows of the previous iteration.
+        let table_index = self.recursive_cte_count;
+        self.recursive_cte_count += 1;
+        let working_table = PlanNode::new(columns.clone(), move |env| {
+            Ok(env.data.working_tables.borrow()[table_index].clone())
+        });
+        self.ctes
+            .push(NamedCte::compiled(name.clone(), working_table, 0));
+        let recursive = self.compile_set_expr(recursive, None)?;
         self.ctes.pop();
-        if next.columns.len() != columns.len() {
-            return query_error(
-                "42601",
-                "each UNION query must have the same number of columns",
-            );
-        }
-        let is_all = matches!(set_quantifier, SetQuantifier::All);
-        let all: RowsFn =
-            Rc::new(move |env| eval_recursive_cte(env, &first, &next, number, is_all));
+        check_same_width(&initial, &recursive)?;
 
         let depth = self.max_depth - self.depth;
         self.max_depth = self.max_depth.max(outer_max_depth);
 
-        self.ctes.push((
-            name,
-            Vec::new(),
-            CommonTableExpr::Rows {
-                columns,
-                rows_fn: all,
-                depth,
-            },
-        ));
-        Ok(())
+        let is_all = matches!(quantifier, SetQuantifier::All);
+        let node = PlanNode::new(columns, move |env| {
+            eval_recursive_cte(env, &initial, &recursive, table_index, is_all)
+        });
+        Ok(NamedCte::compiled(name, node, depth))
     }
 
     /// Compiles a set operation, a `VALUES` list or a parenthesized query.
@@ -537,39 +447,12 @@ impl Compiler<'_> {
                 right,
             } => {
                 let (left, right) = self.compile_nested(1, |this| {
-                    Ok((
-                        this.compile_set_expr(left, outer)?,
-                        this.compile_set_expr(right, outer)?,
-                    ))
+                    let left = this.compile_set_expr(left, outer)?;
+                    let right = this.compile_set_expr(right, outer)?;
+                    Ok((left, right))
                 })?;
-                if left.columns.len() != right.columns.len() {
-                    return query_error(
-                        "42601",
-                        "each UNION query must have the same number of columns",
-                    );
-                }
-                let ty = |(a, b): (&ScopeColumn, &ScopeColumn)| ScopeColumn {
-                    ty: if a.ty == PgType::UNKNOWN { b.ty } else { a.ty },
-                    ..a.clone()
-                };
-                let columns: Vec<ScopeColumn> =
-                    left.columns.iter().zip(&right.columns).map(ty).collect();
-                let is_all = matches!(set_quantifier, SetQuantifier::All);
-                let (left, right, width) = (left.rows_fn, right.rows_fn, columns.len());
-                let run = move |env: &EvalContext<'_>| {
-                    let (a, b) = (left(env)?, right(env)?);
-                    env.data.budget.charge_rows(a.len() + b.len(), width)?;
-                    let mut rows: Vec<Row> = a.iter().chain(b.iter()).cloned().collect();
-                    if !is_all {
-                        let mut is_first = first_occurrence_flags(rows.iter()).into_iter();
-                        rows.retain(|_| is_first.next().unwrap_or(true));
-                    }
-                    Ok(Rc::new(rows))
-                };
-                Ok(PlanNode {
-                    columns,
-                    rows_fn: Rc::new(run),
-                })
+
+                union(left, right, set_quantifier)
             }
             other => unsupported_error(format!("{other} is not supported as a row source")),
         }
@@ -577,47 +460,27 @@ impl Compiler<'_> {
 
     fn compile_values(&mut self, values: &Values, outer: Option<&Scope<'_>>) -> Result<PlanNode> {
         let scope = Scope::new(&[], outer);
-        let row = |row: &Vec<Expr>| {
-            row.iter()
-                .map(|value| self.compile_expr(value, &scope))
-                .collect::<Result<Vec<CompiledExpr>>>()
-        };
-        let rows = values
-            .rows
-            .iter()
-            .map(|one| &one.content)
-            .map(row)
-            .collect::<Result<Vec<_>>>()?;
+        let mut rows = Vec::new();
+        for row in &values.rows {
+            rows.push(self.compile_exprs(&row.content, &scope)?);
+        }
+
         let width = rows.first().map_or(0, Vec::len);
         if width == 0 || rows.iter().any(|row| row.len() != width) {
             return query_error("42601", "VALUES lists must all be the same length");
         }
-        let ty = |at: usize| {
-            rows.iter()
-                .map(|row| row[at].ty)
-                .find(|ty| *ty != PgType::UNKNOWN)
-                .unwrap_or(PgType::TEXT)
-        };
-        let column = |at| ScopeColumn {
-            table: String::new(),
-            name: format!("column{}", at + 1),
-            ty: ty(at),
-        };
-        let columns = (0..width).map(column).collect();
-        let run = move |env: &EvalContext<'_>| {
-            let row = |row: &Vec<CompiledExpr>| {
-                row.iter()
-                    .map(|value| value.evaluate(env))
-                    .collect::<Result<Row>>()
-            };
 
+        let mut columns = Vec::new();
+        for index in 0..width {
+            let ty = PgType::first_known(rows.iter().map(|row| row[index].ty));
+            columns.push(ScopeColumn::unqualified(format!("column{}", index + 1), ty));
+        }
+
+        Ok(PlanNode::new(columns, move |env| {
             env.data.budget.charge_rows(rows.len(), width)?;
-            Ok(Rc::new(rows.iter().map(row).collect::<Result<Vec<Row>>>()?))
-        };
-        Ok(PlanNode {
-            columns,
-            rows_fn: Rc::new(run),
-        })
+            let values: Result<Vec<Row>> = rows.iter().map(|row| evaluate_all(row, env)).collect();
+            Ok(Rc::new(values?))
+        }))
     }
 
     /// Compiles a function call in `FROM`. A set-returning function produces one row per element, and any other
@@ -630,51 +493,212 @@ impl Compiler<'_> {
         with_ordinality: bool,
         around: &Scope<'_>,
     ) -> Result<PlanNode> {
-        let code = self.compile_named_call(name, arguments, around)?;
-        if let Some(columns) = super::functions::record_columns(&unqualified_name(name)) {
-            let columns: Vec<ScopeColumn> = columns
+        let call = self.compile_named_call(name, arguments, around)?;
+        let name = unqualified_name(name);
+
+        if let Some(fields) = record_columns(&name) {
+            let columns = fields
                 .iter()
-                .map(|(name, ty)| ScopeColumn {
-                    table: String::new(),
-                    name: (*name).to_owned(),
-                    ty: *ty,
-                })
-                .collect();
-            let columns = apply_alias(columns, alias, &unqualified_name(name));
-            let run = move |env: &EvalContext<'_>| {
-                let Datum::Array(items) = code.evaluate(lateral_eval_context(env))? else {
-                    return Ok(Rows::default());
-                };
-                let row = |item: &Datum| match item {
-                    Datum::Record(fields) => {
-                        fields.iter().map(|(_, value)| value.clone()).collect()
-                    }
-                    other => vec![other.clone()],
-                };
-                Ok(Rc::new(items.iter().map(row).collect()))
-            };
-            return Ok(PlanNode {
-                columns,
-                rows_fn: Rc::new(run),
-            });
+                .map(|(field, ty)| ScopeColumn::unqualified((*field).to_owned(), *ty));
+            return Ok(record_rows(
+                call,
+                apply_alias(columns.collect(), alias, &name),
+            ));
         }
-        let one = match code.is_set {
-            true => code,
-            false => {
-                let (ty, run) = (code.ty, code.eval_fn);
-                CompiledExpr {
-                    is_set: true,
-                    ..CompiledExpr::new(ty, move |env| Ok(Datum::Array([run(env)?].into())))
+
+        let set = if call.is_set {
+            call
+        } else {
+            let eval_call = call.eval_fn;
+            CompiledExpr::set_returning(call.ty, move |env| {
+                Ok(Datum::Array([eval_call(env)?].into()))
+            })
+        };
+        Ok(set_rows(&name, vec![(set.ty, set)], alias, with_ordinality))
+    }
+}
+
+#[derive(Clone, Copy)]
+enum JoinKind {
+    Inner,
+    Left,
+    Right,
+    Full,
+}
+
+/// A compiled join.
+struct NestedLoopJoin {
+    kind: JoinKind,
+    left: RowsFn,
+    left_width: usize,
+    right: RowsFn,
+    right_width: usize,
+    /// Whether the right input refers to the left row, so that it must be evaluated again for each one.
+    is_lateral: bool,
+    conditions: Vec<CompiledExpr>,
+}
+
+impl NestedLoopJoin {
+    /// Returns the pairs of rows that meet the conditions. An outer join adds its unmatched rows, padded with `NULL`.
+    fn run(&self, env: &EvalContext<'_>) -> Result<Rows> {
+        let left_rows = (self.left)(env)?;
+        let fixed_right_rows = if self.is_lateral {
+            None
+        } else {
+            Some((self.right)(&env.subquery_context())?)
+        };
+
+        let mut joined = Vec::new();
+        let mut is_right_matched =
+            vec![false; fixed_right_rows.as_ref().map_or(0, |rows| rows.len())];
+        for left_row in left_rows.iter() {
+            let right_rows = match &fixed_right_rows {
+                Some(rows) => rows.clone(),
+                None => (self.right)(&env.with_row(left_row).subquery_context())?,
+            };
+            self.join_left_row(
+                env,
+                left_row,
+                &right_rows,
+                &mut is_right_matched,
+                &mut joined,
+            )?;
+
+            if joined.len() > ROWS_MAX {
+                return query_error(
+                    "54000",
+                    "this join produces more than 5,000,000 rows; add a condition",
+                );
+            }
+        }
+
+        let keeps_right = matches!(self.kind, JoinKind::Right | JoinKind::Full);
+        if keeps_right && let Some(right_rows) = &fixed_right_rows {
+            env.data
+                .budget
+                .charge_rows(right_rows.len(), self.left_width + self.right_width)?;
+            for (right_row, is_matched) in right_rows.iter().zip(is_right_matched) {
+                if !is_matched {
+                    joined.push([&vec![Datum::Null; self.left_width][..], right_row].concat());
                 }
             }
-        };
-        Ok(set_rows(
-            &unqualified_name(name),
-            vec![(one.ty, one)],
-            alias,
-            with_ordinality,
-        ))
+        }
+
+        Ok(Rc::new(joined))
     }
+
+    /// Appends the result rows for one left row, and marks the right rows that match it.
+    fn join_left_row(
+        &self,
+        env: &EvalContext<'_>,
+        left_row: &[Datum],
+        right_rows: &[Row],
+        is_right_matched: &mut [bool],
+        joined: &mut Vec<Row>,
+    ) -> Result<()> {
+        let mut has_match = false;
+        for (index, right_row) in right_rows.iter().enumerate() {
+            let row = [left_row, &right_row[..]].concat();
+            env.data.budget.charge(1 + row.len())?;
+            if !are_all_true(&self.conditions, &env.with_row(&row))? {
+                continue;
+            }
+
+            has_match = true;
+            // A lateral join has no flags.
+            if let Some(is_matched) = is_right_matched.get_mut(index) {
+                *is_matched = true;
+            }
+            env.data.budget.charge_rows(1, row.len())?;
+            joined.push(row);
+        }
+
+        let keeps_left = matches!(self.kind, JoinKind::Left | JoinKind::Full);
+        if keeps_left && !has_match {
+            env.data
+                .budget
+                .charge_rows(1, self.left_width + self.right_width)?;
+            joined.push([left_row, &vec![Datum::Null; self.right_width]].concat());
+        }
+
+        Ok(())
+    }
+}
+
+/// Returns the condition of `USING (name)`, for a joined row that has the `left` columns and then the `right` ones.
+fn using_condition(
+    name: &str,
+    left: &[ScopeColumn],
+    right: &[ScopeColumn],
+) -> Result<CompiledExpr> {
+    let index_of = |columns: &[ScopeColumn]| columns.iter().position(|column| column.name == name);
+    let (Some(left_index), Some(right_index)) = (index_of(left), index_of(right)) else {
+        return query_error(
+            "42703",
+            format!("column \"{name}\" must exist on both sides of the join"),
+        );
+    };
+    let right_index = left.len() + right_index;
+
+    Ok(CompiledExpr::new(PgType::BOOL, move |env| {
+        let order = env.row[left_index].compare(&env.row[right_index]);
+        Ok(Datum::Bool(order == Some(std::cmp::Ordering::Equal)))
+    }))
+}
+
+fn check_same_width(left: &PlanNode, right: &PlanNode) -> Result<()> {
+    if left.columns.len() != right.columns.len() {
+        return query_error(
+            "42601",
+            "each UNION query must have the same number of columns",
+        );
+    }
+
+    Ok(())
+}
+
+/// Returns the plan node of `left UNION right`. Its columns have the left names, and the left types where known.
+fn union(left: PlanNode, right: PlanNode, quantifier: &SetQuantifier) -> Result<PlanNode> {
+    check_same_width(&left, &right)?;
+
+    let mut columns = left.columns;
+    for (column, right_column) in columns.iter_mut().zip(&right.columns) {
+        if column.ty == PgType::UNKNOWN {
+            column.ty = right_column.ty;
+        }
+    }
+
+    let width = columns.len();
+    let keeps_duplicates = matches!(quantifier, SetQuantifier::All);
+    Ok(PlanNode::new(columns, move |env| {
+        let left_rows = (left.rows_fn)(env)?;
+        let right_rows = (right.rows_fn)(env)?;
+        env.data
+            .budget
+            .charge_rows(left_rows.len() + right_rows.len(), width)?;
+
+        let mut rows: Vec<Row> = left_rows.iter().chain(right_rows.iter()).cloned().collect();
+        if !keeps_duplicates {
+            let is_first = first_occurrence_flags(rows.iter());
+            retain_flagged(&mut rows, is_first);
+        }
+        Ok(Rc::new(rows))
+    }))
+}
+
+/// Returns a plan node with one row for each record that `call` returns.
+fn record_rows(call: CompiledExpr, columns: Vec<ScopeColumn>) -> PlanNode {
+    PlanNode::new(columns, move |env| {
+        let Datum::Array(items) = call.evaluate(lateral_eval_context(env))? else {
+            return Ok(Rows::default());
+        };
+
+        let row = |item: &Datum| match item {
+            Datum::Record(fields) => fields.iter().map(|(_, value)| value.clone()).collect(),
+            other => vec![other.clone()],
+        };
+        Ok(Rc::new(items.iter().map(row).collect()))
+    })
 }
 
 /// Returns the context in which the arguments of a function in `FROM` are evaluated. The arguments can refer to the
@@ -692,47 +716,47 @@ fn set_rows(
     with_ordinality: bool,
 ) -> PlanNode {
     // The function's result column is named after the table alias, or after the function if there is no alias.
-    let table_name = alias.map_or_else(|| name.to_owned(), |alias| normalize_ident(&alias.name));
-    let column = |(ty, _): &(PgType, CompiledExpr)| ScopeColumn {
-        table: String::new(),
-        name: table_name.clone(),
-        ty: *ty,
-    };
-    let mut columns: Vec<ScopeColumn> = sets.iter().map(column).collect();
+    let column_name = aliased_name(alias, name);
+    let mut columns: Vec<ScopeColumn> = sets
+        .iter()
+        .map(|(ty, _)| ScopeColumn::unqualified(column_name.clone(), *ty))
+        .collect();
     if with_ordinality {
-        columns.push(ScopeColumn {
-            table: String::new(),
-            name: "ordinality".to_owned(),
-            ty: PgType::INT8,
-        });
+        columns.push(ScopeColumn::unqualified(
+            "ordinality".to_owned(),
+            PgType::INT8,
+        ));
     }
-    let run = move |env: &EvalContext<'_>| {
-        let sets = sets
+
+    let sets: Vec<CompiledExpr> = sets.into_iter().map(|(_, set)| set).collect();
+    PlanNode::new(apply_alias(columns, alias, name), move |env| {
+        let arrays = evaluate_all(&sets, lateral_eval_context(env))?;
+        zip_arrays(env, &arrays, with_ordinality)
+    })
+}
+
+/// Returns one row per position in the longest array. Shorter arrays are padded with `NULL`.
+fn zip_arrays(env: &EvalContext<'_>, arrays: &[Datum], with_ordinality: bool) -> Result<Rows> {
+    let columns: Vec<&[Datum]> = arrays
+        .iter()
+        .map(|array| as_array_items(array).unwrap_or_default())
+        .collect();
+    let row_count = columns.iter().map(|items| items.len()).max().unwrap_or(0);
+    env.data.budget.charge_rows(row_count, columns.len())?;
+
+    let mut rows = Vec::with_capacity(row_count);
+    for index in 0..row_count {
+        let mut row: Row = columns
             .iter()
-            .map(|(_, set)| set.evaluate(lateral_eval_context(env)))
-            .collect::<Result<Vec<Datum>>>()?;
-        let sets: Vec<&[Datum]> = sets
-            .iter()
-            .map(|set| as_array_items(set).unwrap_or_default())
+            .map(|items| items.get(index).cloned().unwrap_or_default())
             .collect();
-        let count = sets.iter().map(|set| set.len()).max().unwrap_or(0);
-        env.data.budget.charge_rows(count, sets.len())?;
-        let row = |at: usize| {
-            let mut row: Row = sets
-                .iter()
-                .map(|set| set.get(at).cloned().unwrap_or_default())
-                .collect();
-            if with_ordinality {
-                row.push(Datum::Int(at as i64 + 1));
-            }
-            row
-        };
-        Ok(Rc::new((0..count).map(row).collect()))
-    };
-    PlanNode {
-        columns: apply_alias(columns, alias, name),
-        rows_fn: Rc::new(run),
+        if with_ordinality {
+            row.push(Datum::Int(index as i64 + 1));
+        }
+        rows.push(row);
     }
+
+    Ok(Rc::new(rows))
 }
 
 /// Wraps a `SELECT` in a query without `ORDER BY`.
@@ -756,37 +780,43 @@ fn eval_recursive_cte(
     env: &EvalContext<'_>,
     first: &PlanNode,
     next: &PlanNode,
-    number: usize,
+    table_index: usize,
     is_all: bool,
 ) -> Result<Rows> {
-    let set = |data: &ExecutionData<'_>, rows: Rows| {
-        let mut working = data.working_tables.borrow_mut();
-        if working.len() <= number {
-            working.resize(number + 1, Rows::default());
-        }
-        working[number] = rows;
-    };
-    let mut all = (first.rows_fn)(env)?.to_vec();
-    let mut last = Rc::new(all.clone());
+    let mut all_rows = (first.rows_fn)(env)?.to_vec();
+    let mut previous_rows = Rc::new(all_rows.clone());
+
     for _ in 0..MAX_RECURSION_ITERATIONS {
-        if last.is_empty() {
-            set(env.data, Rows::default());
-            return Ok(Rc::new(all));
+        if previous_rows.is_empty() {
+            set_working_table(env.data, table_index, Rows::default());
+            return Ok(Rc::new(all_rows));
         }
-        set(env.data, last);
-        let mut found = (next.rows_fn)(env)?.to_vec();
+
+        set_working_table(env.data, table_index, previous_rows);
+        let mut new_rows = (next.rows_fn)(env)?.to_vec();
+
         if !is_all {
-            env.data.budget.charge_rows(all.len(), 0)?;
-            let mut is_new = first_occurrence_flags(all.iter().chain(&found))
-                .split_off(all.len())
-                .into_iter();
-            found.retain(|_| is_new.next().unwrap_or(true));
+            env.data.budget.charge_rows(all_rows.len(), 0)?;
+            let mut is_first = first_occurrence_flags(all_rows.iter().chain(&new_rows));
+            let is_new = is_first.split_off(all_rows.len());
+            retain_flagged(&mut new_rows, is_new);
         }
+
         env.data
             .budget
-            .charge_rows(found.len(), first.columns.len())?;
-        all.extend(found.iter().cloned());
-        last = Rc::new(found);
+            .charge_rows(new_rows.len(), first.columns.len())?;
+        all_rows.extend(new_rows.iter().cloned());
+        previous_rows = Rc::new(new_rows);
     }
+
     query_error("54001", "the recursive query exceeded the iteration limit")
+}
+
+fn set_working_table(data: &ExecutionData<'_>, table_index: usize, rows: Rows) {
+    let mut tables = data.working_tables.borrow_mut();
+    if tables.len() <= table_index {
+        tables.resize(table_index + 1, Rows::default());
+    }
+
+    tables[table_index] = rows;
 }

@@ -1,7 +1,7 @@
 //! Arithmetic and comparison operators.
 
-use super::{Result, query_error};
 use crate::datum::{Datum, MAX_SCALE};
+use crate::error::{Result, query_error};
 use crate::types::PgType;
 use regex::RegexBuilder;
 use std::cmp::Ordering;
@@ -10,19 +10,14 @@ use std::cmp::Ordering;
 const QUOTIENT_SCALE: u32 = 16;
 
 /// Returns the result type of an arithmetic operator.
-pub(super) fn arithmetic_result_type(a: PgType, b: PgType) -> PgType {
-    match (a, b) {
+pub(super) fn arithmetic_result_type(left: PgType, right: PgType) -> PgType {
+    match (left, right) {
         (PgType::UNKNOWN, other) | (other, PgType::UNKNOWN) => other,
-        (a, b)
-            if a == PgType::FLOAT8
-                || b == PgType::FLOAT8
-                || a == PgType::FLOAT4
-                || b == PgType::FLOAT4 =>
-        {
+        (PgType::FLOAT4 | PgType::FLOAT8, _) | (_, PgType::FLOAT4 | PgType::FLOAT8) => {
             PgType::FLOAT8
         }
-        (a, b) if a == PgType::NUMERIC || b == PgType::NUMERIC => PgType::NUMERIC,
-        (a, b) if a == PgType::INT8 || b == PgType::INT8 => PgType::INT8,
+        (PgType::NUMERIC, _) | (_, PgType::NUMERIC) => PgType::NUMERIC,
+        (PgType::INT8, _) | (_, PgType::INT8) => PgType::INT8,
         _ => PgType::INT4,
     }
 }
@@ -31,86 +26,120 @@ fn out_of_range_error<T>() -> Result<T> {
     query_error("22003", "the result is out of range")
 }
 
-/// Rescales two numbers to a common scale.
-fn align_scales(a: &Datum, b: &Datum) -> Option<(i128, i128, u32)> {
-    let parts = |value: &Datum| match value {
+/// Two decimals as unscaled values of a common scale.
+struct AlignedDecimals {
+    left: i128,
+    right: i128,
+    scale: u32,
+}
+
+/// Rescales two numbers to a common scale. Returns `None` if one is not exact, or overflows.
+fn align_scales(left: &Datum, right: &Datum) -> Option<AlignedDecimals> {
+    let (left, left_scale) = decimal_parts(left)?;
+    let (right, right_scale) = decimal_parts(right)?;
+    let scale = left_scale.max(right_scale);
+
+    Some(AlignedDecimals {
+        left: left.checked_mul(10_i128.checked_pow(scale - left_scale)?)?,
+        right: right.checked_mul(10_i128.checked_pow(scale - right_scale)?)?,
+        scale,
+    })
+}
+
+/// Returns the unscaled value and the scale of an exact number.
+fn decimal_parts(value: &Datum) -> Option<(i128, u32)> {
+    match value {
         Datum::Numeric(unscaled, scale) => Some((*unscaled, *scale)),
         Datum::Int(number) => Some((i128::from(*number), 0)),
         _ => None,
-    };
-    let ((a, s), (b, t)) = (parts(a)?, parts(b)?);
-    let scale = s.max(t);
-    let up = |unscaled: i128, from: u32| unscaled.checked_mul(10_i128.checked_pow(scale - from)?);
-    Some((up(a, s)?, up(b, t)?, scale))
+    }
 }
 
 /// Evaluates `+`, `-`, `*`, `/`, `%` and the bitwise operators.
-pub(super) fn eval_arithmetic(operator: &str, a: &Datum, b: &Datum, ty: PgType) -> Result<Datum> {
-    let is_zero = |value: &Datum| value.as_float() == Some(0.0);
-    if matches!(operator, "/" | "%") && is_zero(b) {
+pub(super) fn eval_arithmetic(
+    operator: &str,
+    left: &Datum,
+    right: &Datum,
+    ty: PgType,
+) -> Result<Datum> {
+    if matches!(operator, "/" | "%") && right.as_float() == Some(0.0) {
         return query_error("22012", "division by zero");
     }
-    match (a, b) {
-        (Datum::Null, _) | (_, Datum::Null) => return Ok(Datum::Null),
-        (Datum::Int(a), Datum::Int(b)) => {
-            let number = match operator {
-                "+" => a.checked_add(*b),
-                "-" => a.checked_sub(*b),
-                "*" => a.checked_mul(*b),
-                "/" => a.checked_div(*b),
-                "%" => a.checked_rem(*b),
-                "&" => Some(a & b),
-                "|" => Some(a | b),
-                "<<" => u32::try_from(*b).ok().and_then(|by| a.checked_shl(by)),
-                ">>" => u32::try_from(*b).ok().and_then(|by| a.checked_shr(by)),
-                _ => None,
-            };
-            return number.map_or_else(out_of_range_error, |number| Ok(Datum::Int(number)));
-        }
-        _ => {}
+    if left.is_null() || right.is_null() {
+        return Ok(Datum::Null);
     }
-    if let (Some((x, y, scale)), true) = (align_scales(a, b), ty == PgType::NUMERIC) {
-        let result = match operator {
-            "+" => x.checked_add(y).map(|sum| (sum, scale)),
-            "-" => x.checked_sub(y).map(|difference| (difference, scale)),
-            "*" => x
-                .checked_mul(y)
-                .filter(|_| 2 * scale <= MAX_SCALE)
-                .map(|product| (product, 2 * scale)),
-            "%" => x.checked_rem(y).map(|rest| (rest, scale)),
-            _ => x
-                .checked_mul(10_i128.pow(QUOTIENT_SCALE))
-                .and_then(|x| x.checked_div(y))
-                .map(|q| (q, QUOTIENT_SCALE)),
+
+    if let (Datum::Int(left), Datum::Int(right)) = (left, right) {
+        return match integer_arithmetic(operator, *left, *right) {
+            Some(number) => Ok(Datum::Int(number)),
+            None => out_of_range_error(),
         };
-        return result.map_or_else(out_of_range_error, |(unscaled, scale)| {
-            Ok(Datum::Numeric(unscaled, scale))
-        });
     }
-    let (Some(x), Some(y)) = (a.as_float(), b.as_float()) else {
-        return query_error(
-            "42883",
-            format!(
-                "unsupported operation: {} {operator} {}",
-                a.to_text(),
-                b.to_text()
-            ),
-        );
-    };
-    Ok(Datum::Float(match operator {
-        "+" => x + y,
-        "-" => x - y,
-        "*" => x * y,
-        "/" => x / y,
-        "%" => x % y,
-        "^" => x.powf(y),
+
+    if ty == PgType::NUMERIC
+        && let Some(operands) = align_scales(left, right)
+    {
+        return match decimal_arithmetic(operator, &operands) {
+            Some(number) => Ok(number),
+            None => out_of_range_error(),
+        };
+    }
+
+    match (left.as_float(), right.as_float()) {
+        (Some(left), Some(right)) => float_arithmetic(operator, left, right).map(Datum::Float),
         _ => {
-            return query_error(
-                "42883",
-                format!("operator {operator} does not exist for these types"),
-            );
+            let operation = format!("{} {operator} {}", left.to_text(), right.to_text());
+            query_error("42883", format!("unsupported operation: {operation}"))
         }
-    }))
+    }
+}
+
+/// Returns `None` on overflow, or if integers have no such operator.
+fn integer_arithmetic(operator: &str, left: i64, right: i64) -> Option<i64> {
+    match operator {
+        "+" => left.checked_add(right),
+        "-" => left.checked_sub(right),
+        "*" => left.checked_mul(right),
+        "/" => left.checked_div(right),
+        "%" => left.checked_rem(right),
+        "&" => Some(left & right),
+        "|" => Some(left | right),
+        "<<" => left.checked_shl(u32::try_from(right).ok()?),
+        ">>" => left.checked_shr(u32::try_from(right).ok()?),
+        _ => None,
+    }
+}
+
+/// Returns `None` if the result or its scale is too large.
+fn decimal_arithmetic(operator: &str, operands: &AlignedDecimals) -> Option<Datum> {
+    let AlignedDecimals { left, right, scale } = *operands;
+
+    Some(match operator {
+        "+" => Datum::Numeric(left.checked_add(right)?, scale),
+        "-" => Datum::Numeric(left.checked_sub(right)?, scale),
+        "*" if 2 * scale > MAX_SCALE => return None,
+        "*" => Datum::Numeric(left.checked_mul(right)?, 2 * scale),
+        "%" => Datum::Numeric(left.checked_rem(right)?, scale),
+        _ => {
+            let dividend = left.checked_mul(10_i128.pow(QUOTIENT_SCALE))?;
+            Datum::Numeric(dividend.checked_div(right)?, QUOTIENT_SCALE)
+        }
+    })
+}
+
+fn float_arithmetic(operator: &str, left: f64, right: f64) -> Result<f64> {
+    match operator {
+        "+" => Ok(left + right),
+        "-" => Ok(left - right),
+        "*" => Ok(left * right),
+        "/" => Ok(left / right),
+        "%" => Ok(left % right),
+        "^" => Ok(left.powf(right)),
+        _ => query_error(
+            "42883",
+            format!("operator {operator} does not exist for these types"),
+        ),
+    }
 }
 
 /// Returns whether an operator is a comparison or another predicate.
@@ -138,44 +167,50 @@ pub(super) fn is_test(operator: &str) -> bool {
 }
 
 /// Evaluates a predicate operator. Returns `NULL` if either operand is `NULL`.
-pub(super) fn eval_predicate(operator: &str, a: &Datum, b: &Datum) -> Result<Datum> {
-    if a.is_null() || b.is_null() {
+pub(super) fn eval_predicate(operator: &str, left: &Datum, right: &Datum) -> Result<Datum> {
+    if left.is_null() || right.is_null() {
         return Ok(Datum::Null);
     }
-    let is = match operator {
-        "=" => a.compare(b) == Some(Ordering::Equal),
-        "<>" | "!=" => a.compare(b).is_some_and(Ordering::is_ne),
-        "<" => a.compare(b).is_some_and(Ordering::is_lt),
-        "<=" => a.compare(b).is_some_and(Ordering::is_le),
-        ">" => a.compare(b).is_some_and(Ordering::is_gt),
-        ">=" => a.compare(b).is_some_and(Ordering::is_ge),
+
+    let is_negated = operator.starts_with('!');
+    let holds = match operator {
+        "=" => left.compare(right).is_some_and(Ordering::is_eq),
+        "<>" | "!=" => left.compare(right).is_some_and(Ordering::is_ne),
+        "<" => left.compare(right).is_some_and(Ordering::is_lt),
+        "<=" => left.compare(right).is_some_and(Ordering::is_le),
+        ">" => left.compare(right).is_some_and(Ordering::is_gt),
+        ">=" => left.compare(right).is_some_and(Ordering::is_ge),
         "~" | "!~" | "~*" | "!~*" => {
-            let matches = matches_regex(&a.to_text(), &b.to_text(), operator.ends_with('*'))?;
-            matches != operator.starts_with('!')
+            let ignores_case = operator.ends_with('*');
+            matches_regex(&left.to_text(), &right.to_text(), ignores_case)? != is_negated
         }
-        "~~" | "!~~" => {
-            matches_like(&a.to_text(), &b.to_text(), Some('\\')) != operator.starts_with('!')
-        }
+        "~~" | "!~~" => matches_like(&left.to_text(), &right.to_text(), Some('\\')) != is_negated,
         "~~*" | "!~~*" => {
-            let (text, pattern) = (a.to_text().to_lowercase(), b.to_text().to_lowercase());
-            matches_like(&text, &pattern, Some('\\')) != operator.starts_with('!')
+            let text = left.to_text().to_lowercase();
+            let pattern = right.to_text().to_lowercase();
+            matches_like(&text, &pattern, Some('\\')) != is_negated
         }
-        "@>" | "<@" | "&&" => {
-            let (Datum::Array(a), Datum::Array(b)) = (a, b) else {
-                return query_error(
-                    "42883",
-                    format!("operator {operator} requires array operands"),
-                );
-            };
-            match operator {
-                "@>" => b.iter().all(|item| a.contains(item)),
-                "<@" => a.iter().all(|item| b.contains(item)),
-                _ => a.iter().any(|item| b.contains(item)),
-            }
-        }
+        "@>" | "<@" | "&&" => eval_array_predicate(operator, left, right)?,
         _ => return query_error("42883", format!("unsupported operator {operator}")),
     };
-    Ok(Datum::Bool(is))
+
+    Ok(Datum::Bool(holds))
+}
+
+/// Evaluates `@>` (contains), `<@` (is contained by) or `&&` (overlaps).
+fn eval_array_predicate(operator: &str, left: &Datum, right: &Datum) -> Result<bool> {
+    let (Datum::Array(left), Datum::Array(right)) = (left, right) else {
+        return query_error(
+            "42883",
+            format!("operator {operator} requires array operands"),
+        );
+    };
+
+    Ok(match operator {
+        "@>" => right.iter().all(|item| left.contains(item)),
+        "<@" => left.iter().all(|item| right.contains(item)),
+        _ => left.iter().any(|item| right.contains(item)),
+    })
 }
 
 fn matches_regex(text: &str, pattern: &str, ignores_case: bool) -> Result<bool> {
@@ -192,6 +227,7 @@ fn matches_regex(text: &str, pattern: &str, ignores_case: bool) -> Result<bool> 
 /// Evaluates `LIKE`, where `%` matches any string and `_` any character.
 pub(super) fn matches_like(text: &str, pattern: &str, escape: Option<char>) -> bool {
     let mut regex = String::from("^(?s:");
+
     let mut chars = pattern.chars();
     while let Some(ch) = chars.next() {
         match ch {
@@ -203,6 +239,7 @@ pub(super) fn matches_like(text: &str, pattern: &str, escape: Option<char>) -> b
             other => regex.push_str(&regex::escape(&other.to_string())),
         }
     }
+
     regex.push_str(")$");
     regex::Regex::new(&regex).is_ok_and(|regex| regex.is_match(text))
 }

@@ -1,99 +1,37 @@
 //! Compiles and runs `SELECT`: sources, joins, filters, grouping and ordering.
 
-use super::functions::GROUPING_ERROR_SQLSTATE;
-use super::limits::WorkBudget;
-use super::row_sources::first_occurrence_flags;
-use super::{
-    CompiledExpr, EvalContext, PlanNode, Result, Row, RowsFn, ScopeColumn, query_error,
-    unsupported_error,
+use super::compiler::{COLUMNS_MAX, Compiler, ROWS_MAX, Scope, WindowSpec};
+use super::functions::{GROUPING_ERROR_SQLSTATE, as_array_items};
+use super::names::{default_column_name, normalize_ident, unqualified_name};
+use super::plan::{
+    CompiledExpr, EvalContext, PlanNode, Row, ScopeColumn, are_all_true, evaluate_all,
 };
-use crate::catalog::Catalog;
-use crate::datum::{Datum, cmp_nulls_last};
+use super::row_sources::{first_occurrence_flags, retain_flagged};
+use super::sorting::{SortOrder, compare_sort_keys};
+use crate::datum::Datum;
+use crate::error::{Result, query_error, unsupported_error};
 use crate::types::PgType;
 use sqlparser::ast::{
     BinaryOperator, Distinct, Expr, GroupByExpr, Ident, LimitClause, OrderByExpr, OrderByKind,
-    OrderBySort, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr,
+    Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr,
 };
-use std::cell::Cell;
-use std::cmp::Ordering;
 use std::rc::Rc;
-
-/// Maximum number of rows that a query may hold at a time.
-pub(super) const ROWS_MAX: usize = 5_000_000;
-
-/// Maximum number of columns in a result or a join, as in Postgres.
-pub(super) const COLUMNS_MAX: usize = 1664;
 
 /// The number of levels that a nested query counts toward the nesting depth limit. By comparison, a nested expression
 /// counts as one level.
 const DEPTH_PER_NESTED_QUERY: usize = 4;
-
-/// The columns in scope, including those of enclosing queries.
-pub(crate) struct Scope<'a> {
-    pub(crate) columns: &'a [ScopeColumn],
-    /// Whether aggregates are allowed here.
-    pub(crate) is_grouped: bool,
-    /// Set to true when an expression refers to a column of this scope.
-    pub(crate) is_referenced: Cell<bool>,
-    pub(crate) outer: Option<&'a Scope<'a>>,
-}
-
-impl<'a> Scope<'a> {
-    pub(crate) fn new(columns: &'a [ScopeColumn], outer: Option<&'a Scope<'a>>) -> Scope<'a> {
-        Scope {
-            columns,
-            is_grouped: false,
-            is_referenced: Cell::new(false),
-            outer,
-        }
-    }
-}
-
-/// A common table expression (CTE).
-#[derive(Clone)]
-pub(super) enum CommonTableExpr {
-    Query(Rc<Query>),
-    /// A recursive CTE, which is compiled only once.
-    Rows {
-        columns: Vec<ScopeColumn>,
-        rows_fn: RowsFn,
-        /// The nesting depth of `rows_fn`, which counts again wherever the CTE is read.
-        depth: usize,
-    },
-}
-
-pub(crate) struct Compiler<'c> {
-    pub(crate) catalog: &'c Catalog,
-    pub(super) budget: &'c WorkBudget<'c>,
-    pub(super) ctes: Vec<(String, Vec<String>, CommonTableExpr)>,
-    pub(super) recursive_cte_count: usize,
-    /// The types of the query's parameters. Used only while the compiler is inferring them.
-    pub(super) parameter_types: Vec<Rc<Cell<PgType>>>,
-    /// The partition and order keys of the current `SELECT`'s window functions.
-    pub(crate) windows: Vec<WindowSpec>,
-    /// The current nesting depth of the query being compiled. [`Compiler::compile_nested`] enforces the limit on it.
-    pub(super) depth: usize,
-    /// The highest value of `depth` since the current recursive CTE began.
-    pub(super) max_depth: usize,
-    pub(super) size: usize,
-}
-
-/// Returns an identifier's name, lowercased unless it is quoted.
-pub(crate) fn normalize_ident(ident: &Ident) -> String {
-    if ident.quote_style.is_some() {
-        ident.value.clone()
-    } else {
-        ident.value.to_lowercase()
-    }
-}
 
 /// A result row with its sort keys.
 type RowWithSortKeys = (Row, Vec<Datum>);
 
 type RowsWithSortKeysFn = Rc<dyn Fn(&EvalContext<'_>) -> Result<Vec<RowWithSortKeys>>>;
 
-/// A window function's partition keys and sort keys. The flag is true for descending order.
-pub(crate) type WindowSpec = (Vec<CompiledExpr>, Vec<(CompiledExpr, bool)>);
+/// The source of one sort key of a `SELECT`.
+enum SortKeySource {
+    Expr(CompiledExpr),
+    /// The result column at this index.
+    ResultColumn(usize),
+}
 
 /// A compiled `SELECT`, before sorting.
 struct CompiledSelect {
@@ -101,36 +39,24 @@ struct CompiledSelect {
     rows_fn: RowsWithSortKeysFn,
 }
 
-impl<'c> Compiler<'c> {
-    pub(crate) fn new(catalog: &'c Catalog, budget: &'c WorkBudget<'c>) -> Compiler<'c> {
-        Compiler {
-            catalog,
-            budget,
-            ctes: Vec::new(),
-            recursive_cte_count: 0,
-            parameter_types: Vec::new(),
-            windows: Vec::new(),
-            depth: 0,
-            max_depth: 0,
-            size: 0,
-        }
-    }
-
+impl Compiler<'_> {
     pub(crate) fn compile_query(
         &mut self,
         query: &Query,
         outer: Option<&Scope<'_>>,
     ) -> Result<PlanNode> {
-        let known = self.ctes.len();
+        let outer_cte_count = self.ctes.len();
         if let Some(with) = &query.with {
             for table in &with.cte_tables {
                 self.compile_nested(1, |this| this.register_cte(table, with.recursive))?;
             }
         }
+
         let output = self.compile_nested(DEPTH_PER_NESTED_QUERY, |this| {
             this.compile_ordered_query(query, outer)
         });
-        self.ctes.truncate(known);
+
+        self.ctes.truncate(outer_cte_count);
         output
     }
 
@@ -144,78 +70,36 @@ impl<'c> Compiler<'c> {
                 "FETCH FIRST and FOR UPDATE are not supported on the system catalogs",
             );
         }
-        let by: &[OrderByExpr] = match query.order_by.as_ref().map(|order| &order.kind) {
-            Some(OrderByKind::Expressions(by)) => by,
+
+        let order_by: &[OrderByExpr] = match query.order_by.as_ref().map(|order| &order.kind) {
+            Some(OrderByKind::Expressions(keys)) => keys,
             Some(OrderByKind::All(_)) => {
                 return unsupported_error("ORDER BY ALL is not supported; list the columns");
             }
             None => &[],
         };
-        let directions: Vec<(bool, Option<bool>)> = by
-            .iter()
-            .map(|one| {
-                (
-                    matches!(one.options.sort, Some(OrderBySort::Desc)),
-                    one.options.nulls_first,
-                )
-            })
-            .collect();
+        let orders: Vec<SortOrder> = order_by.iter().map(SortOrder::of).collect();
+
         let (limit, offset) = self.compile_limit_and_offset(query, outer)?;
-        let selected = match &*query.body {
-            SetExpr::Select(select) => self.compile_select(select, by, outer)?,
+        let CompiledSelect { columns, rows_fn } = match &*query.body {
+            SetExpr::Select(select) => self.compile_select(select, order_by, outer)?,
             body => {
                 let node = self.compile_set_expr(body, outer)?;
-                let keys = self.compile_sort_keys(by, &node.columns, &node.columns)?;
-                let (columns, run) = (node.columns, node.rows_fn);
-                let run = move |env: &EvalContext<'_>| {
-                    let keyed = |row: &Row| {
-                        let inner = env.with_row(row);
-                        Ok((
-                            row.clone(),
-                            keys.iter()
-                                .map(|key| key.evaluate(&inner))
-                                .collect::<Result<_>>()?,
-                        ))
-                    };
-                    let rows = run(env)?;
-                    env.data
-                        .budget
-                        .charge_rows(rows.len(), rows.first().map_or(0, Vec::len) + keys.len())?;
-                    rows.iter().map(keyed).collect()
-                };
-                CompiledSelect {
-                    columns,
-                    rows_fn: Rc::new(run),
-                }
+                self.add_sort_keys(node, order_by)?
             }
         };
-        let run = move |env: &EvalContext<'_>| {
-            let mut rows = (selected.rows_fn)(env)?;
-            if !directions.is_empty() {
-                rows.sort_by(|(_, a), (_, b)| compare_sort_keys(a, b, &directions));
+
+        Ok(PlanNode::new(columns, move |env| {
+            let mut rows = rows_fn(env)?;
+            if !orders.is_empty() {
+                rows.sort_by(|(_, left), (_, right)| compare_sort_keys(left, right, &orders));
             }
-            let count = |code: &Option<CompiledExpr>| -> Result<Option<usize>> {
-                let value = code.as_ref().map(|code| code.evaluate(env)).transpose()?;
-                Ok(value
-                    .and_then(|value| value.as_int())
-                    .map(|count| usize::try_from(count).unwrap_or(0)))
-            };
-            let (from, most) = (
-                count(&offset)?.unwrap_or(0),
-                count(&limit)?.unwrap_or(usize::MAX),
-            );
-            Ok(Rc::new(
-                rows.into_iter()
-                    .skip(from)
-                    .take(most)
-                    .map(|(row, _)| row)
-                    .collect::<Vec<Row>>(),
-            ))
-        };
-        Ok(PlanNode {
-            columns: selected.columns,
-            rows_fn: Rc::new(run),
-        })
+
+            let offset = eval_row_count(offset.as_ref(), env)?.unwrap_or(0);
+            let limit = eval_row_count(limit.as_ref(), env)?.unwrap_or(usize::MAX);
+            let page = rows.into_iter().skip(offset).take(limit);
+            Ok(Rc::new(page.map(|(row, _)| row).collect()))
+        }))
     }
 
     /// Compiles `LIMIT` and `OFFSET`.
@@ -224,39 +108,67 @@ impl<'c> Compiler<'c> {
         query: &Query,
         outer: Option<&Scope<'_>>,
     ) -> Result<(Option<CompiledExpr>, Option<CompiledExpr>)> {
-        let scope = Scope::new(&[], outer);
-        let mut code = |expr: Option<&Expr>| {
-            expr.map(|expr| Ok(self.compile_expr(expr, &scope)?.cast(PgType::INT8)))
-                .transpose()
-        };
-        match &query.limit_clause {
-            Some(LimitClause::LimitOffset { limit, offset, .. }) => Ok((
-                code(limit.as_ref())?,
-                code(offset.as_ref().map(|offset| &offset.value))?,
-            )),
+        let (limit, offset) = match &query.limit_clause {
+            Some(LimitClause::LimitOffset { limit, offset, .. }) => (limit, offset),
             Some(LimitClause::OffsetCommaLimit { .. }) => {
-                unsupported_error("write LIMIT .. OFFSET ..")
+                return unsupported_error("write LIMIT .. OFFSET ..");
             }
-            None => Ok((None, None)),
-        }
+            None => return Ok((None, None)),
+        };
+        let scope = Scope::new(&[], outer);
+
+        let limit = self.compile_optional(limit.as_ref(), &scope)?;
+        let limit = limit.map(|count| count.cast(PgType::INT8));
+
+        let offset = self.compile_optional(offset.as_ref().map(|offset| &offset.value), &scope)?;
+        let offset = offset.map(|count| count.cast(PgType::INT8));
+
+        Ok((limit, offset))
+    }
+
+    /// Pairs each row of `node` with its sort keys.
+    fn add_sort_keys(
+        &mut self,
+        node: PlanNode,
+        order_by: &[OrderByExpr],
+    ) -> Result<CompiledSelect> {
+        let PlanNode { columns, rows_fn } = node;
+        let keys = self.compile_sort_keys(order_by, &columns)?;
+
+        let keyed_rows_fn = move |env: &EvalContext<'_>| {
+            let rows = rows_fn(env)?;
+            let width = rows.first().map_or(0, Vec::len) + keys.len();
+            env.data.budget.charge_rows(rows.len(), width)?;
+
+            rows.iter()
+                .map(|row| Ok((row.clone(), evaluate_all(&keys, &env.with_row(row))?)))
+                .collect()
+        };
+        Ok(CompiledSelect {
+            columns,
+            rows_fn: Rc::new(keyed_rows_fn),
+        })
     }
 
     /// Compiles the sort keys. Each is a result column, by position or name, or an arbitrary expression.
     fn compile_sort_keys(
         &mut self,
-        by: &[OrderByExpr],
+        order_by: &[OrderByExpr],
         result: &[ScopeColumn],
-        input: &[ScopeColumn],
     ) -> Result<Vec<CompiledExpr>> {
-        let scope = Scope::new(input, None);
-        by.iter()
-            .map(|one| match self.result_column(&one.expr, result)? {
-                Some(at) => Ok(CompiledExpr::new(result[at].ty, move |env| {
-                    Ok(env.row[at].clone())
-                })),
-                None => self.compile_expr(&one.expr, &scope),
-            })
-            .collect()
+        let scope = Scope::new(result, None);
+
+        let mut keys = Vec::new();
+        for key in order_by {
+            keys.push(match self.result_column(&key.expr, result)? {
+                Some(index) => {
+                    CompiledExpr::new(result[index].ty, move |env| Ok(env.row[index].clone()))
+                }
+                None => self.compile_expr(&key.expr, &scope)?,
+            });
+        }
+
+        Ok(keys)
     }
 
     /// Returns the result column that an `ORDER BY` or `GROUP BY` expression refers to.
@@ -280,97 +192,45 @@ impl<'c> Compiler<'c> {
     fn compile_select(
         &mut self,
         select: &Select,
-        by: &[OrderByExpr],
+        order_by: &[OrderByExpr],
         outer: Option<&Scope<'_>>,
     ) -> Result<CompiledSelect> {
         reject_unsupported_clauses(select)?;
+
         let mut tests = Vec::new();
-        select
-            .selection
-            .iter()
-            .for_each(|test| collect_conjuncts(test, &mut tests));
+        if let Some(condition) = &select.selection {
+            collect_conjuncts(condition, &mut tests);
+        }
         let from = self.compile_from(&select.from, &mut tests, outer)?;
-        let plain = Scope::new(&from.columns, outer);
-        let tests = tests
-            .into_iter()
-            .map(|test| self.compile_expr(test, &plain))
-            .collect::<Result<Vec<CompiledExpr>>>()?;
+        let row_scope = Scope::new(&from.columns, outer);
+        let tests = self.compile_exprs(tests, &row_scope)?;
+
         let GroupByExpr::Expressions(group_by, _) = &select.group_by else {
             return unsupported_error("GROUP BY ALL is not supported; list the columns");
         };
-        let items = expand_select_list(&select.projection, &from.columns)?;
-        let windows = std::mem::take(&mut self.windows);
         let mut scope = Scope::new(&from.columns, outer);
         scope.is_grouped = !group_by.is_empty() || select.having.is_some();
-        let mut codes = items
-            .iter()
-            .map(|(_, expr)| self.compile_expr(expr, &scope))
-            .collect::<Result<Vec<CompiledExpr>>>();
-        if codes
-            .as_ref()
-            .is_err_and(|error| error.code == GROUPING_ERROR_SQLSTATE)
-        {
-            // An aggregate without `GROUP BY` makes all rows one group.
-            scope.is_grouped = true;
-            self.windows.clear();
-            codes = items
-                .iter()
-                .map(|(_, expr)| self.compile_expr(expr, &scope))
-                .collect();
+        let items = expand_select_list(&select.projection, &from.columns)?;
+
+        // Each `SELECT` collects only its own window functions.
+        let outer_windows = std::mem::take(&mut self.windows);
+        let outputs = self.compile_select_list(&items, &mut scope)?;
+        let windows = std::mem::replace(&mut self.windows, outer_windows);
+
+        let mut columns = Vec::new();
+        for ((name, _), output) in items.iter().zip(&outputs) {
+            columns.push(ScopeColumn::unqualified(name.clone(), output.ty));
         }
-        let (codes, is_grouped) = (codes?, scope.is_grouped);
-        let windows = std::mem::replace(&mut self.windows, windows);
-        let columns: Vec<ScopeColumn> = items
-            .iter()
-            .zip(&codes)
-            .map(|((name, _), code)| ScopeColumn {
-                table: String::new(),
-                name: name.clone(),
-                ty: code.ty,
-            })
-            .collect();
-        let groups = group_by
-            .iter()
-            .map(|one| match self.result_column(one, &columns) {
-                // In `GROUP BY`, a name that matches both an input column and a result column refers to the input
-                // column.
-                Ok(Some(at))
-                    if !matches!(one, Expr::Identifier(_))
-                        || self.compile_expr(one, &plain).is_err() =>
-                {
-                    self.compile_expr(&items[at].1, &plain)
-                }
-                _ => self.compile_expr(one, &plain),
-            })
-            .collect::<Result<Vec<CompiledExpr>>>()?;
-        let having = select
-            .having
-            .as_ref()
-            .map(|having| self.compile_expr(having, &scope))
-            .transpose()?;
-        let keys = by
-            .iter()
-            .map(|one| match self.result_column(&one.expr, &columns)? {
-                Some(at) => Ok(Err(at)),
-                None => self.compile_expr(&one.expr, &scope).map(Ok),
-            })
-            .collect::<Result<Vec<std::result::Result<CompiledExpr, usize>>>>()?;
-        let is_distinct = match &select.distinct {
-            None | Some(Distinct::All) => false,
-            Some(Distinct::Distinct) => true,
-            Some(Distinct::On(_)) => {
-                return unsupported_error("DISTINCT ON is not supported; use DISTINCT");
-            }
-        };
+
         let steps = SelectSteps {
+            groups: self.compile_group_keys(group_by, &items, &columns, &row_scope)?,
+            having: self.compile_optional(select.having.as_ref(), &scope)?,
+            keys: self.compile_sort_key_sources(order_by, &columns, &scope)?,
+            is_distinct: is_distinct(select)?,
+            is_grouped: scope.is_grouped,
             from,
             tests,
-            groups,
-            is_grouped,
-            having,
-            codes,
-            keys,
-            is_distinct,
+            outputs,
             windows,
         };
         Ok(CompiledSelect {
@@ -378,6 +238,88 @@ impl<'c> Compiler<'c> {
             rows_fn: Rc::new(move |env| steps.run(env)),
         })
     }
+
+    /// Compiles the select list. Marks `scope` as grouped if the list has an aggregate.
+    fn compile_select_list(
+        &mut self,
+        items: &[(String, Expr)],
+        scope: &mut Scope<'_>,
+    ) -> Result<Vec<CompiledExpr>> {
+        let exprs = || items.iter().map(|(_, expr)| expr);
+
+        match self.compile_exprs(exprs(), scope) {
+            Err(error) if error.code == GROUPING_ERROR_SQLSTATE => {
+                // An aggregate without `GROUP BY` makes all rows one group.
+                scope.is_grouped = true;
+                self.windows.clear();
+                self.compile_exprs(exprs(), scope)
+            }
+            compiled => compiled,
+        }
+    }
+
+    /// Compiles `GROUP BY`. A key that refers to a result column is replaced by that column's item in the select list.
+    fn compile_group_keys(
+        &mut self,
+        group_by: &[Expr],
+        items: &[(String, Expr)],
+        result: &[ScopeColumn],
+        row_scope: &Scope<'_>,
+    ) -> Result<Vec<CompiledExpr>> {
+        let mut keys = Vec::new();
+
+        for key in group_by {
+            let mut expr = key;
+            if let Ok(Some(index)) = self.result_column(key, result) {
+                // A name that matches both an input column and a result column refers to the input column.
+                let is_input_column =
+                    matches!(key, Expr::Identifier(_)) && self.compile_expr(key, row_scope).is_ok();
+                if !is_input_column {
+                    let (_, item_expr) = &items[index];
+                    expr = item_expr;
+                }
+            }
+
+            keys.push(self.compile_expr(expr, row_scope)?);
+        }
+
+        Ok(keys)
+    }
+
+    fn compile_sort_key_sources(
+        &mut self,
+        order_by: &[OrderByExpr],
+        result: &[ScopeColumn],
+        scope: &Scope<'_>,
+    ) -> Result<Vec<SortKeySource>> {
+        let mut sources = Vec::new();
+        for key in order_by {
+            sources.push(match self.result_column(&key.expr, result)? {
+                Some(index) => SortKeySource::ResultColumn(index),
+                None => SortKeySource::Expr(self.compile_expr(&key.expr, scope)?),
+            });
+        }
+
+        Ok(sources)
+    }
+}
+
+fn is_distinct(select: &Select) -> Result<bool> {
+    match &select.distinct {
+        None | Some(Distinct::All) => Ok(false),
+        Some(Distinct::Distinct) => Ok(true),
+        Some(Distinct::On(_)) => unsupported_error("DISTINCT ON is not supported; use DISTINCT"),
+    }
+}
+
+/// Evaluates `LIMIT` or `OFFSET`. Returns `None` if it is absent or `NULL`. A negative count is taken as 0.
+fn eval_row_count(count: Option<&CompiledExpr>, env: &EvalContext<'_>) -> Result<Option<usize>> {
+    let Some(count) = count else {
+        return Ok(None);
+    };
+
+    let count = count.evaluate(env)?.as_int();
+    Ok(count.map(|count| usize::try_from(count).unwrap_or(0)))
 }
 
 fn reject_unsupported_clauses(select: &Select) -> Result<()> {
@@ -397,18 +339,18 @@ fn reject_unsupported_clauses(select: &Select) -> Result<()> {
 }
 
 /// Splits a condition into its `AND` terms.
-fn collect_conjuncts<'e>(test: &'e Expr, found: &mut Vec<&'e Expr>) {
+fn collect_conjuncts<'e>(test: &'e Expr, terms: &mut Vec<&'e Expr>) {
     match test {
         Expr::BinaryOp {
             left,
             op: BinaryOperator::And,
             right,
         } => {
-            collect_conjuncts(left, found);
-            collect_conjuncts(right, found);
+            collect_conjuncts(left, terms);
+            collect_conjuncts(right, terms);
         }
-        Expr::Nested(inner) => collect_conjuncts(inner, found),
-        other => found.push(other),
+        Expr::Nested(inner) => collect_conjuncts(inner, terms),
+        other => terms.push(other),
     }
 }
 
@@ -417,71 +359,46 @@ fn expand_select_list(
     items: &[SelectItem],
     columns: &[ScopeColumn],
 ) -> Result<Vec<(String, Expr)>> {
-    let column = |column: &ScopeColumn| {
-        let quoted = |name: &str| Ident::with_quote('"', name);
-        let path = vec![quoted(&column.table), quoted(&column.name)];
-        let expr = if column.table.is_empty() {
-            Expr::Identifier(quoted(&column.name))
-        } else {
-            Expr::CompoundIdentifier(path)
-        };
-        (column.name.clone(), expr)
-    };
-    let mut found = Vec::new();
+    let mut expanded = Vec::new();
+
     for item in items {
         match item {
-            SelectItem::Wildcard(_) => found.extend(columns.iter().map(column)),
+            SelectItem::Wildcard(_) => expanded.extend(columns.iter().map(select_item_for)),
             SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
-                let table = super::names::unqualified_name(name);
-                found.extend(
-                    columns
-                        .iter()
-                        .filter(|column| column.table == table)
-                        .map(column),
-                );
+                let table = unqualified_name(name);
+                let table_columns = columns.iter().filter(|column| column.table == table);
+                expanded.extend(table_columns.map(select_item_for));
             }
             SelectItem::ExprWithAlias { expr, alias } => {
-                found.push((normalize_ident(alias), expr.clone()))
+                expanded.push((normalize_ident(alias), expr.clone()))
             }
             SelectItem::UnnamedExpr(expr) => {
-                found.push((super::names::default_column_name(expr), expr.clone()))
+                expanded.push((default_column_name(expr), expr.clone()))
             }
             other => return unsupported_error(format!("unsupported select item: {other}")),
         }
-        if found.len() > COLUMNS_MAX {
+
+        if expanded.len() > COLUMNS_MAX {
             return query_error(
                 "54011",
                 format!("a query can return at most {COLUMNS_MAX} columns"),
             );
         }
     }
-    Ok(found)
+
+    Ok(expanded)
 }
 
-fn compare_sort_keys(a: &[Datum], b: &[Datum], directions: &[(bool, Option<bool>)]) -> Ordering {
-    let by = a
-        .iter()
-        .zip(b)
-        .zip(directions)
-        .map(
-            |((a, b), (descends, nulls_first))| match (a.is_null(), b.is_null(), nulls_first) {
-                (false, false, _) | (true, true, _) | (_, _, None) => {
-                    if *descends {
-                        cmp_nulls_last(b, a)
-                    } else {
-                        cmp_nulls_last(a, b)
-                    }
-                }
-                (a, b, Some(nulls_first)) => {
-                    if *nulls_first {
-                        b.cmp(&a)
-                    } else {
-                        a.cmp(&b)
-                    }
-                }
-            },
-        );
-    by.fold(Ordering::Equal, Ordering::then)
+/// Returns the name of a column, and an expression that refers to it.
+fn select_item_for(column: &ScopeColumn) -> (String, Expr) {
+    let quoted = |name: &str| Ident::with_quote('"', name);
+    let expr = if column.table.is_empty() {
+        Expr::Identifier(quoted(&column.name))
+    } else {
+        Expr::CompoundIdentifier(vec![quoted(&column.table), quoted(&column.name)])
+    };
+
+    (column.name.clone(), expr)
 }
 
 /// The execution steps of a `SELECT`.
@@ -491,9 +408,9 @@ struct SelectSteps {
     groups: Vec<CompiledExpr>,
     is_grouped: bool,
     having: Option<CompiledExpr>,
-    codes: Vec<CompiledExpr>,
-    /// The sort keys. Each is either an expression (`Ok`) or the index of a result column (`Err`).
-    keys: Vec<std::result::Result<CompiledExpr, usize>>,
+    /// The select list.
+    outputs: Vec<CompiledExpr>,
+    keys: Vec<SortKeySource>,
     is_distinct: bool,
     windows: Vec<WindowSpec>,
 }
@@ -501,94 +418,111 @@ struct SelectSteps {
 impl SelectSteps {
     fn run(&self, env: &EvalContext<'_>) -> Result<Vec<RowWithSortKeys>> {
         let rows = (self.from.rows_fn)(env)?;
-        let passes = |row: &&Row| -> Result<bool> {
-            let inner = env.with_row(row);
-            self.tests
-                .iter()
-                .try_fold(true, |all, test| Ok(all && test.is_true(&inner)?))
-        };
-        let mut filtered: Vec<Row> = Vec::new();
-        let keys = self.groups.len()
-            + self
-                .windows
-                .iter()
-                .map(|(parts, by)| 1 + parts.len() + by.len())
-                .sum::<usize>();
-        for row in rows.iter() {
-            if passes(&row)? {
-                env.data.budget.charge_rows(1, row.len() + keys)?;
-                filtered.push(row.clone());
-            }
-        }
-        let mut output = Vec::new();
-        if self.is_grouped {
-            for group in self.group_rows(env, filtered)? {
-                let nothing = vec![Datum::Null; self.from.columns.len()];
-                let first = group.first().unwrap_or(&nothing);
-                let inner = EvalContext {
-                    group: Some(&group),
-                    ..env.with_row(first)
-                };
-                if self
-                    .having
-                    .as_ref()
-                    .map_or(Ok(true), |having| having.is_true(&inner))?
-                {
-                    self.eval_select_list(&inner, &mut output)?;
-                }
-            }
+        let filtered = self.filter_rows(env, &rows)?;
+
+        let mut output = if self.is_grouped {
+            self.select_groups(env, filtered)?
         } else {
-            let numbers = self.window_row_numbers(env, &filtered)?;
-            for (at, row) in filtered.iter().enumerate() {
-                let numbers: Vec<i64> = numbers.iter().map(|numbers| numbers[at]).collect();
-                self.eval_select_list(
-                    &EvalContext {
-                        window_values: &numbers,
-                        ..env.with_row(row)
-                    },
-                    &mut output,
-                )?;
-            }
-        }
+            self.select_rows(env, &filtered)?
+        };
+
         if self.is_distinct {
-            let rows = first_occurrence_flags(output.iter().map(|(row, _)| row));
-            let mut seen = rows.into_iter();
-            output.retain(|_| seen.next().unwrap_or(true));
+            let is_first = first_occurrence_flags(output.iter().map(|(row, _)| row));
+            retain_flagged(&mut output, is_first);
         }
         Ok(output)
     }
 
+    /// Applies `WHERE`. Each retained row is also charged for the group and window keys that later steps add to it.
+    fn filter_rows(&self, env: &EvalContext<'_>, rows: &[Row]) -> Result<Vec<Row>> {
+        let mut key_count = self.groups.len();
+        for window in &self.windows {
+            key_count += 1 + window.partition_by.len() + window.order_by.len();
+        }
+
+        let mut filtered = Vec::new();
+        for row in rows {
+            if are_all_true(&self.tests, &env.with_row(row))? {
+                env.data.budget.charge_rows(1, row.len() + key_count)?;
+                filtered.push(row.clone());
+            }
+        }
+
+        Ok(filtered)
+    }
+
+    /// Evaluates the select list for each group that passes `HAVING`.
+    fn select_groups(&self, env: &EvalContext<'_>, rows: Vec<Row>) -> Result<Vec<RowWithSortKeys>> {
+        let null_row = vec![Datum::Null; self.from.columns.len()];
+        let mut output = Vec::new();
+
+        for group in self.group_rows(env, rows)? {
+            // Outside an aggregate, a column has the value of the group's first row.
+            let first_row = group.first().unwrap_or(&null_row);
+            let group_env = EvalContext {
+                group: Some(&group),
+                ..env.with_row(first_row)
+            };
+
+            if let Some(having) = &self.having
+                && !having.is_true(&group_env)?
+            {
+                continue;
+            }
+            self.eval_select_list(&group_env, &mut output)?;
+        }
+
+        Ok(output)
+    }
+
+    /// Evaluates the select list for each row, with the row's window function values.
+    fn select_rows(&self, env: &EvalContext<'_>, rows: &[Row]) -> Result<Vec<RowWithSortKeys>> {
+        let mut numbers_by_window = Vec::new();
+        for window in &self.windows {
+            numbers_by_window.push(window_row_numbers(window, env, rows)?);
+        }
+
+        let mut output = Vec::new();
+        for (index, row) in rows.iter().enumerate() {
+            let window_values: Vec<i64> = numbers_by_window
+                .iter()
+                .map(|numbers| numbers[index])
+                .collect();
+            let row_env = EvalContext {
+                window_values: &window_values,
+                ..env.with_row(row)
+            };
+            self.eval_select_list(&row_env, &mut output)?;
+        }
+
+        Ok(output)
+    }
+
+    /// Splits the rows by their `GROUP BY` keys. Without keys, there is one group, even if it is empty.
     fn group_rows(&self, env: &EvalContext<'_>, rows: Vec<Row>) -> Result<Vec<Vec<Row>>> {
         if self.groups.is_empty() {
             return Ok(vec![rows]);
         }
+
         let mut keyed: Vec<(Vec<Datum>, Row)> = Vec::with_capacity(rows.len());
         for row in rows {
-            let key = self
-                .groups
-                .iter()
-                .map(|group| group.evaluate(&env.with_row(&row)))
-                .collect::<Result<_>>()?;
+            let key = evaluate_all(&self.groups, &env.with_row(&row))?;
             keyed.push((key, row));
         }
-        let directions = vec![(false, None); self.groups.len()];
-        keyed.sort_by(|(a, _), (b, _)| compare_sort_keys(a, b, &directions));
-        let mut groups: Vec<Vec<Row>> = Vec::new();
-        let mut last: Option<Vec<Datum>> = None;
+        let orders = vec![SortOrder::default(); self.groups.len()];
+        keyed.sort_by(|(left, _), (right, _)| compare_sort_keys(left, right, &orders));
+
+        let mut groups: Vec<(Vec<Datum>, Vec<Row>)> = Vec::new();
         for (key, row) in keyed {
-            if last
-                .as_ref()
-                .is_none_or(|last| compare_sort_keys(last, &key, &directions).is_ne())
-            {
-                groups.push(Vec::new());
-                last = Some(key);
+            match groups.last_mut() {
+                Some((group_key, group)) if compare_sort_keys(group_key, &key, &orders).is_eq() => {
+                    group.push(row)
+                }
+                _ => groups.push((key, vec![row])),
             }
-            groups
-                .last_mut()
-                .expect("there should be at least one group")
-                .push(row);
         }
-        Ok(groups)
+
+        Ok(groups.into_iter().map(|(_, group)| group).collect())
     }
 
     /// Evaluates the select list for one input row. Set-returning functions yield several rows.
@@ -597,85 +531,104 @@ impl SelectSteps {
         env: &EvalContext<'_>,
         output: &mut Vec<RowWithSortKeys>,
     ) -> Result<()> {
-        let row = self
-            .codes
-            .iter()
-            .map(|code| code.evaluate(env))
-            .collect::<Result<Row>>()?;
-        let keys = |row: &Row| {
-            env.data
-                .budget
-                .charge_rows(1, row.len() + self.keys.len())?;
-            let key = |key: &std::result::Result<CompiledExpr, usize>| match key {
-                Ok(code) => code.evaluate(env),
-                Err(at) => Ok(row[*at].clone()),
-            };
-            self.keys.iter().map(key).collect::<Result<Vec<Datum>>>()
-        };
+        let values = evaluate_all(&self.outputs, env)?;
         if output.len() > ROWS_MAX {
             return query_error(
                 "54000",
                 "the query produces more than 5,000,000 rows; add a condition",
             );
         }
-        if !self.codes.iter().any(|code| code.is_set) {
-            let keys = keys(&row)?;
-            output.push((row, keys));
+
+        if !self.outputs.iter().any(|expr| expr.is_set) {
+            output.push(self.with_sort_keys(env, values)?);
             return Ok(());
         }
-        let items = |value: &Datum| {
-            if let Datum::Array(items) = value {
-                items.len()
-            } else {
-                0
-            }
-        };
-        let count = row
-            .iter()
-            .zip(&self.codes)
-            .filter(|(_, code)| code.is_set)
-            .map(|(set, _)| items(set))
-            .max();
-        for at in 0..count.unwrap_or(0) {
-            let one = |(value, code): (&Datum, &CompiledExpr)| match value {
-                Datum::Array(items) if code.is_set => items.get(at).cloned().unwrap_or_default(),
-                _ if code.is_set => Datum::Null,
-                other => other.clone(),
-            };
-            let row: Row = row.iter().zip(&self.codes).map(one).collect();
-            let keys = keys(&row)?;
-            output.push((row, keys));
+
+        for index in 0..self.longest_set_length(&values) {
+            let row = self.row_of_sets(&values, index);
+            output.push(self.with_sort_keys(env, row)?);
         }
         Ok(())
     }
 
-    /// For each window function, computes the row number of every row within its window partition.
-    fn window_row_numbers(&self, env: &EvalContext<'_>, rows: &[Row]) -> Result<Vec<Vec<i64>>> {
-        let mut all = Vec::new();
-        for (parts, by) in &self.windows {
-            let mut keyed = Vec::new();
-            for (at, row) in rows.iter().enumerate() {
-                let inner = env.with_row(row);
-                let codes = parts.iter().chain(by.iter().map(|(code, _)| code));
-                keyed.push((
-                    codes
-                        .map(|code| code.evaluate(&inner))
-                        .collect::<Result<Vec<Datum>>>()?,
-                    at,
-                ));
+    /// Returns the length of the longest set among the values of the select list.
+    fn longest_set_length(&self, values: &[Datum]) -> usize {
+        let mut longest = 0;
+        for (value, expr) in values.iter().zip(&self.outputs) {
+            if expr.is_set
+                && let Some(items) = as_array_items(value)
+            {
+                longest = longest.max(items.len());
             }
-            let mut directions = vec![(false, None); parts.len()];
-            directions.extend(by.iter().map(|(_, descends)| (*descends, None)));
-            keyed.sort_by(|(a, _), (b, _)| compare_sort_keys(a, b, &directions));
-            let (mut numbers, mut last, mut number) = (vec![0; rows.len()], None, 0);
-            for (key, at) in &keyed {
-                let part = &key[..parts.len()];
-                number = if last == Some(part) { number + 1 } else { 1 };
-                last = Some(part);
-                numbers[*at] = number;
-            }
-            all.push(numbers);
         }
-        Ok(all)
+
+        longest
     }
+
+    /// Replaces each set among the values of the select list by its element at `index`, or by `NULL` if it has none.
+    fn row_of_sets(&self, values: &[Datum], index: usize) -> Row {
+        let cell = |(value, expr): (&Datum, &CompiledExpr)| match value {
+            _ if !expr.is_set => value.clone(),
+            Datum::Array(items) => items.get(index).cloned().unwrap_or_default(),
+            _ => Datum::Null,
+        };
+
+        values.iter().zip(&self.outputs).map(cell).collect()
+    }
+
+    /// Charges the budget for a result row, and pairs the row with its sort keys.
+    fn with_sort_keys(&self, env: &EvalContext<'_>, row: Row) -> Result<RowWithSortKeys> {
+        env.data
+            .budget
+            .charge_rows(1, row.len() + self.keys.len())?;
+
+        let mut keys = Vec::with_capacity(self.keys.len());
+        for source in &self.keys {
+            keys.push(match source {
+                SortKeySource::Expr(expr) => expr.evaluate(env)?,
+                SortKeySource::ResultColumn(index) => row[*index].clone(),
+            });
+        }
+
+        Ok((row, keys))
+    }
+}
+
+/// Returns the number of every row within its window partition, counted from 1, in the order of `rows`.
+fn window_row_numbers(
+    window: &WindowSpec,
+    env: &EvalContext<'_>,
+    rows: &[Row],
+) -> Result<Vec<i64>> {
+    let WindowSpec {
+        partition_by,
+        order_by,
+    } = window;
+
+    // Sorting by the partition keys first makes the rows of each partition adjacent.
+    let mut keyed = Vec::new();
+    for (row_index, row) in rows.iter().enumerate() {
+        let row_env = env.with_row(row);
+        let mut keys = evaluate_all(partition_by, &row_env)?;
+        for key in order_by {
+            keys.push(key.expr.evaluate(&row_env)?);
+        }
+        keyed.push((keys, row_index));
+    }
+
+    let mut orders = vec![SortOrder::default(); partition_by.len()];
+    orders.extend(order_by.iter().map(|key| key.order));
+    keyed.sort_by(|(left, _), (right, _)| compare_sort_keys(left, right, &orders));
+
+    let mut numbers = vec![0; rows.len()];
+    let partitions = keyed.chunk_by(|(left, _), (right, _)| {
+        left[..partition_by.len()] == right[..partition_by.len()]
+    });
+    for partition in partitions {
+        for (number, (_, row_index)) in (1..).zip(partition) {
+            numbers[*row_index] = number;
+        }
+    }
+
+    Ok(numbers)
 }
