@@ -28,6 +28,24 @@ struct CacheWorker {
     requests: mpsc::Sender<CatchUpSender>,
 }
 
+impl CacheWorker {
+    fn start(cluster: ClusterConnectionConfig) -> CacheWorker {
+        let (requests, request_rx) = mpsc::channel(MAX_PENDING_REQUESTS);
+        let state = Arc::<Mutex<RegistryState>>::default();
+
+        let copy = Arc::clone(&state);
+        let started = std::thread::Builder::new()
+            .name("schemas".to_owned())
+            .spawn(|| run_cache_thread(cluster, copy, request_rx));
+        if let Err(error) = started {
+            // Only log the failure. Without the thread, every later request to this cache returns an error.
+            tracing::error!(%error, "failed to spawn the schema reader thread");
+        }
+
+        CacheWorker { state, requests }
+    }
+}
+
 impl SchemaCache {
     /// Creates the cache. It does not connect until first use.
     #[must_use]
@@ -39,30 +57,22 @@ impl SchemaCache {
     }
 
     fn worker(&self) -> &CacheWorker {
-        self.worker.get_or_init(|| {
-            let (requests, request_rx) = mpsc::channel(MAX_PENDING_REQUESTS);
-            let (state, cluster) = (Arc::<Mutex<RegistryState>>::default(), self.cluster.clone());
-            let copy = Arc::clone(&state);
-            let started = std::thread::Builder::new()
-                .name("schemas".to_owned())
-                .spawn(|| run_cache_thread(cluster, copy, request_rx));
-            if let Err(error) = started {
-                // Only log the failure. Without the thread, every later request to this cache returns an error.
-                tracing::error!(%error, "failed to spawn the schema reader thread");
-            }
-            CacheWorker { state, requests }
-        })
+        self.worker
+            .get_or_init(|| CacheWorker::start(self.cluster.clone()))
+    }
+
+    /// Returns the schemas that the cache has read so far.
+    fn state(&self) -> RegistryState {
+        self.worker()
+            .state
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// Returns a validator for a topic whose keys, values or both must reference a schema.
     pub fn schema_id_validator(&self, topic: &str, parts: (bool, bool)) -> SchemaIdValidator {
-        let state = self
-            .worker()
-            .state
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
-        schema_id_validator(state, topic, parts)
+        schema_id_validator(self.state(), topic, parts)
     }
 
     /// Returns the current schemas, blocking the calling thread until the cache has caught up.
@@ -70,22 +80,18 @@ impl SchemaCache {
     /// # Errors
     /// Returns an error if the schemas cannot be read.
     pub fn read_latest_blocking(&self) -> Result<RegistryState, String> {
-        let (requests, (reply, reply_rx)) = (&self.worker().requests, oneshot::channel());
-        requests
-            .try_send(reply)
-            .map_err(|_| "too many pending schema reads".to_owned())?;
+        let (reply, reply_rx) = oneshot::channel();
+        if self.worker().requests.try_send(reply).is_err() {
+            return Err("too many pending schema reads".to_owned());
+        }
+
         // Wait on another thread, because the caller may be in an async runtime, which forbids blocking.
         let waited = std::thread::scope(|scope| scope.spawn(|| reply_rx.blocking_recv()).join());
         match waited {
-            Ok(Ok(read)) => read.map_err(|error| error.message)?,
-            _ => return Err("the schema reader is not running".to_owned()),
+            Ok(Ok(Ok(()))) => Ok(self.state()),
+            Ok(Ok(Err(error))) => Err(error.message),
+            Ok(Err(_)) | Err(_) => Err("the schema reader is not running".to_owned()),
         }
-        Ok(self
-            .worker()
-            .state
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone())
     }
 
     /// Waits until the cache has every schema that was registered before this call.
@@ -99,6 +105,7 @@ impl SchemaCache {
                 drop(requests.send(reply).await);
                 reply_rx.await
             };
+
             match tokio::time::timeout(REQUEST_TIMEOUT, round_trip).await {
                 Ok(Ok(read)) => read.map_err(|error| error.message),
                 Ok(Err(_)) => Err("the schema reader is not running".to_owned()),
@@ -130,25 +137,37 @@ async fn follow_schemas_topic(
     mut request_rx: mpsc::Receiver<CatchUpSender>,
 ) {
     let topic = SchemasTopic::open(connect(cluster, "thalweg-schemas").await);
-    let publish = |topic: &Arc<SchemasTopic>| {
-        *copy.lock().unwrap_or_else(PoisonError::into_inner) = topic.state()
-    };
+    let publish = || *copy.lock().unwrap_or_else(PoisonError::into_inner) = topic.state();
+
     let mut positions = topic.watch_position();
     loop {
         tokio::select! {
             request = request_rx.recv() => {
                 let Some(first) = request else { return };
+
+                // One read serves all requests that were queued before it began.
                 let mut waiting = vec![first];
-                waiting.extend(std::iter::from_fn(|| request_rx.try_recv().ok()));
-                let read = async { topic.wait_until_loaded().await?; topic.catch_up().await }.await;
-                publish(&topic);
+                while let Ok(next) = request_rx.try_recv() {
+                    waiting.push(next);
+                }
+
+                let result = read_to_end(&topic).await;
+                publish();
+
                 // Ignore send errors, because some callers may have timed out and stopped waiting.
-                waiting.into_iter().for_each(|reply| drop(reply.send(read.clone())));
+                for reply in waiting {
+                    drop(reply.send(result.clone()));
+                }
             }
             moved = positions.changed() => match moved {
-                Ok(()) => publish(&topic),
+                Ok(()) => publish(),
                 Err(_) => return,
             }
         }
     }
+}
+
+async fn read_to_end(topic: &SchemasTopic) -> Result<(), RegistryError> {
+    topic.wait_until_loaded().await?;
+    topic.catch_up().await
 }

@@ -132,30 +132,27 @@ pub async fn connect_with_options(
     cluster: ClusterConnectionConfig,
     channel: network::ChannelOptions,
 ) -> Client {
-    let ClusterConnectionConfig {
-        bootstrap,
-        security,
-    } = cluster;
-    let channel = network::ChannelOptions {
-        security,
-        ..channel
-    };
+    let client_id = channel.client_id.clone();
     let options = ClientOptions {
-        channel,
+        channel: network::ChannelOptions {
+            security: cluster.security,
+            ..channel
+        },
         api_timeout: writer::REQUEST_TIMEOUT,
     };
-    let client_id = options.channel.client_id.clone();
+
     let mut has_logged = false;
     loop {
-        match Client::connect(&bootstrap, options.clone()).await {
+        match Client::connect(&cluster.bootstrap, options.clone()).await {
             Ok(client) => return client,
-            Err(error) => {
-                if !std::mem::replace(&mut has_logged, true) {
-                    tracing::info!(%error, "{client_id} is waiting to connect to the cluster");
-                }
-                tokio::time::sleep(CONNECT_RETRY_BACKOFF).await;
+            Err(error) if !has_logged => {
+                tracing::info!(%error, "{client_id} is waiting to connect to the cluster");
+                has_logged = true;
             }
+            Err(_) => {}
         }
+
+        tokio::time::sleep(CONNECT_RETRY_BACKOFF).await;
     }
 }
 
@@ -175,8 +172,8 @@ async fn handle_request(
             .map_err(|error| Response::text(500, &format!("internal error: {error}")));
     };
 
-    if let Some(known) = topic.response_cache.find(&key) {
-        return Ok(known);
+    if let Some(cached) = topic.response_cache.find(&key) {
+        return Ok(cached);
     }
 
     // The response cannot be stale yet, so it is safe to cache. The schemas change on this thread, and so only at an
@@ -224,51 +221,67 @@ async fn handle_rest_request(
     rest_request: &rest::Request<'_>,
 ) -> Result<rest::Response, RegistryError> {
     topic.wait_until_loaded().await?;
-    let respond = async || {
-        // Use the same state to authorize the request and to build the response, because aliases and schema IDs could
-        // change in between.
-        let state = topic.state();
-        if user.client().is_some() {
-            user.check_permissions(from, &RequiredPermission::for_path(&state, rest_request))
-                .await?;
-            user.check_permissions(from, &RequiredPermission::for_body(&state, rest_request))
-                .await?;
-        }
-        Ok(rest::route_request(
-            &state,
-            &topic.cluster_id(),
-            rest_request,
-        ))
-    };
-    let mut outcome = respond().await?;
-    if matches!(&outcome, RouteOutcome::Respond(response) if response.status == 404 && response.content_type.is_some())
+
+    let mut outcome = authorize_and_route(topic, user, from, rest_request).await?;
+    if let RouteOutcome::Respond(response) = &outcome
+        && response.status == 404
+        && response.content_type.is_some()
     {
         // Another registry instance may have just registered the requested schema, so read the topic to its end.
         topic.catch_up().await?;
         if let Some(id) = requested_schema_id(rest_request.path) {
             topic.wait_for_mirrored_schema(id).await;
         }
-        outcome = respond().await?;
+        outcome = authorize_and_route(topic, user, from, rest_request).await?;
     }
+
     match outcome {
         RouteOutcome::Respond(response) => Ok(response),
         RouteOutcome::Change(change, pending) => {
-            // Most producers register a schema that already exists, which needs no write.
-            let known = topic
-                .state()
-                .plan_change(&change)
-                .ok()
-                .filter(|decision| decision.records.is_empty());
-            let is_registration = matches!(change, RegistryChange::Register { .. });
-            match known.filter(|_| is_registration) {
-                Some(decision) => Ok(pending.finish(Ok(decision.response))),
-                None => {
-                    let _turn = topic.change_turns.wait(&user.account()).await;
-                    Ok(pending.finish(topic.submit_change(change).await))
-                }
-            }
+            Ok(pending.finish(apply_user_change(topic, user, change).await))
         }
     }
+}
+
+async fn authorize_and_route(
+    topic: &SchemasTopic,
+    user: &User,
+    from: IpAddr,
+    rest_request: &rest::Request<'_>,
+) -> Result<RouteOutcome, RegistryError> {
+    // Use the same state to authorize the request and to build the response, because aliases and schema IDs could
+    // change in between.
+    let state = topic.state();
+    if user.client().is_some() {
+        user.check_permissions(from, &RequiredPermission::for_path(&state, rest_request))
+            .await?;
+        user.check_permissions(from, &RequiredPermission::for_body(&state, rest_request))
+            .await?;
+    }
+
+    Ok(rest::route_request(
+        &state,
+        &topic.cluster_id(),
+        rest_request,
+    ))
+}
+
+/// Applies a change when it is the user's turn, and returns the response to it.
+async fn apply_user_change(
+    topic: &SchemasTopic,
+    user: &User,
+    change: RegistryChange,
+) -> Result<Json, RegistryError> {
+    // Most producers register a schema that already exists, which needs no write.
+    if matches!(change, RegistryChange::Register { .. })
+        && let Ok(decision) = topic.state().plan_change(&change)
+        && decision.records.is_empty()
+    {
+        return Ok(decision.response);
+    }
+
+    let _turn = topic.change_turns.wait(&user.account()).await;
+    topic.submit_change(change).await
 }
 
 /// Returns the ID in a path such as `/schemas/ids/7/schema`.

@@ -27,21 +27,18 @@ impl ResponseCache {
     /// the request that affects the response.
     pub(crate) fn key(request: &Request) -> Option<String> {
         let is_lookup = request.method() == "GET" && request.path().starts_with(ID_LOOKUP_PREFIX);
-        is_lookup.then(|| {
-            [
-                request.path(),
-                "?",
-                request.query(),
-                " ",
-                request.accept_header().unwrap_or_default(),
-            ]
-            .concat()
-        })
+        if !is_lookup {
+            return None;
+        }
+
+        let accept = request.accept_header().unwrap_or_default();
+        Some([request.path(), "?", request.query(), " ", accept].concat())
     }
 
     pub(crate) fn find(&self, key: &str) -> Option<Response> {
-        let known = self.0.lock();
-        let (content_type, body) = known.responses.get(key)?;
+        let entries = self.0.lock();
+        let (content_type, body) = entries.responses.get(key)?;
+
         Some(Response {
             status: 200,
             content_type: content_type.clone(),
@@ -56,15 +53,15 @@ impl ResponseCache {
         if response.status != 200 {
             return;
         }
-        let mut known = self.0.lock();
-        known.bytes += key.len() + body.len();
-        if known.bytes > BYTES_MAX {
-            *known = CacheEntries {
-                bytes: key.len() + body.len(),
-                ..CacheEntries::default()
-            };
+
+        let entry_bytes = key.len() + body.len();
+        let mut entries = self.0.lock();
+        if entries.bytes + entry_bytes > BYTES_MAX {
+            *entries = CacheEntries::default();
         }
-        known
+
+        entries.bytes += entry_bytes;
+        entries
             .responses
             .insert(key, (response.content_type.clone(), body.clone()));
     }

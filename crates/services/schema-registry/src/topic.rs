@@ -61,17 +61,18 @@ impl SchemaSnapshot {
     pub async fn refresh(&mut self, client: &Client) -> Result<bool, Error> {
         let end_offset = match client.refresh_topic(SCHEMAS_TOPIC, false).await {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => 0,
-            described => {
-                described?;
-                client
+            Err(error) => return Err(error),
+            Ok(_) => {
+                let (offset, _) = client
                     .list_offset(SCHEMAS_TOPIC, 0, LATEST_TIMESTAMP, Isolation::ReadCommitted)
-                    .await?
-                    .0
+                    .await?;
+                offset
             }
         };
         if end_offset == self.end_offset {
             return Ok(false);
         }
+
         let mut next = SchemaSnapshot {
             end_offset,
             ..SchemaSnapshot::default()
@@ -87,6 +88,7 @@ impl SchemaSnapshot {
             Ok(())
         })
         .await?;
+
         *self = next;
         Ok(true)
     }
@@ -191,19 +193,15 @@ impl SchemasTopic {
 
     /// Waits until all records before `end` are applied.
     pub(crate) async fn wait_for_offset(&self, end: i64) -> Result<(), RegistryError> {
-        let late = || {
-            RegistryError::new(
-                50003,
-                format!(
-                    "timed out reading {SCHEMAS_TOPIC}: check the registry's log and try again"
-                ),
-            )
-        };
-        self.log
-            .wait_until_applied(end, REQUEST_TIMEOUT)
-            .await
-            .then_some(())
-            .ok_or_else(late)
+        if self.log.wait_until_applied(end, REQUEST_TIMEOUT).await {
+            return Ok(());
+        }
+
+        let advice = "check the registry's log and try again";
+        Err(RegistryError::new(
+            50003,
+            format!("timed out reading {SCHEMAS_TOPIC}: {advice}"),
+        ))
     }
 
     /// Waits until this instance has applied every record that any registry instance has written to the `_schemas`
@@ -270,18 +268,21 @@ fn reserve_uncommitted_ids(
     state: &mut RegistryState,
 ) {
     let mut scratch = Vec::new();
+
     for batch in record::Batches::new(records.bytes()).map_while(Result::ok) {
         if !batch.header.is_transactional() || batch.header.is_control() {
             continue;
         }
-        let Ok(all) = batch.records(&mut scratch, record::MAX_DECOMPRESSED_BATCH_BYTES) else {
+        let Ok(batch_records) = batch.records(&mut scratch, record::MAX_DECOMPRESSED_BATCH_BYTES)
+        else {
             continue;
         };
-        for record in all
-            .flatten()
-            .filter(|record| !committed.contains(&record.offset.0))
-        {
-            if let (Some(key), Some(value)) = (record.key, record.value) {
+
+        for record in batch_records.flatten() {
+            if !committed.contains(&record.offset.0)
+                && let Some(key) = record.key
+                && let Some(value) = record.value
+            {
                 state.reserve_schema_id(key, value);
             }
         }

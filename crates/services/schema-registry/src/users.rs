@@ -41,6 +41,7 @@ const MAX_CACHED_PERMISSIONS: usize = 10_000;
 const TOKEN_SUFFIX_LEN: usize = 16;
 /// The logged length of the name of a resource that was denied. Any user can choose it.
 const LOGGED_RESOURCE_BYTES_MAX: usize = 300;
+const ANONYMOUS_USER: &str = "ANONYMOUS";
 
 /// How a service authenticates its users, and how it connects to the cluster for them.
 #[derive(Clone)]
@@ -122,13 +123,10 @@ impl LoginConfig {
                 // Include only the last characters of the token's signature in the key. They distinguish tokens, but
                 // are not enough for an attacker to log in.
                 let token = token.expose_secret();
-                format!(
-                    "{} {}",
-                    self.claimed_username(credentials),
-                    token
-                        .get(token.len().saturating_sub(TOKEN_SUFFIX_LEN)..)
-                        .unwrap_or_default()
-                )
+                let suffix_start = token.len().saturating_sub(TOKEN_SUFFIX_LEN);
+                let suffix = token.get(suffix_start..).unwrap_or_default();
+
+                format!("{} {suffix}", self.claimed_username(credentials))
             }
         }
     }
@@ -167,6 +165,13 @@ struct CachedUser {
     credentials: Option<Credentials>,
     verified_at: Instant,
     user: Arc<User>,
+}
+
+/// The credentials of a request, and the configuration with which they are verified.
+#[derive(Clone, Copy)]
+struct Login<'a> {
+    config: &'a LoginConfig,
+    credentials: &'a Credentials,
 }
 
 impl AuthenticatedUsers {
@@ -212,97 +217,147 @@ impl AuthenticatedUsers {
         credentials: Option<Credentials>,
         host: IpAddr,
     ) -> Result<Arc<User>, RegistryError> {
-        let credentials = credentials.filter(|_| self.auth_config.login_config.is_some());
-        let login = self
-            .auth_config
-            .login_config
-            .as_ref()
-            .zip(credentials.as_ref());
-        let mut key = login
-            .map(|(logins, credentials)| logins.login_key(credentials))
-            .unwrap_or_default();
-        if self.auth_config.node.is_some() {
-            key = format!("{host} {key}");
-        }
-        let remembered = |fresh: bool| {
-            let known = self.cache.lock();
-            let found = known
-                .get(&key)
-                .filter(|known| known.credentials == credentials && !known.user.is_revoked());
-            let is_valid = |known: &&CachedUser| {
-                !fresh
-                    || credentials.is_none()
-                    || known.verified_at.elapsed() < LOGIN_CHECK_INTERVAL
-            };
-            found.filter(is_valid).map(|known| Arc::clone(&known.user))
+        // Without a login configuration, credentials are ignored.
+        let login = match (&self.auth_config.login_config, &credentials) {
+            (Some(config), Some(credentials)) => Some(Login {
+                config,
+                credentials,
+            }),
+            _ => None,
         };
-        if let Some(user) = remembered(true) {
+        let key = self.cache_key(login, host);
+
+        if let Some((user, verified_at)) = self.cached_user(&key, login)
+            && (login.is_none() || verified_at.elapsed() < LOGIN_CHECK_INTERVAL)
+        {
             return Ok(user);
         }
-        let cluster = match (login, &self.auth_config.anonymous_policy) {
-            (Some((logins, credentials)), _) => {
-                let options = self.channel_options(None);
-                let verification = Self::verify_credentials(options, logins, credentials);
 
-                // Credentials that were valid before are no guess, even if the client does not wait for the result.
-                if remembered(false).is_some() {
-                    verification.await.map(Some)
-                } else {
-                    let claimed_user = logins.claimed_username(credentials);
-                    let verified =
-                        self.gate
-                            .verify_to_completion(host, &claimed_user, verification);
-                    verified.await.map(Some)
-                }
-            }
-            (None, AnonymousPolicy::Rejected) => Err(RegistryError::new(
+        let cluster = match login {
+            Some(login) => Some(self.verify_login(login, host, &key).await?),
+            None => self.anonymous_cluster()?,
+        };
+        let user = match self.cached_user(&key, login) {
+            Some((user, _)) => user,
+            None => self.create_user(cluster, login, host, &key).await?,
+        };
+
+        self.cache_user(key, login, &user);
+        Ok(user)
+    }
+
+    fn cache_key(&self, login: Option<Login<'_>>, host: IpAddr) -> String {
+        let key = match login {
+            Some(login) => login.config.login_key(login.credentials),
+            None => String::new(),
+        };
+
+        if self.auth_config.node.is_some() {
+            format!("{host} {key}")
+        } else {
+            key
+        }
+    }
+
+    /// Returns the cached user and the time of its last verification, if it has these credentials and is not revoked.
+    fn cached_user(&self, key: &str, login: Option<Login<'_>>) -> Option<(Arc<User>, Instant)> {
+        let cache = self.cache.lock();
+        let cached = cache.get(key)?;
+
+        let has_same_credentials =
+            cached.credentials.as_ref() == login.map(|login| login.credentials);
+        if !has_same_credentials || cached.user.is_revoked() {
+            return None;
+        }
+
+        Some((Arc::clone(&cached.user), cached.verified_at))
+    }
+
+    /// Caches a user that has just been verified, unless the cache is full of active users.
+    fn cache_user(&self, key: String, login: Option<Login<'_>>, user: &Arc<User>) {
+        let mut cache = self.cache.lock();
+        if cache.len() >= USERS_MAX {
+            cache.retain(|_, cached| cached.verified_at.elapsed() < EVICTION_AGE);
+        }
+
+        if cache.len() < USERS_MAX {
+            let cached = CachedUser {
+                credentials: login.map(|login| login.credentials.clone()),
+                verified_at: Instant::now(),
+                user: Arc::clone(user),
+            };
+            cache.insert(key, cached);
+        }
+    }
+
+    /// Returns the connection settings for an anonymous request, or `None` if it has the service's permissions.
+    fn anonymous_cluster(&self) -> Result<Option<ClusterConnectionConfig>, RegistryError> {
+        match &self.auth_config.anonymous_policy {
+            AnonymousPolicy::Rejected => Err(RegistryError::new(
                 401,
                 "authentication required: log in with your Kafka username and password",
             )),
-            (None, AnonymousPolicy::Client(cluster)) => Ok(Some(cluster.clone())),
-            (None, AnonymousPolicy::ServicePermissions) => Ok(None),
+            AnonymousPolicy::Client(cluster) => Ok(Some(cluster.clone())),
+            AnonymousPolicy::ServicePermissions => Ok(None),
+        }
+    }
+
+    /// Asks the cluster to verify a login. A rejected login is removed from the cache, recorded and delayed.
+    async fn verify_login(
+        &self,
+        login: Login<'_>,
+        host: IpAddr,
+        key: &str,
+    ) -> Result<ClusterConnectionConfig, RegistryError> {
+        let claimed_user = login.config.claimed_username(login.credentials);
+        let options = self.channel_options(None);
+        let verification = Self::verify_credentials(options, login.config, login.credentials);
+
+        // Credentials that were valid before are no guess, even if the client does not wait for the result.
+        let verified = if self.cached_user(key, Some(login)).is_some() {
+            verification.await
+        } else {
+            self.gate
+                .verify_to_completion(host, &claimed_user, verification)
+                .await
         };
 
-        let is_rejected = cluster.as_ref().is_err_and(|error| error.code == 401);
-        if is_rejected && remembered(false).is_some() {
-            self.cache.lock().remove(&key);
-        }
-        if is_rejected && let Some((logins, credentials)) = login {
-            let claimed_user = logins.claimed_username(credentials);
+        let is_rejected = verified.as_ref().is_err_and(|error| error.code == 401);
+        if is_rejected {
+            // A wrong password must not evict the user who has logged in with the right one.
+            if self.cached_user(key, Some(login)).is_some() {
+                self.cache.lock().remove(key);
+            }
             self.gate.reject_login(host, &claimed_user).await;
         }
 
-        let user = match (cluster?, remembered(false)) {
-            (_, Some(user)) => user,
-            (cluster, None) => {
-                let name = login.map_or_else(
-                    || "ANONYMOUS".to_owned(),
-                    |(logins, user_credentials)| logins.claimed_username(user_credentials),
-                );
-                let mut user = self.connect(cluster, &name, host, key.clone()).await?;
-                user.revocation =
-                    login.map(|(logins, credentials)| self.watch_login(name, logins, credentials));
+        verified
+    }
 
-                // Check the cache again, because a concurrent request with the same credentials may have cached a user
-                // while this request was connecting.
-                remembered(false).unwrap_or_else(|| Arc::new(user))
-            }
+    /// Connects a user who is not in the cache, and starts to watch whether the login stays valid.
+    async fn create_user(
+        &self,
+        cluster: Option<ClusterConnectionConfig>,
+        login: Option<Login<'_>>,
+        host: IpAddr,
+        key: &str,
+    ) -> Result<Arc<User>, RegistryError> {
+        let name = match login {
+            Some(login) => login.config.claimed_username(login.credentials),
+            None => ANONYMOUS_USER.to_owned(),
         };
-        let mut known = self.cache.lock();
-        if known.len() >= USERS_MAX {
-            known.retain(|_, known| known.verified_at.elapsed() < EVICTION_AGE);
+
+        let mut user = self.connect(cluster, &name, host, key.to_owned()).await?;
+        if let Some(login) = login {
+            user.revocation = Some(self.watch_login(name, login.config, login.credentials));
         }
-        if known.len() < USERS_MAX {
-            known.insert(
-                key,
-                CachedUser {
-                    credentials,
-                    verified_at: Instant::now(),
-                    user: Arc::clone(&user),
-                },
-            );
+
+        // Check the cache again, because a concurrent request with the same credentials may have cached a user
+        // while this request was connecting.
+        match self.cached_user(key, login) {
+            Some((cached, _)) => Ok(cached),
+            None => Ok(Arc::new(user)),
         }
-        Ok(user)
     }
 
     fn watch_login(
@@ -344,58 +399,25 @@ impl AuthenticatedUsers {
         host: IpAddr,
         key: String,
     ) -> Result<User, RegistryError> {
-        let unreachable =
-            |error| RegistryError::new(50302, format!("failed to connect to the cluster: {error}"));
-        let connect = async |bootstrap: &str, channel| {
-            Client::connect(
-                bootstrap,
-                ClientOptions {
-                    channel,
-                    api_timeout: crate::topic::writer::REQUEST_TIMEOUT,
-                },
-            )
-            .await
-        };
         let mut principal = format!("User:{name}");
         let client = match (user_credentials, &self.auth_config.node) {
             (None, _) => None,
-            (Some(user_credentials), None) => Some(
-                connect(
-                    &user_credentials.bootstrap,
-                    self.channel_options(user_credentials.security),
-                )
-                .await
-                .map_err(unreachable)?,
-            ),
-            (
-                Some(ClusterConnectionConfig {
-                    bootstrap: login_address,
-                    security: user_credentials,
-                }),
-                Some(node),
-            ) => {
-                let on_behalf_of = Some(Arc::new(ImpersonatedUser::Login {
-                    login_address,
-                    user_credentials,
-                    host,
-                }));
-                let channel = ChannelOptions {
-                    on_behalf_of,
-                    ..self.channel_options(node.security.clone())
-                };
-                let client = connect(&node.bootstrap, channel)
-                    .await
-                    .map_err(unreachable)?;
-                let channel = client.any_channel().await.map_err(unreachable)?;
+            (Some(login), None) => {
+                Some(connect_client(&login.bootstrap, self.channel_options(login.security)).await?)
+            }
+            (Some(login), Some(node)) => {
+                let client = self.connect_on_behalf_of(node, login, host).await?;
+                let channel = client.any_channel().await.map_err(unreachable_error)?;
                 principal = channel
                     .principal()
                     .await
-                    .map_err(|error| unreachable(error.into()))?;
+                    .map_err(|error| unreachable_error(error.into()))?;
                 Some(client)
             }
         };
+
         let audit_callback = self.auth_config.audit_callback.clone();
-        let memory_account = (name != "ANONYMOUS").then(|| Arc::from(&*principal));
+        let memory_account = (name != ANONYMOUS_USER).then(|| Arc::from(&*principal));
         Ok(User {
             principal,
             memory_account,
@@ -408,39 +430,63 @@ impl AuthenticatedUsers {
         })
     }
 
+    /// Connects with the node's identity, for a user at `host` who logs in as `login` says.
+    async fn connect_on_behalf_of(
+        &self,
+        node: &ClusterConnectionConfig,
+        login: ClusterConnectionConfig,
+        host: IpAddr,
+    ) -> Result<Client, RegistryError> {
+        let user = ImpersonatedUser::Login {
+            login_address: login.bootstrap,
+            user_credentials: login.security,
+            host,
+        };
+        let channel = ChannelOptions {
+            on_behalf_of: Some(Arc::new(user)),
+            ..self.channel_options(node.security.clone())
+        };
+
+        connect_client(&node.bootstrap, channel).await
+    }
+
     /// Verifies credentials by logging in to the cluster. Returns the connection settings that worked.
     async fn verify_credentials(
         options: ChannelOptions,
         logins: &LoginConfig,
         credentials: &Credentials,
     ) -> Result<ClusterConnectionConfig, RegistryError> {
-        let unavailable = |message: String| {
-            RegistryError::new(
-                50302,
-                format!("authentication is currently unavailable: {message}"),
-            )
-        };
         let is_password = matches!(credentials, Credentials::Password { .. });
         let credential_kind = if is_password {
             "a username and password"
         } else {
             "a token"
         };
-        let mut last = RegistryError::new(
+        let unavailable = |cause: String| {
+            RegistryError::new(
+                50302,
+                format!("authentication is currently unavailable: {cause}"),
+            )
+        };
+
+        let mut last_error = RegistryError::new(
             401,
             format!("the cluster does not support authentication with {credential_kind}"),
         );
-        for mechanism in logins
-            .mechanisms
-            .iter()
-            .filter(|mechanism| mechanism.uses_password() == is_password)
-        {
+        for mechanism in &logins.mechanisms {
+            if mechanism.uses_password() != is_password {
+                continue;
+            }
+
+            let security = mechanism
+                .for_credentials(credentials)
+                .map_err(|error| unavailable(error.into()))?;
             let channel = ChannelOptions {
-                security: mechanism
-                    .for_credentials(credentials)
-                    .map_err(|error| unavailable(error.into()))?,
+                security,
                 ..options.clone()
             };
+
+            // Try the next address only if this one gives no verdict on the credentials.
             for address in logins.bootstrap.split(',') {
                 match Channel::connect(address.trim(), channel.clone()).await {
                     Ok(_) => {
@@ -451,20 +497,34 @@ impl AuthenticatedUsers {
                     }
                     Err(ChannelError::AuthenticationFailed { reason, .. }) => {
                         tracing::debug!(%reason, "HTTP login rejected");
-                        last = RegistryError::new(
-                            401,
-                            format!(
-                                "authentication failed: the cluster rejected the login with {credential_kind}"
-                            ),
-                        );
+                        let cause =
+                            format!("the cluster rejected the login with {credential_kind}");
+                        last_error =
+                            RegistryError::new(401, format!("authentication failed: {cause}"));
                         break;
                     }
-                    Err(error) => last = unavailable(error.to_string()),
+                    Err(error) => last_error = unavailable(error.to_string()),
                 }
             }
         }
-        Err(last)
+
+        Err(last_error)
     }
+}
+
+async fn connect_client(bootstrap: &str, channel: ChannelOptions) -> Result<Client, RegistryError> {
+    let options = ClientOptions {
+        channel,
+        api_timeout: crate::topic::writer::REQUEST_TIMEOUT,
+    };
+
+    Client::connect(bootstrap, options)
+        .await
+        .map_err(unreachable_error)
+}
+
+fn unreachable_error(error: client::Error) -> RegistryError {
+    RegistryError::new(50302, format!("failed to connect to the cluster: {error}"))
 }
 
 /// Logs a denial that has no audit log to go to. The brokers do not see it, because the service has decided.
@@ -560,8 +620,8 @@ impl User {
         from: IpAddr,
         needed: &[RequiredPermission],
     ) -> Result<(), RegistryError> {
-        for one in needed {
-            self.check_permission(from, one).await?;
+        for permission in needed {
+            self.check_permission(from, permission).await?;
         }
         Ok(())
     }
@@ -576,6 +636,7 @@ impl User {
             return Ok(true);
         };
         self.fetch_permissions(client, &needed.any_of).await?;
+
         let permissions = self.permissions.lock();
         let allows = |target: &AclResource| {
             permissions
@@ -593,104 +654,110 @@ impl User {
         if self.client.is_none() {
             return Ok(());
         }
+
         let asked_at = Instant::now();
-        let is_allowed = self.has_permission(needed).await? || {
+        let mut is_allowed = self.has_permission(needed).await?;
+        if !is_allowed {
             // Do not reject a request because of cached permissions: a user retries right after access was granted.
-            for (resource, (_, fetched_at)) in self.permissions.lock().iter_mut() {
-                if *fetched_at < asked_at && needed.any_of.contains(resource) {
-                    *fetched_at = asked_at.checked_sub(PERMISSIONS_TTL).unwrap_or(*fetched_at);
-                }
-            }
-            self.has_permission(needed).await?
-        };
+            self.expire_permissions(&needed.any_of, asked_at);
+            is_allowed = self.has_permission(needed).await?;
+        }
+
         let resource = match needed.any_of.first() {
             Some(AclResource::Topic(name)) => Resource::topic(name),
             Some(AclResource::Cluster) | None => Resource::CLUSTER,
         };
-        let (api, principal, operation) = (self.api, &*self.principal, needed.operation);
-        let decided = AuthzDecision {
-            api,
-            principal,
+        self.record_decision(&AuthzDecision {
+            api: self.api,
+            principal: &self.principal,
             client_ip,
-            operation,
+            operation: needed.operation,
             resource,
             is_allowed,
-        };
-        match &self.audit_callback {
-            Some(audit) => audit(&decided),
-            None if !is_allowed => log_denial(&decided),
-            None => {}
-        }
+        });
 
-        match is_allowed {
-            true => Ok(()),
-            false => Err(RegistryError::new(
-                40301,
-                format!(
-                    "{self} is not authorized to {} {resource}",
-                    needed.operation
-                ),
-            )),
+        if !is_allowed {
+            let message = format!(
+                "{self} is not authorized to {} {resource}",
+                needed.operation
+            );
+            return Err(RegistryError::new(40301, message));
+        }
+        Ok(())
+    }
+
+    /// Marks the cached permissions on `resources` as expired if they were fetched before `time`.
+    fn expire_permissions(&self, resources: &[AclResource], time: Instant) {
+        for (resource, (_, fetched_at)) in self.permissions.lock().iter_mut() {
+            if *fetched_at < time && resources.contains(resource) {
+                *fetched_at = time.checked_sub(PERMISSIONS_TTL).unwrap_or(*fetched_at);
+            }
         }
     }
 
+    fn record_decision(&self, decision: &AuthzDecision<'_>) {
+        match &self.audit_callback {
+            Some(audit) => audit(decision),
+            None if !decision.is_allowed => log_denial(decision),
+            None => {}
+        }
+    }
+
+    fn has_fresh_permissions(&self, resource: &AclResource) -> bool {
+        match self.permissions.lock().get(resource) {
+            Some((_, fetched_at)) => fetched_at.elapsed() < PERMISSIONS_TTL,
+            None => false,
+        }
+    }
+
+    /// Fetches and caches the user's permissions on those `resources` for which they are missing or expired.
     async fn fetch_permissions(
         &self,
         client: &Client,
         resources: &[AclResource],
     ) -> Result<(), RegistryError> {
-        let is_open = |resources: &&AclResource| {
-            self.permissions
-                .lock()
-                .get(resources)
-                .is_none_or(|(_, fetched_at)| fetched_at.elapsed() >= PERMISSIONS_TTL)
-        };
-        let open: Vec<&AclResource> = resources.iter().filter(is_open).collect();
-        let topics: Vec<&str> = open
-            .iter()
-            .filter_map(|resources| match resources {
-                AclResource::Topic(name) => Some(name.as_str()),
-                AclResource::Cluster => None,
-            })
-            .collect();
-        let (admin, now) = (Admin::new(client.clone()), Instant::now());
+        let mut stale_topics = Vec::new();
+        let mut is_cluster_stale = false;
+        for resource in resources {
+            match resource {
+                _ if self.has_fresh_permissions(resource) => {}
+                AclResource::Topic(name) => stale_topics.push(name.as_str()),
+                AclResource::Cluster => is_cluster_stale = true,
+            }
+        }
+
+        let admin = Admin::new(client.clone());
+        let now = Instant::now();
         let failed = |error: client::Error| {
             RegistryError::new(
                 50302,
                 format!("failed to look up the user's permissions: {error}"),
             )
         };
-        let mut learned = Vec::new();
-        if !topics.is_empty() {
-            let permissions = admin
-                .topic_authorized_operations(&topics)
+
+        let mut fetched = Vec::new();
+        if !stale_topics.is_empty() {
+            let by_topic = admin
+                .topic_authorized_operations(&stale_topics)
                 .await
                 .map_err(failed)?;
-            learned.extend(
-                topics
-                    .iter()
-                    .map(|name| AclResource::Topic((*name).to_owned()))
-                    .zip(permissions),
-            );
+            for (name, operations) in stale_topics.into_iter().zip(by_topic) {
+                fetched.push((AclResource::Topic(name.to_owned()), (operations, now)));
+            }
         }
-        if open.contains(&&AclResource::Cluster) {
-            learned.push((
-                AclResource::Cluster,
-                admin
-                    .cluster_authorized_operations()
-                    .await
-                    .map_err(failed)?,
-            ));
+        if is_cluster_stale {
+            let operations = admin
+                .cluster_authorized_operations()
+                .await
+                .map_err(failed)?;
+            fetched.push((AclResource::Cluster, (operations, now)));
         }
+
         let mut permissions = self.permissions.lock();
-        if permissions.len() + learned.len() > MAX_CACHED_PERMISSIONS {
+        if permissions.len() + fetched.len() > MAX_CACHED_PERMISSIONS {
             permissions.clear();
         }
-        permissions.extend(
-            learned
-                .into_iter()
-                .map(|(resources, right)| (resources, (right, now))),
-        );
+        permissions.extend(fetched);
         Ok(())
     }
 }

@@ -41,14 +41,14 @@ pub(crate) async fn run(topic: Arc<SchemasTopic>, mut queue: mpsc::Receiver<Queu
         in_doubt_commit: None,
         rng: SeededRng::new(now().0.unsigned_abs()),
     };
+
     while let Some(first) = queue.recv().await {
-        let together = drain_batch(first, &mut queue);
-        let changes: Vec<RegistryChange> = together
-            .iter()
-            .map(|queued| queued.change.clone())
-            .collect();
+        let batch = drain_batch(first, &mut queue);
+        let changes: Vec<RegistryChange> =
+            batch.iter().map(|queued| queued.change.clone()).collect();
+
         let replies = writer.write_changes(&changes).await;
-        for (queued, reply) in together.into_iter().zip(replies) {
+        for (queued, reply) in batch.into_iter().zip(replies) {
             // Ignore the error if the client has disconnected.
             drop(queued.reply.send(reply));
         }
@@ -57,13 +57,14 @@ pub(crate) async fn run(topic: Arc<SchemasTopic>, mut queue: mpsc::Receiver<Queu
 
 /// Batches `first` with the changes that are already queued, up to the transaction limit. The rest stay in the queue.
 fn drain_batch<T>(first: T, queue: &mut mpsc::Receiver<T>) -> Vec<T> {
-    let mut together = vec![first];
-    while together.len() < MAX_CHANGES_PER_TXN
+    let mut batch = vec![first];
+    while batch.len() < MAX_CHANGES_PER_TXN
         && let Ok(next) = queue.try_recv()
     {
-        together.push(next);
+        batch.push(next);
     }
-    together
+
+    batch
 }
 
 struct Writer {
@@ -77,14 +78,17 @@ struct Writer {
 }
 
 impl Writer {
+    /// Writes changes, and retries with a new producer until [`REQUEST_TIMEOUT`] has passed.
     async fn write_changes(&mut self, changes: &[RegistryChange]) -> Vec<ChangeResult> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         let mut longest_pause_ms = INITIAL_BACKOFF_MS;
+
         loop {
             let reason = match self.try_write(changes).await {
                 Ok(replies) => return replies,
                 Err(reason) => reason,
             };
+
             self.producer = None;
             if Instant::now() >= deadline {
                 self.in_doubt_commit = None;
@@ -94,31 +98,23 @@ impl Writer {
                 );
                 return vec![Err(error); changes.len()];
             }
+
             tracing::debug!(reason, "retrying schema registry changes");
-            tokio::time::sleep(Duration::from_millis(
-                self.rng.next_u64() % longest_pause_ms,
-            ))
-            .await;
+            let pause_ms = self.rng.next_u64() % longest_pause_ms;
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
             longest_pause_ms = MAX_BACKOFF_MS.min(2 * longest_pause_ms);
         }
     }
 
+    /// Validates and writes changes once. Returns the response to each, or the reason why a retry is needed.
     async fn try_write(&mut self, changes: &[RegistryChange]) -> Result<Vec<ChangeResult>, String> {
         if self.producer.is_none() {
-            let transactional = TransactionOptions {
-                id: TRANSACTIONAL_ID.to_owned(),
-                timeout: REQUEST_TIMEOUT,
-            };
-            let options = ProducerOptions {
-                linger: Duration::ZERO,
-                delivery_timeout: REQUEST_TIMEOUT,
-                transactional: Some(transactional),
-                ..ProducerOptions::default()
-            };
-            let producer = Producer::new(self.topic.client().clone(), options).await;
+            let producer = create_producer(self.topic.client().clone()).await;
             self.producer = Some(producer.map_err(|error| error.to_string())?);
         }
-        self.topic.catch_up().await.map_err(|err| err.message)?;
+
+        // If the previous attempt has committed after all, its changes must not be applied again.
+        self.topic.catch_up().await.map_err(|error| error.message)?;
         if let Some((offset, replies)) = self.in_doubt_commit.take()
             && self.topic.is_offset_committed(offset)
         {
@@ -138,7 +134,8 @@ impl Writer {
         if records.is_empty() {
             return Ok(replies);
         }
-        let last = match self.write_in_transaction(&records, &replies).await {
+
+        let last_offset = match self.write_in_transaction(&records, &replies).await {
             // A mirror keeps the topic read-only, so a retry would fail too.
             Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => {
                 self.producer = None;
@@ -146,10 +143,11 @@ impl Writer {
             }
             written => written.map_err(|error| error.to_string())?,
         };
+
         self.topic
-            .wait_for_offset(last + 1)
+            .wait_for_offset(last_offset + 1)
             .await
-            .map_err(|err| err.message)?;
+            .map_err(|error| error.message)?;
         self.in_doubt_commit = None;
         Ok(replies)
     }
@@ -165,7 +163,8 @@ impl Writer {
             .as_ref()
             .expect("the producer should be initialized before writing");
         producer.begin_transaction()?;
-        let mut last = None;
+
+        let mut last_delivery = None;
         for record in records {
             let record = ProducerRecord {
                 partition: Some(0),
@@ -174,18 +173,34 @@ impl Writer {
                 timestamp_ms: Some(now().0),
                 ..ProducerRecord::default()
             };
-            last = Some(producer.send(SCHEMAS_TOPIC, &record).await?);
+            last_delivery = Some(producer.send(SCHEMAS_TOPIC, &record).await?);
         }
         producer.flush().await?;
-        let last = last
-            .expect("there should be at least one record")
-            .wait()
-            .await?
-            .offset;
-        self.in_doubt_commit = Some((last, replies.to_vec()));
+
+        let last_delivery = last_delivery.expect("there should be at least one record");
+        let last_offset = last_delivery.wait().await?.offset;
+
+        // The commit can take effect even if it returns an error.
+        self.in_doubt_commit = Some((last_offset, replies.to_vec()));
         producer.commit().await?;
-        Ok(last)
+        Ok(last_offset)
     }
+}
+
+/// Creates the transactional producer, which fences all other registry instances.
+async fn create_producer(client: client::Client) -> Result<Producer, Error> {
+    let transactional = TransactionOptions {
+        id: TRANSACTIONAL_ID.to_owned(),
+        timeout: REQUEST_TIMEOUT,
+    };
+    let options = ProducerOptions {
+        linger: Duration::ZERO,
+        delivery_timeout: REQUEST_TIMEOUT,
+        transactional: Some(transactional),
+        ..ProducerOptions::default()
+    };
+
+    Producer::new(client, options).await
 }
 
 /// Validates each change against the state that results from the previous changes. Returns the records to write and the
@@ -196,20 +211,24 @@ fn plan_changes(
 ) -> (Vec<Record>, Vec<ChangeResult>) {
     let mut records = Vec::new();
     let mut replies = Vec::with_capacity(changes.len());
+
     for change in changes {
-        let decided = state.plan_change(change);
-        replies.push(decided.map(|decision| {
-            for record in &decision.records {
-                state.apply(
-                    record.key.as_bytes(),
-                    record.value.as_deref().map(str::as_bytes),
-                    now(),
-                );
+        let decision = match state.plan_change(change) {
+            Ok(decision) => decision,
+            Err(error) => {
+                replies.push(Err(error));
+                continue;
             }
-            records.extend(decision.records);
-            decision.response
-        }));
+        };
+
+        for record in &decision.records {
+            let value = record.value.as_deref().map(str::as_bytes);
+            state.apply(record.key.as_bytes(), value, now());
+        }
+        records.extend(decision.records);
+        replies.push(Ok(decision.response));
     }
+
     (records, replies)
 }
 
