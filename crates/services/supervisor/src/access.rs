@@ -119,12 +119,17 @@ impl ClusterAccess {
             }
             AnonymousAccess::Trusted => AnonymousPolicy::ServicePermissions,
         };
-        let login_config = self
-            .logins
-            .as_ref()
-            .map(LoginSettings::to_login_config)
-            .transpose()?;
-        let node = self.acts_for_users.then(|| self.cluster()).transpose()?;
+
+        let login_config = match &self.logins {
+            Some(logins) => Some(logins.to_login_config()?),
+            None => None,
+        };
+        let node = if self.acts_for_users {
+            Some(self.cluster()?)
+        } else {
+            None
+        };
+
         Ok(AuthConfig {
             anonymous_policy,
             login_config,
@@ -139,32 +144,31 @@ impl ClusterAccess {
     /// # Errors
     /// Fails if a setting is invalid or a key store cannot be read.
     pub fn tls_server(&self) -> Result<Option<Arc<TlsServer>>, AccessError> {
-        let load = |tls: &BTreeMap<String, String>| {
-            TlsServer::new(TlsSettings::from_configs(&|name| tls.get(name).cloned())?)
+        let Some(configs) = &self.tls else {
+            return Ok(None);
         };
-        self.tls
-            .as_ref()
-            .map(load)
-            .transpose()
-            .map_err(to_access_error)
+
+        let settings = TlsSettings::from_configs(&|name| configs.get(name).cloned())
+            .map_err(to_access_error)?;
+        TlsServer::new(settings).map(Some).map_err(to_access_error)
     }
 }
 
 impl LoginSettings {
     fn to_login_config(&self) -> Result<LoginConfig, AccessError> {
         let properties = self.endpoint.properties.clone();
-        let claim = properties
-            .get("sasl.oauthbearer.sub.claim.name")
-            .filter(|claim| !claim.is_empty());
-        let subject_claim = claim.map_or("sub", String::as_str).to_owned();
+        let subject_claim = match properties.get("sasl.oauthbearer.sub.claim.name") {
+            Some(claim) if !claim.is_empty() => claim.clone(),
+            _ => "sub".to_owned(),
+        };
+
         let lookup = Arc::new(move |name: &str| properties.get(name).cloned());
         let mut mechanisms = Vec::new();
         for name in &self.mechanisms {
-            mechanisms.push(UserLoginConfig::new(
-                Mechanism::parse(name).map_err(to_access_error)?,
-                lookup.clone(),
-            ));
+            let mechanism = Mechanism::parse(name).map_err(to_access_error)?;
+            mechanisms.push(UserLoginConfig::new(mechanism, lookup.clone()));
         }
+
         Ok(LoginConfig {
             bootstrap: self.endpoint.bootstrap.clone(),
             mechanisms,

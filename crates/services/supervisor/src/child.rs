@@ -56,6 +56,7 @@ impl SupervisedProcess {
     /// See [`AttachError`].
     pub fn attach_to_parent() -> Result<SupervisedProcess, AttachError> {
         exit_with_parent()?;
+
         let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
         let sockets = receive_sockets(&socket)?;
         let mut socket = BufReader::new(socket);
@@ -67,6 +68,7 @@ impl SupervisedProcess {
         if version != RELEASE_VERSION {
             return Err(AttachError::Version(version));
         }
+
         limit_memory(launch_config.memory_bytes_max)?;
         let limits = ListenerLimits {
             max_connections_per_address: launch_config.connections_per_address,
@@ -134,31 +136,11 @@ impl SupervisedProcess {
 
         if self.launch_config.is_audited {
             let node = Arc::clone(&self.node);
-            config.audit_callback = Some(Arc::new(move |decided: &AuthzDecision<'_>| {
-                let AuthzDecision {
-                    api,
-                    principal,
-                    client_ip: host,
-                    operation,
-                    resource,
-                    is_allowed,
-                } = *decided;
-                let principal = Principal::parse(principal).unwrap_or(Principal {
-                    principal_type: "User",
-                    name: principal,
-                });
-                node.audit(
-                    api,
-                    &Action {
-                        principal,
-                        host,
-                        operation,
-                        resource,
-                    },
-                    is_allowed,
-                );
+            config.audit_callback = Some(Arc::new(move |decision: &AuthzDecision<'_>| {
+                node.audit_decision(decision)
             }));
         }
+
         Ok(config)
     }
 }
@@ -174,6 +156,21 @@ impl NodeConnection {
     /// Reports that this process is serving its ports. It must repeat this every few seconds, or the node kills it.
     pub fn report_ready(&self) {
         self.call(&NodeCall::Ready)
+    }
+
+    fn audit_decision(&self, decision: &AuthzDecision<'_>) {
+        let principal = Principal::parse(decision.principal).unwrap_or(Principal {
+            principal_type: "User",
+            name: decision.principal,
+        });
+        let action = Action {
+            principal,
+            host: decision.client_ip,
+            operation: decision.operation,
+            resource: decision.resource,
+        };
+
+        self.audit(decision.api, &action, decision.is_allowed);
     }
 
     /// Sends a call to the parent node and returns the response. Exits this process if the node cannot be reached,
@@ -268,24 +265,16 @@ impl NodeApi for NodeConnection {
     }
 
     fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+        if !is_name_within_limit(user) {
+            return None;
+        }
+
         let call = NodeCall::ScramCredential {
             is_sha512: hash == ScramHash::Sha512,
             user: user.to_owned(),
         };
-        let stored =
-            is_name_within_limit(user).then(|| self.call::<Option<StoredCredential>>(&call))??;
-        let StoredCredential {
-            salt,
-            stored_key,
-            server_key,
-            iterations,
-        } = stored;
-        Some(ScramCredential {
-            salt,
-            stored_key,
-            server_key,
-            iterations,
-        })
+        self.call::<Option<StoredCredential>>(&call)
+            .map(ScramCredential::from)
     }
 }
 
@@ -315,6 +304,7 @@ fn receive_sockets(socket: &UnixStream) -> io::Result<Vec<OwnedFd>> {
         &mut control,
         RecvFlags::CMSG_CLOEXEC,
     )?;
+
     let mut sockets = Vec::new();
     for message in control.drain() {
         if let RecvAncillaryMessage::ScmRights(received) = message {

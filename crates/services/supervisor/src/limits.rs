@@ -35,7 +35,10 @@ pub fn limit_memory(bytes_max: usize) -> io::Result<()> {
     if let Err(error) = std::fs::write("/proc/self/oom_score_adj", "1000") {
         tracing::debug!(%error, "failed to raise the OOM score");
     }
+
+    // Fail now if the usage cannot be read, because the thread ignores such errors.
     anonymous_rss_bytes("self")?;
+
     let watch = move || {
         loop {
             // Ignore read errors, because reading `/proc` fails while the process is out of file descriptors.
@@ -47,6 +50,7 @@ pub fn limit_memory(bytes_max: usize) -> io::Result<()> {
             std::thread::sleep(CHECK_INTERVAL);
         }
     };
+
     std::thread::Builder::new()
         .name("memory-limit".to_owned())
         .spawn(watch)
@@ -62,6 +66,9 @@ pub(crate) fn anonymous_rss_bytes(process: impl std::fmt::Display) -> io::Result
             .nth(field)
             .and_then(|pages| pages.parse::<usize>().ok())
     };
-    let (resident, shared) = pages(1).zip(pages(2)).ok_or(io::ErrorKind::InvalidData)?;
+
+    let (Some(resident), Some(shared)) = (pages(1), pages(2)) else {
+        return Err(io::ErrorKind::InvalidData.into());
+    };
     Ok(resident.saturating_sub(shared) * rustix::param::page_size())
 }

@@ -121,14 +121,11 @@ impl OwnedAction {
             resource_type: ResourceType::from_code(self.resource_type)?,
             name: &self.resource_name,
         };
-        let (principal, operation) = (
-            Principal::parse(&self.principal)?,
-            Operation::from_code(self.operation)?,
-        );
+
         Some(Action {
-            principal,
+            principal: Principal::parse(&self.principal)?,
             host: self.host,
-            operation,
+            operation: Operation::from_code(self.operation)?,
             resource,
         })
     }
@@ -137,10 +134,32 @@ impl OwnedAction {
 /// The wire form of [`ScramCredential`].
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StoredCredential {
-    pub(crate) salt: Vec<u8>,
-    pub(crate) stored_key: Vec<u8>,
-    pub(crate) server_key: Vec<u8>,
-    pub(crate) iterations: i32,
+    salt: Vec<u8>,
+    stored_key: Vec<u8>,
+    server_key: Vec<u8>,
+    iterations: i32,
+}
+
+impl From<ScramCredential> for StoredCredential {
+    fn from(credential: ScramCredential) -> StoredCredential {
+        StoredCredential {
+            salt: credential.salt,
+            stored_key: credential.stored_key,
+            server_key: credential.server_key,
+            iterations: credential.iterations,
+        }
+    }
+}
+
+impl From<StoredCredential> for ScramCredential {
+    fn from(stored: StoredCredential) -> ScramCredential {
+        ScramCredential {
+            salt: stored.salt,
+            stored_key: stored.stored_key,
+            server_key: stored.server_key,
+            iterations: stored.iterations,
+        }
+    }
 }
 
 /// The wire form of [`StoreFiles`]: the path and contents of each file.

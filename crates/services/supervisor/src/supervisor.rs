@@ -90,10 +90,8 @@ struct ChildProcessState {
 
 impl ChildProcessState {
     fn signal(&self, signal: Signal) {
-        if let Some(Err(error)) = self
-            .child
-            .as_ref()
-            .map(|child| kill_process(Pid::from_child(child), signal))
+        if let Some(child) = &self.child
+            && let Err(error) = kill_process(Pid::from_child(child), signal)
         {
             tracing::warn!(%error, "failed to signal a service process");
         }
@@ -115,10 +113,12 @@ impl Supervisor {
             state: Mutex::new(state),
             state_changed: Condvar::new(),
         });
+
         let thread_shared = Arc::clone(&shared);
         let thread = std::thread::Builder::new()
             .name("supervisor".to_owned())
             .spawn(move || thread_shared.supervise(&spec))?;
+
         Ok(Supervisor {
             shared,
             thread: Some(thread),
@@ -129,25 +129,7 @@ impl Supervisor {
     #[must_use]
     pub fn status_reporter(&self) -> Box<dyn Fn() -> ServiceStatus + Send + Sync> {
         let shared = Arc::clone(&self.shared);
-        Box::new(move || {
-            let state = shared.state.lock();
-            let pid = state.child.as_ref().map(Child::id);
-            ServiceStatus {
-                name: shared.name,
-                pid,
-                is_up: state.is_up,
-                restarts: state.restart_count,
-                memory_bytes: pid
-                    .and_then(|pid| anonymous_rss_bytes(pid).ok())
-                    .unwrap_or(0),
-                last_failure: state.last_failure.clone(),
-                failed_logins: state
-                    .failed_logins
-                    .iter()
-                    .map(|(port, count)| (port.name(), *count))
-                    .collect(),
-            }
-        })
+        Box::new(move || shared.status())
     }
 }
 
@@ -158,14 +140,15 @@ impl Drop for Supervisor {
             state,
             state_changed,
         } = &*self.shared;
+
         let mut state = state.lock();
         state.is_stopping = true;
         state.signal(Signal::TERM);
         state_changed.notify_all();
-        if state_changed
-            .wait_while_for(&mut state, |state| state.child.is_some(), STOP_TIMEOUT)
-            .timed_out()
-        {
+
+        let wait =
+            state_changed.wait_while_for(&mut state, |state| state.child.is_some(), STOP_TIMEOUT);
+        if wait.timed_out() {
             tracing::warn!(
                 service = name,
                 "the service process did not stop in time; killing it"
@@ -173,10 +156,9 @@ impl Drop for Supervisor {
             state.signal(Signal::KILL);
         }
         drop(state);
-        if self
-            .thread
-            .take()
-            .is_some_and(|thread| thread.join().is_err())
+
+        if let Some(thread) = self.thread.take()
+            && thread.join().is_err()
         {
             tracing::error!(service = name, "the supervisor panicked");
         }
@@ -184,12 +166,37 @@ impl Drop for Supervisor {
 }
 
 impl SupervisorShared {
+    fn status(&self) -> ServiceStatus {
+        let state = self.state.lock();
+        let pid = state.child.as_ref().map(Child::id);
+        let memory_bytes = match pid {
+            Some(pid) => anonymous_rss_bytes(pid).unwrap_or(0),
+            None => 0,
+        };
+        let failed_logins = state
+            .failed_logins
+            .iter()
+            .map(|(port, count)| (port.name(), *count));
+
+        ServiceStatus {
+            name: self.name,
+            pid,
+            is_up: state.is_up,
+            restarts: state.restart_count,
+            memory_bytes,
+            last_failure: state.last_failure.clone(),
+            failed_logins: failed_logins.collect(),
+        }
+    }
+
+    /// Runs the child again and again, with a backoff between runs, until the supervisor is stopped.
     #[expect(
         clippy::disallowed_methods,
         reason = "child processes run in real time, and never in the simulator"
     )]
     fn supervise(&self, spec: &ProcessSpec) {
         let mut backoff = MIN_BACKOFF;
+
         loop {
             let started = Instant::now();
             let served = self.run_child(spec);
@@ -197,6 +204,7 @@ impl SupervisorShared {
             if started.elapsed() >= MAX_BACKOFF {
                 backoff = MIN_BACKOFF;
             }
+
             let mut state = self.state.lock();
             if state.is_stopping {
                 return;
@@ -210,6 +218,7 @@ impl SupervisorShared {
                     "service process exited; restarting it"
                 );
             });
+
             self.state_changed
                 .wait_while_for(&mut state, |state| !state.is_stopping, backoff);
             state.restart_count += 1;
@@ -222,6 +231,7 @@ impl SupervisorShared {
         let (socket, childs_socket) = UnixStream::pair()?;
         socket.set_read_timeout(Some(POLL_INTERVAL))?;
         socket.set_write_timeout(Some(STOP_TIMEOUT))?;
+
         let mut command = Command::new(&spec.program);
         command
             .args(&spec.args)
@@ -230,6 +240,7 @@ impl SupervisorShared {
         // Put the child in its own process group and hide systemd's notification socket, so that Ctrl-C and systemd
         // affect only the node. The node must stop its children itself, while it can still serve their requests.
         command.process_group(0).env_remove("NOTIFY_SOCKET");
+
         {
             let mut state = self.state.lock();
             if state.is_stopping {
@@ -237,14 +248,18 @@ impl SupervisorShared {
             }
             state.child = Some(command.spawn()?);
         }
+
         // Drop `command` to close this process's copy of the child's end of the socket. Otherwise the node would not
         // see end-of-file when the child exits.
         drop(command);
+
         let launch = (spec.launch_config)();
         send_hello(&socket, launch.clone(), &spec.listeners)?;
         self.handle_calls(&socket, spec, &launch)
     }
 
+    /// Responds to the child's calls until it closes the socket. Returns an error if the child must be killed. Between
+    /// calls, checks that the child is responsive and that `launch` is still its current configuration.
     #[expect(
         clippy::disallowed_methods,
         reason = "child processes run in real time, and never in the simulator"
@@ -263,9 +278,10 @@ impl SupervisorShared {
         let mut silent_polls = None;
 
         loop {
+            let bytes_left = (MAX_NODE_CALL_BYTES - line.len()) as u64;
             match reader
                 .by_ref()
-                .take((MAX_NODE_CALL_BYTES - line.len()) as u64)
+                .take(bytes_left)
                 .read_until(b'\n', &mut line)
             {
                 Ok(_) if line.ends_with(b"\n") => {
@@ -292,9 +308,11 @@ impl SupervisorShared {
             }
             polled = Instant::now();
 
-            silent_polls = silent_polls.map(|count| count + 1);
-            if silent_polls.is_some_and(|count| count > MAX_SILENT_POLLS) {
-                return Err(io::Error::other("stopped responding"));
+            if let Some(count) = &mut silent_polls {
+                *count += 1;
+                if *count > MAX_SILENT_POLLS {
+                    return Err(io::Error::other("stopped responding"));
+                }
             }
 
             match stop_deadline {
@@ -326,41 +344,27 @@ impl SupervisorShared {
                 send(socket, &())
             }
             NodeCall::Authorize { api, action } => {
-                let request = node.zip(action.as_action());
-                send(
-                    socket,
-                    &request.is_some_and(|(node, action)| node.authorize(api.as_deref(), &action)),
-                )
+                let is_allowed = match (node, action.as_action()) {
+                    (Some(node), Some(action)) => node.authorize(api.as_deref(), &action),
+                    _ => false,
+                };
+                send(socket, &is_allowed)
             }
             NodeCall::Audit {
                 api,
                 action,
                 is_allowed,
             } => {
-                if let Some((node, action)) = node.zip(action.as_action()) {
+                if let Some(node) = node
+                    && let Some(action) = action.as_action()
+                {
                     node.audit(&api, &action, is_allowed);
                 }
                 send(socket, &())
             }
-            NodeCall::TlsFiles { known } => {
-                let files = node.map(NodeApi::tls_files).unwrap_or_default();
-                let encoded = files
-                    .iter()
-                    .map(|(path, contents)| (path.to_owned(), contents.to_vec()));
-                let has_changed = fingerprint(&files) != known;
-
-                send(
-                    socket,
-                    &has_changed.then(|| EncodedFiles::from_iter(encoded)),
-                )
-            }
+            NodeCall::TlsFiles { known } => send(socket, &changed_tls_files(node, known)),
             NodeCall::FailedLogin(login) => {
-                *self
-                    .state
-                    .lock()
-                    .failed_logins
-                    .entry(login.port)
-                    .or_default() += 1;
+                self.count_failed_login(login.port);
 
                 if let Some(node) = node {
                     node.audit_failed_login(&login);
@@ -373,25 +377,15 @@ impl SupervisorShared {
                 } else {
                     ScramHash::Sha256
                 };
-                let found = node.and_then(|node| node.scram_credential(hash, &user));
-                let stored = found.map(
-                    |auth::ScramCredential {
-                         salt,
-                         stored_key,
-                         server_key,
-                         iterations,
-                     }| {
-                        StoredCredential {
-                            salt,
-                            stored_key,
-                            server_key,
-                            iterations,
-                        }
-                    },
-                );
-                send(socket, &stored)
+                let credential = node.and_then(|node| node.scram_credential(hash, &user));
+                send(socket, &credential.map(StoredCredential::from))
             }
         }
+    }
+
+    fn count_failed_login(&self, port: ServicePort) {
+        let mut state = self.state.lock();
+        *state.failed_logins.entry(port).or_default() += 1;
     }
 
     /// Waits for the child to exit and returns the reason. A child that has closed its socket is already exiting, so
@@ -405,6 +399,7 @@ impl SupervisorShared {
         };
         let status = child.map(|mut child| child.wait());
         self.state_changed.notify_all();
+
         let is_disconnect = |kind| {
             matches!(
                 kind,
@@ -423,6 +418,20 @@ impl SupervisorShared {
     }
 }
 
+/// Returns the node's TLS files, unless they still have the fingerprint that the child knows.
+fn changed_tls_files(node: Option<&dyn NodeApi>, known_fingerprint: u64) -> Option<EncodedFiles> {
+    let files = node.map(NodeApi::tls_files).unwrap_or_default();
+    if fingerprint(&files) == known_fingerprint {
+        return None;
+    }
+
+    let encoded = files
+        .iter()
+        .map(|(path, contents)| (path.to_owned(), contents.to_vec()));
+    Some(encoded.collect())
+}
+
+/// Passes the listening sockets to the child, and then sends its configuration.
 fn send_hello(
     socket: &UnixStream,
     launch: LaunchConfig,
@@ -436,24 +445,24 @@ fn send_hello(
     let mut space = vec![MaybeUninit::uninit(); message.size()];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(message);
+
     sendmsg(
         socket,
         &[IoSlice::new(&[0])],
         &mut control,
         SendFlags::NOSIGNAL,
     )?;
+
     let ports = listeners.iter().map(|(port, listener)| PortSpec {
         port: *port,
         is_secure: listener.is_secure(),
     });
-    send(
-        socket,
-        &HelloMessage {
-            version: RELEASE_VERSION.to_owned(),
-            launch,
-            ports: ports.collect(),
-        },
-    )
+    let hello = HelloMessage {
+        version: RELEASE_VERSION.to_owned(),
+        launch,
+        ports: ports.collect(),
+    };
+    send(socket, &hello)
 }
 
 #[cfg(test)]
