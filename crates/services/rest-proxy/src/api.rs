@@ -122,13 +122,24 @@ fn routes() -> DocumentedRouter {
 }
 
 async fn get_openapi_document() -> Reply {
-    let (text, number, flag) = (
-        json!({"type": "string"}),
-        json!({"type": "integer"}),
-        json!({"type": "boolean"}),
-    );
+    let description = "Access the records, topics and groups of a Kafka cluster through the Confluent REST Proxy API, v2 and v3.";
+
+    Reply::ok(describe(
+        "Thalweg REST proxy",
+        description,
+        routes().endpoints(),
+        &body_schemas(),
+    ))
+}
+
+/// Returns the JSON schemas of the request and response bodies, by the names that the routes use.
+fn body_schemas() -> Value {
+    let text = json!({"type": "string"});
+    let number = json!({"type": "integer"});
+    let flag = json!({"type": "boolean"});
     let object = |fields: Value| json!({"type": "object", "properties": fields});
     let list = |items: Value| json!({"type": "array", "items": items});
+
     let topic_partition = object(json!({"topic": text, "partition": number}));
     let position =
         object(json!({"topic": text, "partition": number, "offset": number, "metadata": text}));
@@ -137,7 +148,8 @@ async fn get_openapi_document() -> Reply {
         "subject": text, "schema": text, "schema_id": number, "schema_version": number,
     }));
     let header = object(json!({"name": text, "value": {"type": "string", "format": "byte"}}));
-    let schemas = json!({
+
+    json!({
         "Anything": {},
         "Names": list(text.clone()),
         "Records": object(json!({
@@ -174,12 +186,5 @@ async fn get_openapi_document() -> Reply {
         })),
         "Event": {"type": "string", "description": "A stream of server-sent events. The data of each event is an object with the fields partition_id, offset, timestamp, key and value."},
         "Error": object(json!({"error_code": number, "message": text})),
-    });
-    let description = "Access the records, topics and groups of a Kafka cluster through the Confluent REST Proxy API, v2 and v3.";
-    Reply::ok(describe(
-        "Thalweg REST proxy",
-        description,
-        routes().endpoints(),
-        &schemas,
-    ))
+    })
 }

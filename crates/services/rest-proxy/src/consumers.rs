@@ -6,15 +6,16 @@
 pub(crate) mod handlers;
 
 use crate::UserProxy;
-use crate::entity::{Format, UNREADABLE_RECORD_CODE};
-use crate::reply::{ProxyError, Reply};
+use crate::entity::{Format, KeyOrValue, UNREADABLE_RECORD_CODE};
+use crate::reply::{
+    ProxyError, Reply, array_field, as_i32, check_known_fields, query_param, scalar_to_string,
+};
 use client::{
     CommittedOffset, Consumer, ConsumerOptions, GroupConsumer, GroupConsumerEvent,
     GroupConsumerOptions, GroupProtocol, Isolation, OffsetResetPolicy, PartitionRecords, Start,
     TopicPartition,
 };
-use fair_share::{Budget, Exhausted, Limits, Reservation};
-use schema_formats::wire_format;
+use fair_share::{Account, Budget, Exhausted, Limits, Reservation};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
@@ -75,67 +76,97 @@ struct ConsumerSettings {
 
 impl CreateConsumerRequest {
     fn from_json(body: &Value) -> Result<CreateConsumerRequest, ProxyError> {
-        crate::reply::check_known_fields(body, &CONSUMER_SETTING_NAMES)?;
+        check_known_fields(body, &CONSUMER_SETTING_NAMES)?;
+
         let text = |name: &str| body.get(name).and_then(Value::as_str);
-        let invalid = |name: &str, value: &str, rule: &str| {
-            let message = format!("Invalid value {value} for configuration {name}: {rule}");
-            ProxyError::new(42204, format!("Invalid consumer configuration: {message}"))
+        Ok(CreateConsumerRequest {
+            name: text("name").or(text("id")).map(str::to_owned),
+            settings: ConsumerSettings::from_json(body)?,
+        })
+    }
+}
+
+impl ConsumerSettings {
+    /// Parses the settings in a request body. Numbers and booleans may be given as strings or as JSON values.
+    fn from_json(body: &Value) -> Result<ConsumerSettings, ProxyError> {
+        let format = match body["format"].as_str() {
+            None => Format::Binary,
+            Some(name) => {
+                Format::parse(name).ok_or_else(|| ProxyError::new(400, "Invalid format type."))?
+            }
         };
-        // Numbers and booleans may be given as strings or as JSON values.
-        let plain = |name: &str| body.get(name).and_then(crate::reply::scalar_to_string);
-        let number = |name: &str, least: i32| match plain(name) {
-            None => Ok(None),
-            Some(value) => match value.parse::<i32>() {
-                Ok(number) if number >= least => Ok(Some(number)),
-                _ => Err(invalid(
-                    name,
-                    &value,
-                    &format!("must be a number, at least {least}"),
-                )),
-            },
-        };
-        let format = text("format").map_or(Some(Format::Binary), Format::parse);
-        let format = format.ok_or_else(|| ProxyError::new(400, "Invalid format type."))?;
-        let start = match text("auto.offset.reset") {
+
+        let start = match body["auto.offset.reset"].as_str() {
             None | Some("latest") => Start::Latest,
             Some("earliest") => Start::Earliest,
             Some(other) => {
-                return Err(invalid(
+                return Err(invalid_setting(
                     "auto.offset.reset",
                     other,
                     "must be earliest or latest",
                 ));
             }
         };
-        let auto_commit = match plain("auto.commit.enable").as_deref() {
+
+        let auto_commit = match scalar_to_string(&body["auto.commit.enable"]).as_deref() {
             None | Some("false") => false,
             Some("true") => true,
             Some(other) => {
-                return Err(invalid(
+                return Err(invalid_setting(
                     "auto.commit.enable",
                     other,
                     "must be true or false",
                 ));
             }
         };
-        let min_bytes =
-            number("fetch.min.bytes", -1)?.map_or(1, |bytes| bytes.clamp(1, FETCH_BYTES_MAX));
-        let wait = number("consumer.request.timeout.ms", 0)?
-            .map_or(DEFAULT_POLL_TIMEOUT, |millis| {
-                Duration::from_millis(millis as u64)
-            });
-        let settings = ConsumerSettings {
+
+        let min_bytes = number_setting(body, "fetch.min.bytes", -1)?.unwrap_or(1);
+        let wait = match number_setting(body, "consumer.request.timeout.ms", 0)? {
+            Some(millis) => Duration::from_millis(millis as u64),
+            None => DEFAULT_POLL_TIMEOUT,
+        };
+
+        Ok(ConsumerSettings {
             format,
             start,
             auto_commit,
-            min_bytes,
+            min_bytes: min_bytes.clamp(1, FETCH_BYTES_MAX),
             wait,
-        };
-        Ok(CreateConsumerRequest {
-            name: text("name").or(text("id")).map(str::to_owned),
-            settings,
         })
     }
+
+    fn to_consumer_options(self) -> ConsumerOptions {
+        ConsumerOptions {
+            offset_reset: if self.start == Start::Latest {
+                OffsetResetPolicy::Latest
+            } else {
+                OffsetResetPolicy::Earliest
+            },
+            min_bytes: self.min_bytes,
+            max_bytes: FETCH_BYTES_MAX,
+            ..ConsumerOptions::default()
+        }
+    }
+}
+
+fn number_setting(body: &Value, name: &str, minimum: i32) -> Result<Option<i32>, ProxyError> {
+    let Some(value) = scalar_to_string(&body[name]) else {
+        return Ok(None);
+    };
+
+    match value.parse::<i32>() {
+        Ok(number) if number >= minimum => Ok(Some(number)),
+        _ => Err(invalid_setting(
+            name,
+            &value,
+            &format!("must be a number, at least {minimum}"),
+        )),
+    }
+}
+
+fn invalid_setting(name: &str, value: &str, rule: &str) -> ProxyError {
+    let message = format!("Invalid value {value} for configuration {name}: {rule}");
+    ProxyError::new(42204, format!("Invalid consumer configuration: {message}"))
 }
 
 /// The group and the name of a consumer instance.
@@ -253,21 +284,22 @@ struct ConsumerInstance {
     _admission: Reservation,
 }
 
-/// A record that was fetched but not yet returned to the client. `key` and `value` each hold the data and the record
-/// header that may identify the data's schema.
+/// A record that was fetched but not yet returned to the client.
 struct BufferedRecord {
     topic_partition: TopicPartition,
     offset: i64,
-    key: (Option<Vec<u8>>, Option<Vec<u8>>),
-    value: (Option<Vec<u8>>, Option<Vec<u8>>),
+    key: KeyOrValue,
+    value: KeyOrValue,
 }
 
 impl BufferedRecord {
     fn memory_bytes(&self) -> usize {
-        let parts = [&self.key.0, &self.key.1, &self.value.0, &self.value.1];
-        let data_bytes: usize = parts.into_iter().flatten().map(Vec::len).sum();
+        let (topic, _) = &self.topic_partition;
 
-        size_of::<BufferedRecord>() + self.topic_partition.0.len() + data_bytes
+        size_of::<BufferedRecord>()
+            + topic.len()
+            + self.key.memory_bytes()
+            + self.value.memory_bytes()
     }
 }
 
@@ -279,29 +311,27 @@ impl ConsumerInstances {
             .retain(|_, entry| entry.last_used.elapsed() < IDLE_MAX);
     }
 
+    /// Creates an instance that counts against `account`, and returns its name.
     fn create(
         &self,
-        proxy: &UserProxy,
+        budgets: &ConsumerBudgets,
+        account: &Account,
         group: &str,
         new: &CreateConsumerRequest,
     ) -> Result<String, ProxyError> {
         self.evict_idle();
-        let mut all = self.instances.lock();
-        let name = new.name.clone().unwrap_or_else(|| {
-            let number = self.name_counter.fetch_add(1, Ordering::Relaxed) + 1;
-            format!("rest-consumer-{}-{}", crate::produce::now().seconds, number)
-        });
+
+        let mut instances = self.instances.lock();
+        let name = new.name.clone().unwrap_or_else(|| self.generate_name());
         let key = (group.to_owned(), name.clone());
-        if all.contains_key(&key) {
+        if instances.contains_key(&key) {
             let message = "Consumer with specified consumer ID already exists in the specified consumer group.";
             return Err(ProxyError::new(40902, message));
         }
 
-        let budgets = &proxy.shared.consumer_budgets;
-        let account = proxy.user.account();
         let admission = budgets
             .instances
-            .try_reserve(&account, 1)
+            .try_reserve(account, 1)
             .map_err(too_many_consumers)?;
 
         let instance = ConsumerInstance {
@@ -311,17 +341,21 @@ impl ConsumerInstances {
             partitions: Vec::new(),
             buffered: VecDeque::new(),
             read: BTreeMap::new(),
-            buffer_memory: budgets.buffered_bytes.reservation(&account),
+            buffer_memory: budgets.buffered_bytes.reservation(account),
             _admission: admission,
         };
-        all.insert(
-            key,
-            InstanceEntry {
-                instance: Arc::new(Mutex::new(instance)),
-                last_used: Instant::now(),
-            },
-        );
+        let entry = InstanceEntry {
+            instance: Arc::new(Mutex::new(instance)),
+            last_used: Instant::now(),
+        };
+        instances.insert(key, entry);
+
         Ok(name)
+    }
+
+    fn generate_name(&self) -> String {
+        let number = self.name_counter.fetch_add(1, Ordering::Relaxed) + 1;
+        format!("rest-consumer-{}-{}", crate::produce::now().seconds, number)
     }
 
     /// Returns an instance, and restarts its idle time.
@@ -357,21 +391,8 @@ impl ConsumerInstance {
         if let ConsumerState::Assigned(..) = self.reader {
             return Err(subscription_conflict_error());
         }
-        let topics = match (body.get("topics"), body.get("topic_pattern")) {
-            (Some(Value::Array(topics)), None) => topics
-                .iter()
-                .map(|topic| topic.as_str().map(str::to_owned))
-                .collect(),
-            (None, Some(_)) => {
-                return Err(ProxyError::new(
-                    42204,
-                    "topic_pattern is not supported: list the topics to subscribe to",
-                ));
-            }
-            _ => None,
-        };
-        let topics: Vec<String> =
-            topics.ok_or_else(|| ProxyError::new(422, "topics must be a list of names"))?;
+        let topics = parse_subscription(body)?;
+
         self.stop().await?;
         if !topics.is_empty() {
             let options = GroupConsumerOptions {
@@ -383,11 +404,10 @@ impl ConsumerInstance {
                 consumer: self.settings.to_consumer_options(),
                 ..GroupConsumerOptions::default()
             };
-            self.reader = ConsumerState::Subscribed(
-                Box::new(GroupConsumer::new(proxy.client.clone(), options)),
-                topics,
-            );
+            let member = GroupConsumer::new(proxy.client.clone(), options);
+            self.reader = ConsumerState::Subscribed(Box::new(member), topics);
         }
+
         Ok(Reply::no_content())
     }
 
@@ -399,37 +419,42 @@ impl ConsumerInstance {
         if !self.reader.topics().is_empty() {
             return Err(subscription_conflict_error());
         }
+
         let committed = proxy
             .admin
             .group_offsets(&self.group, Isolation::ReadUncommitted)
             .await?;
         let mut consumer = Consumer::new(proxy.client.clone(), self.settings.to_consumer_options());
-        for tp in &partitions {
-            let start = committed.get(tp).map_or(self.settings.start, |committed| {
-                Start::Offset(committed.offset)
-            });
-            consumer.assign(&tp.0, tp.1, start).await?;
+        for tp @ (topic, partition) in &partitions {
+            let start = match committed.get(tp) {
+                Some(committed) => Start::Offset(committed.offset),
+                None => self.settings.start,
+            };
+            consumer.assign(topic, *partition, start).await?;
         }
+
         self.stop().await?;
         if !partitions.is_empty() {
-            (self.reader, self.partitions) =
-                (ConsumerState::Assigned(Box::new(consumer)), partitions);
+            self.reader = ConsumerState::Assigned(Box::new(consumer));
+            self.partitions = partitions;
         }
+
         Ok(Reply::no_content())
     }
 
     async fn seek(&mut self, tp: TopicPartition, start: Start) -> Result<(), ProxyError> {
         let illegal = |reason: String| ProxyError::new(40903, format!("Illegal state: {reason}"));
+        let (topic, partition) = &tp;
+
         match &mut self.reader {
             ConsumerState::Assigned(consumer) if self.partitions.contains(&tp) => {
-                consumer.assign(&tp.0, tp.1, start).await?;
+                consumer.assign(topic, *partition, start).await?;
                 self.read.remove(&tp);
                 self.buffered.retain(|record| record.topic_partition != tp);
                 Ok(())
             }
             ConsumerState::Idle | ConsumerState::Assigned(_) => Err(illegal(format!(
-                "No current assignment for partition {}-{}",
-                tp.0, tp.1
+                "No current assignment for partition {topic}-{partition}"
             ))),
             ConsumerState::Subscribed(..) => Err(illegal(
                 "seeking is supported only with a manual assignment, not with a subscription"
@@ -448,22 +473,28 @@ impl ConsumerInstance {
             let message = "The requested embedded data format does not match the deserializer for this consumer instance";
             return Err(ProxyError::new(40601, message));
         }
-        // As in Confluent's REST Proxy, a negative value means unset.
-        let number = |name: &str| -> Result<Option<u64>, ProxyError> {
-            let value = query
-                .split('&')
-                .find_map(|part| part.strip_prefix(name)?.strip_prefix('='));
-            let number = value.map(str::parse::<i64>).transpose();
-            let number =
-                number.map_err(|_| ProxyError::new(400, format!("`{name}` is not a number")))?;
-            Ok(number.and_then(|number| u64::try_from(number).ok()))
-        };
-        let wait = number("timeout")?
-            .map_or(self.settings.wait, Duration::from_millis)
-            .min(WAIT_MAX);
-        let bytes_max = number("max_bytes")?.and_then(|bytes| usize::try_from(bytes).ok());
-        self.maybe_auto_commit(proxy).await?;
 
+        let wait = match unsigned_param(query, "timeout")? {
+            Some(millis) => Duration::from_millis(millis),
+            None => self.settings.wait,
+        };
+        let bytes_max = match unsigned_param(query, "max_bytes")? {
+            Some(bytes) => usize::try_from(bytes).unwrap_or(BYTES_MAX),
+            None => BYTES_MAX,
+        };
+
+        self.maybe_auto_commit(proxy).await?;
+        self.fill_buffer(wait.min(WAIT_MAX)).await?;
+
+        let reply = self
+            .respond_with_records(proxy, bytes_max.min(BYTES_MAX))
+            .await;
+        self.buffer_memory.force_resize(self.buffered_bytes());
+        reply
+    }
+
+    /// Polls for up to `wait` if no records are buffered, and charges the buffer to the user's memory budget.
+    async fn fill_buffer(&mut self, wait: Duration) -> Result<(), ProxyError> {
         // The buffered records are for the next owner of their partitions.
         if let ConsumerState::Subscribed(member, _) = &self.reader
             && member.check_in()
@@ -484,9 +515,11 @@ impl ConsumerInstance {
         while self.buffered.is_empty() {
             match self.reader.poll(deadline).await? {
                 None => break,
-                Some(GroupConsumerEvent::Records(records)) => records
-                    .iter()
-                    .try_for_each(|records| self.buffer_records(records))?,
+                Some(GroupConsumerEvent::Records(fetched)) => {
+                    for records in &fetched {
+                        self.buffer_records(records)?;
+                    }
+                }
                 Some(GroupConsumerEvent::Assigned(partitions)) => {
                     self.partitions = partitions.into_keys().collect()
                 }
@@ -507,12 +540,7 @@ impl ConsumerInstance {
             ));
         }
 
-        let reply = self
-            .respond_with_records(proxy, bytes_max.unwrap_or(BYTES_MAX).min(BYTES_MAX))
-            .await;
-
-        self.buffer_memory.force_resize(self.buffered_bytes());
-        reply
+        Ok(())
     }
 
     fn buffered_bytes(&self) -> usize {
@@ -521,22 +549,13 @@ impl ConsumerInstance {
 
     fn buffer_records(&mut self, records: &PartitionRecords) -> Result<(), ProxyError> {
         let tp = (records.topic.to_string(), records.partition);
+
         records.for_each(&mut |record| {
-            let header = |name: &str| {
-                let found = record.headers().find(|(key, _)| key == name);
-                found.and_then(|(_, value)| value.map(<[u8]>::to_vec))
-            };
             self.buffered.push_back(BufferedRecord {
                 topic_partition: tp.clone(),
                 offset: record.offset.0,
-                key: (
-                    record.key.map(<[u8]>::to_vec),
-                    header(wire_format::KEY_HEADER),
-                ),
-                value: (
-                    record.value.map(<[u8]>::to_vec),
-                    header(wire_format::VALUE_HEADER),
-                ),
+                key: KeyOrValue::key_of(record),
+                value: KeyOrValue::value_of(record),
             });
             ControlFlow::Continue(())
         })?;
@@ -550,35 +569,38 @@ impl ConsumerInstance {
         proxy: &UserProxy,
         bytes_max: usize,
     ) -> Result<Reply, ProxyError> {
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut response = Vec::new();
+        let mut response_bytes = 0;
+
         while let Some(record) = self.buffered.pop_front() {
-            let size = record.key.0.as_ref().map_or(0, Vec::len)
-                + record.value.0.as_ref().map_or(0, Vec::len);
-            if !found.is_empty() && bytes + size > bytes_max {
+            let record_bytes = record.key.data_bytes() + record.value.data_bytes();
+            if !response.is_empty() && response_bytes + record_bytes > bytes_max {
                 self.buffered.push_front(record);
                 break;
             }
+
             match self.decode(proxy, &record).await {
-                Ok(decoded) => found.push(decoded),
-                Err(_) if !found.is_empty() => {
+                Ok(decoded) => response.push(decoded),
+                Err(_) if !response.is_empty() => {
                     self.buffered.push_front(record);
                     break;
                 }
+                Err(failure) if failure.code() == UNREADABLE_RECORD_CODE => {
+                    self.read.insert(record.topic_partition, record.offset + 1);
+                    return Err(failure);
+                }
                 Err(failure) => {
-                    match failure.code() {
-                        UNREADABLE_RECORD_CODE => {
-                            self.read.insert(record.topic_partition, record.offset + 1);
-                        }
-                        // The schemas are unavailable, so keep the record for a later request.
-                        _ => self.buffered.push_front(record),
-                    }
+                    // The schemas are unavailable, so keep the record for a later request.
+                    self.buffered.push_front(record);
                     return Err(failure);
                 }
             }
+
             self.read.insert(record.topic_partition, record.offset + 1);
-            bytes += size;
+            response_bytes += record_bytes;
         }
-        Ok(Reply::v2(Value::Array(found)))
+
+        Ok(Reply::v2(Value::Array(response)))
     }
 
     async fn decode(
@@ -586,20 +608,10 @@ impl ConsumerInstance {
         proxy: &UserProxy,
         record: &BufferedRecord,
     ) -> Result<Value, ProxyError> {
-        let key = proxy
-            .decode_in_format(
-                self.settings.format,
-                record.key.0.as_deref(),
-                record.key.1.as_deref(),
-            )
-            .await?;
-        let value = proxy
-            .decode_in_format(
-                self.settings.format,
-                record.value.0.as_deref(),
-                record.value.1.as_deref(),
-            )
-            .await?;
+        let decode = |entity| decode_entity(proxy, self.settings.format, entity);
+        let key = decode(&record.key).await?;
+        let value = decode(&record.value).await?;
+
         let (topic, partition) = &record.topic_partition;
         Ok(
             json!({"topic": topic, "key": key, "value": value, "partition": partition, "offset": record.offset}),
@@ -653,19 +665,19 @@ impl ConsumerInstance {
             return member.commit(offsets).await;
         }
 
-        let committed = |(tp, &offset): (&TopicPartition, &i64)| {
-            (
-                tp.clone(),
-                CommittedOffset {
-                    offset,
-                    leader_epoch: -1,
-                    metadata: String::new(),
-                },
-            )
-        };
+        let mut commits = BTreeMap::new();
+        for (tp, &offset) in offsets {
+            let commit = CommittedOffset {
+                offset,
+                leader_epoch: -1,
+                metadata: String::new(),
+            };
+            commits.insert(tp.clone(), commit);
+        }
+
         proxy
             .admin
-            .commit_group_offsets(&self.group, &offsets.iter().map(committed).collect())
+            .commit_group_offsets(&self.group, &commits)
             .await
     }
 
@@ -678,28 +690,65 @@ impl ConsumerInstance {
             .admin
             .group_offsets(&self.group, Isolation::ReadUncommitted)
             .await?;
-        let requested = parse_partitions(body, "partitions")?;
-        let offsets = requested.into_iter().filter_map(|tp| {
-            let known = committed.get(&tp)?;
-            Some(json!({"topic": tp.0, "partition": tp.1, "offset": known.offset, "metadata": known.metadata}))
-        });
-        Ok(Reply::v2(json!({"offsets": offsets.collect::<Vec<_>>()})))
+
+        let mut offsets = Vec::new();
+        for tp in parse_partitions(body, "partitions")? {
+            if let Some(CommittedOffset {
+                offset, metadata, ..
+            }) = committed.get(&tp)
+            {
+                let (topic, partition) = tp;
+                offsets.push(json!({"topic": topic, "partition": partition, "offset": offset, "metadata": metadata}));
+            }
+        }
+
+        Ok(Reply::v2(json!({"offsets": offsets})))
     }
 }
 
-impl ConsumerSettings {
-    fn to_consumer_options(self) -> ConsumerOptions {
-        ConsumerOptions {
-            offset_reset: if self.start == Start::Latest {
-                OffsetResetPolicy::Latest
-            } else {
-                OffsetResetPolicy::Earliest
-            },
-            min_bytes: self.min_bytes,
-            max_bytes: FETCH_BYTES_MAX,
-            ..ConsumerOptions::default()
-        }
+async fn decode_entity(
+    proxy: &UserProxy,
+    format: Format,
+    entity: &KeyOrValue,
+) -> Result<Value, ProxyError> {
+    proxy
+        .decode_in_format(
+            format,
+            entity.data.as_deref(),
+            entity.schema_header.as_deref(),
+        )
+        .await
+}
+
+/// Parses a numeric query parameter. As in Confluent's REST Proxy, a negative value means unset.
+fn unsigned_param(query: &str, name: &str) -> Result<Option<u64>, ProxyError> {
+    let Some(value) = query_param(query, name) else {
+        return Ok(None);
+    };
+
+    match value.parse::<i64>() {
+        Ok(number) => Ok(u64::try_from(number).ok()),
+        Err(_) => Err(ProxyError::new(400, format!("`{name}` is not a number"))),
     }
+}
+
+/// Returns the topics that a subscription request lists.
+fn parse_subscription(body: &Value) -> Result<Vec<String>, ProxyError> {
+    let topics: Option<Vec<String>> = match (body.get("topics"), body.get("topic_pattern")) {
+        (Some(Value::Array(topics)), None) => topics
+            .iter()
+            .map(|topic| topic.as_str().map(str::to_owned))
+            .collect(),
+        (None, Some(_)) => {
+            return Err(ProxyError::new(
+                42204,
+                "topic_pattern is not supported: list the topics to subscribe to",
+            ));
+        }
+        _ => None,
+    };
+
+    topics.ok_or_else(|| ProxyError::new(422, "topics must be a list of names"))
 }
 
 fn subscription_conflict_error() -> ProxyError {
@@ -710,44 +759,31 @@ fn subscription_conflict_error() -> ProxyError {
 }
 
 fn parse_topic_partition(json: &Value) -> Result<TopicPartition, ProxyError> {
-    let partition = json
-        .get("partition")
-        .and_then(Value::as_i64)
-        .and_then(|number| i32::try_from(number).ok());
-    let tp = json
-        .get("topic")
-        .and_then(Value::as_str)
-        .map(str::to_owned)
-        .zip(partition);
-    tp.ok_or_else(|| {
-        ProxyError::new(
+    match (json["topic"].as_str(), as_i32(&json["partition"])) {
+        (Some(topic), Some(partition)) => Ok((topic.to_owned(), partition)),
+        _ => Err(ProxyError::new(
             422,
             "each partition must have `topic` and `partition` fields",
-        )
-    })
+        )),
+    }
 }
 
 fn parse_partitions(body: &Value, name: &str) -> Result<Vec<TopicPartition>, ProxyError> {
-    body.get(name)
-        .and_then(Value::as_array)
-        .into_iter()
-        .flatten()
+    array_field(body, name)
+        .iter()
         .map(parse_topic_partition)
         .collect()
 }
 
 fn parse_offsets(body: &Value) -> Result<Vec<(TopicPartition, i64)>, ProxyError> {
-    let offset = |json: &Value| {
-        let offset = json.get("offset").and_then(Value::as_i64);
-        Ok((
-            parse_topic_partition(json)?,
-            offset.ok_or_else(|| ProxyError::new(422, "`offset` is missing"))?,
-        ))
-    };
-    body.get("offsets")
-        .and_then(Value::as_array)
-        .into_iter()
-        .flatten()
-        .map(offset)
-        .collect()
+    let mut offsets = Vec::new();
+    for entry in array_field(body, "offsets") {
+        let tp = parse_topic_partition(entry)?;
+        let Some(offset) = entry["offset"].as_i64() else {
+            return Err(ProxyError::new(422, "`offset` is missing"));
+        };
+        offsets.push((tp, offset));
+    }
+
+    Ok(offsets)
 }

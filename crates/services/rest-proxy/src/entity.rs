@@ -1,12 +1,13 @@
 //! Converts keys and values between JSON and bytes.
 
 use crate::UserProxy;
-use crate::reply::ProxyError;
+use crate::reply::{ProxyError, as_i32};
 use authorizer::Operation;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use record::RecordView;
 use schema_formats::avro::JsonForm;
-use schema_formats::data::SchemaRecordDecoder;
+use schema_formats::data::{SchemaAndPayload, SchemaRecordDecoder};
 use schema_formats::registry::{NewSchema, RegistryChange, RegistryState, VersionSelector};
 use schema_formats::rest::RequiredPermission;
 use schema_formats::{Schema, SchemaType, wire_format};
@@ -66,6 +67,7 @@ impl Format {
                 format!("Bad Request: data={data} is not {description}."),
             )
         };
+
         Ok(match (self, data) {
             (_, Value::Null) => None,
             (Format::Json, data) => Some(data.to_string().into_bytes()),
@@ -78,6 +80,41 @@ impl Format {
             ),
             _ => return Err(invalid("a base64 string")),
         })
+    }
+}
+
+/// An owned copy of a record's key or value.
+pub(crate) struct KeyOrValue {
+    pub(crate) data: Option<Vec<u8>>,
+    /// The record header that may identify the schema of `data`.
+    pub(crate) schema_header: Option<Vec<u8>>,
+}
+
+impl KeyOrValue {
+    pub(crate) fn key_of(record: &RecordView<'_>) -> KeyOrValue {
+        KeyOrValue::copy(record, record.key, wire_format::KEY_HEADER)
+    }
+
+    pub(crate) fn value_of(record: &RecordView<'_>) -> KeyOrValue {
+        KeyOrValue::copy(record, record.value, wire_format::VALUE_HEADER)
+    }
+
+    pub(crate) fn data_bytes(&self) -> usize {
+        self.data.as_ref().map_or(0, Vec::len)
+    }
+
+    /// Returns the size of the data and the header, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.data_bytes() + self.schema_header.as_ref().map_or(0, Vec::len)
+    }
+
+    fn copy(record: &RecordView<'_>, data: Option<&[u8]>, header_name: &str) -> KeyOrValue {
+        let header = record.headers().find(|(name, _)| name == header_name);
+
+        KeyOrValue {
+            data: data.map(<[u8]>::to_vec),
+            schema_header: header.and_then(|(_, value)| value.map(<[u8]>::to_vec)),
+        }
     }
 }
 
@@ -116,13 +153,16 @@ pub(crate) struct SchemaSelector<'a> {
     pub(crate) version: Option<i32>,
 }
 
+/// Returns a version of a subject, or its latest version if `number` is `None`.
 fn lookup_schema(
     state: &RegistryState,
     subject: &str,
-    which: VersionSelector,
+    number: Option<i32>,
 ) -> Result<ResolvedSchema, ProxyError> {
-    let version = state.find_version(subject, which, false)?;
+    let selector = number.map_or(VersionSelector::Latest, VersionSelector::Number);
+    let version = state.find_version(subject, selector, false)?;
     let schema = Arc::new(state.parse_version_schema(version)?);
+
     Ok(ResolvedSchema {
         subject: subject.to_owned(),
         id: version.id,
@@ -130,6 +170,34 @@ fn lookup_schema(
         kind: version.kind,
         schema,
     })
+}
+
+fn unreadable_error(format: Format, reason: &str) -> ProxyError {
+    ProxyError::new(
+        UNREADABLE_RECORD_CODE,
+        format!(
+            "Kafka error: failed to decode a record as {}: {reason}",
+            format.name()
+        ),
+    )
+}
+
+/// Returns the permissions that a user needs to produce with the schema that `selector` identifies.
+fn required_permissions(
+    state: &RegistryState,
+    subject: &str,
+    selector: &SchemaSelector<'_>,
+) -> Vec<RequiredPermission> {
+    if selector.text.is_some() {
+        return RequiredPermission::for_subject(state, Operation::Write, subject);
+    }
+
+    let mut needed = RequiredPermission::for_subject(state, Operation::Describe, subject);
+    if let Some(id) = selector.id {
+        let subjects = state.subjects_with_id(id, Some(subject));
+        needed.extend(RequiredPermission::for_any_subject(&subjects));
+    }
+    needed
 }
 
 impl UserProxy {
@@ -141,89 +209,76 @@ impl UserProxy {
         subject: &str,
         selector: &SchemaSelector<'_>,
     ) -> Result<ResolvedSchema, ProxyError> {
-        let schemas = self.schemas().await;
-        let subject = selector.subject.unwrap_or(subject).to_owned();
-        let operation = if selector.text.is_some() {
-            Operation::Write
-        } else {
-            Operation::Describe
-        };
-        let state = schemas.read().await?;
-        let mut needed = RequiredPermission::for_subject(&state, operation, &subject);
-        if let (None, Some(id)) = (selector.text, selector.id) {
-            needed.extend(RequiredPermission::for_any_subject(
-                &state.subjects_with_id(id, Some(&subject)),
-            ));
-        }
+        let subject = selector.subject.unwrap_or(subject);
+        let state = self.schemas().await.read().await?;
+
+        let needed = required_permissions(&state, subject, selector);
         self.user.check_permissions(from, &needed).await?;
+
         if let Some(text) = selector.text {
             let kind = selector.kind.unwrap_or(SchemaType::Avro);
-            let schema = NewSchema {
-                text: text.to_owned(),
-                kind: Some(kind.name().to_owned()),
-                ..NewSchema::default()
+            return self.register_schema(&state, subject, kind, text).await;
+        }
+        let Some(id) = selector.id else {
+            return lookup_schema(&state, subject, selector.version);
+        };
+
+        let version = state.schema_by_id(id, Some(subject))?;
+        Ok(ResolvedSchema {
+            subject: subject.to_owned(),
+            id,
+            version: version.version,
+            kind: version.kind,
+            schema: Arc::new(state.parse_version_schema(version)?),
+        })
+    }
+
+    /// Registers the schema `text` under `subject`, unless `state` already has it, and returns it.
+    async fn register_schema(
+        &self,
+        state: &RegistryState,
+        subject: &str,
+        kind: SchemaType,
+        text: &str,
+    ) -> Result<ResolvedSchema, ProxyError> {
+        if state.parse_schema(kind, text, &[]).is_err() {
+            let description = format!(
+                "Error when parsing raw schema. format = {}, schema = {text}",
+                kind.name()
+            );
+            return Err(ProxyError::new(
+                42205,
+                format!("Invalid schema: {description}"),
+            ));
+        }
+
+        let schemas = self.schemas().await;
+        let schema = NewSchema {
+            text: text.to_owned(),
+            kind: Some(kind.name().to_owned()),
+            ..NewSchema::default()
+        };
+
+        // Register the schema only if the lookup fails. It is usually registered already, and a lookup needs no
+        // write to the `_schemas` topic.
+        if state.lookup_schema(subject, &schema, false, false).is_err() {
+            let change = RegistryChange::Register {
+                subject: subject.to_owned(),
+                schema: schema.clone(),
+                normalize: false,
             };
-            if state.parse_schema(kind, text, &[]).is_err() {
-                let description = format!(
-                    "Error when parsing raw schema. format = {}, schema = {text}",
-                    kind.name()
-                );
+            if let Err(error) = schemas.apply_change(change).await {
+                let context = "Error serializing message. Error when registering schema.";
                 return Err(ProxyError::new(
-                    42205,
-                    format!("Invalid schema: {description}"),
+                    42207,
+                    format!("{context} {}", error.message),
                 ));
             }
-            // Register the schema only if the lookup fails. It is usually registered already, and a lookup needs no
-            // write to the `_schemas` topic.
-            if state
-                .lookup_schema(&subject, &schema, false, false)
-                .is_err()
-            {
-                let change = RegistryChange::Register {
-                    subject: subject.clone(),
-                    schema: schema.clone(),
-                    normalize: false,
-                };
-                let to_error = |reason: schema_formats::registry::RegistryError| {
-                    ProxyError::new(
-                        42207,
-                        format!(
-                            "Error serializing message. Error when registering schema. {}",
-                            reason.message
-                        ),
-                    )
-                };
-                schemas.apply_change(change).await.map_err(to_error)?;
-            }
-            let state = schemas.read().await?;
-            let found = state.lookup_schema(&subject, &schema, false, false)?;
-            let version = found["version"]
-                .as_i64()
-                .and_then(|version| i32::try_from(version).ok());
-            return lookup_schema(
-                &state,
-                &subject,
-                version.map_or(VersionSelector::Latest, VersionSelector::Number),
-            );
         }
-        if let Some(id) = selector.id {
-            let version = state.schema_by_id(id, Some(&subject))?;
-            let schema = Arc::new(state.parse_version_schema(version)?);
-            return Ok(ResolvedSchema {
-                subject,
-                id,
-                version: version.version,
-                kind: version.kind,
-                schema,
-            });
-        }
-        lookup_schema(
-            &state,
-            &subject,
-            selector
-                .version
-                .map_or(VersionSelector::Latest, VersionSelector::Number),
-        )
+
+        let state = schemas.read().await?;
+        let registered = state.lookup_schema(subject, &schema, false, false)?;
+        lookup_schema(&state, subject, as_i32(&registered["version"]))
     }
 
     /// Decodes a key or value to JSON in a consumer's format.
@@ -236,50 +291,50 @@ impl UserProxy {
         let Some(bytes) = bytes else {
             return Ok(Value::Null);
         };
-        let unreadable = |reason: String| {
-            ProxyError::new(
-                UNREADABLE_RECORD_CODE,
-                format!(
-                    "Kafka error: failed to decode a record as {}: {reason}",
-                    format.name()
-                ),
-            )
-        };
+
         match format {
             Format::Binary => Ok(json!(BASE64_STANDARD.encode(bytes))),
             Format::Text => Ok(json!(String::from_utf8_lossy(bytes))),
-            Format::Json => {
-                serde_json::from_slice(bytes).map_err(|error| unreadable(error.to_string()))
-            }
-            Format::Schema(_) => {
-                let mut reader = self.shared.reader.lock().await;
-                let found = match reader.split_schema_and_payload(bytes, header) {
-                    Ok(Some(found)) => found,
-                    // The schema may have been registered after the schemas were cached, so reload them and try again.
-                    Ok(None) | Err(_) => {
-                        *reader = SchemaRecordDecoder::new(self.schemas().await.read().await?);
-                        let found = reader
-                            .split_schema_and_payload(bytes, header)
-                            .map_err(|reason| unreadable(reason.0))?;
-                        found.ok_or_else(|| {
-                            unreadable("the record does not reference a schema".to_owned())
-                        })?
-                    }
-                };
-                if !self.may_decode(reader, bytes, header).await? {
-                    let reason = format!(
-                        "{} is not authorized to read the record's schema",
-                        self.user
-                    );
-                    return Err(unreadable(reason));
-                }
-
-                let (schema, data) = found;
-                schema
-                    .decode(&data, JsonForm::Avro)
-                    .map_err(|reason| unreadable(reason.0))
-            }
+            Format::Json => serde_json::from_slice(bytes)
+                .map_err(|error| unreadable_error(format, &error.to_string())),
+            Format::Schema(_) => self.decode_with_schema(format, bytes, header).await,
         }
+    }
+
+    /// Decodes a key or value with the schema that it references, if the user may read that schema.
+    async fn decode_with_schema(
+        &self,
+        format: Format,
+        bytes: &[u8],
+        header: Option<&[u8]>,
+    ) -> Result<Value, ProxyError> {
+        let unreadable = |reason: &str| unreadable_error(format, reason);
+
+        let mut reader = self.shared.reader.lock().await;
+        let (schema, data) = match reader.split_schema_and_payload(bytes, header) {
+            Ok(Some(split)) => split,
+            // The schema may have been registered after the schemas were cached, so reload them and try again.
+            Ok(None) | Err(_) => {
+                *reader = SchemaRecordDecoder::new(self.schemas().await.read().await?);
+                match reader.split_schema_and_payload(bytes, header) {
+                    Ok(Some(split)) => split,
+                    Ok(None) => return Err(unreadable("the record does not reference a schema")),
+                    Err(error) => return Err(unreadable(&error.0)),
+                }
+            }
+        };
+
+        if !self.may_decode(reader, bytes, header).await? {
+            let reason = format!(
+                "{} is not authorized to read the record's schema",
+                self.user
+            );
+            return Err(unreadable(&reason));
+        }
+
+        schema
+            .decode(&data, JsonForm::Avro)
+            .map_err(|error| unreadable(&error.0))
     }
 
     /// Returns whether the user may read the schema that a key or value references. Releases the shared decoder first,
@@ -301,53 +356,66 @@ impl UserProxy {
 
     /// Detects the format of a key or value and decodes it to the JSON form that the v3 produce API accepts.
     ///
-    /// If the bytes reference an unknown schema, the cached schemas are reloaded. `newest` holds the time of the last
-    /// reload, which is used to rate-limit reloads.
+    /// If the bytes reference an unknown schema, the cached schemas are reloaded. `reloaded_at` holds the time of the
+    /// last reload, which is used to rate-limit reloads.
     pub(crate) async fn detect_format_and_decode(
         &self,
-        bytes: Option<&[u8]>,
-        header: Option<&[u8]>,
-        newest: &mut Option<Instant>,
+        entity: &KeyOrValue,
+        reloaded_at: &mut Option<Instant>,
     ) -> Value {
-        let Some(bytes) = bytes else {
+        let Some(bytes) = entity.data.as_deref() else {
             return Value::Null;
         };
+        let header = entity.schema_header.as_deref();
         let to_json = |format: Format, data: Value| json!({"type": format.name(), "data": data});
-        if header.is_some() || wire_format::split_schema_id(bytes).is_some() {
-            let mut reader = self.shared.reader.lock().await;
-            let mut found = reader
-                .split_schema_and_payload(bytes, header)
-                .ok()
-                .flatten();
-            if found.is_none()
-                && newest.is_none_or(|read| read.elapsed() >= MIN_SCHEMA_RELOAD_INTERVAL)
-            {
-                *newest = Some(Instant::now());
-                if let Ok(state) = self.schemas().await.read().await {
-                    *reader = SchemaRecordDecoder::new(state);
-                    found = reader
-                        .split_schema_and_payload(bytes, header)
-                        .ok()
-                        .flatten();
-                }
-            }
 
-            // Without a definite permission, the record is returned as bytes.
-            if !matches!(self.may_decode(reader, bytes, header).await, Ok(true)) {
-                found = None;
-            }
+        let may_reference_schema =
+            header.is_some() || wire_format::split_schema_id(bytes).is_some();
+        if may_reference_schema
+            && let Some((schema, payload)) =
+                self.find_readable_schema(bytes, header, reloaded_at).await
+            && let Ok(data) = schema.decode(&payload, JsonForm::Avro)
+        {
+            return to_json(Format::Schema(schema.kind()), data);
+        }
 
-            let read = found.and_then(|(schema, data)| {
-                Some((schema.kind(), schema.decode(&data, JsonForm::Avro).ok()?))
-            });
-            if let Some((kind, data)) = read {
-                return to_json(Format::Schema(kind), data);
+        if let Ok(json) = serde_json::from_slice(bytes) {
+            to_json(Format::Json, json)
+        } else if let Ok(text) = std::str::from_utf8(bytes) {
+            to_json(Format::Text, json!(text))
+        } else {
+            to_json(Format::Binary, json!(BASE64_STANDARD.encode(bytes)))
+        }
+    }
+
+    /// Returns the schema that a key or value references and its payload, if the user may read that schema.
+    async fn find_readable_schema(
+        &self,
+        bytes: &[u8],
+        header: Option<&[u8]>,
+        reloaded_at: &mut Option<Instant>,
+    ) -> Option<SchemaAndPayload> {
+        let mut reader = self.shared.reader.lock().await;
+        let mut split = reader
+            .split_schema_and_payload(bytes, header)
+            .unwrap_or(None);
+
+        let may_reload =
+            reloaded_at.is_none_or(|time| time.elapsed() >= MIN_SCHEMA_RELOAD_INTERVAL);
+        if split.is_none() && may_reload {
+            *reloaded_at = Some(Instant::now());
+            if let Ok(state) = self.schemas().await.read().await {
+                *reader = SchemaRecordDecoder::new(state);
+                split = reader
+                    .split_schema_and_payload(bytes, header)
+                    .unwrap_or(None);
             }
         }
-        match (serde_json::from_slice(bytes), std::str::from_utf8(bytes)) {
-            (Ok(json), _) => to_json(Format::Json, json),
-            (_, Ok(text)) => to_json(Format::Text, json!(text)),
-            _ => to_json(Format::Binary, json!(BASE64_STANDARD.encode(bytes))),
+
+        // Without a definite permission, the record is returned as bytes.
+        match self.may_decode(reader, bytes, header).await {
+            Ok(true) => split,
+            Ok(false) | Err(_) => None,
         }
     }
 }

@@ -4,13 +4,13 @@
 //! sends the last ID that it received.
 
 use crate::UserProxy;
-use crate::reply::{ProxyError, parse_number_param};
+use crate::entity::KeyOrValue;
+use crate::reply::{ProxyError, parse_number_param, query_param};
 use crate::v3::ClusterProxy;
 use axum::extract::Path;
 use client::{Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start};
 use http_server::{Body, BodySender, EVENT_STREAM_CONTENT_TYPE, Request, Response};
 use record::RecordView;
-use schema_formats::wire_format;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -53,8 +53,8 @@ struct BufferedRecord {
     partition: i32,
     offset: i64,
     timestamp: i64,
-    key: (Option<Vec<u8>>, Option<Vec<u8>>),
-    value: (Option<Vec<u8>>, Option<Vec<u8>>),
+    key: KeyOrValue,
+    value: KeyOrValue,
 }
 
 impl TopicTailer {
@@ -63,50 +63,52 @@ impl TopicTailer {
         topic: &str,
         request: &Request,
     ) -> Result<TopicTailer, ProxyError> {
-        let query = |name: &str| {
-            request
-                .query()
-                .split('&')
-                .find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
-                .filter(|v| !v.is_empty())
-        };
-        let requested = parse_number_param::<i32>("partition", query("partition"))?;
-        let start = match query("from") {
+        let param =
+            |name: &str| query_param(request.query(), name).filter(|value| !value.is_empty());
+        let requested = parse_number_param::<i32>("partition", param("partition"))?;
+        let default_start = match param("from") {
             None | Some("end") => Start::Latest,
             Some("beginning") => Start::Earliest,
             offset => Start::Offset(parse_number_param("from", offset)?.unwrap_or_default()),
         };
-        let seen = request
+        let resume_offsets = request
             .last_event_id()
             .map(parse_event_id)
             .unwrap_or_default();
+
         let described = proxy.admin.describe_topic(topic).await?;
-        let partitions = described
+        let mut partitions: Vec<i32> = described
             .partitions
             .iter()
-            .map(|partition| partition.partition);
-        let partitions: Vec<i32> = partitions
-            .filter(|partition| requested.is_none_or(|one| one == *partition))
+            .map(|metadata| metadata.partition)
             .collect();
+        if let Some(requested) = requested {
+            partitions.retain(|partition| *partition == requested);
+        }
         if partitions.is_empty() {
             return Err(ProxyError::new(40402, "Partition not found."));
         }
+
         let options = ConsumerOptions {
             isolation: Isolation::ReadCommitted,
             offset_reset: OffsetResetPolicy::Earliest,
             ..ConsumerOptions::default()
         };
         let mut consumer = Consumer::new(proxy.client.clone(), options);
-        let mut next = BTreeMap::new();
+
+        let mut positions = BTreeMap::new();
         for partition in partitions {
-            let start = seen
-                .get(&partition)
-                .map_or(start, |offset| Start::Offset(*offset));
-            next.insert(partition, consumer.assign(topic, partition, start).await?);
+            let start = match resume_offsets.get(&partition) {
+                Some(offset) => Start::Offset(*offset),
+                None => default_start,
+            };
+            let offset = consumer.assign(topic, partition, start).await?;
+            positions.insert(partition, offset);
         }
+
         Ok(TopicTailer {
             consumer,
-            positions: next,
+            positions,
             schemas_read: None,
         })
     }
@@ -115,21 +117,16 @@ impl TopicTailer {
     async fn run(&mut self, proxy: &UserProxy, events: &BodySender) -> Option<()> {
         // Tell the client immediately that it is connected.
         events.send(": following\n\n".into()).await.ok()?;
+
         loop {
             match timeout(KEEPALIVE_INTERVAL, self.consumer.poll()).await {
                 Err(_) => events.send(":\n\n".into()).await.ok()?,
-                Ok(Ok(found)) => {
-                    for records in found {
+                Ok(Ok(fetched)) => {
+                    for records in fetched {
                         self.send_records(proxy, &records, events).await?;
                     }
                 }
-                Ok(Err(error)) => {
-                    let failure = ProxyError::from(error).json();
-                    return events
-                        .send(format!("event: error\ndata: {failure}\n\n").into())
-                        .await
-                        .ok();
-                }
+                Ok(Err(error)) => return send_error(events, error).await,
             }
         }
     }
@@ -145,59 +142,52 @@ impl TopicTailer {
             buffered.push(BufferedRecord::new(records.partition, record));
             ControlFlow::Continue(())
         });
+
         for record in buffered {
             self.positions.insert(record.partition, record.offset + 1);
+
             let key = proxy
-                .detect_format_and_decode(
-                    record.key.0.as_deref(),
-                    record.key.1.as_deref(),
-                    &mut self.schemas_read,
-                )
+                .detect_format_and_decode(&record.key, &mut self.schemas_read)
                 .await;
             let value = proxy
-                .detect_format_and_decode(
-                    record.value.0.as_deref(),
-                    record.value.1.as_deref(),
-                    &mut self.schemas_read,
-                )
+                .detect_format_and_decode(&record.value, &mut self.schemas_read)
                 .await;
-            let data = json!({"partition_id": record.partition, "offset": record.offset, "timestamp": record.timestamp,
-                "key": key, "value": value});
-            events
-                .send(format_event(&self.positions, &data).into())
-                .await
-                .ok()?;
+            let data = json!({
+                "partition_id": record.partition,
+                "offset": record.offset,
+                "timestamp": record.timestamp,
+                "key": key,
+                "value": value,
+            });
+
+            let event = format_event(&self.positions, &data);
+            events.send(event.into()).await.ok()?;
         }
+
         if let Err(error) = read {
             // The remaining records in the batch cannot be decoded and a retry would not help, so send an error event.
-            let failure = ProxyError::from(error).json();
-            events
-                .send(format!("event: error\ndata: {failure}\n\n").into())
-                .await
-                .ok()?;
+            send_error(events, error).await?;
         }
         Some(())
     }
 }
 
+/// Sends an error event. Returns `None` if the client has disconnected.
+async fn send_error(events: &BodySender, error: impl Into<ProxyError>) -> Option<()> {
+    let failure = error.into().json();
+    let event = format!("event: error\ndata: {failure}\n\n");
+
+    events.send(event.into()).await.ok()
+}
+
 impl BufferedRecord {
     fn new(partition: i32, record: &RecordView<'_>) -> BufferedRecord {
-        let header = |name: &str| {
-            let found = record.headers().find(|(key, _)| key == name);
-            found.and_then(|(_, value)| value.map(<[u8]>::to_vec))
-        };
         BufferedRecord {
             partition,
             offset: record.offset.0,
             timestamp: record.timestamp.0,
-            key: (
-                record.key.map(<[u8]>::to_vec),
-                header(wire_format::KEY_HEADER),
-            ),
-            value: (
-                record.value.map(<[u8]>::to_vec),
-                header(wire_format::VALUE_HEADER),
-            ),
+            key: KeyOrValue::key_of(record),
+            value: KeyOrValue::value_of(record),
         }
     }
 }
@@ -214,14 +204,17 @@ fn format_event(positions: &BTreeMap<i32, i64>, data: &Value) -> String {
 
 /// Parses the offsets in an event ID, ignoring malformed entries.
 fn parse_event_id(id: &str) -> BTreeMap<i32, i64> {
-    let pair = |pair: &str| {
-        let (partition, offset) = pair.split_once(':')?;
-        Some((
-            partition.trim().parse().ok()?,
-            offset.parse().ok().filter(|offset| *offset >= 0)?,
-        ))
-    };
-    id.split(',').filter_map(pair).collect()
+    let mut offsets = BTreeMap::new();
+    for entry in id.split(',') {
+        if let Some((partition, offset)) = entry.split_once(':')
+            && let Ok(partition) = partition.trim().parse::<i32>()
+            && let Ok(offset @ 0..) = offset.parse::<i64>()
+        {
+            offsets.insert(partition, offset);
+        }
+    }
+
+    offsets
 }
 
 #[cfg(test)]

@@ -50,6 +50,7 @@ pub async fn serve(
         auth_config,
         listener.is_remotely_reachable(),
     );
+
     let client = schema_registry::connect(cluster, SERVICE_NAME).await;
     let shared = Arc::new(SharedState {
         client,
@@ -89,18 +90,20 @@ impl RestProxyService {
         }
     }
 
+    /// Returns the proxy of a login, and creates it on the login's first request.
     fn proxy(&self, user: Arc<User>) -> Arc<UserProxy> {
         let mut proxies = self.proxies.lock();
-        let name = user.login_key().to_owned();
-        if let Some(proxy) = proxies
-            .get(&name)
-            .filter(|proxy| Arc::ptr_eq(&proxy.user, &user))
+        let login_key = user.login_key().to_owned();
+        if let Some(proxy) = proxies.get(&login_key)
+            && Arc::ptr_eq(&proxy.user, &user)
         {
             return Arc::clone(proxy);
         }
+
         // Drop the proxies of inactive users. A user is inactive if this map holds the only remaining reference to the
         // user.
         proxies.retain(|_, proxy| Arc::strong_count(&proxy.user) > 1);
+
         let client = user.client().unwrap_or(&self.shared.client).clone();
         let proxy = Arc::new(UserProxy {
             admin: Admin::new(client.clone()),
@@ -110,7 +113,8 @@ impl RestProxyService {
             producer: OnceCell::new(),
             consumers: ConsumerInstances::default(),
         });
-        proxies.insert(name, Arc::clone(&proxy));
+        proxies.insert(login_key, Arc::clone(&proxy));
+
         proxy
     }
 }

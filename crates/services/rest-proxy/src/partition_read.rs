@@ -93,7 +93,7 @@ pub(crate) async fn read_records(
 
     let partition = find_partition(&proxy, &topic, &partition).await?.partition;
     let page = fetch_page(&proxy, &topic, partition, &options).await?;
-    let body = format_page(&proxy, (&topic, partition), &page, &options).await?;
+    let body = format_page(&proxy, &topic, partition, &page, &options).await?;
 
     let content_type = accepted.map_or(V2_CONTENT_TYPE, |(name, _)| name);
     Ok(Response {
@@ -106,72 +106,97 @@ pub(crate) async fn read_records(
 impl ReadOptions {
     /// Parses a query string. `accepted` is the format that the `Accept` header selects.
     fn parse(query: &str, accepted: Option<Format>) -> Result<ReadOptions, ProxyError> {
-        let (mut start, mut format, mut isolation) = (None, accepted, Isolation::ReadUncommitted);
-        let (mut count, mut max_bytes, mut wait_ms) = (DEFAULT_COUNT, DEFAULT_BYTES, 0);
+        let mut options = ReadOptions {
+            start: Start::Earliest,
+            count: DEFAULT_COUNT as usize,
+            max_bytes: DEFAULT_BYTES as usize,
+            wait: Duration::ZERO,
+            isolation: Isolation::ReadUncommitted,
+            format: accepted.unwrap_or(Format::Binary),
+        };
+
+        let mut has_start = false;
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-            let invalid = |expected: &str| {
-                ProxyError::new(400, format!("`{name}` must be {expected}, not `{value}`"))
-            };
-            let number = |range: RangeInclusive<i64>| {
-                let number = value.parse().ok().filter(|number| range.contains(number));
-                number.ok_or_else(|| {
-                    invalid(&format!(
-                        "a number from {} to {}",
-                        range.start(),
-                        range.end()
-                    ))
-                })
-            };
-            match (name, value) {
-                ("offset" | "timestamp", _) if start.is_some() => {
+            if matches!(name, "offset" | "timestamp") {
+                if has_start {
                     return Err(ProxyError::new(
                         400,
                         "pass only one `offset` or `timestamp`",
                     ));
                 }
-                ("offset", "beginning") => start = Some(Start::Earliest),
-                ("offset", "end") => start = Some(Start::Latest),
-                ("offset", _) => {
-                    let offset = number(0..=i64::MAX)
-                        .map_err(|_| invalid("an offset, `beginning` or `end`"))?;
-                    start = Some(Start::Offset(offset));
-                }
-                ("timestamp", _) => start = Some(Start::Timestamp(number(0..=i64::MAX)?)),
-                ("count", _) => count = number(1..=MAX_COUNT)?,
-                ("max_bytes", _) => max_bytes = number(1..=MAX_BYTES)?,
-                ("timeout", _) => wait_ms = number(0..=MAX_TIMEOUT_MS)?,
-                ("isolation_level", "read_committed") => isolation = Isolation::ReadCommitted,
-                ("isolation_level", "read_uncommitted") => isolation = Isolation::ReadUncommitted,
-                ("isolation_level", _) => {
-                    return Err(invalid("read_committed or read_uncommitted"));
-                }
-                ("format", _) => {
-                    let known = "binary, string, json, avro, jsonschema or protobuf";
-                    format = Some(Format::parse(value).ok_or_else(|| invalid(known))?);
-                }
-                _ => {
-                    return Err(ProxyError::new(
-                        400,
-                        format!("unknown parameter `{name}`: use {PARAMETERS}"),
-                    ));
-                }
+                has_start = true;
             }
+
+            options.set(name, value)?;
         }
-        if accepted.is_some() && format != accepted {
+
+        if accepted.is_some_and(|accepted| accepted != options.format) {
             return Err(ProxyError::new(
                 40601,
                 "`format` and the Accept header select different formats",
             ));
         }
-        Ok(ReadOptions {
-            start: start.unwrap_or(Start::Earliest),
-            count: count as usize,
-            max_bytes: max_bytes as usize,
-            wait: Duration::from_millis(wait_ms.unsigned_abs()),
-            isolation,
-            format: format.unwrap_or(Format::Binary),
-        })
+        Ok(options)
+    }
+
+    /// Applies one query parameter.
+    fn set(&mut self, name: &str, value: &str) -> Result<(), ProxyError> {
+        let invalid = |expected: &str| {
+            ProxyError::new(400, format!("`{name}` must be {expected}, not `{value}`"))
+        };
+        let number = |range: RangeInclusive<i64>| match value.parse() {
+            Ok(number) if range.contains(&number) => Ok(number),
+            _ => Err(invalid(&format!(
+                "a number from {} to {}",
+                range.start(),
+                range.end()
+            ))),
+        };
+
+        match (name, value) {
+            ("offset", "beginning") => self.start = Start::Earliest,
+            ("offset", "end") => self.start = Start::Latest,
+            ("offset", _) => {
+                let offset =
+                    number(0..=i64::MAX).map_err(|_| invalid("an offset, `beginning` or `end`"))?;
+                self.start = Start::Offset(offset);
+            }
+            ("timestamp", _) => self.start = Start::Timestamp(number(0..=i64::MAX)?),
+            ("count", _) => self.count = number(1..=MAX_COUNT)? as usize,
+            ("max_bytes", _) => self.max_bytes = number(1..=MAX_BYTES)? as usize,
+            ("timeout", _) => self.wait = Duration::from_millis(number(0..=MAX_TIMEOUT_MS)? as u64),
+            ("isolation_level", "read_committed") => self.isolation = Isolation::ReadCommitted,
+            ("isolation_level", "read_uncommitted") => self.isolation = Isolation::ReadUncommitted,
+            ("isolation_level", _) => {
+                return Err(invalid("read_committed or read_uncommitted"));
+            }
+            ("format", _) => {
+                let formats = "binary, string, json, avro, jsonschema or protobuf";
+                self.format = Format::parse(value).ok_or_else(|| invalid(formats))?;
+            }
+            _ => {
+                return Err(ProxyError::new(
+                    400,
+                    format!("unknown parameter `{name}`: use {PARAMETERS}"),
+                ));
+            }
+        }
+
+        Ok(())
+    }
+
+    fn to_consumer_options(&self) -> ConsumerOptions {
+        let fetch_bytes = i32::try_from(self.max_bytes).unwrap_or(i32::MAX);
+
+        ConsumerOptions {
+            isolation: self.isolation,
+            max_wait: self.wait,
+            max_bytes: fetch_bytes,
+            partition_bytes: fetch_bytes,
+            max_decompressed_bytes: MAX_DECOMPRESSED_BYTES,
+            ..ConsumerOptions::default()
+        }
     }
 }
 
@@ -182,16 +207,7 @@ async fn fetch_page(
     partition: i32,
     options: &ReadOptions,
 ) -> Result<Page, ProxyError> {
-    let fetch_bytes = i32::try_from(options.max_bytes).unwrap_or(i32::MAX);
-    let consumer_options = ConsumerOptions {
-        isolation: options.isolation,
-        max_wait: options.wait,
-        max_bytes: fetch_bytes,
-        partition_bytes: fetch_bytes,
-        max_decompressed_bytes: MAX_DECOMPRESSED_BYTES,
-        ..ConsumerOptions::default()
-    };
-    let mut consumer = Consumer::new(proxy.client.clone(), consumer_options);
+    let mut consumer = Consumer::new(proxy.client.clone(), options.to_consumer_options());
     let next_offset = consumer.assign(topic, partition, options.start).await?;
     let (beginning_offset, end_offset) = proxy
         .client
@@ -203,7 +219,9 @@ async fn fetch_page(
         beginning_offset,
         end_offset,
     };
-    let (wait_until, mut has_fetched) = (Instant::now() + options.wait, false);
+
+    let wait_until = Instant::now() + options.wait;
+    let mut has_fetched = false;
     while page.records.is_empty() {
         // The first fetch always runs, because it checks the offset and the user's permission to read.
         let is_at_end = has_fetched && page.next_offset >= page.end_offset;
@@ -212,18 +230,10 @@ async fn fetch_page(
         } else {
             wait_until + FETCH_TIMEOUT
         };
+
         let fetched = match timeout_at(deadline, consumer.poll()).await {
             Ok(Err(error)) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
-                let (start, end) = proxy
-                    .client
-                    .offset_range(topic, partition, Isolation::ReadUncommitted)
-                    .await?;
-                let range = format!("its beginning offset is {start} and its end offset is {end}");
-                let message = format!(
-                    "offset {} is out of range for {topic}-{partition}: {range}",
-                    page.next_offset
-                );
-                return Err(ProxyError::new(OFFSET_OUT_OF_RANGE_CODE, message));
+                return Err(out_of_range_error(proxy, topic, partition, page.next_offset).await?);
             }
             Ok(fetched) => fetched?,
             Err(_) if has_fetched => break,
@@ -234,13 +244,32 @@ async fn fetch_page(
                 ));
             }
         };
+
         has_fetched = true;
         page.end_offset = consumer.end(topic, partition).unwrap_or(page.end_offset);
-        fetched
-            .iter()
-            .try_for_each(|records| page.append(records, options))?;
+        for records in &fetched {
+            page.append(records, options)?;
+        }
     }
+
     Ok(page)
+}
+
+/// Returns the error for a read at `offset`, with the partition's current range. Fails if that cannot be looked up.
+async fn out_of_range_error(
+    proxy: &UserProxy,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+) -> Result<ProxyError, client::Error> {
+    let (start, end) = proxy
+        .client
+        .offset_range(topic, partition, Isolation::ReadUncommitted)
+        .await?;
+
+    let range = format!("its beginning offset is {start} and its end offset is {end}");
+    let message = format!("offset {offset} is out of range for {topic}-{partition}: {range}");
+    Ok(ProxyError::new(OFFSET_OUT_OF_RANGE_CODE, message))
 }
 
 impl Page {
@@ -250,20 +279,24 @@ impl Page {
         records: &PartitionRecords,
         options: &ReadOptions,
     ) -> Result<(), ProxyError> {
-        let mut bytes = 0;
         self.next_offset = records.next_offset();
-        Ok(records.for_each(&mut |record| {
+
+        let mut bytes = 0;
+        records.for_each(&mut |record| {
             bytes +=
                 record.size() + record.headers().count() * size_of::<(String, Option<Vec<u8>>)>();
-            if self.records.len() == options.count
-                || (bytes > options.max_bytes && !self.records.is_empty())
-            {
+
+            // The first record is returned even if it exceeds `max_bytes`.
+            let is_too_large = bytes > options.max_bytes && !self.records.is_empty();
+            if self.records.len() == options.count || is_too_large {
                 self.next_offset = record.offset.0;
                 return ControlFlow::Break(());
             }
+
             self.records.push(OwnedRecord::new(record));
             ControlFlow::Continue(())
-        })?)
+        })?;
+        Ok(())
     }
 }
 
@@ -271,35 +304,31 @@ impl Page {
 /// record gets the error.
 async fn format_page(
     proxy: &UserProxy,
-    (topic, partition): (&str, i32),
+    topic: &str,
+    partition: i32,
     page: &Page,
     options: &ReadOptions,
 ) -> Result<String, ProxyError> {
-    let (mut list, mut next_offset) = (String::new(), page.next_offset);
+    let mut list = String::new();
+    let mut next_offset = page.next_offset;
+
     for record in &page.records {
         match record
-            .to_json(proxy, (topic, partition), options.format)
+            .to_json(proxy, topic, partition, options.format)
             .await
         {
             Ok(text) if list.is_empty() => list = text,
             Ok(text) if list.len() + text.len() < options.max_bytes => list.extend([",", &text]),
-            Err(error) if list.is_empty() && error.code() == UNREADABLE_RECORD_CODE => {
-                let (offset, next) = (record.offset, record.offset + 1);
-                let fix = format!(
-                    "read offset {offset} with format=binary, or continue at offset {next}"
-                );
-                return Err(ProxyError::new(
-                    error.code(),
-                    format!("{}; {fix}", error.message()),
-                ));
+            Err(error) if list.is_empty() => {
+                return Err(with_recovery_advice(error, record.offset));
             }
-            Err(error) if list.is_empty() => return Err(error),
             Ok(_) | Err(_) => {
                 next_offset = record.offset;
                 break;
             }
         }
     }
+
     let Page {
         beginning_offset,
         end_offset,
@@ -309,6 +338,17 @@ async fn format_page(
         "{{\"records\":[{list}],\"next_offset\":{next_offset},\"beginning_offset\":{beginning_offset},\
          \"end_offset\":{end_offset}}}"
     ))
+}
+
+/// Tells the client how to get past the record at `offset`, if `error` says that it cannot be decoded.
+fn with_recovery_advice(error: ProxyError, offset: i64) -> ProxyError {
+    if error.code() != UNREADABLE_RECORD_CODE {
+        return error;
+    }
+
+    let next = offset + 1;
+    let fix = format!("read offset {offset} with format=binary, or continue at offset {next}");
+    ProxyError::new(error.code(), format!("{}; {fix}", error.message()))
 }
 
 impl OwnedRecord {
@@ -351,7 +391,8 @@ impl OwnedRecord {
     async fn to_json(
         &self,
         proxy: &UserProxy,
-        tp: (&str, i32),
+        topic: &str,
+        partition: i32,
         format: Format,
     ) -> Result<String, ProxyError> {
         let key = self
@@ -366,15 +407,17 @@ impl OwnedRecord {
             )
             .await?;
 
-        let header = |(name, value): &(String, Option<Vec<u8>>)| json!({"name": name, "value": value.as_ref().map(|value| BASE64_STANDARD.encode(value))});
-        let headers: Value = self.headers.iter().map(header).collect();
-        let (
-            topic,
-            partition,
-            OwnedRecord {
-                offset, timestamp, ..
-            },
-        ) = (json!(tp.0), tp.1, self);
+        let mut headers = Vec::new();
+        for (name, value) in &self.headers {
+            let value = value.as_ref().map(|value| BASE64_STANDARD.encode(value));
+            headers.push(json!({"name": name, "value": value}));
+        }
+
+        let headers = Value::Array(headers);
+        let topic = json!(topic);
+        let OwnedRecord {
+            offset, timestamp, ..
+        } = self;
         Ok(format!(
             "{{\"topic\":{topic},\"key\":{key},\"value\":{value},\"partition\":{partition},\"offset\":{offset},\
              \"timestamp\":{timestamp},\"headers\":{headers}}}"

@@ -5,7 +5,7 @@
 
 use crate::UserProxy;
 use crate::entity::{Format, ResolvedSchema, SchemaSelector};
-use crate::reply::{JSON_CONTENT_TYPE, ProxyError, check_known_fields};
+use crate::reply::{JSON_CONTENT_TYPE, ProxyError, array_field, as_i32, check_known_fields};
 use crate::v3::ClusterProxy;
 use axum::extract::Path;
 use base64::Engine;
@@ -13,6 +13,7 @@ use base64::prelude::BASE64_STANDARD;
 use client::{Delivery, ProducerRecord};
 use http_server::{Body, BodySender, Request, Response};
 use record::Header;
+use schema_formats::SchemaType;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -40,18 +41,19 @@ pub(crate) async fn stream_produce_responses(
     request: Request,
 ) -> Response {
     let (responses, body) = Body::streamed();
+
     fair_share::spawn(proxy.user.account(), async move {
-        let (schemas, pending) = (BTreeMap::new(), Vec::new());
         let mut stream = ProduceStream {
             proxy: &proxy,
             client_ip: request.client_ip(),
             topic: &topic,
-            schemas,
-            pending,
+            schemas: BTreeMap::new(),
+            pending: Vec::new(),
             responses,
         };
         stream.run(&request).await;
     });
+
     Response {
         status: 200,
         content_type: Some(JSON_CONTENT_TYPE.to_owned()),
@@ -79,43 +81,39 @@ impl ProduceStream<'_> {
     /// Processes the body to its end. Returns `None` if the client disconnects.
     async fn run(&mut self, request: &Request) -> Option<()> {
         let mut buffer: Vec<u8> = Vec::new();
+
         loop {
             let chunk = match request.next_chunk().await {
                 Ok(chunk) => chunk,
                 Err(rejected) => {
-                    return self
-                        .send_response(
-                            ProxyError::new(rejected.status.into(), rejected.message).json(),
-                        )
-                        .await;
+                    let error = ProxyError::new(rejected.status.into(), rejected.message);
+                    return self.send_response(error.json()).await;
                 }
             };
             let is_end = chunk.is_none();
             let chunk = chunk.unwrap_or_default();
             buffer.extend_from_slice(&chunk);
+
             // A chunk without a closing brace cannot complete a JSON object. Skip parsing, so that a large object is
             // not reparsed for every chunk.
             if !is_end && !chunk.contains(&b'}') && buffer.len() < OBJECT_BYTES_MAX {
                 continue;
             }
-            let (objects, consumed, error) = parse_complete_objects(&buffer, is_end);
-            buffer.drain(..consumed);
-            for object in objects {
+
+            let parsed = parse_complete_objects(&buffer, is_end);
+            buffer.drain(..parsed.consumed_bytes);
+            for object in parsed.objects {
                 self.process_object(&object).await?;
             }
-            if let Some(reason) = error {
-                self.flush().await?;
+            self.flush().await?;
+
+            if let Some(reason) = parsed.syntax_error {
+                let message = format!("the request body is not valid JSON: {reason}");
                 return self
-                    .send_response(
-                        ProxyError::new(
-                            400,
-                            format!("the request body is not valid JSON: {reason}"),
-                        )
-                        .json(),
-                    )
+                    .send_response(ProxyError::new(400, message).json())
                     .await;
             }
-            self.flush().await?;
+
             request.release_chunk_memory(&buffer);
             if is_end {
                 return Some(());
@@ -132,6 +130,7 @@ impl ProduceStream<'_> {
                 response: Map::new(),
             });
         self.pending.push(sent);
+
         if self.pending.len() >= MAX_PENDING_RECORDS {
             self.flush().await
         } else {
@@ -139,36 +138,20 @@ impl ProduceStream<'_> {
         }
     }
 
+    /// Encodes one record and passes it to the producer.
     async fn send(&mut self, object: &Value) -> Result<PendingProduce, ProxyError> {
         check_known_fields(object, &RECORD_ATTRIBUTES)?;
         let partition = match object.get("partition_id") {
             None | Some(Value::Null) => None,
-            Some(number) => Some(
-                number
-                    .as_i64()
-                    .and_then(|n| i32::try_from(n).ok())
-                    .ok_or_else(|| wrong_type_error("partition_id"))?,
-            ),
+            Some(number) => Some(as_i32(number).ok_or_else(|| wrong_type_error("partition_id"))?),
         };
-        let time = match object.get("timestamp") {
-            None | Some(Value::Null) => now(),
-            Some(Value::String(text)) => text
-                .parse::<prost_types::Timestamp>()
-                .map_err(|_| wrong_type_error("timestamp"))?,
-            Some(other) => {
-                let millis = other
-                    .as_i64()
-                    .ok_or_else(|| wrong_type_error("timestamp"))?;
-                prost_types::Timestamp {
-                    seconds: millis.div_euclid(1000),
-                    nanos: (millis.rem_euclid(1000) * 1_000_000) as i32,
-                }
-            }
-        };
+        let time = parse_timestamp(&object["timestamp"])?;
+
         let mut response = Map::new();
         response.insert("timestamp".to_owned(), json!(time.to_string()));
         let key = self.encode(object, "key", &mut response).await?;
         let value = self.encode(object, "value", &mut response).await?;
+
         let headers = parse_headers(object)?;
         let headers: Vec<Header<'_>> = headers
             .iter()
@@ -182,17 +165,17 @@ impl ProduceStream<'_> {
             key: key.as_deref(),
             value: value.as_deref(),
             headers: &headers,
-            timestamp_ms: Some(time.seconds * 1000 + i64::from(time.nanos / 1_000_000)),
+            timestamp_ms: Some(to_millis(time)),
         };
-        let delivery = self.proxy.producer().await?.send(self.topic, &record).await;
-        let unknown = |error: client::Error| match &error {
-            client::Error::UnknownPartition { .. } => ProxyError::new(40401, error.to_string()),
-            _ => ProxyError::from(error),
+
+        let delivery = match self.proxy.producer().await?.send(self.topic, &record).await {
+            Ok(delivery) => Ok(delivery),
+            Err(error @ client::Error::UnknownPartition { .. }) => {
+                Err(ProxyError::new(40401, error.to_string()))
+            }
+            Err(error) => Err(ProxyError::from(error)),
         };
-        Ok(PendingProduce {
-            delivery: delivery.map_err(unknown),
-            response,
-        })
+        Ok(PendingProduce { delivery, response })
     }
 
     /// Encodes a record's key or value, as selected by `part`, and adds the fields that describe it to `response`.
@@ -206,87 +189,87 @@ impl ProduceStream<'_> {
             return Ok(None);
         };
         check_known_fields(entity, &KEY_OR_VALUE_ATTRIBUTES)?;
-        let text = |name: &str| entity.get(name).and_then(Value::as_str);
-        let number = |name: &str| {
-            entity
-                .get(name)
-                .and_then(Value::as_i64)
-                .and_then(|number| i32::try_from(number).ok())
-        };
-        let format = match text("type") {
-            Some(name) => Some(Format::parse(name).ok_or_else(|| {
-                let all = "BINARY, AVRO, JSON, JSONSCHEMA, PROTOBUF, STRING";
-                ProxyError::new(400, format!("unknown type {name}: expected one of [{all}]"))
-            })?),
-            None => None,
-        };
-        let data = entity.get("data").unwrap_or(&Value::Null);
+
+        let format = entity["type"].as_str().map(parse_format).transpose()?;
+        let data = &entity["data"];
         let (bytes, mut info) = match format {
             Some(format @ (Format::Binary | Format::Text | Format::Json)) => {
                 (format.encode(data)?, json!({"type": format.name()}))
             }
             // The data needs a schema. If the request does not identify one, the topic's latest schema is used.
-            None | Some(Format::Schema(_)) => {
-                let kind = if let Some(Format::Schema(kind)) = format {
-                    Some(kind)
-                } else {
-                    None
-                };
-                let mut named = entity.clone();
-                if let Some(fields) = named.as_object_mut() {
-                    fields.remove("data");
-                }
-                let named = format!("{part}{named}");
-                if !self.schemas.contains_key(&named) {
-                    let selector = SchemaSelector {
-                        kind,
-                        subject: text("subject"),
-                        text: text("schema"),
-                        id: number("schema_id"),
-                        version: number("schema_version"),
-                    };
-                    let known = self
-                        .proxy
-                        .resolve_schema(
-                            self.client_ip,
-                            &format!("{}-{part}", self.topic),
-                            &selector,
-                        )
-                        .await?;
-                    self.schemas.insert(named.clone(), known);
-                }
-                let known = &self.schemas[&named];
-                let format = Format::Schema(known.kind);
-                let info = json!({"type": format.name(), "subject": known.subject, "schema_id": known.id, "schema_version": known.version});
-                (known.encode(data)?, info)
-            }
+            Some(Format::Schema(kind)) => self.encode_with_schema(entity, part, Some(kind)).await?,
+            None => self.encode_with_schema(entity, part, None).await?,
         };
+
         info["size"] = json!(bytes.as_ref().map_or(0, Vec::len));
         response.insert(part.to_owned(), info);
         Ok(bytes)
     }
 
+    /// Encodes the data of `entity` with the schema that its other fields select. Returns the bytes, and the response
+    /// fields that describe the schema.
+    async fn encode_with_schema(
+        &mut self,
+        entity: &Value,
+        part: &str,
+        kind: Option<SchemaType>,
+    ) -> Result<(Option<Vec<u8>>, Value), ProxyError> {
+        let cache_key = schema_cache_key(entity, part);
+        if !self.schemas.contains_key(&cache_key) {
+            let selector = SchemaSelector {
+                kind,
+                subject: entity["subject"].as_str(),
+                text: entity["schema"].as_str(),
+                id: as_i32(&entity["schema_id"]),
+                version: as_i32(&entity["schema_version"]),
+            };
+            let default_subject = format!("{}-{part}", self.topic);
+            let schema = self
+                .proxy
+                .resolve_schema(self.client_ip, &default_subject, &selector)
+                .await?;
+            self.schemas.insert(cache_key.clone(), schema);
+        }
+
+        let schema = &self.schemas[&cache_key];
+        let info = json!({
+            "type": Format::Schema(schema.kind).name(),
+            "subject": schema.subject,
+            "schema_id": schema.id,
+            "schema_version": schema.version,
+        });
+        Ok((schema.encode(&entity["data"])?, info))
+    }
+
     /// Sends the pending responses in record order.
     async fn flush(&mut self) -> Option<()> {
         for sent in std::mem::take(&mut self.pending) {
-            let result = match sent.delivery {
-                Ok(delivery) => delivery.wait().await.map_err(ProxyError::from),
-                Err(failure) => Err(failure),
-            };
-            let response = match result {
+            let response = match self.await_delivery(sent).await {
+                Ok(response) => response,
                 Err(failure) => failure.json(),
-                Ok(metadata) => {
-                    let mut response = json!({"error_code": 200, "cluster_id": self.proxy.cluster_id(), "topic_name": self.topic,
-                        "partition_id": metadata.partition, "offset": metadata.offset});
-                    if let Some(fields) = response.as_object_mut() {
-                        fields.extend(sent.response);
-                    }
-                    response
-                }
             };
             self.send_response(response).await?;
         }
+
         Some(())
+    }
+
+    /// Waits until a record has been appended, and returns its response.
+    async fn await_delivery(&mut self, sent: PendingProduce) -> Result<Value, ProxyError> {
+        let metadata = sent.delivery?.wait().await?;
+
+        let mut response = json!({
+            "error_code": 200,
+            "cluster_id": self.proxy.cluster_id(),
+            "topic_name": self.topic,
+            "partition_id": metadata.partition,
+            "offset": metadata.offset,
+        });
+        if let Some(fields) = response.as_object_mut() {
+            fields.extend(sent.response);
+        }
+
+        Ok(response)
     }
 
     async fn send_response(&mut self, response: Value) -> Option<()> {
@@ -297,26 +280,73 @@ impl ProduceStream<'_> {
     }
 }
 
-/// Parses the complete JSON objects at the start of `buffer`. Returns the objects, the number of bytes consumed, and
-/// any syntax error. An incomplete object at the end is an error only if `is_end` is set or the object is too large.
-fn parse_complete_objects(buffer: &[u8], is_end: bool) -> (Vec<Value>, usize, Option<String>) {
-    let mut objects = serde_json::Deserializer::from_slice(buffer).into_iter::<Value>();
-    let (mut read, mut consumed) = (Vec::new(), 0);
-    loop {
-        match objects.next() {
-            Some(Ok(object)) => {
-                consumed = objects.byte_offset();
-                read.push(object);
-            }
-            Some(Err(error))
-                if error.is_eof() && !is_end && buffer.len() - consumed < OBJECT_BYTES_MAX =>
-            {
-                return (read, consumed, None);
-            }
-            Some(Err(error)) => return (read, consumed, Some(error.to_string())),
-            None => return (read, consumed, None),
+/// Returns the fields of `entity` that select its schema, as text.
+fn schema_cache_key(entity: &Value, part: &str) -> String {
+    let mut selector = entity.clone();
+    if let Some(fields) = selector.as_object_mut() {
+        fields.remove("data");
+    }
+
+    format!("{part}{selector}")
+}
+
+fn parse_format(name: &str) -> Result<Format, ProxyError> {
+    Format::parse(name).ok_or_else(|| {
+        let all = "BINARY, AVRO, JSON, JSONSCHEMA, PROTOBUF, STRING";
+        ProxyError::new(400, format!("unknown type {name}: expected one of [{all}]"))
+    })
+}
+
+/// Parses a record's timestamp, which is RFC 3339 text or milliseconds since the Unix epoch. `null` means now.
+fn parse_timestamp(value: &Value) -> Result<prost_types::Timestamp, ProxyError> {
+    match value {
+        Value::Null => Ok(now()),
+        Value::String(text) => text.parse().map_err(|_| wrong_type_error("timestamp")),
+        other => {
+            let millis = other
+                .as_i64()
+                .ok_or_else(|| wrong_type_error("timestamp"))?;
+            Ok(prost_types::Timestamp {
+                seconds: millis.div_euclid(1000),
+                nanos: (millis.rem_euclid(1000) * 1_000_000) as i32,
+            })
         }
     }
+}
+
+/// The complete JSON objects at the start of a buffer.
+#[derive(Default)]
+struct ParsedObjects {
+    objects: Vec<Value>,
+    consumed_bytes: usize,
+    /// The reason why the text after `objects` is invalid.
+    syntax_error: Option<serde_json::Error>,
+}
+
+/// Parses the complete JSON objects at the start of `buffer`. An incomplete object at the end is an error only if
+/// `is_end` is set or the object is too large.
+fn parse_complete_objects(buffer: &[u8], is_end: bool) -> ParsedObjects {
+    let mut stream = serde_json::Deserializer::from_slice(buffer).into_iter::<Value>();
+    let mut parsed = ParsedObjects::default();
+
+    while let Some(result) = stream.next() {
+        match result {
+            Ok(object) => {
+                parsed.consumed_bytes = stream.byte_offset();
+                parsed.objects.push(object);
+            }
+            Err(error) => {
+                let has_room = buffer.len() - parsed.consumed_bytes < OBJECT_BYTES_MAX;
+                let may_be_completed = error.is_eof() && !is_end && has_room;
+                if !may_be_completed {
+                    parsed.syntax_error = Some(error);
+                }
+                break;
+            }
+        }
+    }
+
+    parsed
 }
 
 fn wrong_type_error(name: &str) -> ProxyError {
@@ -326,29 +356,25 @@ fn wrong_type_error(name: &str) -> ProxyError {
 type Headers = Vec<(String, Option<Vec<u8>>)>;
 
 fn parse_headers(object: &Value) -> Result<Headers, ProxyError> {
-    let header = |header: &Value| {
-        let name = header
-            .get("name")
-            .and_then(Value::as_str)
-            .ok_or_else(|| wrong_type_error("headers"))?;
-        let value = match header.get("value") {
-            None | Some(Value::Null) => None,
-            Some(text) => {
-                let decoded = text
-                    .as_str()
-                    .and_then(|text| BASE64_STANDARD.decode(text).ok());
-                Some(decoded.ok_or_else(|| wrong_type_error("headers"))?)
-            }
+    let invalid = || wrong_type_error("headers");
+
+    let mut headers = Vec::new();
+    for header in array_field(object, "headers") {
+        let name = header["name"].as_str().ok_or_else(invalid)?;
+        let value = match &header["value"] {
+            Value::Null => None,
+            Value::String(text) => Some(BASE64_STANDARD.decode(text).map_err(|_| invalid())?),
+            _ => return Err(invalid()),
         };
-        Ok((name.to_owned(), value))
-    };
-    object
-        .get("headers")
-        .and_then(Value::as_array)
-        .into_iter()
-        .flatten()
-        .map(header)
-        .collect()
+        headers.push((name.to_owned(), value));
+    }
+
+    Ok(headers)
+}
+
+/// Returns the milliseconds since the Unix epoch.
+pub(crate) fn to_millis(time: prost_types::Timestamp) -> i64 {
+    time.seconds * 1000 + i64::from(time.nanos / 1_000_000)
 }
 
 #[expect(
@@ -369,20 +395,27 @@ mod tests {
     use super::parse_complete_objects;
     use serde_json::json;
 
+    fn parse(buffer: &[u8], is_end: bool) -> (Vec<serde_json::Value>, usize, Option<String>) {
+        let parsed = parse_complete_objects(buffer, is_end);
+        let error = parsed.syntax_error.map(|error| error.to_string());
+
+        (parsed.objects, parsed.consumed_bytes, error)
+    }
+
     #[test]
     fn objects_are_parsed_as_soon_as_they_are_complete() {
         let buffer = br#"{"a": 1}{"a": 2} {"a": "#;
         assert_eq!(
-            parse_complete_objects(buffer, false),
+            parse(buffer, false),
             (vec![json!({"a": 1}), json!({"a": 2})], 16, None)
         );
-        let (objects, consumed, error) = parse_complete_objects(buffer, true);
+        let (objects, consumed, error) = parse(buffer, true);
         assert_eq!(
             (objects.len(), consumed, error.is_some()),
             (2, 16, true),
             "the body ended inside an object"
         );
-        let (objects, _, error) = parse_complete_objects(br#"{"a": 1} x {"a": 2}"#, false);
+        let (objects, _, error) = parse(br#"{"a": 1} x {"a": 2}"#, false);
         assert_eq!(
             (objects.len(), error.is_some()),
             (1, true),

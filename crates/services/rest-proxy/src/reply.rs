@@ -11,6 +11,13 @@ use types::ErrorCode;
 pub(crate) const JSON_CONTENT_TYPE: &str = "application/json";
 pub(crate) const V2_CONTENT_TYPE: &str = "application/vnd.kafka.v2+json";
 
+/// The API's error codes for errors of the Kafka client.
+const BAD_REQUEST_CODE: u32 = 40002;
+const NOT_AUTHORIZED_CODE: u32 = 40301;
+const INVALID_TOPIC_CODE: u32 = 42206;
+const KAFKA_ERROR_CODE: u32 = 50002;
+const RETRIABLE_KAFKA_ERROR_CODE: u32 = 50003;
+
 /// A complete response.
 pub(crate) struct Reply {
     pub(crate) status: u16,
@@ -145,25 +152,23 @@ impl From<RegistryError> for ProxyError {
 
 impl From<Error> for ProxyError {
     fn from(error: Error) -> ProxyError {
-        let code = match (&error, error.code()) {
-            (_, Some(ErrorCode::UnknownTopicOrPartition)) => {
+        let code = match error.code() {
+            Some(ErrorCode::UnknownTopicOrPartition) => {
                 return ProxyError::new(40403, "This server does not host this topic-partition.");
             }
-            (_, Some(ErrorCode::TopicAlreadyExists)) => 40002,
-            (_, Some(ErrorCode::InvalidTopicException)) => 42206,
-            (
-                _,
-                Some(
-                    ErrorCode::TopicAuthorizationFailed
-                    | ErrorCode::GroupAuthorizationFailed
-                    | ErrorCode::ClusterAuthorizationFailed,
-                ),
-            ) => 40301,
-            (_, Some(code)) if code.is_retriable() => 50003,
-            (_, Some(_)) => 40002,
-            _ if error.is_invalid_call() => 40002,
-            _ => 50002,
+            Some(ErrorCode::TopicAlreadyExists) => BAD_REQUEST_CODE,
+            Some(ErrorCode::InvalidTopicException) => INVALID_TOPIC_CODE,
+            Some(
+                ErrorCode::TopicAuthorizationFailed
+                | ErrorCode::GroupAuthorizationFailed
+                | ErrorCode::ClusterAuthorizationFailed,
+            ) => NOT_AUTHORIZED_CODE,
+            Some(code) if code.is_retriable() => RETRIABLE_KAFKA_ERROR_CODE,
+            Some(_) => BAD_REQUEST_CODE,
+            None if error.is_invalid_call() => BAD_REQUEST_CODE,
+            None => KAFKA_ERROR_CODE,
         };
+
         match error {
             Error::Broker {
                 message: Some(message),
@@ -196,6 +201,26 @@ pub(crate) fn scalar_to_string(value: &Value) -> Option<String> {
         Value::String(text) => Some(text.clone()),
         other => Some(other.to_string()),
     }
+}
+
+/// Returns a JSON integer, or `None` if the value is no integer or is out of range.
+pub(crate) fn as_i32(value: &Value) -> Option<i32> {
+    i32::try_from(value.as_i64()?).ok()
+}
+
+/// Returns the elements of the array `name` in `object`. Anything but an array has none.
+pub(crate) fn array_field<'a>(object: &'a Value, name: &str) -> &'a [Value] {
+    match object.get(name) {
+        Some(Value::Array(elements)) => elements,
+        _ => &[],
+    }
+}
+
+/// Returns the first value of the parameter `name` in a query string, without decoding it.
+pub(crate) fn query_param<'a>(query: &'a str, name: &str) -> Option<&'a str> {
+    query
+        .split('&')
+        .find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
 }
 
 /// Parses a numeric query parameter.

@@ -2,7 +2,10 @@
 
 use crate::UserProxy;
 use crate::entity::{Format, ResolvedSchema, SchemaSelector};
-use crate::reply::{ProxyError, Reply, V2_CONTENT_TYPE, V2Result, check_known_fields};
+use crate::produce::{now, to_millis};
+use crate::reply::{
+    ProxyError, Reply, V2_CONTENT_TYPE, V2Result, array_field, as_i32, check_known_fields,
+};
 use axum::body::Bytes;
 use axum::extract::{FromRequestParts, Path};
 use axum::http::request::Parts;
@@ -52,15 +55,18 @@ pub(crate) struct V2Request {
 
 /// Returns the first content type in an `Accept` header that selects a record format, and that format.
 pub(crate) fn accepted_format(accept: &str) -> Option<(&'static str, Format)> {
-    let mut names = accept
-        .split(',')
-        .map(|name| name.split(';').next().unwrap_or_default().trim());
-    names.find_map(|name| {
-        EMBEDDED_FORMATS
-            .iter()
-            .find(|(known, _)| *known == name)
-            .copied()
-    })
+    accept.split(',').map(media_type).find_map(embedded_format)
+}
+
+/// Returns a content type without its parameters.
+fn media_type(content_type: &str) -> &str {
+    content_type.split(';').next().unwrap_or_default().trim()
+}
+
+fn embedded_format(media_type: &str) -> Option<(&'static str, Format)> {
+    EMBEDDED_FORMATS
+        .into_iter()
+        .find(|(name, _)| *name == media_type)
 }
 
 impl<S: Sync> FromRequestParts<S> for V2Request {
@@ -73,12 +79,8 @@ impl<S: Sync> FromRequestParts<S> for V2Request {
             .await
             .map_err(|rejected| ProxyError::new(rejected.status.into(), rejected.message))?;
 
-        let content_type = http.content_type().unwrap_or_default();
-        let media_type = content_type.split(';').next().unwrap_or_default().trim();
-        let body_format = EMBEDDED_FORMATS
-            .iter()
-            .find(|(known, _)| *known == media_type)
-            .map(|(_, format)| *format);
+        let media_type = media_type(http.content_type().unwrap_or_default());
+        let body_format = embedded_format(media_type).map(|(_, format)| format);
 
         let is_supported = body_format.is_some() || matches!(media_type, "" | V2_CONTENT_TYPE);
         if !body.is_empty() && !is_supported {
@@ -195,118 +197,151 @@ impl V2Request {
         let Some(Format::Schema(kind)) = self.body_format else {
             return Ok(None);
         };
-        let mut records = body["records"].as_array().into_iter().flatten();
-        let is_needed = records.any(|record| record.get(part).is_some_and(|data| !data.is_null()));
-        let text = body.get(format!("{part}_schema")).and_then(Value::as_str);
-        let id = body
-            .get(format!("{part}_schema_id"))
-            .and_then(Value::as_i64)
-            .and_then(|id| i32::try_from(id).ok());
-        match (text, id) {
-            (None, None) if is_needed => {
-                let code = if part == "key" { 42201 } else { 42202 };
-                Err(ProxyError::new(
-                    code,
-                    format!("Request includes {part}s but does not include {part} schema"),
-                ))
+
+        let text = body[format!("{part}_schema")].as_str();
+        let id = as_i32(&body[format!("{part}_schema_id")]);
+        if text.is_none() && id.is_none() {
+            let is_needed = array_field(body, "records")
+                .iter()
+                .any(|record| !record[part].is_null());
+            if !is_needed {
+                return Ok(None);
             }
-            (None, None) => Ok(None),
-            _ => {
-                let selector = SchemaSelector {
-                    kind: Some(kind),
-                    text,
-                    id,
-                    ..SchemaSelector::default()
-                };
-                self.proxy
-                    .resolve_schema(self.http.client_ip(), &format!("{topic}-{part}"), &selector)
-                    .await
-                    .map(Some)
-            }
+
+            let code = if part == "key" { 42201 } else { 42202 };
+            let message = format!("Request includes {part}s but does not include {part} schema");
+            return Err(ProxyError::new(code, message));
         }
+
+        let selector = SchemaSelector {
+            kind: Some(kind),
+            text,
+            id,
+            ..SchemaSelector::default()
+        };
+        let subject = format!("{topic}-{part}");
+        let schema = self
+            .proxy
+            .resolve_schema(self.http.client_ip(), &subject, &selector)
+            .await?;
+        Ok(Some(schema))
     }
 
+    /// Produces the records in the body. `partition` overrides the partition of each record.
     async fn produce(&self, topic: &str, partition: Option<i32>) -> V2Result {
         let body = self.parse_json_body()?;
         check_known_fields(&body, &PRODUCE_REQUEST_FIELDS)?;
-        let records = body["records"]
-            .as_array()
-            .filter(|records| !records.is_empty());
-        let records =
-            records.ok_or_else(|| ProxyError::new(422, "records must not be empty (was [])"))?;
-        let (key, value) = (
-            self.resolve_schema(&body, topic, "key").await?,
-            self.resolve_schema(&body, topic, "value").await?,
-        );
-        let encode = |schema: &Option<ResolvedSchema>, data: &Value| match (
-            schema,
-            self.body_format.unwrap_or(Format::Binary),
-        ) {
+        let records = array_field(&body, "records");
+        if records.is_empty() {
+            return Err(ProxyError::new(422, "records must not be empty (was [])").into());
+        }
+
+        let key_schema = self.resolve_schema(&body, topic, "key").await?;
+        let value_schema = self.resolve_schema(&body, topic, "value").await?;
+
+        // Encode all records before sending any, so that one invalid record fails the whole request.
+        let mut encoded = Vec::with_capacity(records.len());
+        for record in records {
+            check_known_fields(record, &RECORD_ATTRIBUTES)?;
+            let record_partition = parse_partition(&record["partition"])?;
+            encoded.push(EncodedRecord {
+                partition: partition.or(record_partition),
+                key: self.encode(key_schema.as_ref(), &record["key"])?,
+                value: self.encode(value_schema.as_ref(), &record["value"])?,
+            });
+        }
+
+        let offsets = self.send_records(topic, &encoded).await?;
+        Ok(Reply::v2(json!({
+            "offsets": offsets,
+            "key_schema_id": key_schema.map(|schema| schema.id),
+            "value_schema_id": value_schema.map(|schema| schema.id),
+        })))
+    }
+
+    /// Encodes a key or value in the format of the request body.
+    fn encode(
+        &self,
+        schema: Option<&ResolvedSchema>,
+        data: &Value,
+    ) -> Result<Option<Vec<u8>>, ProxyError> {
+        match (schema, self.body_format.unwrap_or(Format::Binary)) {
             (Some(schema), _) => schema.encode(data),
             (None, Format::Schema(_)) => Ok(None),
             (None, format) => format.encode(data),
-        };
-        // Encode all records before sending any, so that one invalid record fails the whole request.
-        let mut ready = Vec::with_capacity(records.len());
-        for record in records {
-            check_known_fields(record, &RECORD_ATTRIBUTES)?;
-            let field = |name: &str| record.get(name).unwrap_or(&Value::Null);
-            let record_partition = match field("partition") {
-                Value::Null => None,
-                number => Some(
-                    number
-                        .as_i64()
-                        .and_then(|number| i32::try_from(number).ok())
-                        .ok_or_else(|| {
-                            ProxyError::new(
-                                400,
-                                format!("{number} is not a valid partition number"),
-                            )
-                        })?,
-                ),
-            };
-            ready.push((
-                partition.or(record_partition),
-                encode(&key, field("key"))?,
-                encode(&value, field("value"))?,
-            ));
         }
+    }
+
+    /// Sends all records before waiting for any, and returns the outcome of each.
+    async fn send_records(
+        &self,
+        topic: &str,
+        records: &[EncodedRecord],
+    ) -> Result<Vec<Value>, ProxyError> {
         let producer = self.proxy.producer().await?;
-        let now = crate::produce::now();
-        let mut sent: Vec<Result<Delivery, ProxyError>> = Vec::with_capacity(ready.len());
-        for (partition, key, value) in &ready {
+        let timestamp_ms = to_millis(now());
+
+        let mut deliveries = Vec::with_capacity(records.len());
+        for EncodedRecord {
+            partition,
+            key,
+            value,
+        } in records
+        {
             let record = ProducerRecord {
                 partition: *partition,
                 key: key.as_deref(),
                 value: value.as_deref(),
-                timestamp_ms: Some(now.seconds * 1000 + i64::from(now.nanos / 1_000_000)),
+                timestamp_ms: Some(timestamp_ms),
                 ..ProducerRecord::default()
             };
-            sent.push(
+            deliveries.push(
                 producer
                     .send(topic, &record)
                     .await
                     .map_err(ProxyError::from),
             );
         }
-        let mut offsets = Vec::with_capacity(sent.len());
-        for delivery in sent {
-            let result = match delivery {
-                Ok(delivery) => delivery.wait().await.map_err(ProxyError::from),
-                Err(failure) => Err(failure),
-            };
-            offsets.push(match result {
-                Ok(metadata) => json!({"partition": metadata.partition, "offset": metadata.offset, "error_code": null, "error": null}),
-                Err(failure) => {
-                    let json = failure.json();
-                    json!({"partition": null, "offset": null, "error_code": json["error_code"], "error": json["message"]})
-                }
-            });
+
+        let mut outcomes = Vec::with_capacity(deliveries.len());
+        for delivery in deliveries {
+            outcomes.push(await_outcome(delivery).await);
         }
-        let id = |schema: Option<ResolvedSchema>| schema.map(|schema| schema.id);
-        Ok(Reply::v2(
-            json!({"offsets": offsets, "key_schema_id": id(key), "value_schema_id": id(value)}),
-        ))
+        Ok(outcomes)
+    }
+}
+
+struct EncodedRecord {
+    partition: Option<i32>,
+    key: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+}
+
+fn parse_partition(value: &Value) -> Result<Option<i32>, ProxyError> {
+    match as_i32(value) {
+        Some(partition) => Ok(Some(partition)),
+        None if value.is_null() => Ok(None),
+        None => Err(ProxyError::new(
+            400,
+            format!("{value} is not a valid partition number"),
+        )),
+    }
+}
+
+/// Waits until a record has been appended or has failed, and returns its entry in the response.
+async fn await_outcome(delivery: Result<Delivery, ProxyError>) -> Value {
+    let result = match delivery {
+        Ok(delivery) => delivery.wait().await.map_err(ProxyError::from),
+        Err(failure) => Err(failure),
+    };
+
+    match result {
+        Ok(metadata) => json!({
+            "partition": metadata.partition, "offset": metadata.offset, "error_code": null, "error": null,
+        }),
+        Err(failure) => json!({
+            "partition": null, "offset": null, "error_code": failure.code(), "error": failure.message(),
+        }),
     }
 }
 
@@ -327,7 +362,11 @@ pub(crate) async fn find_partition(
 }
 
 fn partition_json(partition: &PartitionMetadata) -> Value {
-    let replica = |broker: &i32| json!({"broker": broker, "leader": *broker == partition.leader, "in_sync": partition.isr.contains(broker)});
+    let replica = |broker: &i32| {
+        let in_sync = partition.isr.contains(broker);
+        json!({"broker": broker, "leader": *broker == partition.leader, "in_sync": in_sync})
+    };
     let replicas: Vec<Value> = partition.replicas.iter().map(replica).collect();
+
     json!({"partition": partition.partition, "leader": partition.leader, "replicas": replicas})
 }

@@ -256,25 +256,25 @@ impl V3Request {
     }
 
     pub(crate) async fn create_topic(self) -> HandlerResult {
-        let known = [
+        let fields = [
             "topic_name",
             "partitions_count",
             "replication_factor",
             "configs",
             "validate_only",
         ];
-        let body = self.parse_json_body(&known)?;
-        let name = body.get("topic_name").and_then(Value::as_str);
-        let name = name
-            .ok_or_else(|| ProxyError::new(400, "topic_name is missing"))?
-            .to_owned();
+        let body = self.parse_json_body(&fields)?;
+
+        let Some(name) = body["topic_name"].as_str() else {
+            return Err(ProxyError::new(400, "topic_name is missing"));
+        };
         let validate_only = match body.get("validate_only") {
             None | Some(Value::Null) => false,
             Some(Value::Bool(validate_only)) => *validate_only,
             Some(_) => return Err(ProxyError::new(400, "validate_only must be true or false")),
         };
         let topic = NewTopic {
-            name: name.clone(),
+            name: name.to_owned(),
             partitions: parse_number_field(&body, "partitions_count")?,
             replication_factor: parse_number_field(&body, "replication_factor")?,
             configs: parse_config_changes(body.get("configs"))?
@@ -283,16 +283,19 @@ impl V3Request {
                 .collect_map(),
             ..NewTopic::default()
         };
+
         let created = self.proxy.admin.create_topic(&topic, validate_only).await?;
         if !validate_only {
-            let described = self.proxy.admin.describe_topic(&name).await?;
+            let described = self.proxy.admin.describe_topic(name).await?;
             return Ok(Reply {
                 status: 201,
                 ..Reply::ok(self.topic_json(&described))
             });
         }
+
+        // The topic does not exist, so the response is built from the result of the validation.
         let mut resource = self.topic_json(&TopicMetadata {
-            name,
+            name: topic.name,
             id: created.id,
             internal: false,
             partitions: Vec::new(),

@@ -12,12 +12,14 @@ use tokio::sync::OwnedMutexGuard;
 
 pub(crate) async fn create(request: V2Request, Path(group): Path<String>) -> V2Result {
     let new = CreateConsumerRequest::from_json(&request.parse_json_body()?)?;
-    let name = request
-        .proxy
-        .consumers
-        .create(&request.proxy, &group, &new)?;
 
-    let base = request.proxy.base_url(&request.http);
+    let proxy = &request.proxy;
+    let budgets = &proxy.shared.consumer_budgets;
+    let name = proxy
+        .consumers
+        .create(budgets, &proxy.user.account(), &group, &new)?;
+
+    let base = proxy.base_url(&request.http);
     let uri = format!("{base}/consumers/{group}/instances/{name}");
     Ok(Reply::v2(json!({"instance_id": name, "base_uri": uri})))
 }

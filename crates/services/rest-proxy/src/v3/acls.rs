@@ -58,37 +58,32 @@ impl V3Request {
 
     /// Parses the ACL attributes in the query string.
     fn parse_acl_query(&self) -> Result<Vec<(&'static str, String)>, ProxyError> {
-        let pair = |part: &str| {
+        let mut attributes = Vec::new();
+
+        for part in self.http.query().split('&').filter(|part| !part.is_empty()) {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
-            let name = ACL_ATTRIBUTES.into_iter().find(|known| *known == name);
-            let name = name.ok_or_else(|| {
-                ProxyError::new(
-                    400,
-                    format!(
-                        "unknown ACL attribute; expected one of {}",
-                        ACL_ATTRIBUTES.join(", ")
-                    ),
-                )
-            })?;
-            Ok((name, percent_decode(&value.replace('+', " "))))
-        };
-        self.http
-            .query()
-            .split('&')
-            .filter(|part| !part.is_empty())
-            .map(pair)
-            .collect()
+            let Some(name) = ACL_ATTRIBUTES
+                .into_iter()
+                .find(|attribute| *attribute == name)
+            else {
+                let expected = ACL_ATTRIBUTES.join(", ");
+                let message = format!("unknown ACL attribute; expected one of {expected}");
+                return Err(ProxyError::new(400, message));
+            };
+
+            attributes.push((name, percent_decode(&value.replace('+', " "))));
+        }
+
+        Ok(attributes)
     }
 
     fn new_acl(&self) -> Result<Acl, ProxyError> {
         let body = self.parse_json_body(&ACL_ATTRIBUTES)?;
-        let text = |name: &str| {
-            let found = body
-                .get(name)
-                .and_then(Value::as_str)
-                .filter(|text| !text.is_empty());
-            found.ok_or_else(|| ProxyError::new(400, format!("{name} is missing")))
+        let text = |name: &str| match body[name].as_str() {
+            Some(text) if !text.is_empty() => Ok(text),
+            _ => Err(ProxyError::new(400, format!("{name} is missing"))),
         };
+
         Ok(Acl {
             resource_type: find_by_name(
                 ResourceType::ALL,
@@ -105,50 +100,45 @@ impl V3Request {
     }
 
     fn acl_json(&self, acl: &Acl) -> Value {
-        let Acl {
-            resource_type,
-            name,
-            pattern,
-            principal,
-            host,
-            operation,
-            permission,
-        } = acl;
+        // These are in the order of `ACL_ATTRIBUTES`.
         let values = [
-            resource_type.name(),
-            &**name,
-            pattern.name(),
-            &**principal,
-            &**host,
-            operation.name(),
-            permission.name(),
+            acl.resource_type.name(),
+            &*acl.name,
+            acl.pattern.name(),
+            &*acl.principal,
+            &*acl.host,
+            acl.operation.name(),
+            acl.permission.name(),
         ];
-        let pairs = ACL_ATTRIBUTES
-            .iter()
-            .zip(values)
-            .map(|(name, value)| format!("{name}={}", percent_encode(value)));
-        let address = format!(
+        let attributes = || ACL_ATTRIBUTES.into_iter().zip(values);
+
+        let query: Vec<String> = attributes()
+            .map(|(name, value)| format!("{name}={}", percent_encode(value)))
+            .collect();
+        let url = format!(
             "{}{}?{}",
             self.base,
             self.cluster_path("/acls"),
-            pairs.collect::<Vec<_>>().join("&")
+            query.join("&")
         );
-        let mut json = json!({"kind": "KafkaAcl", "metadata": {"self": address}, "cluster_id": self.proxy.cluster_id()});
-        ACL_ATTRIBUTES
-            .iter()
-            .zip(values)
-            .for_each(|(name, value)| json[*name] = json!(value));
+
+        let mut json = json!({"kind": "KafkaAcl", "metadata": {"self": url}, "cluster_id": self.proxy.cluster_id()});
+        for (name, value) in attributes() {
+            json[name] = json!(value);
+        }
         json
     }
 }
 
 fn parse_acl_filter(attributes: &[(&'static str, String)]) -> Result<AclFilter, ProxyError> {
     let mut filter = AclFilter::MATCH_ALL;
+
     for (name, value) in attributes {
         // `ANY` is Kafka's wildcard filter value.
         if value == "ANY" {
             continue;
         }
+
         match *name {
             "resource_type" => {
                 filter.resource_type =
@@ -168,6 +158,7 @@ fn parse_acl_filter(attributes: &[(&'static str, String)]) -> Result<AclFilter, 
             _ => filter.permission = Some(find_by_name(Permission::ALL, value, Permission::name)?),
         }
     }
+
     Ok(filter)
 }
 
@@ -176,14 +167,14 @@ fn find_by_name<T: Copy>(
     text: &str,
     name: fn(T) -> &'static str,
 ) -> Result<T, ProxyError> {
-    all.iter()
-        .copied()
-        .find(|one| name(*one).eq_ignore_ascii_case(text))
-        .ok_or_else(|| {
-            let known: Vec<&str> = all.iter().map(|one| name(*one)).collect();
-            ProxyError::new(
-                400,
-                format!("invalid value {text}: expected one of {}", known.join(", ")),
-            )
-        })
+    if let Some(choice) = all
+        .iter()
+        .find(|choice| name(**choice).eq_ignore_ascii_case(text))
+    {
+        return Ok(*choice);
+    }
+
+    let names: Vec<&str> = all.iter().copied().map(name).collect();
+    let message = format!("invalid value {text}: expected one of {}", names.join(", "));
+    Err(ProxyError::new(400, message))
 }

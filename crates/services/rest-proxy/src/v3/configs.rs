@@ -131,13 +131,23 @@ impl V3Request {
         let synonyms: Vec<Value> = entry
             .synonyms
             .iter()
-            .map(|one| json!({"name": one.name, "value": one.value, "source": one.source.name()}))
-            .collect();
+.map(|synonym| json!({"name": synonym.name, "value": synonym.value, "source": synonym.source.name()}))
+.collect();
+        let (resource_field, resource_id) = &resource.field;
+        let fields = json!({
+            "name": entry.name,
+            "value": entry.value,
+            "is_read_only": entry.read_only,
+            "is_sensitive": entry.sensitive,
+            "source": entry.source.name(),
+            "synonyms": synonyms,
+            (*resource_field): resource_id,
+            "is_default": entry.source.is_default(),
+        });
+
         let path = format!("{}/{}", resource.path, entry.name);
-        self.resource_json(resource.kind, &path, &format!("{}={}", resource.name, entry.name), json!({
-            "name": entry.name, "value": entry.value, "is_read_only": entry.read_only, "is_sensitive": entry.sensitive,
-            "source": entry.source.name(), "synonyms": synonyms, resource.field.0: resource.field.1, "is_default": entry.source.is_default(),
-        }))
+        let name = format!("{}={}", resource.name, entry.name);
+        self.resource_json(resource.kind, &path, &name, fields)
     }
 }
 
@@ -177,30 +187,28 @@ fn default_broker_resource() -> ConfigurableResource {
 pub(super) fn parse_config_changes(
     list: Option<&Value>,
 ) -> Result<BTreeMap<String, Option<String>>, ProxyError> {
-    let change = |change: &Value| {
-        check_known_fields(change, &["name", "value", "operation"])?;
-        let name = change.get("name").and_then(Value::as_str);
-        let name =
-            name.ok_or_else(|| ProxyError::new(400, "a config entry is missing its name"))?;
-        let value = match change
-            .get("operation")
-            .and_then(scalar_to_string)
-            .as_deref()
-        {
-            None | Some("SET") => change.get("value").and_then(scalar_to_string),
-            Some("DELETE") => None,
-            Some(other) => {
-                return Err(ProxyError::new(
-                    400,
-                    format!("invalid operation {other}: expected SET or DELETE"),
-                ));
-            }
-        };
-        Ok((name.to_owned(), value))
-    };
     match list {
         None | Some(Value::Null) => Ok(BTreeMap::new()),
-        Some(Value::Array(list)) => list.iter().map(change).collect(),
+        Some(Value::Array(list)) => list.iter().map(parse_config_change).collect(),
         Some(_) => Err(ProxyError::new(400, "configs must be a list")),
     }
+}
+
+fn parse_config_change(change: &Value) -> Result<(String, Option<String>), ProxyError> {
+    check_known_fields(change, &["name", "value", "operation"])?;
+    let Some(name) = change["name"].as_str() else {
+        return Err(ProxyError::new(400, "a config entry is missing its name"));
+    };
+
+    let value = match scalar_to_string(&change["operation"]).as_deref() {
+        None | Some("SET") => scalar_to_string(&change["value"]),
+        Some("DELETE") => None,
+        Some(other) => {
+            return Err(ProxyError::new(
+                400,
+                format!("invalid operation {other}: expected SET or DELETE"),
+            ));
+        }
+    };
+    Ok((name.to_owned(), value))
 }

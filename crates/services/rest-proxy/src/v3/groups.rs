@@ -1,6 +1,7 @@
 //! v3 endpoints for consumer groups, their members and their lag.
 
 use super::{HandlerResult, V3Request};
+use crate::UserProxy;
 use crate::reply::{ProxyError, Reply};
 use axum::extract::Path;
 use client::{GroupMember, Isolation, ListedGroup};
@@ -172,55 +173,54 @@ impl V3Request {
             "/consumer-groups/{group}/consumers/{}/assignments",
             member.id
         );
-        let one = |topic: &str, partition: i32| {
-            let location = format!("{topic}/partitions/{partition}");
-            let name = format!(
-                "/consumer-group={group}/consumer={}/assignment={topic}/partition={partition}",
-                member.id
-            );
-            self.resource_json("KafkaConsumerAssignment", &format!("{path}/{location}"), &name, json!({
-                "consumer_group_id": group, "consumer_id": member.id, "topic_name": topic, "partition_id": partition,
-                "partition": self.related_link(&format!("/topics/{location}")),
-                "lag": self.related_link(&format!("/consumer-groups/{group}/lags/{location}")),
-            }))
-        };
-        let assigned = member.assignment.iter().flatten();
-        let all = assigned
-            .flat_map(|(topic, numbers)| numbers.iter().map(move |number| (topic, *number)));
-        let all = all.map(|(topic, number)| one(topic, number)).collect();
+
+        let mut assignments = Vec::new();
+        for (topic, partitions) in member.assignment.iter().flatten() {
+            for partition in partitions {
+                assignments.push(self.assignment_json(group, &member.id, topic, *partition));
+            }
+        }
+
         self.list_json(
             "KafkaConsumerAssignmentList",
             &self.cluster_path(&path),
-            all,
+            assignments,
         )
     }
 
+    fn assignment_json(&self, group: &str, consumer: &str, topic: &str, partition: i32) -> Value {
+        let location = format!("{topic}/partitions/{partition}");
+        let path = format!("/consumer-groups/{group}/consumers/{consumer}/assignments/{location}");
+        let name = format!(
+            "/consumer-group={group}/consumer={consumer}/assignment={topic}/partition={partition}"
+        );
+
+        let fields = json!({
+            "consumer_group_id": group, "consumer_id": consumer, "topic_name": topic, "partition_id": partition,
+            "partition": self.related_link(&format!("/topics/{location}")),
+            "lag": self.related_link(&format!("/consumer-groups/{group}/lags/{location}")),
+        });
+        self.resource_json("KafkaConsumerAssignment", &path, &name, fields)
+    }
+
+    /// Returns the lag in each partition for which the group has committed an offset.
     async fn lags<'m>(
         &self,
         group: &str,
         members: &'m [GroupMember],
     ) -> Result<Vec<PartitionLag<'m>>, ProxyError> {
+        let UserProxy { admin, client, .. } = &*self.proxy;
+        let offsets = admin.group_offsets(group, Isolation::ReadCommitted).await?;
+
         let mut lags = Vec::new();
-        for ((topic, partition), committed) in self
-            .proxy
-            .admin
-            .group_offsets(group, Isolation::ReadCommitted)
-            .await?
-        {
-            let end = self
-                .proxy
-                .client
+        for ((topic, partition), committed) in offsets {
+            let (_, end) = client
                 .offset_range(&topic, partition, Isolation::ReadUncommitted)
-                .await?
-                .1;
-            let reads = |member: &&GroupMember| {
-                let assigned = member
-                    .assignment
-                    .as_ref()
-                    .and_then(|assignment| assignment.get(&topic));
-                assigned.is_some_and(|numbers| numbers.contains(&partition))
-            };
-            let member = members.iter().find(reads);
+                .await?;
+            let member = members
+                .iter()
+                .find(|member| is_assigned(member, &topic, partition));
+
             lags.push(PartitionLag {
                 topic,
                 partition,
@@ -229,6 +229,7 @@ impl V3Request {
                 member,
             });
         }
+
         Ok(lags)
     }
 
@@ -240,8 +241,10 @@ impl V3Request {
             end,
             member,
         } = lag;
+
         let path = format!("/consumer-groups/{group}/lags/{topic}/partitions/{partition}");
         let name = format!("/consumer-group={group}/lag={topic}/partition={partition}");
+
         self.resource_json(
             "KafkaConsumerLag",
             &path,
@@ -262,14 +265,15 @@ impl V3Request {
         group: &str,
         lags: &[PartitionLag<'_>],
     ) -> Result<Value, ProxyError> {
-        let most = lags
+        let largest = lags
             .iter()
             .max_by_key(|lag| lag.record_count())
             .ok_or_else(ProxyError::not_found)?;
-        let member = most.member;
+        let member = largest.member;
         let consumer = member.map(|member| {
             self.related_link(&format!("/consumer-groups/{group}/consumers/{}", member.id))
         });
+
         let path = format!("/consumer-groups/{group}/lag-summary");
         Ok(self.resource_json(
             "KafkaConsumerGroupLagSummary",
@@ -280,13 +284,26 @@ impl V3Request {
                 "max_lag_consumer_id": member.map_or("", |member| &member.id),
                 "max_lag_instance_id": member.and_then(|member| member.instance_id.as_ref()),
                 "max_lag_client_id": member.map_or("", |member| &member.client_id),
-                "max_lag_topic_name": most.topic, "max_lag_partition_id": most.partition, "max_lag": most.record_count(),
+                "max_lag_topic_name": largest.topic,
+                "max_lag_partition_id": largest.partition,
+                "max_lag": largest.record_count(),
                 "total_lag": lags.iter().map(PartitionLag::record_count).sum::<i64>(),
                 "max_lag_consumer": consumer,
-                "max_lag_partition": self.related_link(&format!("/topics/{}/partitions/{}", most.topic, most.partition)),
+                "max_lag_partition":
+                    self.related_link(&format!("/topics/{}/partitions/{}", largest.topic, largest.partition)),
             }),
         ))
     }
+}
+
+fn is_assigned(member: &GroupMember, topic: &str, partition: i32) -> bool {
+    let Some(assignment) = &member.assignment else {
+        return false;
+    };
+
+    assignment
+        .get(topic)
+        .is_some_and(|partitions| partitions.contains(&partition))
 }
 
 /// Converts a name such as `PreparingRebalance` to `PREPARING_REBALANCE`.

@@ -15,33 +15,44 @@ impl V3Request {
         self,
         Path((_cluster, topic, partition)): Path<(String, String, String)>,
     ) -> HandlerResult {
-        let is_match = |found: &Reassignment| {
-            (topic == WILDCARD || found.topic == topic)
-                && (partition == WILDCARD || found.partition.to_string() == partition)
-        };
-        let mut moves = self.proxy.admin.reassignments().await?;
-        moves.retain(is_match);
+        let mut reassignments = self.proxy.admin.reassignments().await?;
+        if topic != WILDCARD {
+            reassignments.retain(|reassignment| reassignment.topic == topic);
+        }
+
         if partition == WILDCARD {
             let path = format!("/topics/{topic}/partitions/-/reassignment");
-            let moves = moves.iter().map(|found| self.reassignment_json(found));
-            return Ok(self.list_reply("KafkaReassignmentList", &path, moves));
+            let entries = reassignments
+                .iter()
+                .map(|reassignment| self.reassignment_json(reassignment));
+            return Ok(self.list_reply("KafkaReassignmentList", &path, entries));
         }
-        moves
-            .first()
-            .map(|found| Reply::ok(self.reassignment_json(found)))
-            .ok_or_else(ProxyError::not_found)
+
+        let reassignment = reassignments
+            .iter()
+            .find(|reassignment| reassignment.partition.to_string() == partition)
+            .ok_or_else(ProxyError::not_found)?;
+        Ok(Reply::ok(self.reassignment_json(reassignment)))
     }
 
-    fn reassignment_json(&self, found: &Reassignment) -> Value {
-        let path = format!("/topics/{}/partitions/{}", found.topic, found.partition);
+    fn reassignment_json(&self, reassignment: &Reassignment) -> Value {
+        let Reassignment {
+            topic,
+            partition,
+            adding,
+            removing,
+            ..
+        } = reassignment;
+        let path = format!("/topics/{topic}/partitions/{partition}");
+
         self.resource_json(
             "KafkaReassignment",
             &format!("{path}/reassignment"),
-            &format!("/topic={}/partition={}/reassignment", found.topic, found.partition),
-            json!({
-                "topic_name": found.topic, "partition_id": found.partition, "adding_replicas": found.adding,
-                "removing_replicas": found.removing, "replicas": self.related_link(&format!("{path}/replicas")),
+&format!("/topic={topic}/partition={partition}/reassignment"),
+json!({
+                "topic_name": topic, "partition_id": partition, "adding_replicas": adding,
+                "removing_replicas": removing, "replicas": self.related_link(&format!("{path}/replicas")),
             }),
-        )
+)
     }
 }
