@@ -1,11 +1,11 @@
 //! Converts keys and values between JSON and bytes.
 
-use crate::UserProxy;
+use crate::format::{Format, KeyOrValue};
 use crate::reply::{ProxyError, as_i32};
+use crate::user_proxy::UserProxy;
 use authorizer::Operation;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use record::RecordView;
 use schema_formats::avro::JsonForm;
 use schema_formats::data::{SchemaAndPayload, SchemaRecordDecoder};
 use schema_formats::registry::{NewSchema, RegistryChange, RegistryState, VersionSelector};
@@ -24,99 +24,6 @@ pub(crate) const UNREADABLE_RECORD_CODE: u32 = 50002;
 /// Minimum interval between schema reloads caused by an unknown schema ID. The first bytes of schemaless data can
 /// resemble a schema ID, so without this limit every such record would cause a reload.
 const MIN_SCHEMA_RELOAD_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How record data is embedded in JSON.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
-    Binary,
-    Text,
-    Json,
-    Schema(SchemaType),
-}
-
-impl Format {
-    /// Parses a format name from v3 (uppercase) or v2.
-    pub(crate) fn parse(name: &str) -> Option<Format> {
-        Some(match name.to_ascii_uppercase().as_str() {
-            "BINARY" => Format::Binary,
-            "STRING" => Format::Text,
-            "JSON" => Format::Json,
-            "AVRO" => Format::Schema(SchemaType::Avro),
-            "JSONSCHEMA" => Format::Schema(SchemaType::Json),
-            "PROTOBUF" => Format::Schema(SchemaType::Protobuf),
-            _ => return None,
-        })
-    }
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Format::Binary => "BINARY",
-            Format::Text => "STRING",
-            Format::Json => "JSON",
-            Format::Schema(SchemaType::Json) => "JSONSCHEMA",
-            Format::Schema(kind) => kind.name(),
-        }
-    }
-
-    /// Encodes JSON `data` as key or value bytes in this format, which must be one that needs no schema. Returns `None`
-    /// for JSON `null`.
-    pub(crate) fn encode(self, data: &Value) -> Result<Option<Vec<u8>>, ProxyError> {
-        let invalid = |description: &str| {
-            ProxyError::new(
-                400,
-                format!("Bad Request: data={data} is not {description}."),
-            )
-        };
-
-        Ok(match (self, data) {
-            (_, Value::Null) => None,
-            (Format::Json, data) => Some(data.to_string().into_bytes()),
-            (Format::Text, Value::String(text)) => Some(text.clone().into_bytes()),
-            (Format::Text, other) => Some(other.to_string().into_bytes()),
-            (_, Value::String(text)) => Some(
-                BASE64_STANDARD
-                    .decode(text)
-                    .map_err(|_| invalid("a valid base64 string"))?,
-            ),
-            _ => return Err(invalid("a base64 string")),
-        })
-    }
-}
-
-/// An owned copy of a record's key or value.
-pub(crate) struct KeyOrValue {
-    pub(crate) data: Option<Vec<u8>>,
-    /// The record header that may identify the schema of `data`.
-    pub(crate) schema_header: Option<Vec<u8>>,
-}
-
-impl KeyOrValue {
-    pub(crate) fn key_of(record: &RecordView<'_>) -> KeyOrValue {
-        KeyOrValue::copy(record, record.key, wire_format::KEY_HEADER)
-    }
-
-    pub(crate) fn value_of(record: &RecordView<'_>) -> KeyOrValue {
-        KeyOrValue::copy(record, record.value, wire_format::VALUE_HEADER)
-    }
-
-    pub(crate) fn data_bytes(&self) -> usize {
-        self.data.as_ref().map_or(0, Vec::len)
-    }
-
-    /// Returns the size of the data and the header, in bytes.
-    pub(crate) fn memory_bytes(&self) -> usize {
-        self.data_bytes() + self.schema_header.as_ref().map_or(0, Vec::len)
-    }
-
-    fn copy(record: &RecordView<'_>, data: Option<&[u8]>, header_name: &str) -> KeyOrValue {
-        let header = record.headers().find(|(name, _)| name == header_name);
-
-        KeyOrValue {
-            data: data.map(<[u8]>::to_vec),
-            schema_header: header.and_then(|(_, value)| value.map(<[u8]>::to_vec)),
-        }
-    }
-}
 
 /// A resolved schema for encoding data.
 #[derive(Clone)]

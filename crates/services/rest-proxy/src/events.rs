@@ -3,9 +3,9 @@
 //! Each event is one record. The event ID holds the resume offset of every partition, and a browser that reconnects
 //! sends the last ID that it received.
 
-use crate::UserProxy;
-use crate::entity::KeyOrValue;
+use crate::format::KeyOrValue;
 use crate::reply::{ProxyError, parse_number_param, query_param};
+use crate::user_proxy::UserProxy;
 use crate::v3::ClusterProxy;
 use axum::extract::Path;
 use client::{Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start};

@@ -5,29 +5,29 @@
 //! v2 consumer instances.
 
 mod api;
+mod clock;
 mod consumers;
 mod entity;
 mod events;
+mod format;
 mod partition_read;
 mod produce;
 mod reply;
+mod user_proxy;
 mod v2;
 mod v3;
 
+use crate::consumers::instances::{ConsumerBudgets, ConsumerInstances};
+use crate::user_proxy::{SharedState, UserProxy};
 use axum::Extension;
 use axum::extract::State;
-use axum::http::request::Parts;
 use axum::middleware::{Next, from_fn_with_state};
-use client::{Admin, BrokerNode, Client, Producer, ProducerOptions};
-use consumers::{ConsumerBudgets, ConsumerInstances};
+use client::Admin;
 use fair_share::Budget;
 use http_server::{Listener, Request, normalize_path, route_by};
 use parking_lot::Mutex;
 use reply::ProxyError;
-use schema_formats::data::SchemaRecordDecoder;
-use schema_registry::{
-    AuthConfig, AuthenticatedUsers, ClusterConnectionConfig, SchemaStore, ServicePort, User,
-};
+use schema_registry::{AuthConfig, AuthenticatedUsers, ClusterConnectionConfig, ServicePort, User};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -116,79 +116,6 @@ impl RestProxyService {
         proxies.insert(login_key, Arc::clone(&proxy));
 
         proxy
-    }
-}
-
-/// State shared by all users.
-struct SharedState {
-    client: Client,
-    /// The cluster's schemas, loaded when the first record with a schema is seen.
-    schemas: OnceCell<SchemaStore>,
-    /// The decoder for schema-encoded records.
-    reader: tokio::sync::Mutex<SchemaRecordDecoder>,
-    /// The number of stateless reads in progress.
-    reads: Budget,
-    consumer_budgets: ConsumerBudgets,
-    address: String,
-}
-
-/// The proxy's state for one user: their Kafka client, producer and consumer instances.
-pub(crate) struct UserProxy {
-    client: Client,
-    admin: Admin,
-    shared: Arc<SharedState>,
-    user: Arc<User>,
-    /// The user's producer, created when the first record is produced.
-    producer: OnceCell<Producer>,
-    consumers: ConsumerInstances,
-}
-
-impl UserProxy {
-    /// Returns the proxy that [`run_for_user`] has attached to a request.
-    fn of_request(parts: &Parts) -> Arc<UserProxy> {
-        let proxy = parts.extensions.get();
-        Arc::clone(proxy.expect("`run_for_user` wraps every route"))
-    }
-
-    async fn producer(&self) -> Result<&Producer, ProxyError> {
-        let options = ProducerOptions {
-            linger: Duration::ZERO,
-            ..ProducerOptions::default()
-        };
-        Ok(self
-            .producer
-            .get_or_try_init(|| Producer::new(self.client.clone(), options))
-            .await?)
-    }
-
-    async fn schemas(&self) -> &SchemaStore {
-        self.shared
-            .schemas
-            .get_or_init(async || SchemaStore::open(self.shared.client.clone()))
-            .await
-    }
-
-    async fn brokers(&self) -> Result<Vec<BrokerNode>, ProxyError> {
-        let described = self.admin.describe_cluster().await?;
-        Ok(described
-            .brokers
-            .into_iter()
-            .filter(|(_, is_fenced)| !is_fenced)
-            .map(|(broker, _)| broker)
-            .collect())
-    }
-
-    fn cluster_id(&self) -> String {
-        self.client
-            .metadata()
-            .cluster_id
-            .clone()
-            .unwrap_or_default()
-    }
-
-    /// Returns the proxy's base URL as seen by the client.
-    fn base_url(&self, request: &Request) -> String {
-        request.base_url(&self.shared.address)
     }
 }
 

@@ -4,9 +4,10 @@
 //! A read uses the requesting user's client, and keeps nothing after its response. Its memory is one fetch response and
 //! a body of at most `max_bytes`, or of one record if that is larger. The number of concurrent reads is limited.
 
-use crate::UserProxy;
-use crate::entity::{Format, UNREADABLE_RECORD_CODE};
+use crate::entity::UNREADABLE_RECORD_CODE;
+use crate::format::Format;
 use crate::reply::{ProxyError, V2_CONTENT_TYPE, V2Error};
+use crate::user_proxy::UserProxy;
 use crate::v2::{accepted_format, find_partition};
 use axum::Extension;
 use axum::extract::Path;

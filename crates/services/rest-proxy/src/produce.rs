@@ -3,9 +3,11 @@
 //!
 //! The HTTP status is always 200. Each record's outcome is in its own response object.
 
-use crate::UserProxy;
-use crate::entity::{Format, ResolvedSchema, SchemaSelector};
+use crate::clock::{now, to_millis};
+use crate::entity::{ResolvedSchema, SchemaSelector};
+use crate::format::Format;
 use crate::reply::{JSON_CONTENT_TYPE, ProxyError, array_field, as_i32, check_known_fields};
+use crate::user_proxy::UserProxy;
 use crate::v3::ClusterProxy;
 use axum::extract::Path;
 use base64::Engine;
@@ -370,24 +372,6 @@ fn parse_headers(object: &Value) -> Result<Headers, ProxyError> {
     }
 
     Ok(headers)
-}
-
-/// Returns the milliseconds since the Unix epoch.
-pub(crate) fn to_millis(time: prost_types::Timestamp) -> i64 {
-    time.seconds * 1000 + i64::from(time.nanos / 1_000_000)
-}
-
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the proxy is not simulated; a record without a timestamp gets the current time"
-)]
-pub(crate) fn now() -> prost_types::Timestamp {
-    let now = prost_types::Timestamp::from(std::time::SystemTime::now());
-    // Kafka timestamps have millisecond precision.
-    prost_types::Timestamp {
-        nanos: now.nanos / 1_000_000 * 1_000_000,
-        ..now
-    }
 }
 
 #[cfg(test)]

@@ -1,11 +1,12 @@
 //! v2 API: topics, batch produce and consumers. The content type determines how records are embedded in the body.
 
-use crate::UserProxy;
-use crate::entity::{Format, ResolvedSchema, SchemaSelector};
-use crate::produce::{now, to_millis};
+use crate::clock::{now, to_millis};
+use crate::entity::{ResolvedSchema, SchemaSelector};
+use crate::format::Format;
 use crate::reply::{
     ProxyError, Reply, V2_CONTENT_TYPE, V2Result, array_field, as_i32, check_known_fields,
 };
+use crate::user_proxy::UserProxy;
 use axum::body::Bytes;
 use axum::extract::{FromRequestParts, Path};
 use axum::http::request::Parts;

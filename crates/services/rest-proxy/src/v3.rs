@@ -1,18 +1,19 @@
 //! v3 API: clusters, brokers, topics, configs and partitions as REST resources.
 
 mod acls;
+pub(crate) mod config_changes;
 mod configs;
 mod groups;
 mod reassignments;
 
-use crate::UserProxy;
 use crate::reply::{ProxyError, Reply, check_known_fields};
+use crate::user_proxy::UserProxy;
 use axum::body::Bytes;
 use axum::extract::{FromRequestParts, Path};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use client::{BrokerNode, NewTopic, PartitionMetadata, TopicMetadata};
-use configs::parse_config_changes;
+use config_changes::parse_config_changes;
 use http_server::Request;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -1,8 +1,8 @@
 //! v3 endpoints for consumer groups, their members and their lag.
 
 use super::{HandlerResult, V3Request};
-use crate::UserProxy;
 use crate::reply::{ProxyError, Reply};
+use crate::user_proxy::UserProxy;
 use axum::extract::Path;
 use client::{GroupMember, Isolation, ListedGroup};
 use serde_json::{Value, json};
