@@ -1,9 +1,10 @@
 //! A local cache of a cluster's schemas, for callers that cannot wait, such as a broker that validates each record. A
 //! dedicated thread, started on first use, keeps it up to date.
 
+use crate::cluster::{ClusterConnectionConfig, connect};
+use crate::topic::REQUEST_TIMEOUT;
 use crate::topic::SchemasTopic;
-use crate::topic::writer::REQUEST_TIMEOUT;
-use crate::{ClusterConnectionConfig, connect};
+use crate::topic::writer::open_topic;
 use schema_formats::registry::{RegistryError, RegistryState};
 use schema_formats::{SchemaIdValidator, schema_id_validator};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -136,7 +137,7 @@ async fn follow_schemas_topic(
     copy: Arc<Mutex<RegistryState>>,
     mut request_rx: mpsc::Receiver<CatchUpSender>,
 ) {
-    let topic = SchemasTopic::open(connect(cluster, "thalweg-schemas").await);
+    let topic = open_topic(connect(cluster, "thalweg-schemas").await);
     let publish = || *copy.lock().unwrap_or_else(PoisonError::into_inner) = topic.state();
 
     let mut positions = topic.watch_position();

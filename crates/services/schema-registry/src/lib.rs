@@ -5,21 +5,24 @@
 //! is therefore validated against all earlier changes, and a schema ID is assigned only once despite failures. The
 //! validation logic is in the `schema-formats` crate.
 
+mod cluster;
 mod documented_router;
 mod follower;
 mod response_cache;
+mod rest_response;
 mod schema_access;
 mod topic;
 mod users;
 
-use crate::topic::writer;
+use crate::rest_response::to_http_response;
+use crate::topic::writer::open_topic;
 use axum::extract::State;
 use axum::{Extension, Router};
-use client::{Client, ClientOptions};
+use client::Client;
+pub use cluster::{ClusterConnectionConfig, connect, connect_with_options};
 pub use documented_router::DocumentedRouter;
 pub use follower::SchemaCache;
 use http_server::{Listener, Request, Response};
-use network::ClientSecurity;
 use response_cache::ResponseCache;
 pub use schema_client::RegistryClient;
 use schema_formats::registry::{RegistryChange, RegistryError, RegistryState};
@@ -27,25 +30,12 @@ use schema_formats::rest::{self, RequiredPermission, RouteOutcome};
 use serde_json::Value as Json;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 use topic::SchemasTopic;
 pub use topic::{SCHEMAS_TOPIC, SchemaSnapshot, load_schemas};
 pub use users::{
     AnonymousPolicy, AuditCallback, AuthConfig, AuthenticatedUsers, AuthzDecision, FailedLogin,
     FailedLoginCallback, LoginConfig, LoginGate, ServicePort, User,
 };
-
-/// Backoff between attempts to connect to the cluster.
-const CONNECT_RETRY_BACKOFF: Duration = Duration::from_millis(250);
-
-/// A cluster, and how to connect to it.
-#[derive(Clone)]
-pub struct ClusterConnectionConfig {
-    /// The bootstrap servers.
-    pub bootstrap: String,
-    /// TLS and SASL settings; `None` for unauthenticated plaintext.
-    pub security: Option<Arc<ClientSecurity>>,
-}
 
 /// Read and write access to a cluster's schemas, for applications other than the registry. Must be used inside a
 /// `LocalSet`.
@@ -55,7 +45,7 @@ impl SchemaStore {
     /// Opens the cluster's schema store, using `client` to read and write the `_schemas` topic.
     #[must_use]
     pub fn open(client: Client) -> SchemaStore {
-        SchemaStore(SchemasTopic::open(client))
+        SchemaStore(open_topic(client))
     }
 
     /// Returns the current schemas.
@@ -107,53 +97,11 @@ pub async fn serve(
         auth_config,
         listener.is_remotely_reachable(),
     );
-    let topic = SchemasTopic::open(connect(cluster, SERVICE_NAME).await);
+    let topic = open_topic(connect(cluster, SERVICE_NAME).await);
 
     // `schema_formats::rest` selects the endpoint, because the console uses the same calls without HTTP.
     let router = Router::new().fallback(handle_request).with_state(topic);
     http_server::serve(listener, users.require_authentication(router)).await
-}
-
-/// Connects to a cluster, retrying until it is available.
-pub async fn connect(cluster: ClusterConnectionConfig, client_id: &str) -> Client {
-    connect_with_options(
-        cluster,
-        network::ChannelOptions {
-            client_id: client_id.to_owned(),
-            ..network::ChannelOptions::default()
-        },
-    )
-    .await
-}
-
-/// Connects with custom `channel` options, retrying until the cluster is available. The security settings come from
-/// `cluster`.
-pub async fn connect_with_options(
-    cluster: ClusterConnectionConfig,
-    channel: network::ChannelOptions,
-) -> Client {
-    let client_id = channel.client_id.clone();
-    let options = ClientOptions {
-        channel: network::ChannelOptions {
-            security: cluster.security,
-            ..channel
-        },
-        api_timeout: writer::REQUEST_TIMEOUT,
-    };
-
-    let mut has_logged = false;
-    loop {
-        match Client::connect(&cluster.bootstrap, options.clone()).await {
-            Ok(client) => return client,
-            Err(error) if !has_logged => {
-                tracing::info!(%error, "{client_id} is waiting to connect to the cluster");
-                has_logged = true;
-            }
-            Err(_) => {}
-        }
-
-        tokio::time::sleep(CONNECT_RETRY_BACKOFF).await;
-    }
 }
 
 async fn handle_request(
@@ -204,14 +152,6 @@ async fn respond(topic: Arc<SchemasTopic>, user: Arc<User>, request: Request) ->
         };
 
     to_http_response(response)
-}
-
-fn to_http_response(response: rest::Response) -> Response {
-    Response {
-        status: response.status,
-        content_type: response.content_type.map(str::to_owned),
-        body: http_server::Body::from(response.body),
-    }
 }
 
 async fn handle_rest_request(

@@ -3,7 +3,7 @@
 pub(crate) mod writer;
 
 use crate::response_cache::ResponseCache;
-use crate::topic::writer::{QueuedChange, REQUEST_TIMEOUT};
+
 use client::{Client, Error, Isolation, PartitionRecords, ReplayState, StateTopic, read_state};
 use fair_share::Turns;
 use parking_lot::Mutex;
@@ -19,14 +19,14 @@ use types::{ErrorCode, Timestamp};
 /// The name of the schemas topic. It is the same as in Confluent Schema Registry, so that either registry can take over
 /// the other's data.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
-/// Maximum number of changes waiting to be written.
-const MAX_QUEUED_CHANGES: usize = 1024;
 /// Maximum number of changes of one user that are queued or being written. The user's other changes wait.
 const MAX_QUEUED_CHANGES_PER_USER: usize = 4;
 /// How long a request waits for a schema that a mirror is expected to import.
 const MIRRORED_SCHEMA_TIMEOUT: Duration = Duration::from_secs(2);
 /// The ListOffsets timestamp for the end of a partition.
 const LATEST_TIMESTAMP: i64 = -1;
+/// Deadline for responding to a request, regardless of the cluster's state.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Reads a cluster's schemas once. Returns an empty state if the topic does not exist.
 ///
@@ -142,9 +142,8 @@ pub(crate) struct SchemasTopic {
 }
 
 impl SchemasTopic {
-    /// Starts the tasks that consume the topic and write changes.
-    pub(crate) fn open(client: Client) -> Arc<SchemasTopic> {
-        let (change_sender, change_rx) = mpsc::channel(MAX_QUEUED_CHANGES);
+    /// Starts the task that consumes the topic. Changes are queued on `change_sender`.
+    fn follow(client: Client, change_sender: mpsc::Sender<QueuedChange>) -> Arc<SchemasTopic> {
         let topic = Arc::new(SchemasTopic {
             log: StateTopic::new(client, SCHEMAS_TOPIC),
             state: Mutex::default(),
@@ -154,7 +153,6 @@ impl SchemasTopic {
         });
         let followed = Arc::clone(&topic);
         tokio::spawn(async move { followed.log.replay_forever(&*followed).await });
-        tokio::spawn(writer::run(Arc::clone(&topic), change_rx));
         topic
     }
 
@@ -287,4 +285,12 @@ fn reserve_uncommitted_ids(
             }
         }
     }
+}
+
+pub(crate) type ChangeResult = Result<Json, RegistryError>;
+
+/// A queued change and the channel for its result.
+pub(crate) struct QueuedChange {
+    pub(crate) change: RegistryChange,
+    pub(crate) reply: oneshot::Sender<ChangeResult>,
 }

@@ -2,23 +2,26 @@
 //! same permissions as in the cluster. The service asks the cluster to verify credentials and to check permissions, so
 //! users and ACLs are configured only once.
 
+mod config;
 mod login_gate;
+pub(crate) mod ports;
 mod revocation;
 
-use crate::{ClusterConnectionConfig, to_http_response};
-use auth::{Credentials, unverified_user};
-use authorizer::{Operation, Resource};
+use crate::cluster::ClusterConnectionConfig;
+use crate::rest_response::to_http_response;
+use auth::Credentials;
+use authorizer::Resource;
 use axum::Router;
 use axum::extract::State;
 use axum::middleware::{Next, from_fn_with_state};
 use client::{Admin, AuthorizedOperations, Client, ClientOptions};
+pub use config::{AnonymousPolicy, AuditCallback, AuthConfig, AuthzDecision, LoginConfig};
 use http_server::{Request, Response};
 use login_gate::LOGIN_CHECK_INTERVAL;
-pub use login_gate::{FailedLogin, FailedLoginCallback, LoginGate, ServicePort};
-use network::{
-    Channel, ChannelError, ChannelOptions, ClientSecurity, ImpersonatedUser, UserLoginConfig,
-};
+pub use login_gate::LoginGate;
+use network::{Channel, ChannelError, ChannelOptions, ClientSecurity, ImpersonatedUser};
 use parking_lot::Mutex;
+pub use ports::{FailedLogin, FailedLoginCallback, ServicePort};
 use revocation::RevocationWatch;
 use schema_formats::registry::RegistryError;
 use schema_formats::rest::{self, AclResource, RequiredPermission};
@@ -36,121 +39,9 @@ const PERMISSIONS_TTL: Duration = Duration::from_secs(5);
 /// Maximum number of cached users.
 const USERS_MAX: usize = 1_000;
 const MAX_CACHED_PERMISSIONS: usize = 10_000;
-/// The number of characters from the end of a bearer token that are included in the login key, to tell different tokens
-/// apart.
-const TOKEN_SUFFIX_LEN: usize = 16;
 /// The logged length of the name of a resource that was denied. Any user can choose it.
 const LOGGED_RESOURCE_BYTES_MAX: usize = 300;
 const ANONYMOUS_USER: &str = "ANONYMOUS";
-
-/// How a service authenticates its users, and how it connects to the cluster for them.
-#[derive(Clone)]
-pub struct AuthConfig {
-    /// The permissions of requests without credentials.
-    pub anonymous_policy: AnonymousPolicy,
-    /// How credentials are verified. If `None`, they are ignored.
-    pub login_config: Option<LoginConfig>,
-    /// If this service was started by a Kafka node, the settings for connecting to the cluster with that node's
-    /// identity. If they are set, host-based ACLs are checked against the user's real IP address. Otherwise, the
-    /// brokers see the service's IP address.
-    pub node: Option<ClusterConnectionConfig>,
-    /// Callback for each authorization decision. Without one, denials are logged.
-    pub audit_callback: Option<AuditCallback>,
-    /// Callback for each failed login, which is logged in any case.
-    pub failed_login_callback: Option<FailedLoginCallback>,
-}
-
-impl AuthConfig {
-    /// Creates a configuration in which users cannot log in, so every request is anonymous.
-    #[must_use]
-    pub fn without_login(anonymous_policy: AnonymousPolicy) -> AuthConfig {
-        AuthConfig {
-            anonymous_policy,
-            login_config: None,
-            node: None,
-            audit_callback: None,
-            failed_login_callback: None,
-        }
-    }
-}
-
-/// How requests without credentials are treated.
-#[derive(Clone)]
-pub enum AnonymousPolicy {
-    /// Requests without credentials are rejected.
-    Rejected,
-    /// Requests without credentials get the permissions of an unauthenticated client of this cluster.
-    Client(ClusterConnectionConfig),
-    /// Requests without credentials get the service's own permissions.
-    ServicePermissions,
-}
-
-/// The SASL listener that verifies users' credentials.
-#[derive(Clone)]
-pub struct LoginConfig {
-    /// The listener's addresses.
-    pub bootstrap: String,
-    /// The listener's mechanisms. A login tries each one that matches its credentials.
-    pub mechanisms: Vec<UserLoginConfig>,
-    /// The token claim that holds the username.
-    pub subject_claim: String,
-}
-
-impl LoginConfig {
-    /// Returns whether any configured mechanism accepts a username and password, as opposed to only tokens.
-    #[must_use]
-    pub fn accepts_passwords(&self) -> bool {
-        self.mechanisms.iter().any(UserLoginConfig::uses_password)
-    }
-
-    /// Returns the claimed, unverified username.
-    fn claimed_username(&self, credentials: &Credentials) -> String {
-        match credentials {
-            Credentials::Password { user, .. } => user.clone(),
-            // A malformed token needs no special handling here, because the cluster rejects it during login.
-            Credentials::Bearer(token) => {
-                unverified_user(token.expose_secret(), &self.subject_claim).unwrap_or_default()
-            }
-        }
-    }
-
-    /// Returns a key that identifies a login. For tokens the username is not enough, because it is unverified and two
-    /// tokens that claim the same name may belong to different users.
-    fn login_key(&self, credentials: &Credentials) -> String {
-        match credentials {
-            Credentials::Password { user, .. } => user.clone(),
-            Credentials::Bearer(token) => {
-                // Include only the last characters of the token's signature in the key. They distinguish tokens, but
-                // are not enough for an attacker to log in.
-                let token = token.expose_secret();
-                let suffix_start = token.len().saturating_sub(TOKEN_SUFFIX_LEN);
-                let suffix = token.get(suffix_start..).unwrap_or_default();
-
-                format!("{} {suffix}", self.claimed_username(credentials))
-            }
-        }
-    }
-}
-
-/// A callback that receives authorization decisions.
-pub type AuditCallback = Arc<dyn Fn(&AuthzDecision<'_>) + Send + Sync>;
-
-/// An authorization decision.
-#[derive(Clone, Copy, Debug)]
-pub struct AuthzDecision<'a> {
-    /// The service's name in the audit log.
-    pub api: &'static str,
-    /// The user's principal, such as `User:alice`.
-    pub principal: &'a str,
-    /// The client's address.
-    pub client_ip: IpAddr,
-    /// The requested operation.
-    pub operation: Operation,
-    /// The target resource.
-    pub resource: Resource<'a>,
-    /// Whether the operation was allowed.
-    pub is_allowed: bool,
-}
 
 /// The authenticated users of a service.
 pub struct AuthenticatedUsers {
@@ -515,7 +406,7 @@ impl AuthenticatedUsers {
 async fn connect_client(bootstrap: &str, channel: ChannelOptions) -> Result<Client, RegistryError> {
     let options = ClientOptions {
         channel,
-        api_timeout: crate::topic::writer::REQUEST_TIMEOUT,
+        api_timeout: crate::topic::REQUEST_TIMEOUT,
     };
 
     Client::connect(bootstrap, options)

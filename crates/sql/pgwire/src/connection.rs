@@ -95,7 +95,7 @@ pub enum CopyFormat {
     Binary,
 }
 
-/// A client that has completed its [`Handshake`].
+/// A client that has completed its [`crate::Handshake`].
 pub struct Connection {
     user: Option<String>,
     startup_parameters: Vec<(String, String)>,

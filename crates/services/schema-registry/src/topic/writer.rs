@@ -2,21 +2,21 @@
 //! ID, so the first write by an instance fences all the others. A fenced instance reacquires the ID, reads the records
 //! that it missed, and validates its changes again.
 
+use crate::topic::{ChangeResult, QueuedChange, REQUEST_TIMEOUT};
 use crate::topic::{SCHEMAS_TOPIC, SchemasTopic};
 use client::{Error, ErrorCode, Producer, ProducerOptions, ProducerRecord, TransactionOptions};
 use fair_share::Account;
 use schema_formats::registry::{
     Record, RegistryChange, RegistryError, RegistryState, TRANSACTIONAL_ID,
 };
-use serde_json::Value as Json;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 use types::{SeededRng, Timestamp};
 
-/// Deadline for responding to a request, regardless of the cluster's state.
-pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum number of changes waiting to be written.
+const MAX_QUEUED_CHANGES: usize = 1024;
 /// Maximum number of changes in one transaction.
 const MAX_CHANGES_PER_TXN: usize = 100;
 /// Initial upper bound, in ms, of the random backoff before a fenced registry instance reacquires the transactional ID.
@@ -25,16 +25,17 @@ const INITIAL_BACKOFF_MS: u64 = 100;
 /// Maximum backoff, in ms.
 const MAX_BACKOFF_MS: u64 = 1_600;
 
-type ChangeResult = Result<Json, RegistryError>;
+/// Starts the tasks that consume the topic and write changes.
+pub(crate) fn open_topic(client: client::Client) -> Arc<SchemasTopic> {
+    let (change_sender, change_rx) = mpsc::channel(MAX_QUEUED_CHANGES);
+    let topic = SchemasTopic::follow(client, change_sender);
 
-/// A queued change and the channel for its result.
-pub(crate) struct QueuedChange {
-    pub(crate) change: RegistryChange,
-    pub(crate) reply: oneshot::Sender<ChangeResult>,
+    tokio::spawn(run(Arc::clone(&topic), change_rx));
+    topic
 }
 
 /// Writes queued changes until all senders are dropped.
-pub(crate) async fn run(topic: Arc<SchemasTopic>, mut queue: mpsc::Receiver<QueuedChange>) {
+async fn run(topic: Arc<SchemasTopic>, mut queue: mpsc::Receiver<QueuedChange>) {
     let mut writer = Writer {
         topic,
         producer: None,

@@ -4,11 +4,10 @@
 //! [`LoginGate`] decides whether a client needs TLS and a login, what a failed login leaves behind, and how long a
 //! login outlives its password.
 
-use super::{AnonymousPolicy, AuthConfig};
+use crate::users::config::{AnonymousPolicy, AuthConfig};
+use crate::users::ports::{FailedLogin, FailedLoginCallback, ServicePort};
 use http_server::Listener;
-use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// How long the result of a login is trusted. After that, the credentials are verified again.
@@ -17,58 +16,6 @@ pub(crate) const LOGIN_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const FAILED_LOGIN_DELAY: Duration = Duration::from_secs(1);
 /// The recorded length of a user name that has not been verified.
 const CLAIMED_USER_BYTES_MAX: usize = 256;
-
-/// Identifies a listening port by the service that it provides.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum ServicePort {
-    /// The schema registry's REST API.
-    SchemaRegistry,
-    /// The REST proxy.
-    RestProxy,
-    /// The web console.
-    Console,
-    /// ksqlDB's REST API.
-    Sql,
-    /// The PostgreSQL protocol.
-    Postgres,
-}
-
-impl ServicePort {
-    /// Every port. The conformance test of the security rules runs for each of them.
-    pub const ALL: [ServicePort; 5] = [
-        ServicePort::SchemaRegistry,
-        ServicePort::RestProxy,
-        ServicePort::Console,
-        ServicePort::Sql,
-        ServicePort::Postgres,
-    ];
-
-    /// Returns the port's name in log lines, metrics and the audit log.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            ServicePort::SchemaRegistry => "SchemaRegistry",
-            ServicePort::RestProxy => "RestProxy",
-            ServicePort::Console => "Console",
-            ServicePort::Sql => "Sql",
-            ServicePort::Postgres => "Postgres",
-        }
-    }
-}
-
-/// A login with wrong credentials.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct FailedLogin {
-    /// The port that rejected the login.
-    pub port: ServicePort,
-    /// The client's address.
-    pub address: IpAddr,
-    /// The user name that the client sent, cut off after 256 bytes.
-    pub claimed_user: String,
-}
-
-/// A callback that receives failed logins.
-pub type FailedLoginCallback = Arc<dyn Fn(FailedLogin) + Send + Sync>;
 
 /// The login rules of one service port.
 #[derive(Clone)]
@@ -211,7 +158,8 @@ impl Drop for LoginAttempt<'_> {
 #[cfg(test)]
 mod tests {
     use super::{AnonymousPolicy, AuthConfig, LoginGate, ServicePort};
-    use crate::{ClusterConnectionConfig, LoginConfig};
+    use crate::LoginConfig;
+    use crate::cluster::ClusterConnectionConfig;
     use futures_util::FutureExt;
     use parking_lot::Mutex;
     use std::future::{pending, ready};

@@ -3,7 +3,7 @@
 //! The brokers keep such a user's connections open, so a streamed response could otherwise continue forever. The check
 //! runs in its own task, because a response body is polled only as often as its client reads.
 
-use super::LoginGate;
+use super::login_gate::LoginGate;
 use axum::body::{Body, HttpBody};
 use axum::response::Response;
 use futures_util::{FutureExt, StreamExt, stream};
