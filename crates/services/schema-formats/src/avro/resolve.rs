@@ -278,10 +278,7 @@ fn match_writer_fields(
     fields: &[Field],
     written: &[Field],
 ) -> Result<Vec<Option<usize>>, ValidationError> {
-    let mut sources: Vec<Option<usize>> = fields
-        .iter()
-        .map(|field| match_by_alias(field, written))
-        .collect();
+    let mut sources = match_aliases(fields, written);
     let claimed_by_alias: Vec<usize> = sources.iter().flatten().copied().collect();
 
     for (field, source) in fields.iter().zip(&mut sources) {
@@ -306,6 +303,23 @@ fn match_writer_fields(
     }
 
     Ok(sources)
+}
+
+/// Returns, for each reader field, the index of the writer field that it claims by an alias. An alias renames the
+/// writer's field, so if several reader fields claim the same one, only the last gets it.
+fn match_aliases(fields: &[Field], written: &[Field]) -> Vec<Option<usize>> {
+    let mut sources = Vec::with_capacity(fields.len());
+    for field in fields {
+        let source = match_by_alias(field, written);
+        if source.is_some()
+            && let Some(earlier) = sources.iter().position(|claimed| *claimed == source)
+        {
+            sources[earlier] = None;
+        }
+        sources.push(source);
+    }
+
+    sources
 }
 
 /// Returns the writer field that an alias of `field` names, unless the writer has a field with `field`'s own name.

@@ -256,6 +256,22 @@ fn decimal_is_converted_to_reader_scale_unless_digits_would_be_lost() {
 }
 
 #[test]
+fn writer_field_with_two_aliases_goes_to_the_last_reader_field() {
+    let record = |fields: Json| schema(&json!({"type": "record", "name": "R", "fields": fields}));
+    let writer = record(json!([{"name": "x", "type": "int"}]));
+    let read = |first: Json| {
+        let reader = record(json!([first, {"name": "b", "type": "int", "aliases": ["x"]}]));
+        reader.resolve(&writer, Value::Record(vec![Value::Int(7)]))
+    };
+
+    assert_eq!(
+        read(json!({"name": "a", "type": "int", "aliases": ["x"], "default": 1})),
+        Ok(Value::Record(vec![Value::Int(1), Value::Int(7)]))
+    );
+    assert!(read(json!({"name": "a", "type": "int", "aliases": ["x"]})).is_err());
+}
+
+#[test]
 fn avro_decoder_rejects_excessive_nesting_and_invalid_lengths() {
     let list = schema(
         &json!({"type": "record", "name": "L", "fields": [{"name": "next", "type": ["null", "L"]}]}),
