@@ -85,7 +85,7 @@ impl Schema {
     /// # Errors
     /// Returns an error with the path of the invalid part.
     pub fn validate(&self, value: &Json) -> Result<(), ValidationError> {
-        validate::validate(self, value).map_err(ValidationError)
+        validate::validate(self, value).map_err(|rejection| ValidationError(rejection.to_string()))
     }
 
     fn print(&self, is_sorted: bool) -> String {

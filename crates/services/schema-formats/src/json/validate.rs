@@ -25,7 +25,18 @@ const UNSUPPORTED_KEYWORDS: [&str; 4] = [
 const MULTIPLE_OF_TOLERANCE: f64 = 1e-9;
 
 type Object = Map<String, Json>;
-type JsonValidationResult = Result<(), String>;
+type JsonValidationResult = Result<(), Rejection>;
+
+/// Why a value is not accepted.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Rejection {
+    /// The value violates the schema.
+    #[error("{0}")]
+    Mismatch(String),
+    /// The validator cannot tell whether the value matches, because of a limit or of a schema that it cannot apply.
+    #[error("{0}")]
+    Undecided(String),
+}
 
 pub(super) fn validate(schema: &Schema, value: &Json) -> JsonValidationResult {
     Validator {
@@ -50,9 +61,9 @@ impl<'a> Validator<'a> {
         at: &str,
     ) -> JsonValidationResult {
         if self.depth > MAX_DEPTH || self.steps_left == 0 {
-            return Err(
+            return Err(Rejection::Undecided(
                 "validation exceeded the limit on nesting depth or number of steps".to_owned(),
-            );
+            ));
         }
 
         self.depth += 1;
@@ -60,6 +71,21 @@ impl<'a> Validator<'a> {
         let checked = self.check_keywords(subschema, value, at);
         self.depth -= 1;
         checked
+    }
+
+    /// Returns whether a value matches a subschema. Fails if that is undecided, which must not count as a mismatch:
+    /// under a keyword such as `not`, the value would pass unchecked.
+    fn matches(
+        &mut self,
+        subschema: Subschema<'a>,
+        value: &Json,
+        at: &str,
+    ) -> Result<bool, Rejection> {
+        match self.validate_value(subschema, value, at) {
+            Ok(()) => Ok(true),
+            Err(Rejection::Mismatch(_)) => Ok(false),
+            Err(undecided @ Rejection::Undecided(_)) => Err(undecided),
+        }
     }
 
     /// Checks a value against every keyword of a subschema. `at` is the value's JSON pointer, for error messages.
@@ -72,11 +98,16 @@ impl<'a> Validator<'a> {
         let subschema = self
             .schema
             .follow_refs(subschema)
-            .map_err(|invalid| invalid.0)?;
+            .map_err(|invalid| Rejection::Undecided(invalid.0))?;
         let schema = match subschema.json {
             Json::Bool(true) => return Ok(()),
             Json::Object(schema) => schema,
-            _ => return Err(format!("{} is not allowed", path_label(at))),
+            _ => {
+                return Err(Rejection::Mismatch(format!(
+                    "{} is not allowed",
+                    path_label(at)
+                )));
+            }
         };
 
         check_supported(schema)?;
@@ -115,18 +146,18 @@ impl<'a> Validator<'a> {
         }
 
         if let Some(excluded) = schema.get("not") {
-            let outcome = self.validate_value(subschema.child(excluded), value, at);
-            if outcome.is_ok() {
-                return Err(format!(
+            let is_match = self.matches(subschema.child(excluded), value, at)?;
+            if is_match {
+                return Err(Rejection::Mismatch(format!(
                     "{} matches the schema excluded by `not`",
                     path_label(at)
-                ));
+                )));
             }
         }
 
         if let Some(condition) = schema.get("if") {
-            let outcome = self.validate_value(subschema.child(condition), value, at);
-            let branch = if outcome.is_ok() { "then" } else { "else" };
+            let is_match = self.matches(subschema.child(condition), value, at)?;
+            let branch = if is_match { "then" } else { "else" };
             if let Some(branch) = schema.get(branch) {
                 self.validate_value(subschema.child(branch), value, at)?;
             }
@@ -146,21 +177,33 @@ impl<'a> Validator<'a> {
     ) -> JsonValidationResult {
         let mut match_count = 0;
         let mut last_reason = String::new();
+        let mut undecided = None;
         for part in parts {
             match self.validate_value(subschema.child(part), value, at) {
                 Ok(()) => match_count += 1,
-                Err(reason) => last_reason = reason,
+                Err(Rejection::Mismatch(reason)) => last_reason = reason,
+                Err(Rejection::Undecided(reason)) => undecided = Some(reason),
             }
+        }
+
+        // One match satisfies `anyOf`, whatever the outcome of its other parts.
+        if keyword == "anyOf" && match_count > 0 {
+            return Ok(());
+        }
+        if let Some(reason) = undecided {
+            return Err(Rejection::Undecided(reason));
         }
 
         let label = path_label(at);
         if match_count == 0 {
-            return Err(format!(
+            return Err(Rejection::Mismatch(format!(
                 "{label} matches no subschema of {keyword}: {last_reason}"
-            ));
+            )));
         }
-        if match_count > 1 && keyword == "oneOf" {
-            return Err(format!("{label} matches more than one subschema of oneOf"));
+        if match_count > 1 {
+            return Err(Rejection::Mismatch(format!(
+                "{label} matches more than one subschema of oneOf"
+            )));
         }
 
         Ok(())
@@ -187,8 +230,8 @@ impl<'a> Validator<'a> {
         if let Some(expected) = schema.get("contains") {
             let mut match_count = 0;
             for item in items {
-                let outcome = self.validate_value(subschema.child(expected), item, at);
-                if outcome.is_ok() {
+                let is_match = self.matches(subschema.child(expected), item, at)?;
+                if is_match {
                     match_count += 1;
                 }
             }
@@ -244,9 +287,9 @@ impl<'a> Validator<'a> {
 fn check_supported(schema: &Object) -> JsonValidationResult {
     for keyword in UNSUPPORTED_KEYWORDS {
         if schema.contains_key(keyword) {
-            return Err(format!(
+            return Err(Rejection::Undecided(format!(
                 "the schema uses {keyword}, which the validator does not support"
-            ));
+            )));
         }
     }
 
@@ -258,13 +301,19 @@ fn check_allowed_values(schema: &Object, value: &Json, at: &str) -> JsonValidati
     if let Some(Json::Array(allowed)) = schema.get("enum")
         && !allowed.iter().any(|allowed| json_equal(allowed, value))
     {
-        return Err(format!("{} is not one of the enum values", path_label(at)));
+        return Err(Rejection::Mismatch(format!(
+            "{} is not one of the enum values",
+            path_label(at)
+        )));
     }
 
     if let Some(constant) = schema.get("const")
         && !json_equal(constant, value)
     {
-        return Err(format!("{} must be {constant}", path_label(at)));
+        return Err(Rejection::Mismatch(format!(
+            "{} must be {constant}",
+            path_label(at)
+        )));
     }
 
     Ok(())
@@ -277,7 +326,10 @@ fn check_unique_items(schema: &Object, items: &[Json], at: &str) -> JsonValidati
 
     for (index, item) in items.iter().enumerate() {
         if items[..index].iter().any(|other| json_equal(other, item)) {
-            return Err(format!("{} has duplicate items", path_label(at)));
+            return Err(Rejection::Mismatch(format!(
+                "{} has duplicate items",
+                path_label(at)
+            )));
         }
     }
 
@@ -305,10 +357,10 @@ fn check_contains_count(schema: &Object, count: u64, at: &str) -> JsonValidation
         .unwrap_or(u64::MAX);
 
     if count < min || count > max {
-        return Err(format!(
+        return Err(Rejection::Mismatch(format!(
             "{} has {count} items matching `contains`, outside the allowed range",
             path_label(at)
-        ));
+        )));
     }
 
     Ok(())
@@ -316,7 +368,7 @@ fn check_contains_count(schema: &Object, count: u64, at: &str) -> JsonValidation
 
 /// Returns the schemas that apply to the property `name`: those that declare it or match it by pattern, or else
 /// `additionalProperties`.
-fn property_schemas<'a>(schema: &'a Object, name: &str) -> Result<Vec<&'a Json>, String> {
+fn property_schemas<'a>(schema: &'a Object, name: &str) -> Result<Vec<&'a Json>, Rejection> {
     let mut schemas = Vec::new();
     if let Some(Json::Object(properties)) = schema.get("properties") {
         schemas.extend(properties.get(name));
@@ -357,7 +409,10 @@ fn check_type(schema: &Object, value: &Json, at: &str) -> JsonValidationResult {
         None => Ok(()),
         Some(Json::Array(names)) if names.iter().any(|name| has_type(value, name)) => Ok(()),
         Some(name) if has_type(value, name) => Ok(()),
-        Some(expected) => Err(format!("{} must be {expected}", path_label(at))),
+        Some(expected) => Err(Rejection::Mismatch(format!(
+            "{} must be {expected}",
+            path_label(at)
+        ))),
     }
 }
 
@@ -380,11 +435,11 @@ fn check_number(schema: &Object, number: f64, at: &str) -> JsonValidationResult 
     // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are booleans that modify `minimum` and `maximum`.
     let is_exclusive = |keyword: &str| schema.get(keyword) == Some(&Json::Bool(true));
     let violation = |keyword: &str| {
-        Err(format!(
+        Err(Rejection::Mismatch(format!(
             "{} violates {keyword} {}",
             path_label(at),
             schema[keyword]
-        ))
+        )))
     };
 
     if let Some(min) = limit("minimum")
@@ -427,9 +482,10 @@ fn check_text(schema: &Object, text: &str, at: &str) -> JsonValidationResult {
         at,
     )?;
     match schema.get("pattern").and_then(Json::as_str) {
-        Some(pattern) if !is_match(pattern, text)? => {
-            Err(format!("{} does not match {pattern}", path_label(at)))
-        }
+        Some(pattern) if !is_match(pattern, text)? => Err(Rejection::Mismatch(format!(
+            "{} does not match {pattern}",
+            path_label(at)
+        ))),
         _ => Ok(()),
     }
 }
@@ -446,7 +502,10 @@ fn check_count(
     let is_too_many = limit(max).is_some_and(|max| count as f64 > max);
 
     if is_too_few || is_too_many {
-        return Err(format!("{} has {count} {unit}", path_label(at)));
+        return Err(Rejection::Mismatch(format!(
+            "{} has {count} {unit}",
+            path_label(at)
+        )));
     }
     Ok(())
 }
@@ -459,13 +518,19 @@ fn check_required(names: Option<&Json>, object: &Object, at: &str) -> JsonValida
         .filter_map(Json::as_str);
     match names.find(|name| !object.contains_key(*name)) {
         None => Ok(()),
-        Some(name) => Err(format!("{} is missing {name}", path_label(at))),
+        Some(name) => Err(Rejection::Mismatch(format!(
+            "{} is missing {name}",
+            path_label(at)
+        ))),
     }
 }
 
-fn is_match(pattern: &str, text: &str) -> Result<bool, String> {
-    let pattern = regex::Regex::new(pattern)
-        .map_err(|error| format!("the schema's pattern is invalid or unsupported: {error}"))?;
+fn is_match(pattern: &str, text: &str) -> Result<bool, Rejection> {
+    let pattern = regex::Regex::new(pattern).map_err(|error| {
+        Rejection::Undecided(format!(
+            "the schema's pattern is invalid or unsupported: {error}"
+        ))
+    })?;
     Ok(pattern.is_match(text))
 }
 
@@ -487,4 +552,32 @@ fn json_equal(one: &Json, other: &Json) -> bool {
 
 fn path_label(at: &str) -> &str {
     if at.is_empty() { "the value" } else { at }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Schema;
+    use serde_json::{Value as Json, json};
+
+    fn accepts(schema: &Json, value: &Json) -> bool {
+        let schema = Schema::parse(&schema.to_string(), &[]).expect("the schema should parse");
+        schema.validate(value).is_ok()
+    }
+
+    #[test]
+    fn undecided_subschema_is_not_a_mismatch() {
+        let unsupported = json!({"unevaluatedProperties": false});
+        for schema in [
+            json!({"not": unsupported}),
+            json!({"not": {"anyOf": [unsupported, false]}}),
+            json!({"if": unsupported, "then": false}),
+            json!({"oneOf": [unsupported, true]}),
+            json!({"contains": unsupported, "minContains": 0, "maxContains": 0}),
+        ] {
+            assert!(!accepts(&schema, &json!([{}])), "{schema}");
+        }
+
+        assert!(accepts(&json!({"anyOf": [unsupported, true]}), &json!({})));
+        assert!(accepts(&json!({"not": {"type": "string"}}), &json!({})));
+    }
 }
