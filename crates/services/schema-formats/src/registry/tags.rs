@@ -71,7 +71,7 @@ fn change_tags(
             .pointer("/schemaEntity/entityPath")
             .and_then(Json::as_str)
             .unwrap_or_default();
-        let Some(entity) = find_record_or_field(schema, "", path) else {
+        let Some(entity) = find_record_or_field(schema, path) else {
             return Err(RegistryError::invalid_schema(format!(
                 "path '{path}' not found in the schema"
             )));
@@ -102,50 +102,51 @@ fn tag_list(json: Option<&Json>) -> Vec<Json> {
 }
 
 /// Finds the record or field at a path such as `ns.Order.total`.
-fn find_record_or_field<'a>(
-    json: &'a mut Json,
-    space: &str,
-    path: &str,
-) -> Option<&'a mut Map<String, Json>> {
-    let object = match json {
-        Json::Object(object) => object,
-        Json::Array(branches) => {
-            return branches
-                .iter_mut()
-                .find_map(|branch| find_record_or_field(branch, space, path));
-        }
-        _ => return None,
-    };
+fn find_record_or_field<'a>(schema: &'a mut Json, path: &str) -> Option<&'a mut Map<String, Json>> {
+    let pointer = pointer_in_type(schema, "", path)?;
+    schema.pointer_mut(&pointer)?.as_object_mut()
+}
 
-    let (space, full_name) = namespace_and_full_name(object, space);
+/// Returns the JSON pointer from a type in the namespace `space` to the record or field at `path`.
+fn pointer_in_type(json: &Json, space: &str, path: &str) -> Option<String> {
+    match json {
+        Json::Object(object) => pointer_in_object(object, space, path),
+        Json::Array(branches) => branches.iter().enumerate().find_map(|(index, branch)| {
+            let rest = pointer_in_type(branch, space, path)?;
+            Some(format!("/{index}{rest}"))
+        }),
+        _ => None,
+    }
+}
+
+/// Returns the JSON pointer from a type that is written as an object to the record or field at `path`.
+fn pointer_in_object(object: &Map<String, Json>, enclosing: &str, path: &str) -> Option<String> {
+    let (space, full_name) = namespace_and_full_name(object, enclosing);
     if full_name == path && !full_name.is_empty() {
-        return Some(object);
+        return Some(String::new());
     }
 
     for keyword in ["items", "values", "type"] {
-        if contains_path(object.get(keyword), &space, path) {
-            return find_record_or_field(object.get_mut(keyword)?, &space, path);
+        if let Some(inner) = object.get(keyword)
+            && let Some(rest) = pointer_in_type(inner, &space, path)
+        {
+            return Some(format!("/{keyword}{rest}"));
         }
     }
 
     let field_name = path
         .strip_prefix(&full_name)
         .and_then(|rest| rest.strip_prefix('.'));
-    for field in object.get_mut("fields")?.as_array_mut()? {
+    for (index, field) in object.get("fields")?.as_array()?.iter().enumerate() {
         if field_name.is_some() && field["name"].as_str() == field_name {
-            return field.as_object_mut();
+            return Some(format!("/fields/{index}"));
         }
-        if contains_path(field.get("type"), &space, path) {
-            return find_record_or_field(field.get_mut("type")?, &space, path);
+        if let Some(rest) = pointer_in_type(&field["type"], &space, path) {
+            return Some(format!("/fields/{index}/type{rest}"));
         }
     }
 
     None
-}
-
-/// Returns whether a type has a record or field at `path`. Searches a copy, because the search borrows mutably.
-fn contains_path(json: Option<&Json>, space: &str, path: &str) -> bool {
-    json.is_some_and(|json| find_record_or_field(&mut json.clone(), space, path).is_some())
 }
 
 /// Returns the namespace and the full name of a type that is defined within the namespace `enclosing`.
@@ -165,4 +166,27 @@ fn namespace_and_full_name(object: &Map<String, Json>, enclosing: &str) -> (Stri
         format!("{space}.{name}")
     };
     (space.to_owned(), full_name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::find_record_or_field;
+    use serde_json::json;
+
+    #[test]
+    fn deeply_nested_field_is_found_in_one_pass() {
+        let field = json!({"name": "total", "type": "int"});
+        let order = json!({"type": "record", "name": "Order", "fields": [field]});
+        let mut nested = json!(["null", order]);
+        for _ in 0..60 {
+            nested = json!({"type": "array", "items": nested});
+        }
+        let fields = json!([{"name": "orders", "type": nested}]);
+        let mut schema =
+            json!({"type": "record", "name": "R", "namespace": "ns", "fields": fields});
+
+        let total = find_record_or_field(&mut schema, "ns.Order.total").cloned();
+        assert_eq!(total.as_ref(), field.as_object());
+        assert!(find_record_or_field(&mut schema, "ns.Order.tax").is_none());
+    }
 }
