@@ -403,9 +403,7 @@ impl LaunchConfig {
                 })?;
                 Ok(self.address())
             }
-            BrokerKind::Thalweg => running.await_line(CLIENT_DEADLINE, |line| {
-                line.strip_prefix("ready ").map(str::to_owned)
-            }),
+            BrokerKind::Thalweg => running.await_ready(),
         }
     }
 
@@ -476,4 +474,14 @@ impl Node {
     pub fn kill(self) -> Result<(), TestError> {
         self.child.kill()
     }
+}
+
+/// Returns the command that runs a single Thalweg node in `dir`, on a free port. Unlike a [`LaunchConfig`], it leaves
+/// every config at its default.
+pub fn single_node_command(binary: &Path, dir: &Path) -> Command {
+    let mut command = Command::new(binary);
+    command
+        .args(["server", "--data", "data", "--listen", "127.0.0.1:0"])
+        .current_dir(dir);
+    command
 }

@@ -3,7 +3,7 @@
 //! A process that is still running when its handle is dropped is killed. Processes are always killed by PID, never by
 //! name.
 
-use crate::error::{ErrorContext, TestError, fail};
+use crate::error::{ErrorContext, TestError, ensure, fail};
 pub use rustix::process::Signal;
 use rustix::process::{Pid, kill_process};
 use std::fs::File;
@@ -260,9 +260,26 @@ impl ChildProcess {
         })
     }
 
+    /// Starts a Thalweg node or service, and waits until it is ready. Returns the process and its address.
+    pub fn start_until_ready(
+        command: &mut Command,
+        log: &Path,
+    ) -> Result<(ChildProcess, String), TestError> {
+        let process = ChildProcess::start(command, log)?;
+        let address = process.await_ready()?;
+        Ok((process, address))
+    }
+
     /// Returns the process ID.
     pub fn pid(&self) -> u32 {
         self.child.id()
+    }
+
+    /// Waits for the `ready` line of a Thalweg node or service, and returns the address in it.
+    pub fn await_ready(&self) -> Result<String, TestError> {
+        self.await_line(CLIENT_DEADLINE, |line| {
+            line.strip_prefix("ready ").map(str::to_owned)
+        })
     }
 
     /// Waits for the first output line, past or future, for which `pick` returns a value.
@@ -408,6 +425,15 @@ impl ChildProcess {
         send_signal(self.child.id(), which)?;
         self.await_exit(deadline)?;
         reap(&mut self.child)
+    }
+
+    /// Sends SIGTERM. Fails unless the process exits in time with status 0.
+    pub fn stop(self) -> Result<(), TestError> {
+        let name = self.name.clone();
+        let status = self.terminate(CLIENT_DEADLINE)?;
+        ensure(status.success(), || {
+            format!("{name}: exited with {status} after SIGTERM")
+        })
     }
 
     /// Waits for a process that is exiting, and returns its exit status.

@@ -258,7 +258,7 @@ impl<'a> Cluster<'a> {
             }
             (NodeFault::Terminate, _) => {
                 std::mem::swap(&mut member.plan.binary, &mut member.binary_after_restart);
-                return member.process.take().map_or(Ok(()), terminate);
+                return member.process.take().map_or(Ok(()), ChildProcess::stop);
             }
             (NodeFault::PowerLoss(mode) | NodeFault::ClusterPowerLoss(mode), _) => {
                 return cut_power(std::slice::from_mut(member), mode);
@@ -487,15 +487,8 @@ impl<'a> Cluster<'a> {
             .filter_map(|member| member.process.take())
             .collect();
         running.iter().try_for_each(ChildProcess::send_sigterm)?;
-        running.into_iter().try_for_each(terminate)
+        running.into_iter().try_for_each(ChildProcess::stop)
     }
-}
-
-fn terminate(node: ChildProcess) -> Result<(), TestError> {
-    let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || {
-        format!("a node exited with {status} after SIGTERM")
-    })
 }
 
 /// Cuts the power of `members`. Their processes are suspended first; otherwise they could report the disk failure,

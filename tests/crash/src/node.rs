@@ -1,6 +1,6 @@
 //! The node under test. It restarts on the same data directories, each time on a new port.
 
-use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::error::{TestError, ensure};
 use conformance::external_tools;
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, Signal, last_lines, now, run_unchecked};
 use std::path::{Path, PathBuf};
@@ -85,10 +85,7 @@ impl LaunchConfig {
             command.args(["--sql", &format!("127.0.0.1:{port}")]);
         }
         let started = now();
-        let process = ChildProcess::start(&mut command, &self.log)?;
-        let address = process.await_line(CLIENT_DEADLINE, |line| {
-            line.strip_prefix("ready ").map(str::to_owned)
-        })?;
+        let (process, address) = ChildProcess::start_until_ready(&mut command, &self.log)?;
         Ok(Node {
             address,
             process,
@@ -129,13 +126,7 @@ impl LaunchConfig {
 impl Node {
     /// Sends SIGTERM. Fails unless the node exits in time with status 0.
     pub fn stop(self) -> Result<(), TestError> {
-        let status = self
-            .process
-            .terminate(CLIENT_DEADLINE)
-            .context("stopping the node")?;
-        ensure(status.success(), || {
-            format!("the node exited with {status} after SIGTERM")
-        })
+        self.process.stop()
     }
 
     /// Sends SIGQUIT to make the node log its state, and returns the end of its log. Used to diagnose a test whose

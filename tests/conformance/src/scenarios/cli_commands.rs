@@ -375,9 +375,7 @@ pub(super) fn signals_cause_clean_shutdown(context: &ScenarioContext<'_>) -> Res
             .args(["server", "--listen", "127.0.0.1:0", "--data"])
             .arg(&data);
         let node = ChildProcess::start(&mut command, &context.path("node.log"))?;
-        node.await_line(CLIENT_DEADLINE, |line| {
-            line.starts_with("ready ").then_some(())
-        })?;
+        node.await_ready()?;
         let status = node.terminate_with(signal, CLIENT_DEADLINE)?;
         ensure(status.success(), || {
             format!("the node exited with {status} after {signal:?}")

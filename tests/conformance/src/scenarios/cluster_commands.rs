@@ -44,10 +44,10 @@ pub(super) fn commands_manage_cluster(context: &ScenarioContext<'_>) -> Result<(
     cli.run_for_stdout(&["cluster", "move", "pair", "--to", "2,3", "--execute"])?;
     await_replicas(&all, "pair", |replicas| replicas == [[2, 3]])?;
 
-    stop_node(third)?;
+    third.stop()?;
     check_offline_node_reported(cli).context("without node 3")?;
     check_cancel_reassignment(&all[..2]).context("reassigning to node 3")?;
-    stop_node(second)?;
+    second.stop()?;
     let third = plans[2].launch(context)?;
     plans[2].await_ready(&third)?;
     check_unclean_election(cli, &pair).context("without node 2")?;
@@ -84,13 +84,6 @@ fn format_nodes(context: &ScenarioContext<'_>) -> Result<Vec<LaunchConfig>, Test
         .iter()
         .try_for_each(|plan| plan.format_storage(context, &[]))?;
     Ok(plans)
-}
-
-fn stop_node(node: ChildProcess) -> Result<(), TestError> {
-    let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || {
-        format!("a node exited with {status} after SIGTERM")
-    })
 }
 
 /// Creates a topic and produces records to all its partitions. Returns the records as sorted lines of text.

@@ -17,7 +17,7 @@ use browser::Browser;
 use conformance::error::{ErrorContext, TestError, fail};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
-use conformance::node::{BrokerKind, LaunchConfig};
+use conformance::node::{BrokerKind, LaunchConfig, single_node_command};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, run};
 use std::fmt::Write;
 use std::path::Path;
@@ -36,20 +36,9 @@ pub(super) fn pages_work_in_browser(context: &ScenarioContext<'_>) -> Result<(),
         super::metrics::reserve_address(context)?,
         super::metrics::reserve_address(context)?,
     );
-    let mut command = Command::new(&exe);
-    command.args([
-        "server",
-        "--data",
-        "data",
-        "--listen",
-        "127.0.0.1:0",
-        "--console",
-        &console,
-    ]);
-    let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let mut command = single_node_command(&exe, &context.dir);
+    command.args(["--console", &console]);
+    let (node, address) = ChildProcess::start_until_ready(&mut command, &context.path("node.log"))?;
     create_test_data(context, &exe, &address)?;
     let mut command = Command::new(&exe);
     command.args([
@@ -65,9 +54,7 @@ pub(super) fn pages_work_in_browser(context: &ScenarioContext<'_>) -> Result<(),
         "rides:value.driver",
     ]);
     let other = ChildProcess::start(&mut command, &context.path("console.log"))?;
-    other.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    other.await_ready()?;
 
     let secured = super::metrics::reserve_address(context)?;
     let (issuer, provider) = start_identity_provider(context, &exe)?;
@@ -108,20 +95,12 @@ fn start_cluster(
     let plans: Result<Vec<LaunchConfig>, TestError> = (0..3)
         .map(|_| context.launch_config_for(BrokerKind::Thalweg))
         .collect();
-    let mut plans = LaunchConfig::static_cluster(plans?);
+    let mut plans = plans?;
     let first = plans.remove(0).with_args(&["--console", console]);
     plans.insert(0, first);
-    plans
-        .iter()
-        .try_for_each(|plan| plan.format_storage(context, &[]))?;
-    let nodes: Result<Vec<ChildProcess>, TestError> =
-        plans.iter().map(|plan| plan.launch(context)).collect();
-    let nodes = nodes?;
-    let addresses: Result<Vec<String>, TestError> = plans
-        .iter()
-        .zip(&nodes)
-        .map(|(plan, node)| plan.await_ready(node))
-        .collect();
+    let (plans, nodes) = LaunchConfig::start_cluster(plans, context)?;
+
+    let addresses: Vec<String> = plans.iter().map(LaunchConfig::address).collect();
     let mut create = Command::new(binary);
     create.args([
         "topic",
@@ -132,7 +111,7 @@ fn start_cluster(
         "--replication-factor",
         "3",
     ]);
-    run(create.args(["-b", &addresses?.join(",")]), CLIENT_DEADLINE)?;
+    run(create.args(["-b", &addresses.join(",")]), CLIENT_DEADLINE)?;
     Ok(nodes)
 }
 
@@ -204,9 +183,7 @@ fn start_node_with_auth(
         command.current_dir(&context.dir),
         &context.path("secured.log"),
     )?;
-    node.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    node.await_ready()?;
     Ok(node)
 }
 

@@ -5,7 +5,7 @@ use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
-use conformance::node::BrokerKind;
+use conformance::node::{BrokerKind, single_node_command};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, now, run};
 use conformance::table_peer::TablePeer;
 use conformance::wire;
@@ -153,26 +153,15 @@ pub(super) fn all_tools_report_correct_lag(context: &ScenarioContext<'_>) -> Res
         external_tools::browser_script("lags.mjs")?,
     );
     let [console, metrics] = [(); 2].map(|()| format!("127.0.0.1:{}", context.reserve_port()));
-    let mut command = Command::new(&exe);
-    command.args([
-        "server",
-        "--data",
-        "data",
-        "--listen",
-        "127.0.0.1:0",
-        "--console",
-        &console,
-    ]);
+    let mut command = single_node_command(&exe, &context.dir);
+    command.args(["--console", &console]);
     command.args([
         "--set",
         &format!("thalweg.metrics.listen={metrics}"),
         "--set",
         "log.cleaner.backoff.ms=20",
     ]);
-    let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let (node, address) = ChildProcess::start_until_ready(&mut command, &context.path("node.log"))?;
     let thalweg = |args: &[&str]| {
         run(
             Command::new(&exe).args(args).args(["-b", &address]),
@@ -248,10 +237,7 @@ pub(super) fn all_tools_report_correct_lag(context: &ScenarioContext<'_>) -> Res
         )?;
     }
     drop(java);
-    let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || {
-        format!("the node exited with {status}")
-    })
+    node.stop()
 }
 
 /// Expands repetitions such as `30*WORD` in a command.

@@ -154,9 +154,7 @@ pub(super) fn temporary_node_runs_alone(ctx: &ScenarioContext<'_>) -> Result<(),
     )?;
 
     let dev = ChildProcess::start(&mut dev_command("--free-ports"), &ctx.path("dev.log"))?;
-    dev.await_line(CLIENT_DEADLINE, |line| {
-        line.starts_with("ready ").then_some(())
-    })?;
+    dev.await_ready()?;
     dev.await_line(CLIENT_DEADLINE, |line| {
         line.starts_with("Running without SQL").then_some(())
     })?;

@@ -127,10 +127,7 @@ pub(super) fn examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Result<(), Tes
     for setting in AUTHORIZER_CONFIGS {
         command.args(["--set", setting]);
     }
-    let node = ChildProcess::start(&mut command, &ctx.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let (node, address) = ChildProcess::start_until_ready(&mut command, &ctx.path("node.log"))?;
     let path = format!(
         "{}:{}",
         bin.display(),
@@ -154,10 +151,7 @@ pub(super) fn examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Result<(), Tes
         }
     }
     queries::check_exactly_once_after_kill(&reader)?;
-    let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || {
-        format!("the node exited with {status}")
-    })?;
+    node.stop()?;
     cluster::run_cluster_page(&reader)
 }
 
@@ -291,9 +285,7 @@ impl GuideRunner<'_> {
         shell.args(["-c", &format!("exec {text}")]);
         let node =
             ChildProcess::start(&mut self.with_dir_and_env(shell), &self.ctx.path("own.log"))?;
-        node.await_line(CLIENT_DEADLINE, |line| {
-            line.starts_with("ready ").then_some(())
-        })?;
+        node.await_ready()?;
         Ok(node)
     }
 
@@ -307,10 +299,7 @@ impl GuideRunner<'_> {
         };
         let node = self.spawn_shell(&format!("{text} {free_port}"))?;
         self.last_output.replace(node.output_text());
-        let status = node.terminate(CLIENT_DEADLINE)?;
-        ensure(status.success(), || {
-            format!("the node exited with {status}")
-        })
+        node.stop()
     }
 
     /// Runs one of the guide's sample programs. Each sample produces one example record (a ride in Lagos) and prints

@@ -5,7 +5,7 @@ use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
-use conformance::node::BrokerKind;
+use conformance::node::{BrokerKind, single_node_command};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, run, run_unchecked};
 use serde_json::Value;
 use std::path::Path;
@@ -27,21 +27,10 @@ pub(super) fn rest_state_outlives_requests(context: &ScenarioContext<'_>) -> Res
         thalweg_binary(context)?,
         super::metrics::reserve_address(context)?,
     );
-    let mut command = Command::new(&exe);
-    command.args([
-        "server",
-        "--data",
-        "data",
-        "--listen",
-        "127.0.0.1:0",
-        "--rest-proxy",
-        &proxy,
-    ]);
+    let mut command = single_node_command(&exe, &context.dir);
+    command.args(["--rest-proxy", &proxy]);
     command.args(["--set", "group.initial.rebalance.delay.ms=500"]);
-    let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let (node, address) = ChildProcess::start_until_ready(&mut command, &context.path("node.log"))?;
     let request = |path: &str, kind: &str, body: &str| {
         let mut command = Command::new("curl");
         command.args(["-sSf", &format!("http://{proxy}{path}")]);
@@ -88,10 +77,7 @@ pub(super) fn rest_state_outlives_requests(context: &ScenarioContext<'_>) -> Res
             ensure(output == expected, || {
                 format!("unexpected records: {output}")
             })?;
-            let status = node.terminate(CLIENT_DEADLINE)?;
-            return ensure(status.success(), || {
-                format!("the node exited with {status}")
-            });
+            return node.stop();
         }
     }
     fail("the consumer received no records".to_owned())
@@ -237,10 +223,10 @@ fn start_secure_node(
     ] {
         command.args(["--set", config]);
     }
-    let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let (node, address) = ChildProcess::start_until_ready(
+        command.current_dir(&context.dir),
+        &context.path("node.log"),
+    )?;
     Ok((node, address.replace("127.0.0.1", "localhost")))
 }
 
@@ -344,10 +330,7 @@ pub(super) fn services_use_cluster_auth(context: &ScenarioContext<'_>) -> Result
     ensure(output == "401", || {
         format!("after replacing the certificate: {output}")
     })?;
-    let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || {
-        format!("the node exited with {status}")
-    })
+    node.stop()
 }
 
 /// A web page can stream a topic as server-sent events and resume where it left off. Each service's OpenAPI document
@@ -363,13 +346,9 @@ pub(super) fn sse_and_openapi(context: &ScenarioContext<'_>) -> Result<(), TestE
         super::metrics::reserve_address(context)?,
         super::metrics::reserve_address(context)?,
     );
-    let mut command = Command::new(&exe);
-    command.args(["server", "--data", "data", "--listen", "127.0.0.1:0"]);
+    let mut command = single_node_command(&exe, &context.dir);
     command.args(["--schema-registry", &registry, "--rest-proxy", &proxy]);
-    let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let (node, address) = ChildProcess::start_until_ready(&mut command, &context.path("node.log"))?;
     let curl = |words: &[&str]| {
         run(Command::new("curl").arg("-s").args(words), CLIENT_DEADLINE)
             .map(|output| output.stdout_text())
@@ -434,10 +413,7 @@ pub(super) fn sse_and_openapi(context: &ScenarioContext<'_>) -> Result<(), TestE
     })?;
     second.send_sigkill()?;
     check_openapi_documents(context, &registry, (&proxy, &cluster))?;
-    let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || {
-        format!("the node exited with {status}")
-    })
+    node.stop()
 }
 
 /// Checks that a standard OpenAPI validator accepts both documents, and that every operation in the proxy's document is

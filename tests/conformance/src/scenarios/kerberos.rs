@@ -249,9 +249,7 @@ impl KerberosCluster {
             return Ok(());
         }
         for node in &self.nodes {
-            let address = node.await_line(CLIENT_DEADLINE, |line| {
-                line.strip_prefix("ready ").map(str::to_owned)
-            })?;
+            let address = node.await_ready()?;
             let port = address.rsplit(':').next().unwrap_or_default();
             let list =
                 format!("thalweg acl list -b localhost:{port} --command-config admin.properties");

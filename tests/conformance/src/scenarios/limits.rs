@@ -79,10 +79,7 @@ pub(super) fn shutdown_with_low_fd_limit(context: &ScenarioContext<'_>) -> Resul
     command
         .args(["server", "--listen", "127.0.0.1:0", "--data"])
         .arg(context.path("data"));
-    let node = ChildProcess::start(&mut command, &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let (node, address) = ChildProcess::start_until_ready(&mut command, &context.path("node.log"))?;
     let create = [
         "topic",
         "create",
@@ -109,10 +106,7 @@ pub(super) fn shutdown_with_low_fd_limit(context: &ScenarioContext<'_>) -> Resul
         Command::new(&binary).args(produce).arg(&file),
         CLIENT_DEADLINE,
     )?;
-    let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || {
-        format!("the node exited with {status} after SIGTERM")
-    })
+    node.stop()
 }
 
 /// A fetch at the log end offset with a maximum wait of several minutes must return as soon as a record arrives.

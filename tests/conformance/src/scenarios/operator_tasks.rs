@@ -79,9 +79,7 @@ pub(super) fn demo_hints_are_runnable(context: &ScenarioContext<'_>) -> Result<(
         .args(["demo", "--records", "5000", "--listen", "127.0.0.1:0"])
         .env("TMPDIR", &dir);
     let demo = ChildProcess::start(&mut command, &context.path("demo.log"))?;
-    demo.await_line(CLIENT_DEADLINE, |line| {
-        line.starts_with("ready ").then_some(())
-    })?;
+    demo.await_ready()?;
     let output = demo.output_text();
     let hints: Vec<&str> = output
         .lines()
@@ -272,16 +270,13 @@ impl CustomArgsNode {
             .args(["server", "--listen", "127.0.0.1:0", "--data"])
             .arg(data)
             .args(further);
-        let process = ChildProcess::start(&mut command, &context.path("own.log"))?;
-        let address = process.await_line(CLIENT_DEADLINE, |line| {
-            line.strip_prefix("ready ").map(str::to_owned)
-        })?;
+        let (process, address) =
+            ChildProcess::start_until_ready(&mut command, &context.path("own.log"))?;
         Ok(CustomArgsNode { process, address })
     }
 
     fn stop(self) -> Result<(), TestError> {
-        let status = self.process.terminate(CLIENT_DEADLINE)?;
-        ensure(status.success(), || format!("a node exited with {status}"))
+        self.process.stop()
     }
 }
 

@@ -65,11 +65,10 @@ impl Node {
                 .iter()
                 .flat_map(|config| ["--set", config]),
         );
-        let process =
-            ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-        let bootstrap = process.await_line(CLIENT_DEADLINE, |line| {
-            line.strip_prefix("ready ").map(str::to_owned)
-        })?;
+        let (process, bootstrap) = ChildProcess::start_until_ready(
+            command.current_dir(&context.dir),
+            &context.path("node.log"),
+        )?;
         let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=\
             org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"a:dmin\";\n";
         std::fs::write(context.path("admin.properties"), login)
@@ -151,10 +150,7 @@ impl Node {
     /// Stops the node and checks its audit log. Each element of `denials` is a list of words that must all appear in
     /// one log entry about a denied request.
     fn stop_and_check_audit_log(self, denials: &[&[&str]]) -> Result<(), TestError> {
-        let status = self.process.terminate(CLIENT_DEADLINE)?;
-        ensure(status.success(), || {
-            format!("the node exited with {status}")
-        })?;
+        self.process.stop()?;
         let audit = read_audit_log(&self.dir)?;
         denials.iter().try_for_each(|words| {
             ensure(has_denial(&audit, words), || {

@@ -25,9 +25,7 @@ impl<'c> Shell<'c> {
         let address = super::metrics::reserve_address(context)?;
         let mut command = cli.build_command(&[service, "--listen", &address]);
         let process = ChildProcess::start(&mut command, &context.path(&format!("{service}.log")))?;
-        process.await_line(CLIENT_DEADLINE, |line| {
-            line.starts_with("ready ").then_some(())
-        })?;
+        process.await_ready()?;
         Ok((
             Shell {
                 cli,

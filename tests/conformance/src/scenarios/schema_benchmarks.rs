@@ -3,7 +3,7 @@
 use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::node::BrokerKind;
+use conformance::node::{BrokerKind, single_node_command};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, cpu_seconds, now, run};
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Read, Write as _};
@@ -27,13 +27,9 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
         super::metrics::reserve_address(context)?,
         super::metrics::reserve_address(context)?,
     );
-    let mut command = Command::new(&exe);
-    command.args(["server", "--data", "data", "--listen", "127.0.0.1:0"]);
+    let mut command = single_node_command(&exe, &context.dir);
     command.args(["--schema-registry", &registry, "--rest-proxy", &proxy]);
-    let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let (node, address) = ChildProcess::start_until_ready(&mut command, &context.path("node.log"))?;
     // Runs a `thalweg` command and returns the CPU time that the command's process used.
     let thalweg = |line: &str| {
         let line = format!("{} {line} && times", exe.display());
@@ -99,10 +95,7 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
         rate(by_client),
         by_client / by_http
     ));
-    let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || {
-        format!("the node exited with {status}")
-    })
+    node.stop()
 }
 
 /// Generates schemas in the format of `thalweg schema export`, each with its own subject and ten fields.

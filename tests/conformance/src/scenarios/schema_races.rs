@@ -40,23 +40,11 @@ pub(super) fn concurrent_registrations(context: &ScenarioContext<'_>) -> Result<
             .with_args(&["--schema-registry", registry]);
         Ok(plan.with_config("transaction.state.log.replication.factor", "3"))
     };
-    let plans = LaunchConfig::static_cluster(
-        registries
-            .iter()
-            .map(plan)
-            .collect::<Result<Vec<LaunchConfig>, TestError>>()?,
-    );
-    plans
+    let plans = registries
         .iter()
-        .try_for_each(|plan| plan.format_storage(context, &[]))?;
-    let running = plans
-        .iter()
-        .map(|plan| plan.launch(context))
-        .collect::<Result<Vec<ChildProcess>, TestError>>()?;
-    plans
-        .iter()
-        .zip(&running)
-        .try_for_each(|(plan, running)| plan.await_ready(running).map(drop))?;
+        .map(plan)
+        .collect::<Result<Vec<LaunchConfig>, TestError>>()?;
+    let (_, running) = LaunchConfig::start_cluster(plans, context)?;
 
     let (next, (confirmed, ids)) = (AtomicUsize::new(0), sync_channel(count));
     let assigned_ids = std::thread::scope(|scope| {

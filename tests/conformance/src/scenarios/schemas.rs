@@ -4,7 +4,7 @@ use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
-use conformance::node::BrokerKind;
+use conformance::node::{BrokerKind, single_node_command};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, run, run_unchecked};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -91,20 +91,9 @@ pub(super) fn all_clients_interoperate(context: &ScenarioContext<'_>) -> Result<
     }
     let (exe, clients) = (thalweg_binary(context)?, available_clients(context)?);
     let registry = super::metrics::reserve_address(context)?;
-    let mut command = Command::new(&exe);
-    command.args([
-        "server",
-        "--data",
-        "data",
-        "--listen",
-        "127.0.0.1:0",
-        "--schema-registry",
-        &registry,
-    ]);
-    let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let mut command = single_node_command(&exe, &context.dir);
+    command.args(["--schema-registry", &registry]);
+    let (node, address) = ChildProcess::start_until_ready(&mut command, &context.path("node.log"))?;
     let registry = format!("http://{registry}");
     let thalweg = |line: &str| {
         let line = format!("{} {line}", exe.display());
@@ -175,10 +164,7 @@ pub(super) fn all_clients_interoperate(context: &ScenarioContext<'_>) -> Result<
             format!("{} reads {output}", client.name)
         })?;
     }
-    let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || {
-        format!("the node exited with {status}")
-    })
+    node.stop()
 }
 
 /// Returns the expected records of a topic, in write order.
@@ -218,20 +204,9 @@ pub(super) fn python_and_cli_interoperate(context: &ScenarioContext<'_>) -> Resu
         external_tools::python_with_clients()?,
     );
     let registry = super::metrics::reserve_address(context)?;
-    let mut command = Command::new(&exe);
-    command.args([
-        "server",
-        "--data",
-        "data",
-        "--listen",
-        "127.0.0.1:0",
-        "--schema-registry",
-        &registry,
-    ]);
-    let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let mut command = single_node_command(&exe, &context.dir);
+    command.args(["--schema-registry", &registry]);
+    let (node, address) = ChildProcess::start_until_ready(&mut command, &context.path("node.log"))?;
     let peer = |action: &str, topics: &[String]| {
         let mut command = Command::new(&python);
         command
@@ -268,10 +243,7 @@ pub(super) fn python_and_cli_interoperate(context: &ScenarioContext<'_>) -> Resu
         read == "{\"city\": \"oslo\", \"km\": 9}\n".repeat(3),
         || format!("Python consumed {read}"),
     )?;
-    let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || {
-        format!("the node exited with {status}")
-    })
+    node.stop()
 }
 
 /// A topic with schema validation must accept records that reference one of its schemas, even a schema that was only
@@ -287,20 +259,9 @@ pub(super) fn topic_schema_validation(context: &ScenarioContext<'_>) -> Result<(
         external_tools::python_with_clients()?,
     );
     let registry = super::metrics::reserve_address(context)?;
-    let mut command = Command::new(&exe);
-    command.args([
-        "server",
-        "--data",
-        "data",
-        "--listen",
-        "127.0.0.1:0",
-        "--schema-registry",
-        &registry,
-    ]);
-    let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let mut command = single_node_command(&exe, &context.dir);
+    command.args(["--schema-registry", &registry]);
+    let (node, address) = ChildProcess::start_until_ready(&mut command, &context.path("node.log"))?;
     let thalweg = |line: &str| {
         let line = format!("{} {line}", exe.display());
         run_unchecked(
@@ -359,8 +320,5 @@ pub(super) fn topic_schema_validation(context: &ScenarioContext<'_>) -> Result<(
         described.contains("values are AVRO: id 1, version 1 of rides-avro-value"),
         || described,
     )?;
-    let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || {
-        format!("the node exited with {status}")
-    })
+    node.stop()
 }

@@ -5,7 +5,7 @@ use super::cli_commands::thalweg_binary;
 use super::metrics::{http_get, reserve_address};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
-use conformance::node::BrokerKind;
+use conformance::node::{BrokerKind, single_node_command};
 use conformance::process::{
     CLIENT_DEADLINE, ChildProcess, poll_until, run, run_unchecked, send_signal,
 };
@@ -31,10 +31,7 @@ fn server_command(context: &ScenarioContext<'_>, configs: &[&str]) -> Result<Com
             "Apache Kafka has no service processes".to_owned(),
         ));
     }
-    let mut command = Command::new(thalweg_binary(context)?);
-    command
-        .args(["server", "--data", "data", "--listen", "127.0.0.1:0"])
-        .current_dir(&context.dir);
+    let mut command = single_node_command(&thalweg_binary(context)?, &context.dir);
     command.args(configs.iter().flat_map(|config| ["--set", config]));
     Ok(command)
 }
@@ -52,13 +49,10 @@ impl Node {
             &format!("thalweg.sql.listen={sql}"),
             config,
         ];
-        let process = ChildProcess::start(
+        let (process, bootstrap) = ChildProcess::start_until_ready(
             &mut server_command(context, &configs)?,
             &context.path("node.log"),
         )?;
-        let bootstrap = process.await_line(CLIENT_DEADLINE, |line| {
-            line.strip_prefix("ready ").map(str::to_owned)
-        })?;
         Ok(Node {
             binary: thalweg_binary(context)?,
             process,

@@ -88,10 +88,8 @@ impl Site {
             .args(["--set", "group.initial.rebalance.delay.ms=0"])
             .current_dir(&context.dir);
 
-        let node = ChildProcess::start(&mut command, &context.path(&format!("{name}.log")))?;
-        let address = node.await_line(CLIENT_DEADLINE, |line| {
-            line.strip_prefix("ready ").map(str::to_owned)
-        })?;
+        let (node, address) =
+            ChildProcess::start_until_ready(&mut command, &context.path(&format!("{name}.log")))?;
 
         Ok(Site {
             _node: node,

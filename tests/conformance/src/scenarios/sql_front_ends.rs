@@ -5,7 +5,7 @@ use super::sql_service::{await_output, start_interactive_shell};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
-use conformance::node::{BrokerKind, LaunchConfig};
+use conformance::node::{BrokerKind, LaunchConfig, single_node_command};
 use conformance::process::{
     CLIENT_DEADLINE, ChildProcess, CommandOutput, poll_until, run, run_unchecked,
 };
@@ -31,17 +31,11 @@ impl<'a> Node<'a> {
                 "Apache Kafka has no SQL server".to_owned(),
             ));
         }
-        let mut command = Command::new(thalweg_binary(context)?);
-        command
-            .args(["server", "--data", "data", "--listen", "127.0.0.1:0"])
-            .args(args);
-        command
-            .args(["--set", "group.initial.rebalance.delay.ms=0"])
-            .current_dir(&context.dir);
-        let process = ChildProcess::start(&mut command, &context.path("node.log"))?;
-        let bootstrap = process.await_line(CLIENT_DEADLINE, |line| {
-            line.strip_prefix("ready ").map(str::to_owned)
-        })?;
+        let mut command = single_node_command(&thalweg_binary(context)?, &context.dir);
+        command.args(args);
+        command.args(["--set", "group.initial.rebalance.delay.ms=0"]);
+        let (process, bootstrap) =
+            ChildProcess::start_until_ready(&mut command, &context.path("node.log"))?;
         Ok(Node {
             context,
             process,
@@ -95,10 +89,7 @@ impl<'a> Node<'a> {
     }
 
     fn stop(self) -> Result<(), TestError> {
-        let status = self.process.terminate(CLIENT_DEADLINE)?;
-        ensure(status.success(), || {
-            format!("the node exited with {status}")
-        })
+        self.process.stop()
     }
 }
 
@@ -282,10 +273,8 @@ fn check_masking(node: &Node<'_>) -> Result<(), TestError> {
         "--console-hide",
         "prices:key",
     ]);
-    let process = ChildProcess::start(&mut command, &node.context.path("console.log"))?;
-    let console = process.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let (process, console) =
+        ChildProcess::start_until_ready(&mut command, &node.context.path("console.log"))?;
     for (statement, expected) in [
         ("SHOW TABLES", "PRICES"),
         (SELECT_PRICES, "has masked fields"),

@@ -17,9 +17,7 @@ pub(super) fn bounded_queries_read_committed_records(
     context: &ScenarioContext<'_>,
 ) -> Result<(), TestError> {
     let (node, sql, _) = start_node(context)?;
-    let bootstrap = node.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let bootstrap = node.await_ready()?;
     let (binary, file) = (thalweg_binary(context)?, context.path("records"));
     let command = |arguments: &str| {
         let mut command = Command::new(&binary);

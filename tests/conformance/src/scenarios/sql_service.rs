@@ -4,7 +4,7 @@ use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools::system_python;
 use conformance::harness::ScenarioContext;
-use conformance::node::BrokerKind;
+use conformance::node::{BrokerKind, single_node_command};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, Signal, poll_until, run};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
@@ -40,31 +40,17 @@ pub(super) fn start_node(
         context.path("export.properties").display()
     );
     let [sql, postgres] = [(); 2].map(|()| format!("127.0.0.1:{}", context.reserve_port()));
-    let mut command = Command::new(thalweg_binary(context)?);
-    command.args([
-        "server",
-        "--data",
-        "data",
-        "--listen",
-        "127.0.0.1:0",
-        "--sql",
-        &sql,
-        "--postgres",
-        &postgres,
-    ]);
+    let mut command = single_node_command(&thalweg_binary(context)?, &context.dir);
+    command.args(["--sql", &sql, "--postgres", &postgres]);
     command.args(["--set", "thalweg.sql.state.dir=sql-state"]);
-    command
-        .args([
-            "--set",
-            &export,
-            "--set",
-            "group.initial.rebalance.delay.ms=0",
-        ])
-        .current_dir(&context.dir);
-    let node = ChildProcess::start(&mut command, &context.path("node.log"))?;
-    let bootstrap = node.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    command.args([
+        "--set",
+        &export,
+        "--set",
+        "group.initial.rebalance.delay.ms=0",
+    ]);
+    let (node, bootstrap) =
+        ChildProcess::start_until_ready(&mut command, &context.path("node.log"))?;
     let create = "CREATE STREAM t (k STRING, n INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON', PARTITIONS = 1)";
     expect_all(
         create,
@@ -532,9 +518,7 @@ pub(super) fn skipped_records_are_reported(context: &ScenarioContext<'_>) -> Res
         format!("thalweg_sql_skipped_records_total{{query=\"{id}\",reason=\"unreadable\"}} 1\n");
     expect_all("/metrics", &metrics, &[&series])?;
 
-    let bootstrap = node.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let bootstrap = node.await_ready()?;
     let mut consume = Command::new(thalweg_binary(context)?);
     consume.args([
         "consume", topic, "--from", "earliest", "--count", "1", "--output", "json", "-b",

@@ -6,7 +6,7 @@ use crate::clients::consume_with_java_console;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
-use conformance::node::BrokerKind;
+use conformance::node::{BrokerKind, single_node_command};
 use conformance::object_store::{ObjectStore, S3Server};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run, run_unchecked};
 use std::io::{Read, Write};
@@ -178,10 +178,7 @@ fn check_tiered_topic(
     objects: &dyn Fn() -> Result<usize, TestError>,
 ) -> Result<(), TestError> {
     let exe = thalweg_binary(context)?;
-    let mut command = Command::new(&exe);
-    command
-        .args(["server", "--data", "data", "--listen", "127.0.0.1:0"])
-        .current_dir(&context.dir);
+    let mut command = single_node_command(&exe, &context.dir);
     let configs = [
         "remote.log.storage.system.enable=true",
         "rlmm.config.remote.log.metadata.topic.num.partitions=1",
@@ -193,10 +190,7 @@ fn check_tiered_topic(
     for config in configs.into_iter().chain(store.iter().map(String::as_str)) {
         command.args(["--set", config]);
     }
-    let node = ChildProcess::start(&mut command, &context.path("node.log"))?;
-    let address = node.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let (node, address) = ChildProcess::start_until_ready(&mut command, &context.path("node.log"))?;
     let cli = Cli {
         binary: exe,
         address,

@@ -6,7 +6,7 @@ use crate::scenarios::metrics::reserve_address;
 use conformance::error::TestError;
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, LaunchConfig};
-use conformance::process::{CLIENT_DEADLINE, ChildProcess};
+use conformance::process::ChildProcess;
 use std::process::Command;
 
 /// Changes topics, broker configs and replica assignments in a browser. Apache Kafka runs without tiered storage.
@@ -28,9 +28,7 @@ pub(in crate::scenarios) fn topic_and_cluster_pages_work(
             .args([address_flag, &address])
             .current_dir(&context.dir);
         let process = ChildProcess::start(&mut command, &context.path(&format!("{name}.log")))?;
-        process.await_line(CLIENT_DEADLINE, |line| {
-            line.starts_with("ready ").then_some(())
-        })?;
+        process.await_ready()?;
         processes.push(process);
         Ok::<_, TestError>(format!("http://{address}"))
     };

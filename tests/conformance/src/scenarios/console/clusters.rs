@@ -21,9 +21,7 @@ pub(crate) fn serves_several_clusters(context: &ScenarioContext<'_>) -> Result<(
     let (issuer, provider) = super::start_identity_provider(context, &binary)?;
     let secured =
         super::start_node_with_auth(context, &binary, &reserve_address(context)?, &issuer)?;
-    let address = secured.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let address = secured.await_ready()?;
     write_client_configs(context, &address, &kafka.address, &issuer)?;
     let thalweg = |args: &str| {
         let mut command = Command::new(&binary);

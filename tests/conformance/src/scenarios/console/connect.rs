@@ -121,10 +121,8 @@ pub(super) fn start_console(
     command
         .current_dir(&context.dir)
         .env("XDG_CONFIG_HOME", &context.dir);
-    let process = ChildProcess::start(&mut command, &context.path(&format!("{name}.log")))?;
-    let url = process.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let (process, url) =
+        ChildProcess::start_until_ready(&mut command, &context.path(&format!("{name}.log")))?;
     Ok((url, process))
 }
 

@@ -28,9 +28,8 @@ impl Console {
         let address = reserve_address(context)?;
         let mut command = Command::new(thalweg_binary(context)?);
         command.args(args).arg(&address).current_dir(&context.dir);
-        let process = ChildProcess::start(&mut command, &context.path(&format!("{name}.log")))?;
-        let ready = |line: &str| line.strip_prefix("ready ").map(str::to_owned);
-        let ready_address = process.await_line(CLIENT_DEADLINE, ready)?;
+        let (process, ready_address) =
+            ChildProcess::start_until_ready(&mut command, &context.path(&format!("{name}.log")))?;
         Ok(Console {
             process,
             url: format!("http://{address}"),

@@ -20,9 +20,7 @@ pub(crate) fn overview_and_group_page_work(context: &ScenarioContext<'_>) -> Res
             .args([url_flag, &address])
             .current_dir(&context.dir);
         let process = ChildProcess::start(&mut command, &context.path(log))?;
-        process.await_line(CLIENT_DEADLINE, |line| {
-            line.starts_with("ready ").then_some(())
-        })?;
+        process.await_ready()?;
         Ok::<_, TestError>((process, format!("http://{address}")))
     };
     let config = context.launch_config()?;

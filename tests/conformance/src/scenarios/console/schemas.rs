@@ -6,7 +6,7 @@ use crate::scenarios::http::user_configs;
 use crate::scenarios::metrics::reserve_address;
 use conformance::error::TestError;
 use conformance::harness::ScenarioContext;
-use conformance::process::{CLIENT_DEADLINE, ChildProcess};
+use conformance::process::ChildProcess;
 use std::process::Command;
 
 /// Runs the browser test against standalone consoles for the target broker, and against a Thalweg node that has users,
@@ -18,13 +18,10 @@ pub(in crate::scenarios) fn schemas_and_records_work(
     let broker = context.launch_config()?.start(context)?;
     let start = |log: &str, args: &[&str]| {
         let mut command = Command::new(&binary);
-        let child = ChildProcess::start(
+        let (child, address) = ChildProcess::start_until_ready(
             command.args(args).current_dir(&context.dir),
             &context.path(log),
         )?;
-        let address = child.await_line(CLIENT_DEADLINE, |line| {
-            line.strip_prefix("ready ").map(str::to_owned)
-        })?;
         Ok::<_, TestError>((child, address))
     };
     let reserve = || reserve_address(context);

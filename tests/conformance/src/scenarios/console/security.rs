@@ -6,7 +6,7 @@ use crate::scenarios::metrics::reserve_address;
 use conformance::error::{ErrorContext, TestError};
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;
-use conformance::process::{CLIENT_DEADLINE, ChildProcess};
+use conformance::process::ChildProcess;
 use std::process::Command;
 
 const LOGIN: &str = r#"org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" password="adm""#;
@@ -80,9 +80,7 @@ pub(in crate::scenarios) fn security_pages_work(
             .args(["console", "-b", &address, "--command-config", &config])
             .args(args);
         let process = ChildProcess::start(&mut command, &context.path(log))?;
-        process.await_line(CLIENT_DEADLINE, |line| {
-            line.starts_with("ready ").then_some(())
-        })?;
+        process.await_ready()?;
         Ok::<_, TestError>(process)
     };
     let mut processes = vec![start_console(

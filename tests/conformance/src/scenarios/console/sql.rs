@@ -27,10 +27,8 @@ fn start(
 ) -> Result<(ChildProcess, String), TestError> {
     let mut command = Command::new(thalweg_binary(context)?);
     command.args(args).current_dir(&context.dir);
-    let process = ChildProcess::start(&mut command, &context.path(&format!("{name}.log")))?;
-    let address = process.await_line(CLIENT_DEADLINE, |line| {
-        line.strip_prefix("ready ").map(str::to_owned)
-    })?;
+    let (process, address) =
+        ChildProcess::start_until_ready(&mut command, &context.path(&format!("{name}.log")))?;
     Ok((process, address))
 }
 

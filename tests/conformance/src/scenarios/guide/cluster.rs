@@ -161,10 +161,9 @@ impl LocalGuideCluster {
                 &dir.join("node.log"),
             )?);
         }
-        let is_ready = |line: &str| line.starts_with("ready ").then_some(());
         self.processes
             .iter()
-            .try_for_each(|node| node.await_line(CLIENT_DEADLINE, is_ready))
+            .try_for_each(|node| node.await_ready().map(drop))
     }
 
     fn run_block(&self, reader: &GuideRunner<'_>, block: &CodeBlock) -> Result<(), TestError> {

@@ -204,8 +204,7 @@ fn stop_node(node: ChildProcess) -> Result<(), TestError> {
 
         expected.iter().any(|text| line.contains(text))
     })?;
-    let status = node.terminate(CLIENT_DEADLINE)?;
-    ensure(status.success(), || format!("a node exited with {status}"))
+    node.stop()
 }
 
 fn check_log(log: &str, is_expected: impl Fn(&str) -> bool) -> Result<(), TestError> {
@@ -337,10 +336,9 @@ impl<'s> Machine<'s> {
             node.await_line(CLIENT_DEADLINE, |line| line.contains(waiting).then_some(()))?;
             self.nodes.push(node);
         }
-        let is_ready = |line: &str| line.starts_with("ready ").then_some(());
         self.nodes
             .iter()
-            .try_for_each(|node| node.await_line(CLIENT_DEADLINE, is_ready))
+            .try_for_each(|node| node.await_ready().map(drop))
     }
 
     fn expect_error(&self, line: &str, error: &str) -> Result<(), TestError> {

@@ -4,7 +4,7 @@ use super::client::{Login, Protocol, SERVER_ADDRESS, Transport, kafka_config};
 use super::table::Port;
 use crate::scenarios::cli_commands::thalweg_binary;
 use crate::scenarios::metrics::{http_get, reserve_address, sum_samples};
-use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::error::{ErrorContext, TestError};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;
@@ -98,9 +98,7 @@ impl Cluster {
         }
 
         let node = ChildProcess::start(&mut server, &context.path("node.log"))?;
-        node.await_line(CLIENT_DEADLINE, |line| {
-            line.starts_with("ready ").then_some(())
-        })?;
+        node.await_ready()?;
 
         let cluster = Cluster {
             node,
@@ -160,10 +158,7 @@ impl Cluster {
     }
 
     pub(super) fn stop(self) -> Result<(), TestError> {
-        let status = self.node.terminate(CLIENT_DEADLINE)?;
-        ensure(status.success(), || {
-            format!("the node exited with {status}")
-        })
+        self.node.stop()
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {

@@ -125,9 +125,7 @@ fn restart_first_node(machine: &mut Machine<'_>) -> Result<(), TestError> {
     let mut command =
         machine.shell("exec thalweg server --config security/node-1/server.properties");
     let node = ChildProcess::start(&mut command, &machine.ctx.path("node-1-restarted.log"))?;
-    node.await_line(CLIENT_DEADLINE, |line| {
-        line.starts_with("ready ").then_some(())
-    })?;
+    node.await_ready()?;
 
     let health = run(
         &mut machine.shell("thalweg cluster health --wait"),
