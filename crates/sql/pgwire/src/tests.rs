@@ -584,3 +584,14 @@ fn qualified_equality_works_with_any() {
         "SELECT n FROM generate_series(1, 3) n WHERE n OPERATOR(pg_catalog.=) ANY (ARRAY[1, 3])";
     assert_eq!(run_query(text.to_owned()), Ok(2));
 }
+
+#[test]
+fn unimplemented_numeric_operators_are_rejected() {
+    for (text, expected) in [
+        ("SELECT 2.0 ^ 3", Err("0A000")),
+        ("SELECT 6.0 & 3", Err("0A000")),
+        ("SELECT 1 WHERE 6.0 / 3 = 2", Ok(1)),
+    ] {
+        assert_eq!(run_query(text.to_owned()), expected, "{text}");
+    }
+}

@@ -1,7 +1,7 @@
 //! Arithmetic and comparison operators.
 
 use crate::datum::{Datum, MAX_SCALE};
-use crate::error::{Result, query_error};
+use crate::error::{Result, query_error, unsupported_error};
 use crate::types::PgType;
 use regex::RegexBuilder;
 use std::cmp::Ordering;
@@ -79,10 +79,7 @@ pub(super) fn eval_arithmetic(
     if ty == PgType::NUMERIC
         && let Some(operands) = align_scales(left, right)
     {
-        return match decimal_arithmetic(operator, &operands) {
-            Some(number) => Ok(number),
-            None => out_of_range_error(),
-        };
+        return decimal_arithmetic(operator, &operands);
     }
 
     match (left.as_float(), right.as_float()) {
@@ -110,21 +107,32 @@ fn integer_arithmetic(operator: &str, left: i64, right: i64) -> Option<i64> {
     }
 }
 
-/// Returns `None` if the result or its scale is too large.
-fn decimal_arithmetic(operator: &str, operands: &AlignedDecimals) -> Option<Datum> {
+/// Fails if the result or its scale is too large, or if the operator is not implemented for decimals.
+fn decimal_arithmetic(operator: &str, operands: &AlignedDecimals) -> Result<Datum> {
     let AlignedDecimals { left, right, scale } = *operands;
 
-    Some(match operator {
-        "+" => Datum::Numeric(left.checked_add(right)?, scale),
-        "-" => Datum::Numeric(left.checked_sub(right)?, scale),
-        "*" if 2 * scale > MAX_SCALE => return None,
-        "*" => Datum::Numeric(left.checked_mul(right)?, 2 * scale),
-        "%" => Datum::Numeric(left.checked_rem(right)?, scale),
-        _ => {
-            let dividend = left.checked_mul(10_i128.pow(QUOTIENT_SCALE))?;
-            Datum::Numeric(dividend.checked_div(right)?, QUOTIENT_SCALE)
+    let (unscaled, result_scale) = match operator {
+        "+" => (left.checked_add(right), scale),
+        "-" => (left.checked_sub(right), scale),
+        "*" if 2 * scale > MAX_SCALE => return out_of_range_error(),
+        "*" => (left.checked_mul(right), 2 * scale),
+        "%" => (left.checked_rem(right), scale),
+        "/" => {
+            let dividend = left.checked_mul(10_i128.pow(QUOTIENT_SCALE));
+            let quotient = dividend.and_then(|dividend| dividend.checked_div(right));
+            (quotient, QUOTIENT_SCALE)
         }
-    })
+        _ => {
+            return unsupported_error(format!(
+                "operator {operator} is not supported for numeric values on the system catalogs"
+            ));
+        }
+    };
+
+    match unscaled {
+        Some(unscaled) => Ok(Datum::Numeric(unscaled, result_scale)),
+        None => out_of_range_error(),
+    }
 }
 
 fn float_arithmetic(operator: &str, left: f64, right: f64) -> Result<f64> {
