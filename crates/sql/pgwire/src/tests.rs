@@ -595,3 +595,17 @@ fn unimplemented_numeric_operators_are_rejected() {
         assert_eq!(run_query(text.to_owned()), expected, "{text}");
     }
 }
+
+#[test]
+fn lateral_reference_requires_an_inner_or_left_join() {
+    for (join, expected) in [
+        ("JOIN generate_series(a, 3)", Ok(2)),
+        ("LEFT JOIN generate_series(a, 3)", Ok(2)),
+        ("RIGHT JOIN generate_series(a, 3)", Err("42P10")),
+        ("FULL JOIN generate_series(a, 3)", Err("42P10")),
+        ("RIGHT JOIN generate_series(1, 3)", Ok(3)),
+    ] {
+        let text = format!("SELECT 1 FROM generate_series(1, 2) a {join} b ON a = b");
+        assert_eq!(run_query(text), expected, "{join}");
+    }
+}

@@ -175,6 +175,12 @@ impl Compiler<'_> {
         let left_scope = Scope::new(&left.columns, outer);
         let right = self.compile_table_factor(right, &left_scope)?;
         let is_lateral = left_scope.is_referenced.get();
+        if is_lateral && matches!(kind, JoinKind::Right | JoinKind::Full) {
+            return query_error(
+                "42P10",
+                "the join type must be INNER or LEFT for a lateral reference",
+            );
+        }
 
         let columns = [&left.columns[..], &right.columns[..]].concat();
         self.charge_columns(&right.columns)?;
@@ -534,6 +540,7 @@ struct NestedLoopJoin {
     right: RowsFn,
     right_width: usize,
     /// Whether the right input refers to the left row, so that it must be evaluated again for each one.
+    /// Never set for a right or full join.
     is_lateral: bool,
     conditions: Vec<CompiledExpr>,
 }
