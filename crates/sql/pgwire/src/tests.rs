@@ -609,3 +609,28 @@ fn lateral_reference_requires_an_inner_or_left_join() {
         assert_eq!(run_query(text), expected, "{join}");
     }
 }
+
+/// Runs a query and returns its first value as text.
+fn query_value(text: &str) -> String {
+    let catalog = Catalog::new(Vec::new(), "test", "test");
+    let rows = Query::new(text, &catalog, &MEMORY_LIMIT)
+        .and_then(|query| query.run(&catalog, &mut Settings::default(), &MEMORY_LIMIT))
+        .expect("the query should run");
+
+    rows[0][0].to_text()
+}
+
+#[test]
+fn windows_and_aggregates_honor_nulls_first_and_last() {
+    for (call, expected) in [
+        ("array_agg(n ORDER BY n)", "{1,2,2,NULL}"),
+        ("array_agg(n ORDER BY n NULLS FIRST)", "{NULL,1,2,2}"),
+        ("array_agg(n ORDER BY n DESC NULLS LAST)", "{2,2,1,NULL}"),
+        ("array_agg(DISTINCT n ORDER BY n NULLS FIRST)", "{NULL,1,2}"),
+        // The number of the first row, whose value is 1.
+        ("row_number() OVER (ORDER BY n NULLS FIRST)", "2"),
+    ] {
+        let text = format!("SELECT {call} FROM (VALUES (1), (2), (NULL), (2)) t (n)");
+        assert_eq!(query_value(&text), expected, "{call}");
+    }
+}

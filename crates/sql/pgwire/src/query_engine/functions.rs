@@ -445,7 +445,7 @@ impl Compiler<'_> {
         }))
     }
 
-    /// Compiles the `ORDER BY` of a window or an aggregate. `NULLS FIRST` and `NULLS LAST` have no effect here.
+    /// Compiles the `ORDER BY` of a window or an aggregate.
     fn compile_order_by(
         &mut self,
         order_by: &[OrderByExpr],
@@ -455,10 +455,7 @@ impl Compiler<'_> {
         for key in order_by {
             keys.push(SortKey {
                 expr: self.compile_expr(&key.expr, scope)?,
-                order: SortOrder {
-                    nulls_first: None,
-                    ..SortOrder::of(key)
-                },
+                order: SortOrder::of(key),
             });
         }
 
@@ -530,12 +527,7 @@ impl Aggregate {
 
     /// Computes the aggregate over the current group.
     fn evaluate(&self, env: &EvalContext<'_>) -> Result<Datum> {
-        let mut values = self.sorted_inputs(env)?;
-        if self.is_distinct {
-            values.sort_by(cmp_nulls_last);
-            values.dedup();
-        }
-
+        let values = self.sorted_inputs(env)?;
         let delimiter = match &self.delimiter {
             Some(delimiter) => delimiter.evaluate(env)?,
             None => Datum::Null,
@@ -543,7 +535,7 @@ impl Aggregate {
         compute_aggregate(&self.name, values, &delimiter)
     }
 
-    /// Evaluates the input for each row of the group that passes the filter, and sorts the values by `ORDER BY`.
+    /// Evaluates the input for each row of the group that passes the filter, and applies `DISTINCT` and `ORDER BY`.
     fn sorted_inputs(&self, env: &EvalContext<'_>) -> Result<Vec<Datum>> {
         let keeps_nulls = self.name == "array_agg" || self.input.is_none();
 
@@ -567,6 +559,11 @@ impl Aggregate {
             env.data.budget.charge_rows(1, self.order_by.len())?;
             let keys = self.order_by.iter().map(|key| key.expr.evaluate(&row_env));
             keyed_values.push((keys.collect::<Result<Vec<Datum>>>()?, value));
+        }
+
+        if self.is_distinct {
+            keyed_values.sort_by(|(_, left), (_, right)| cmp_nulls_last(left, right));
+            keyed_values.dedup_by(|(_, left), (_, right)| left == right);
         }
 
         let orders: Vec<SortOrder> = self.order_by.iter().map(|key| key.order).collect();
