@@ -634,3 +634,10 @@ fn windows_and_aggregates_honor_nulls_first_and_last() {
         assert_eq!(query_value(&text), expected, "{call}");
     }
 }
+
+#[test]
+fn substring_without_from_starts_at_the_first_character() {
+    assert_eq!(query_value("SELECT SUBSTRING('abc' FOR 2)"), "ab");
+    assert_eq!(query_value("SELECT SUBSTRING('abc' FROM 2)"), "bc");
+    assert_eq!(query_value("SELECT SUBSTRING('abc' FROM 2 FOR 1)"), "b");
+}

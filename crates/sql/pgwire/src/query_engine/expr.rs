@@ -447,7 +447,11 @@ impl Compiler<'_> {
                     substring_from.as_deref(),
                     substring_for.as_deref(),
                 ];
-                let arguments = self.compile_exprs(parts.into_iter().flatten(), scope)?;
+                let mut arguments = self.compile_exprs(parts.into_iter().flatten(), scope)?;
+                if substring_from.is_none() && substring_for.is_some() {
+                    let start = CompiledExpr::constant(PgType::INT4, Datum::Int(1));
+                    arguments.insert(1, start);
+                }
 
                 compile_scalar_call("substring", arguments)
             }
