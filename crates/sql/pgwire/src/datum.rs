@@ -553,6 +553,12 @@ fn read_time(text: &str) -> Option<i64> {
     let seconds = read_clock_field(parts.next().unwrap_or("0"))?;
     let micros: i64 = format!("{fraction:0<6}").get(..6)?.parse().ok()?;
 
+    let after_fraction = fraction.trim_start_matches(|ch: char| ch.is_ascii_digit());
+    let has_extra_part = parts.next().is_some() || after_fraction.starts_with(':');
+    if has_extra_part {
+        return None;
+    }
+
     Some(((hours * 60 + minutes) * 60 + seconds) * MICROS_PER_SECOND + micros)
 }
 
@@ -1071,6 +1077,18 @@ mod tests {
             parse_datum("2026-12-01T02:00+02", PgType::TIMESTAMPTZ),
             parse_datum("2026-12-01", PgType::TIMESTAMPTZ)
         );
+    }
+
+    #[test]
+    fn time_with_an_extra_part_is_invalid() {
+        assert!(parse_datum("10:20:30.123456", PgType::TIME).is_some());
+        for (text, ty) in [
+            ("10:20:30:40", PgType::TIME),
+            ("10:20:30.123456:40", PgType::TIME),
+            ("2026-12-01 10:20:30:40", PgType::TIMESTAMP),
+        ] {
+            assert_eq!(parse_datum(text, ty), None, "{text}");
+        }
     }
 
     #[test]
