@@ -2,7 +2,7 @@
 
 use crate::format::{Backup, Configs, Coverage, PartitionBackup, TopicBackup};
 use crate::recovery::RecoveredLog;
-use remote_log::TopicIdPartition;
+use remote_log::RemoteTopicPartition;
 use remote_log::layout::{LOG_SUFFIX, MANIFEST_SUFFIX, SegmentDirectory};
 use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
@@ -90,7 +90,7 @@ impl StoredTopic {
 
         // The directories of the segments keep the old name.
         if new_name != self.name {
-            let tp = TopicIdPartition {
+            let tp = RemoteTopicPartition {
                 topic: self.name.clone(),
                 topic_id: self.id,
                 partition: index,

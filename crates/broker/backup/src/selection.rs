@@ -2,7 +2,7 @@
 
 use crate::bucket::StoredTopic;
 use crate::format::{AclBackup, Backup, TopicBackup};
-use remote_log::TopicIdPartition;
+use remote_log::RemoteTopicPartition;
 use remote_log::layout::SegmentDirectory;
 use std::collections::BTreeSet;
 use types::Uuid;
@@ -116,7 +116,7 @@ impl TopicBackup {
     fn rename(&mut self, new_name: &str) {
         // The directories of the segments keep the old name.
         for (partition, index) in self.partitions.iter_mut().zip(0..) {
-            let tp = TopicIdPartition {
+            let tp = RemoteTopicPartition {
                 topic: self.name.clone(),
                 topic_id: self.id,
                 partition: index,

@@ -28,7 +28,7 @@ use raft_runtime::{ControllerClient, MetadataQuorum};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
 use telemetry::Metrics;
-use types::{ApiError, Clock, ErrorCode, NodeId, SeededRng, TopicPartition, Uuid};
+use types::{ApiError, Clock, ErrorCode, NodeId, SeededRng, TopicIdPartition, TopicPartition};
 
 /// The topic that stores the lag history of consumer groups.
 pub const GROUP_LAG_TOPIC: &str = "__thalweg_group_lag";
@@ -98,8 +98,8 @@ impl NodeContext {
         self.quorum.image()
     }
 
-    /// Returns a partition's topic ID and index.
-    pub fn topic_id_and_index(&self, tp: &TopicPartition) -> Result<(Uuid, i32), ApiError> {
+    /// Returns the key that identifies a partition by its topic's ID.
+    pub fn topic_id_partition(&self, tp: &TopicPartition) -> Result<TopicIdPartition, ApiError> {
         let image = self.quorum.borrow_image();
         let Some(topic) = image.topics().by_name(&tp.topic) else {
             return Err(ApiError::new(
@@ -108,7 +108,10 @@ impl NodeContext {
             ));
         };
 
-        Ok((topic.id(), tp.partition.0))
+        Ok(TopicIdPartition {
+            topic_id: topic.id(),
+            partition: tp.partition,
+        })
     }
 
     /// Returns whether the topic is reported to clients as internal, so that pattern subscriptions exclude it.

@@ -6,11 +6,11 @@
 //! change, it includes all partitions, because a follower usually stops fetching all of them at once.
 
 use crate::ReplicaManager;
-use crate::keys::{BEFORE_FIRST, id_and_index, partition_key};
+use crate::keys::BEFORE_FIRST;
 use crate::partition::Partition;
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
-use types::{TopicIdPartition, Uuid};
+use types::TopicIdPartition;
 
 /// The maximum number of checks in one rotation through all partitions.
 const CHECKS_PER_ROTATION: usize = 16;
@@ -30,10 +30,10 @@ impl IsrChecker {
     pub fn run(
         &mut self,
         manager: &ReplicaManager,
-        propose: impl Fn((Uuid, i32), &Arc<Partition>) -> bool,
+        propose: impl Fn(TopicIdPartition, &Arc<Partition>) -> bool,
     ) {
         let check = |key: TopicIdPartition, partition: &Arc<Partition>| {
-            track_lock_use(manager, partition, || propose(id_and_index(key), partition))
+            track_lock_use(manager, partition, || propose(key, partition))
         };
 
         let mut has_proposed = check_requested_partitions(manager, check);
@@ -44,8 +44,8 @@ impl IsrChecker {
 
         // A follower usually stops fetching all of its partitions at once.
         if has_proposed {
-            for ((topic_id, index), partition) in manager.partitions.all_with_keys() {
-                check(partition_key(topic_id, index), &partition);
+            for (key, partition) in manager.partitions.all_with_keys() {
+                check(key, &partition);
             }
         }
     }
@@ -114,8 +114,8 @@ fn registered_key(
     manager: &ReplicaManager,
     partition: &Arc<Partition>,
 ) -> Option<TopicIdPartition> {
-    let (id, index) = manager.context.topic_id_and_index(&partition.tp).ok()?;
-    let registered = manager.partitions.get(id, index)?;
+    let key = manager.context.topic_id_partition(&partition.tp).ok()?;
+    let registered = manager.partitions.get(key.topic_id, key.partition.0)?;
 
-    Arc::ptr_eq(&registered, partition).then_some(partition_key(id, index))
+    Arc::ptr_eq(&registered, partition).then_some(key)
 }

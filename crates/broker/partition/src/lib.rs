@@ -30,7 +30,7 @@ use crate::partition::{CheckpointOffsets, LogDirContext, Partition, log_config};
 use assignments::PendingDirAssignments;
 use config::{Durability, NodeConfig, TopicConfig};
 use damage_reports::RepairQueue;
-use keys::{id_and_index, partition_key, topic_range};
+use keys::{partition_key, topic_range};
 use lifecycle::{Released, ReplicaEvent, ReplicaLifecycle, ReplicaState};
 use log_dir_moves::LogDirMoves;
 use log_dirs::LogDirHandle;
@@ -271,26 +271,26 @@ impl PartitionRegistry {
     }
 
     /// Returns all partitions, each with its topic ID and index.
-    pub fn all_with_keys(&self) -> Vec<((Uuid, i32), Arc<Partition>)> {
+    pub fn all_with_keys(&self) -> Vec<(TopicIdPartition, Arc<Partition>)> {
         self.by_id
             .read()
             .iter()
-            .map(|(key, partition)| (id_and_index(*key), Arc::clone(partition)))
+            .map(|(key, partition)| (*key, Arc::clone(partition)))
             .collect()
     }
 
     /// Returns the partitions of a topic, each with its topic ID and index.
-    pub fn in_topic(&self, id: Uuid) -> Vec<((Uuid, i32), Arc<Partition>)> {
+    pub fn in_topic(&self, id: Uuid) -> Vec<(TopicIdPartition, Arc<Partition>)> {
         let by_id = self.by_id.read();
         by_id
             .range(topic_range(id))
-            .map(|(key, partition)| (id_and_index(*key), Arc::clone(partition)))
+            .map(|(key, partition)| (*key, Arc::clone(partition)))
             .collect()
     }
 
     /// Returns the partitions that are tiered or whose remote segments must be deleted, each with its topic ID and
     /// index. Visits no topic that has never been in either state.
-    pub fn tiered_with_keys(&self) -> Vec<((Uuid, i32), Arc<Partition>)> {
+    pub fn tiered_with_keys(&self) -> Vec<(TopicIdPartition, Arc<Partition>)> {
         let topics = self.tiered_topics.lock().clone();
         topics
             .into_iter()
@@ -526,13 +526,13 @@ impl PartitionRegistry {
         };
 
         let mut settings_by_topic = BTreeMap::new();
-        for ((id, _), partition) in partitions {
+        for (key, partition) in partitions {
             let settings = settings_by_topic
-                .entry(id)
+                .entry(key.topic_id)
                 .or_insert_with(|| self.resolve_config(config, image, &partition.tp.topic));
 
             partition.reconfigure(Arc::clone(&settings.topic), Arc::clone(&settings.log));
-            self.index_if_tiered(id, &partition);
+            self.index_if_tiered(key.topic_id, &partition);
         }
     }
 

@@ -223,17 +223,8 @@ impl LogDirMoves {
 
 impl PartitionRegistry {
     /// Starts moving a partition to another log directory, replacing any previous move.
-    pub fn request_move(
-        &self,
-        (topic_id, index): (Uuid, i32),
-        partition: &Partition,
-        target_dir: usize,
-    ) {
-        self.start_move(partition_key(topic_id, index), partition, target_dir);
-    }
-
-    /// Replaces a partition's move with one to `target_dir`, or cancels it if the partition is already there.
-    fn start_move(&self, key: TopicIdPartition, partition: &Partition, target_dir: usize) {
+    /// Cancels the previous move instead if the partition is already in `target_dir`.
+    pub fn request_move(&self, key: TopicIdPartition, partition: &Partition, target_dir: usize) {
         let mut pending = self.log_dir_moves.pending.lock();
         if let Some(pending_move) = pending.get(&key)
             && pending_move.target_dir == target_dir
@@ -417,7 +408,7 @@ impl PartitionRegistry {
                 if !was_pending {
                     // The move completed after it had been canceled. Move the partition back to its original log
                     // directory.
-                    self.start_move(step.key, &step.partition, source_dir);
+                    self.request_move(step.key, &step.partition, source_dir);
                 }
             }
             Err(error) => {
@@ -461,7 +452,7 @@ impl PartitionRegistry {
             }
 
             if matches!(owner, Ok(PartitionDirOwner::Expected)) {
-                self.start_move(key, &partition, leftover.dir);
+                self.request_move(key, &partition, leftover.dir);
             }
         }
     }

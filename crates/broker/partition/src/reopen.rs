@@ -1,6 +1,5 @@
 //! Reopens suspended logs from disk. `partition::suspension` explains when a log is suspended.
 
-use crate::keys::partition_key;
 use crate::partition::Partition;
 use crate::{PartitionRegistry, ReplicaManager};
 use partition_log::{DiskError, LogError};
@@ -24,10 +23,10 @@ impl ReplicaManager {
         }
 
         let mut changed_topics = Vec::new();
-        for ((topic_id, index), partition) in registry.all_with_keys() {
+        for (key, partition) in registry.all_with_keys() {
             if partition.is_due_for_reopen(now) {
-                registry.reopen(partition_key(topic_id, index), &partition);
-                changed_topics.push(topic_id);
+                registry.reopen(key, &partition);
+                changed_topics.push(key.topic_id);
             }
             if partition.is_suspended() {
                 partition.request_reopen();

@@ -351,8 +351,8 @@ fn take_request(
     let (partition, extent) = dirs.find_map(|dir| dir.verification_requests.take(&is_wanted))?;
     let partition = partition.upgrade()?;
 
-    let (topic_id, index) = manager.context.topic_id_and_index(&partition.tp).ok()?;
-    Some(Job::new(partition_key(topic_id, index), &partition, extent))
+    let key = manager.context.topic_id_partition(&partition.tp).ok()?;
+    Some(Job::new(key, &partition, extent))
 }
 
 /// Loads the saved position. If the file is missing or unreadable, a new pass starts and replaces it.

@@ -1,10 +1,10 @@
 //! Tracks the partitions for which a tiering task is failing: when to retry, and what to report.
 
-use super::PartitionKey;
 use crate::error::TieringError;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
+use types::TopicIdPartition;
 
 /// A partition's initial backoff after a failure. It doubles with each failure.
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
@@ -17,7 +17,7 @@ const MIN_FAILURES_TO_REPORT: u32 = 3;
 pub(super) struct Backoffs {
     /// The name of the task, for messages.
     task: &'static str,
-    partitions: BTreeMap<PartitionKey, Backoff>,
+    partitions: BTreeMap<TopicIdPartition, Backoff>,
 }
 
 struct Backoff {
@@ -35,27 +35,27 @@ impl Backoffs {
         }
     }
 
-    pub(super) fn is_due(&self, key: PartitionKey, now: Instant) -> bool {
+    pub(super) fn is_due(&self, key: TopicIdPartition, now: Instant) -> bool {
         self.partitions
             .get(&key)
             .is_none_or(|backoff| backoff.retry_at <= now)
     }
 
     /// Returns the number of consecutive failures of a partition.
-    pub(super) fn failures(&self, key: PartitionKey) -> u32 {
+    pub(super) fn failures(&self, key: TopicIdPartition) -> u32 {
         self.partitions
             .get(&key)
             .map_or(0, |backoff| backoff.failures)
     }
 
-    pub(super) fn on_success(&mut self, key: PartitionKey) {
+    pub(super) fn on_success(&mut self, key: TopicIdPartition) {
         self.partitions.remove(&key);
     }
 
     /// Delays the next attempt for the partition named `partition`, and logs the failure.
     pub(super) fn on_failure(
         &mut self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: String,
         reason: TieringError,
         now: Instant,
@@ -81,7 +81,7 @@ impl Backoffs {
     }
 
     /// Forgets the partitions for which this node no longer has the task.
-    pub(super) fn retain(&mut self, has_task: impl Fn(PartitionKey) -> bool) {
+    pub(super) fn retain(&mut self, has_task: impl Fn(TopicIdPartition) -> bool) {
         self.partitions.retain(|key, _| has_task(*key));
     }
 

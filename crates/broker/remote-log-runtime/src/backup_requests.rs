@@ -1,7 +1,7 @@
 //! Handles the requests that partition leaders receive during a cluster backup or restore. They create and sync files,
 //! so they run on the tiered storage read thread rather than on an event loop.
 
-use super::{PartitionKey, RemoteLogAuxState, RemoteLogManager, partition_key};
+use super::{RemoteLogAuxState, RemoteLogManager, partition_key};
 use partition::ReplicaManager;
 use partition::partition::{Isolation, Partition, RemoteLogEnd};
 use partition::truncation::checkpoint_recovery_point;
@@ -16,7 +16,7 @@ use remote_log::{RemoteSegment, SegmentState};
 use remote_storage::{RemoteSegmentRef, RemoteStorageError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Timestamp, Uuid};
+use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicIdPartition, Uuid};
 
 /// What a backup needs to know about a partition's remote segments.
 #[derive(Default)]
@@ -171,7 +171,7 @@ impl RemoteLogManager {
         })
     }
 
-    fn summarize_segments(&self, key: PartitionKey) -> Result<SegmentSummary, ApiError> {
+    fn summarize_segments(&self, key: TopicIdPartition) -> Result<SegmentSummary, ApiError> {
         let cache = self.metadata_cache.lock();
         if !cache.is_complete(key) {
             return Err(metadata_not_loaded());
@@ -253,7 +253,7 @@ impl RemoteLogManager {
         }
     }
 
-    fn uploaded_segment(&self, key: PartitionKey, id: Uuid) -> Option<RemoteSegmentRef> {
+    fn uploaded_segment(&self, key: TopicIdPartition, id: Uuid) -> Option<RemoteSegmentRef> {
         let cache = self.metadata_cache.lock();
         let (tp, log) = cache.logs.get(&key)?;
         let segment = log.get(id)?;

@@ -2,10 +2,10 @@
 //!
 //! Deletions run in a task of their own, concurrently with uploads (KIP-950).
 
+use super::RemoteMetadataCache;
 use super::leader_tasks::TieringWorker;
 use super::metadata_entries::decode_entries;
 use super::metadata_topic::leads_metadata_partition;
-use super::{PartitionKey, RemoteMetadataCache};
 use crate::error::TieringError;
 use crate::orphan_schedule::{self, OrphanScanSchedule, ScanOutcome};
 use client::{Isolation, PartitionRecords, read_to_end};
@@ -14,14 +14,14 @@ use partition_log::{RemovalReason, log_remote_removal};
 use raft_runtime::recoveries_before;
 use remote_log::{
     DeletionState, METADATA_TOPIC, OrphanDetector, RemoteLog, RemoteLogMetadataEvent,
-    RemoteSegment, SegmentState, TopicIdPartition,
+    RemoteSegment, RemoteTopicPartition, SegmentState,
 };
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use types::{Offset, Timestamp, TopicPartition, Uuid};
+use types::{Offset, Timestamp, TopicIdPartition, TopicPartition, Uuid};
 
 const TOPIC_RESOURCE_TYPE: i8 = 2;
 /// The number of a partition's segments that may fail to be deleted before the rest waits for the next attempt.
@@ -75,11 +75,11 @@ impl TieringWorker {
         self.remote_logs.store_problems.lock().deletions = backoffs.persistent_failure();
     }
 
-    fn is_deletion_due(&self, key: PartitionKey) -> bool {
+    fn is_deletion_due(&self, key: TopicIdPartition) -> bool {
         self.deletion_backoffs.borrow().is_due(key, Instant::now())
     }
 
-    fn record_deletion_result(&self, key: PartitionKey, result: Result<(), TieringError>) {
+    fn record_deletion_result(&self, key: TopicIdPartition, result: Result<(), TieringError>) {
         let Err(reason) = result else {
             self.deletion_backoffs.borrow_mut().on_success(key);
             return;
@@ -115,7 +115,7 @@ impl TieringWorker {
     }
 
     /// Deletes the remote segments that a partition no longer needs, if this node still leads it.
-    async fn delete_unneeded_segments(&self, key: PartitionKey) -> Result<(), TieringError> {
+    async fn delete_unneeded_segments(&self, key: TopicIdPartition) -> Result<(), TieringError> {
         let Some(partition) = self.led_partition(key) else {
             return Ok(());
         };
@@ -149,7 +149,7 @@ impl TieringWorker {
     /// `should_continue` returns false.
     async fn delete_segments(
         &self,
-        tp: &TopicIdPartition,
+        tp: &RemoteTopicPartition,
         mut ids: Vec<Uuid>,
         reason: RemovalReason,
         should_continue: &dyn Fn() -> bool,
@@ -188,7 +188,7 @@ impl TieringWorker {
     /// metadata both before and after the segment's objects are removed.
     async fn delete_segment(
         &self,
-        tp: &TopicIdPartition,
+        tp: &RemoteTopicPartition,
         id: Uuid,
         reason: RemovalReason,
     ) -> Result<(), TieringError> {
@@ -224,7 +224,7 @@ impl TieringWorker {
 
     async fn write_segment_state(
         &self,
-        tp: &TopicIdPartition,
+        tp: &RemoteTopicPartition,
         segment: &RemoteSegment,
         state: SegmentState,
     ) -> Result<(), TieringError> {
@@ -245,7 +245,7 @@ impl TieringWorker {
     /// Deletes all remote segments of a partition, while `should_continue` returns true.
     async fn delete_all_segments(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         reason: RemovalReason,
         should_continue: &dyn Fn() -> bool,
     ) -> Result<(), TieringError> {
@@ -288,7 +288,7 @@ impl TieringWorker {
         }
     }
 
-    async fn purge_partition(&self, key: PartitionKey) -> Result<(), TieringError> {
+    async fn purge_partition(&self, key: TopicIdPartition) -> Result<(), TieringError> {
         self.delete_all_segments(key, RemovalReason::TopicDeleted, &|| true)
             .await?;
 
@@ -297,7 +297,7 @@ impl TieringWorker {
     }
 
     /// Returns whether a partition has remote segments that this node must purge if the topic is deleted.
-    fn is_purged_here(&self, cache: &RemoteMetadataCache, key: PartitionKey) -> bool {
+    fn is_purged_here(&self, cache: &RemoteMetadataCache, key: TopicIdPartition) -> bool {
         cache.logs.contains_key(&key)
             && cache.is_complete(key)
             && leads_metadata_partition(&self.replica_manager, cache.metadata_partition(key))
@@ -307,7 +307,7 @@ impl TieringWorker {
     /// starts at that time.
     async fn mark_topic_deleted(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         retention_ms: i64,
     ) -> Result<(), TieringError> {
         let tp = self.remote_logs.metadata_cache.lock().topic_partition(key);
@@ -321,7 +321,7 @@ impl TieringWorker {
     }
 
     /// Returns the partitions of deleted topics that still have remote segments, and when each deletion was recorded.
-    fn deleted_partitions(&self) -> Vec<(PartitionKey, Option<Timestamp>)> {
+    fn deleted_partitions(&self) -> Vec<(TopicIdPartition, Option<Timestamp>)> {
         // Allow time for the cluster metadata to catch up. This node can see a new topic's first remote segments before
         // it sees the topic, and must not mistake the topic for a deleted one.
         let interval_ms = self.config_u64("remote.log.manager.task.interval.ms");

@@ -2,7 +2,7 @@
 //! by a separate task (see the `deletions` module), so that slow or failing deletions do not delay uploads (KIP-950).
 
 use super::metadata_topic::{MetadataTopic, consume_metadata};
-use super::{PartitionKey, RemoteLogManager, local_partition, tiered_partitions};
+use super::{RemoteLogManager, local_partition, tiered_partitions};
 use crate::backoffs::Backoffs;
 use crate::error::TieringError;
 use crate::forgotten_topics::ForgottenTopics;
@@ -18,8 +18,8 @@ use partition::partition::Partition;
 use partition_log::{DiskError, SegmentFiles, SegmentIndexes, SegmentReader, is_same_file_system};
 use remote_log::layout::Indexes;
 use remote_log::{
-    LocalLog, LocalSegment, RemoteLog, RemoteLogMetadataEvent, RemoteSegment, SegmentState,
-    TieringPlan, TopicIdPartition,
+    LocalLog, LocalSegment, RemoteLog, RemoteLogMetadataEvent, RemoteSegment, RemoteTopicPartition,
+    SegmentState, TieringPlan,
 };
 use remote_storage::{Backend, UploadSource};
 use std::cell::RefCell;
@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{self, JoinSet};
 use tokio::time::Instant;
-use types::{Offset, Uuid};
+use types::{Offset, TopicIdPartition, Uuid};
 
 /// The backoff between attempts to connect to the node's own cluster.
 const CONNECT_RETRY_BACKOFF: Duration = Duration::from_millis(250);
@@ -59,17 +59,17 @@ pub(super) struct TieringWorker {
     pub(super) deletion_backoffs: RefCell<Backoffs>,
     pub(super) pending_uploads: RefCell<PendingUploads>,
     /// The partitions that have remote segments to delete. The deletion task visits only these.
-    pub(super) partitions_with_deletions: RefCell<BTreeSet<PartitionKey>>,
+    pub(super) partitions_with_deletions: RefCell<BTreeSet<TopicIdPartition>>,
     pub(super) forgotten_topics: RefCell<ForgottenTopics>,
 }
 
 /// The partitions that wait for a task slot, and those that have one.
 #[derive(Default)]
 struct PartitionTasks {
-    queue: VecDeque<PartitionKey>,
-    running: BTreeMap<PartitionKey, task::Id>,
+    queue: VecDeque<TopicIdPartition>,
+    running: BTreeMap<TopicIdPartition, task::Id>,
     /// Each task returns its partition, and whether that has more work.
-    tasks: JoinSet<(PartitionKey, bool)>,
+    tasks: JoinSet<(TopicIdPartition, bool)>,
 }
 
 /// Runs the tiering tasks until the future is dropped. Must be called in a runtime context that can spawn local
@@ -228,7 +228,7 @@ impl TieringWorker {
     /// Adds the partitions that are due to the queue, unless they are already queued or running.
     fn queue_due_partitions(&self, partitions: &mut PartitionTasks) {
         let PartitionTasks { queue, running, .. } = partitions;
-        let scheduled: BTreeSet<PartitionKey> =
+        let scheduled: BTreeSet<TopicIdPartition> =
             queue.iter().chain(running.keys()).copied().collect();
         let now = Instant::now();
         let backoffs = self.upload_backoffs.borrow();
@@ -292,7 +292,7 @@ impl TieringWorker {
     }
 
     /// Returns a partition if this node is responsible for its uploads and deletions.
-    pub(super) fn led_partition(&self, key: PartitionKey) -> Option<Arc<Partition>> {
+    pub(super) fn led_partition(&self, key: TopicIdPartition) -> Option<Arc<Partition>> {
         local_partition(&self.replica_manager, key).filter(|partition| has_leader_tasks(partition))
     }
 
@@ -305,7 +305,7 @@ impl TieringWorker {
 
     /// Runs a partition's tiering work once, and returns whether more work remains. After a failure, the partition is
     /// not processed again until a backoff has passed.
-    async fn step_with_backoff(&self, key: PartitionKey, partition: &Arc<Partition>) -> bool {
+    async fn step_with_backoff(&self, key: TopicIdPartition, partition: &Arc<Partition>) -> bool {
         match self.process_partition(key, partition).await {
             Ok(has_more) => {
                 self.upload_backoffs.borrow_mut().on_success(key);
@@ -325,7 +325,7 @@ impl TieringWorker {
     /// Performs the next tiering action of a partition that this node leads. Returns whether more work remains.
     async fn process_partition(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Arc<Partition>,
     ) -> Result<bool, TieringError> {
         if !self.remote_logs.metadata_cache.lock().is_complete(key) {
@@ -360,7 +360,7 @@ impl TieringWorker {
     /// Plans a partition's next actions. Returns `None` if it is not tiered or this node no longer leads it.
     pub(super) fn plan(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
     ) -> Result<Option<(LocalLog, TieringPlan)>, TieringError> {
         let snapshot = partition
@@ -387,14 +387,14 @@ impl TieringWorker {
 
     pub(super) fn topic_partition(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
-    ) -> Arc<TopicIdPartition> {
+    ) -> Arc<RemoteTopicPartition> {
         if let Some(tp) = self.remote_logs.metadata_cache.lock().topic_partition(key) {
             return tp;
         }
 
-        Arc::new(TopicIdPartition {
+        Arc::new(RemoteTopicPartition {
             topic: partition.tp.topic.to_string(),
             topic_id: key.topic_id,
             partition: key.partition.0,
@@ -404,7 +404,7 @@ impl TieringWorker {
     /// Performs the first action of `plan`, other than deletions. Returns whether more work remains.
     async fn execute_plan(
         &self,
-        tp: &Arc<TopicIdPartition>,
+        tp: &Arc<RemoteTopicPartition>,
         partition: &Arc<Partition>,
         local: &LocalLog,
         plan: TieringPlan,
@@ -472,7 +472,7 @@ impl TieringWorker {
     /// Uploads a segment. Returns false if it was deleted in the meantime.
     async fn upload_segment(
         &self,
-        tp: &Arc<TopicIdPartition>,
+        tp: &Arc<RemoteTopicPartition>,
         partition: &Arc<Partition>,
         local: &LocalLog,
         segment: LocalSegment,
@@ -575,7 +575,7 @@ impl TieringWorker {
     /// Records that all objects of `segment` are in the store.
     async fn finish_upload(
         &self,
-        tp: &TopicIdPartition,
+        tp: &RemoteTopicPartition,
         segment: &RemoteSegment,
     ) -> Result<(), TieringError> {
         // The next record may be written even if writing it fails, so the segment must not be deleted as abandoned.
@@ -606,7 +606,7 @@ impl TieringWorker {
     /// Returns the partition's failed upload if it was of the same data. Otherwise records the start of a new upload.
     async fn start_or_resume_upload(
         &self,
-        tp: &Arc<TopicIdPartition>,
+        tp: &Arc<RemoteTopicPartition>,
         segment: RemoteSegment,
         indexes: &Indexes,
     ) -> Result<Rc<PendingUpload>, TieringError> {
@@ -638,7 +638,7 @@ impl TieringWorker {
     /// Writes a partition's events to the metadata topic.
     pub(super) async fn write_events(
         &self,
-        tp: &TopicIdPartition,
+        tp: &RemoteTopicPartition,
         events: &[RemoteLogMetadataEvent],
         definition: Option<&str>,
     ) -> Result<(), TieringError> {

@@ -30,7 +30,7 @@ use parking_lot::Mutex;
 use partition::ReplicaManager;
 use partition::partition::Partition;
 use quota::TokenBucket;
-use remote_log::{RemoteLog, RemoteLogMetadataEvent, RemoteSegment, TopicIdPartition};
+use remote_log::{RemoteLog, RemoteLogMetadataEvent, RemoteSegment, RemoteTopicPartition};
 use remote_storage::{ObjectStore, RemoteSegmentReader, RemoteSegmentStore, StoreSettings};
 use status::ReadFailure;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,9 +40,7 @@ use std::time::Duration;
 use store_check::StoreProblems;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
-// `remote_log` has its own `TopicIdPartition`, which includes the topic name.
-use types::TopicIdPartition as PartitionKey;
-use types::{ConfigError, MonotonicTime, Offset, PartitionId, Uuid};
+use types::{ConfigError, MonotonicTime, Offset, PartitionId, TopicIdPartition, Uuid};
 
 pub use backups::start_backups;
 pub use leader_tasks::{LocalClusterAccess, run};
@@ -81,7 +79,7 @@ pub struct RemoteLogManager {
     /// See [`RemoteLogManager::is_metadata_outdated`].
     is_metadata_outdated: AtomicBool,
     store_problems: Mutex<StoreProblems>,
-    read_failures: Mutex<BTreeMap<PartitionKey, ReadFailure>>,
+    read_failures: Mutex<BTreeMap<TopicIdPartition, ReadFailure>>,
     /// Requests a store check ahead of its schedule.
     check_requested: Notify,
     /// Requests a scan for segments to upload ahead of its schedule.
@@ -94,15 +92,15 @@ pub struct RemoteLogManager {
 /// The remote log metadata read so far.
 #[derive(Default)]
 struct RemoteMetadataCache {
-    logs: BTreeMap<PartitionKey, (Arc<TopicIdPartition>, RemoteLog)>,
+    logs: BTreeMap<TopicIdPartition, (Arc<RemoteTopicPartition>, RemoteLog)>,
     /// The offset up to which each partition's remote segments have been deleted ([`RemoteLog::deleted_end`]). It is
     /// kept even after the partition's entry in `logs` has been removed.
-    deleted_end_offsets: BTreeMap<PartitionKey, Offset>,
+    deleted_end_offsets: BTreeMap<TopicIdPartition, Offset>,
     /// The topic definitions (partition count, replication factor and configs) read from the metadata records, as JSON.
     /// They are used to restore deleted topics.
-    topic_definitions: BTreeMap<PartitionKey, Box<str>>,
+    topic_definitions: BTreeMap<TopicIdPartition, Box<str>>,
     /// The followers that have yet to replicate a remote segment, each with the end offset of that segment.
-    lagging_followers: BTreeMap<PartitionKey, Offset>,
+    lagging_followers: BTreeMap<TopicIdPartition, Offset>,
     /// The metadata partitions that are fully loaded, meaning that they have been read up to the end offset they had
     /// when reading started.
     complete: BTreeSet<i32>,
@@ -113,30 +111,30 @@ struct RemoteMetadataCache {
 impl RemoteMetadataCache {
     /// Returns whether the partition's remote log metadata is fully loaded, that is, up to the end offset at the time
     /// this node started reading it.
-    fn is_complete(&self, key: PartitionKey) -> bool {
+    fn is_complete(&self, key: TopicIdPartition) -> bool {
         self.partitions > 0 && self.complete.contains(&self.metadata_partition(key))
     }
 
     /// Returns the partition of the metadata topic that has the events of `key`.
-    fn metadata_partition(&self, key: PartitionKey) -> i32 {
+    fn metadata_partition(&self, key: TopicIdPartition) -> i32 {
         metadata_partition_of(key, self.partitions)
     }
 
     /// Returns a partition's remote log, or `None` if it has no remote segments.
-    fn log(&self, key: PartitionKey) -> Option<&RemoteLog> {
+    fn log(&self, key: TopicIdPartition) -> Option<&RemoteLog> {
         self.logs.get(&key).map(|(_, log)| log)
     }
 
     /// Returns a partition with its topic name, or `None` if it has no remote segments.
-    fn topic_partition(&self, key: PartitionKey) -> Option<Arc<TopicIdPartition>> {
+    fn topic_partition(&self, key: TopicIdPartition) -> Option<Arc<RemoteTopicPartition>> {
         self.logs.get(&key).map(|(tp, _)| Arc::clone(tp))
     }
 
-    fn segment(&self, key: PartitionKey, id: Uuid) -> Option<&RemoteSegment> {
+    fn segment(&self, key: TopicIdPartition, id: Uuid) -> Option<&RemoteSegment> {
         self.log(key)?.get(id)
     }
 
-    fn deleted_end(&self, key: PartitionKey) -> Offset {
+    fn deleted_end(&self, key: TopicIdPartition) -> Offset {
         self.deleted_end_offsets
             .get(&key)
             .copied()
@@ -200,7 +198,7 @@ impl RemoteLogManager {
     }
 
     /// Returns the total size of a partition's remote segments in bytes.
-    pub fn size_bytes(&self, key: PartitionKey) -> u64 {
+    pub fn size_bytes(&self, key: TopicIdPartition) -> u64 {
         let cache = self.metadata_cache.lock();
         let Some(log) = cache.log(key) else {
             return 0;
@@ -235,7 +233,7 @@ impl RemoteLogManager {
         }
     }
 
-    fn apply_event(&self, tp: TopicIdPartition, event: RemoteLogMetadataEvent) {
+    fn apply_event(&self, tp: RemoteTopicPartition, event: RemoteLogMetadataEvent) {
         let key = tp.key();
         let mut cache = self.metadata_cache.lock();
 
@@ -257,13 +255,13 @@ impl RemoteLogManager {
     }
 
     /// Returns all remote segments known to this node, with their partitions.
-    pub fn all_segments(&self) -> Vec<(TopicIdPartition, RemoteSegment)> {
+    pub fn all_segments(&self) -> Vec<(RemoteTopicPartition, RemoteSegment)> {
         let cache = self.metadata_cache.lock();
 
         let mut segments = Vec::new();
         for (tp, log) in cache.logs.values() {
             for segment in log.segments() {
-                segments.push((TopicIdPartition::clone(tp), segment.clone()));
+                segments.push((RemoteTopicPartition::clone(tp), segment.clone()));
             }
         }
         segments
@@ -271,7 +269,7 @@ impl RemoteLogManager {
 
     /// Tells a partition which remote segments it has. Does nothing if its remote log metadata has not been fully
     /// loaded yet.
-    fn update_partition(&self, key: PartitionKey, partition: &Partition) {
+    fn update_partition(&self, key: TopicIdPartition, partition: &Partition) {
         let mut cache = self.metadata_cache.lock();
         cache.lagging_followers.remove(&key);
         if !partition.is_tiered() || !cache.is_complete(key) {
@@ -336,27 +334,24 @@ fn open_store(
     }
 }
 
-fn partition_key(topic_id: Uuid, index: i32) -> PartitionKey {
-    PartitionKey {
+fn partition_key(topic_id: Uuid, index: i32) -> TopicIdPartition {
+    TopicIdPartition {
         topic_id,
         partition: PartitionId(index),
     }
 }
 
 /// Returns the partition that has the events of `key`, in a metadata topic with `partition_count` partitions.
-fn metadata_partition_of(key: PartitionKey, partition_count: i32) -> i32 {
+fn metadata_partition_of(key: TopicIdPartition, partition_count: i32) -> i32 {
     remote_log::metadata_partition(key.topic_id, key.partition.0, partition_count)
 }
 
 /// Returns this node's replica of a partition.
-fn local_partition(manager: &ReplicaManager, key: PartitionKey) -> Option<Arc<Partition>> {
+fn local_partition(manager: &ReplicaManager, key: TopicIdPartition) -> Option<Arc<Partition>> {
     manager.partitions.get(key.topic_id, key.partition.0)
 }
 
 /// Returns this node's replicas that are tiered, or whose remote segments must be deleted.
-fn tiered_partitions(manager: &ReplicaManager) -> Vec<(PartitionKey, Arc<Partition>)> {
-    let partitions = manager.partitions.tiered_with_keys().into_iter();
-    partitions
-        .map(|((topic_id, index), partition)| (partition_key(topic_id, index), partition))
-        .collect()
+fn tiered_partitions(manager: &ReplicaManager) -> Vec<(TopicIdPartition, Arc<Partition>)> {
+    manager.partitions.tiered_with_keys()
 }

@@ -2,7 +2,8 @@
 
 use record::{BatchView, Batches, RecordView};
 use remote_log::{
-    METADATA_TOPIC, RemoteLogMetadataEvent, RemoteMetadataError, TopicDefinition, TopicIdPartition,
+    METADATA_TOPIC, RemoteLogMetadataEvent, RemoteMetadataError, RemoteTopicPartition,
+    TopicDefinition,
 };
 use std::fmt::Display;
 use types::Offset;
@@ -13,7 +14,7 @@ const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
 /// A record of the metadata topic.
 #[derive(Debug)]
 pub(crate) struct MetadataEntry {
-    pub(crate) partition: TopicIdPartition,
+    pub(crate) partition: RemoteTopicPartition,
     pub(crate) event: RemoteLogMetadataEvent,
     /// The text of a [`TopicDefinition`], if the record has one.
     pub(crate) topic_definition: Option<String>,
@@ -120,14 +121,14 @@ fn corrupt(offset: Offset, reason: impl Display) -> ReadError {
 mod tests {
     use super::{Offset, ReadError, decode_entries};
     use record::{BatchBuilder, BatchOptions, NewRecord};
-    use remote_log::{DeletionState, RemoteLogMetadataEvent, TopicIdPartition};
+    use remote_log::{DeletionState, RemoteLogMetadataEvent, RemoteTopicPartition};
     use types::{NodeId, Timestamp, Uuid};
 
     /// The position of the record version in a record value, after the frame version and the record type.
     const VERSION_POSITION: usize = 2;
 
     fn valid_value() -> Vec<u8> {
-        let partition = TopicIdPartition {
+        let partition = RemoteTopicPartition {
             topic: "orders".to_owned(),
             topic_id: Uuid(7),
             partition: 0,

@@ -1,8 +1,7 @@
 //! Reads and writes `__remote_log_metadata` as an ordinary client, over dedicated connections.
 
 use super::{
-    OUTDATED_METADATA, PartitionKey, RemoteLogManager, local_partition, metadata_partition_of,
-    tiered_partitions,
+    OUTDATED_METADATA, RemoteLogManager, local_partition, metadata_partition_of, tiered_partitions,
 };
 use crate::error::TieringError;
 use crate::metadata_entries::{MetadataEntry, ReadError, decode_entries};
@@ -13,13 +12,13 @@ use client::{
 };
 use partition::ReplicaManager;
 use record::Header;
-use remote_log::{METADATA_TOPIC, RemoteLogMetadataEvent, TopicDefinition, TopicIdPartition};
+use remote_log::{METADATA_TOPIC, RemoteLogMetadataEvent, RemoteTopicPartition, TopicDefinition};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use types::{ErrorCode, NodeId, Offset};
+use types::{ErrorCode, NodeId, Offset, TopicIdPartition};
 
 /// How often the reader checks whether more metadata partitions are needed.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -83,7 +82,7 @@ impl MetadataTopic {
     pub(super) async fn write_events(
         &self,
         remote_logs: &RemoteLogManager,
-        tp: &TopicIdPartition,
+        tp: &RemoteTopicPartition,
         events: &[RemoteLogMetadataEvent],
         definition: Option<&str>,
         now_ms: i64,
@@ -125,7 +124,7 @@ impl MetadataTopic {
     /// there are no events.
     async fn produce(
         &self,
-        tp: &TopicIdPartition,
+        tp: &RemoteTopicPartition,
         events: &[RemoteLogMetadataEvent],
         template: &ProducerRecord<'_>,
     ) -> Result<i64, Error> {
@@ -153,7 +152,7 @@ impl MetadataTopic {
     pub(super) async fn await_committed_events(
         &self,
         remote_logs: &RemoteLogManager,
-        key: PartitionKey,
+        key: TopicIdPartition,
     ) -> Result<(), TieringError> {
         let partition = metadata_partition_of(key, self.partitions);
 
@@ -362,7 +361,7 @@ fn needed_metadata_partitions(manager: &ReplicaManager, count: i32) -> BTreeSet<
         // are needed too.
         let is_resuming = partition.is_tiered() && partition.is_awaiting_remote_state();
         if is_resuming && let Some(topic_id) = partition.restore_source() {
-            let old_key = PartitionKey { topic_id, ..key };
+            let old_key = TopicIdPartition { topic_id, ..key };
             needed.insert(metadata_partition_of(old_key, count));
         }
     }
@@ -371,9 +370,9 @@ fn needed_metadata_partitions(manager: &ReplicaManager, count: i32) -> BTreeSet<
     // deleted topics.
     let image = manager.context.image();
     if let Some(topic) = image.topics().by_name(METADATA_TOPIC) {
-        for ((_, index), partition) in manager.partitions.in_topic(topic.id()) {
+        for (key, partition) in manager.partitions.in_topic(topic.id()) {
             if partition.is_leader() {
-                needed.insert(index);
+                needed.insert(key.partition.0);
             }
         }
     }

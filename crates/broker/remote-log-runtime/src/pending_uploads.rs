@@ -4,19 +4,18 @@
 //! three records to `__remote_log_metadata`, a topic that is retained forever. Reusing the ID is safe because the
 //! attempts write interchangeable objects, and because no object is deleted between them.
 
-use super::PartitionKey;
 use remote_log::layout::Indexes;
-use remote_log::{RemoteSegment, TopicIdPartition};
+use remote_log::{RemoteSegment, RemoteTopicPartition};
 use remote_storage::DataKey;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 use std::sync::Arc;
-use types::Uuid;
+use types::{TopicIdPartition, Uuid};
 
 /// Everything that determines the objects of an upload, apart from the records, which no longer change.
 pub(super) struct PendingUpload {
-    pub(super) tp: Arc<TopicIdPartition>,
+    pub(super) tp: Arc<RemoteTopicPartition>,
     pub(super) segment: RemoteSegment,
     pub(super) data_key: DataKey,
     indexes_hash: u64,
@@ -24,7 +23,7 @@ pub(super) struct PendingUpload {
 
 impl PendingUpload {
     pub(super) fn new(
-        tp: Arc<TopicIdPartition>,
+        tp: Arc<RemoteTopicPartition>,
         segment: RemoteSegment,
         indexes: &Indexes,
         data_key: DataKey,
@@ -66,23 +65,23 @@ fn hash_indexes(
 
 /// The pending upload of each partition. An upload is in progress while its task holds a reference to it.
 #[derive(Default)]
-pub(super) struct PendingUploads(BTreeMap<PartitionKey, Rc<PendingUpload>>);
+pub(super) struct PendingUploads(BTreeMap<TopicIdPartition, Rc<PendingUpload>>);
 
 impl PendingUploads {
-    pub(super) fn get(&self, key: PartitionKey) -> Option<Rc<PendingUpload>> {
+    pub(super) fn get(&self, key: TopicIdPartition) -> Option<Rc<PendingUpload>> {
         self.0.get(&key).cloned()
     }
 
-    pub(super) fn insert(&mut self, key: PartitionKey, upload: Rc<PendingUpload>) {
+    pub(super) fn insert(&mut self, key: TopicIdPartition, upload: Rc<PendingUpload>) {
         self.0.insert(key, upload);
     }
 
-    pub(super) fn remove(&mut self, key: PartitionKey) {
+    pub(super) fn remove(&mut self, key: TopicIdPartition) {
         self.0.remove(&key);
     }
 
     /// Returns whether a task is uploading the segment `id` right now.
-    pub(super) fn is_in_progress(&self, key: PartitionKey, id: Uuid) -> bool {
+    pub(super) fn is_in_progress(&self, key: TopicIdPartition, id: Uuid) -> bool {
         self.0
             .get(&key)
             .is_some_and(|upload| upload.segment.id == id && Rc::strong_count(upload) > 1)
@@ -91,7 +90,7 @@ impl PendingUploads {
     /// Removes and returns the failed uploads of the partitions that this node no longer uploads for.
     pub(super) fn take_abandoned(
         &mut self,
-        will_retry: impl Fn(PartitionKey) -> bool,
+        will_retry: impl Fn(TopicIdPartition) -> bool,
     ) -> Vec<Rc<PendingUpload>> {
         let abandoned = self.0.extract_if(.., |key, upload| {
             let is_in_progress = Rc::strong_count(upload) > 1;

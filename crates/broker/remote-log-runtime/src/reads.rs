@@ -1,6 +1,6 @@
 //! Reads from tiered storage for consumers: batches for Fetch, and timestamp lookups for ListOffsets.
 
-use super::{PartitionKey, RemoteLogManager, partition_key};
+use super::RemoteLogManager;
 use network::{FileRange, OffloadedSend, SendFile, TimerPool};
 use node_context::DynamicConfig;
 use partition::ReplicaManager;
@@ -13,7 +13,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
-use types::{ApiError, ErrorCode, MonotonicTime, Offset, Timestamp, Uuid};
+use types::{ApiError, ErrorCode, MonotonicTime, Offset, Timestamp, TopicIdPartition};
 
 /// How long a read waits for the remote log metadata to load.
 const METADATA_LOAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -109,8 +109,7 @@ pub fn start_read(
         let reason = "the records are in tiered storage, which is disabled on this node";
         return Err(ApiError::new(ErrorCode::KafkaStorageError, reason));
     };
-    let (topic_id, index) = manager.context.topic_id_and_index(&request.partition.tp)?;
-    let key = partition_key(topic_id, index);
+    let key = manager.context.topic_id_partition(&request.partition.tp)?;
 
     let image = manager.context.image();
     let config = DynamicConfig::new(&manager.context.config, &image);
@@ -170,11 +169,10 @@ impl RemoteLogManager {
     /// record.
     pub fn start_timestamp_lookup(
         self: &Arc<Self>,
-        (topic_id, index): (Uuid, i32),
+        key: TopicIdPartition,
         partition: Arc<Partition>,
         time: Timestamp,
     ) -> Result<RemoteReadHandle<Option<FoundOffset>>, ApiError> {
-        let key = partition_key(topic_id, index);
         let remote_logs = Arc::clone(self);
         self.spawn_read_task(async move { remote_logs.find_time(key, &partition, time).await })
     }
@@ -213,7 +211,7 @@ impl RemoteLogManager {
     }
 
     /// Waits until a partition's remote segments are known.
-    pub(super) async fn wait_for_metadata(&self, key: PartitionKey) -> Result<(), ApiError> {
+    pub(super) async fn wait_for_metadata(&self, key: TopicIdPartition) -> Result<(), ApiError> {
         // The waiters on the consumed offsets are also woken whenever a metadata partition has been fully loaded.
         let loaded = self
             .consumed_offsets
@@ -226,7 +224,7 @@ impl RemoteLogManager {
     /// Returns the segments that `find` selects from a partition's remote log.
     fn find_segments(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
         find: impl for<'a> FnOnce(&'a RemoteLog, &'a LeaderEpochHistory) -> Vec<SegmentPrefix<'a>>,
     ) -> Vec<ReadableSegment> {
@@ -249,7 +247,7 @@ impl RemoteLogManager {
 
     async fn read_records(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         request: RemoteReadRequest,
     ) -> Result<TieredRecords, ApiError> {
         let RemoteReadRequest {
@@ -296,7 +294,7 @@ impl RemoteLogManager {
     /// remote segment or a segment that exists only locally.
     async fn read_aborted_transactions(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
         offset: Offset,
         upper: Offset,
@@ -335,7 +333,7 @@ impl RemoteLogManager {
 
     async fn find_time(
         self: Arc<Self>,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
         time: Timestamp,
     ) -> Result<Option<FoundOffset>, ApiError> {

@@ -6,7 +6,7 @@
 //! with the wrong store, or while an operator copies the objects back. So a segment is given up only if the store
 //! proves that the metadata is outdated, or if the operator has asked for the remote log's deletion.
 
-use super::{PartitionKey, RemoteLogAuxState};
+use super::RemoteLogAuxState;
 use crate::error::TieringError;
 use crate::leader_tasks::TieringWorker;
 use partition::partition::Partition;
@@ -14,7 +14,7 @@ use partition_log::ProducerStates;
 use remote_log::layout::{SegmentDirectory, object_key};
 use remote_storage::{RemoteSegmentRef, RemoteStorageError};
 use std::sync::Arc;
-use types::{Offset, Uuid};
+use types::{Offset, TopicIdPartition, Uuid};
 
 /// A `leader-epoch-checkpoint` without entries.
 const NO_EPOCHS: &[u8] = b"0\n0\n";
@@ -30,7 +30,7 @@ impl TieringWorker {
     /// Ends the wait of a leader whose log is empty, once it knows which records are in tiered storage.
     pub(super) async fn restore_from_remote(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Arc<Partition>,
     ) -> Result<(), TieringError> {
         // A log that resumed after an older segment would reuse the offsets of the later ones.
@@ -72,7 +72,7 @@ impl TieringWorker {
     /// Returns `None` if the partition has no remote segments.
     async fn find_resume_point(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
     ) -> Result<Option<ResumePoint>, TieringError> {
         let segments = self.segments_newest_first(key);
@@ -114,7 +114,7 @@ impl TieringWorker {
         }))
     }
 
-    fn segments_newest_first(&self, key: PartitionKey) -> Vec<RemoteSegmentRef> {
+    fn segments_newest_first(&self, key: TopicIdPartition) -> Vec<RemoteSegmentRef> {
         let cache = self.remote_logs.metadata_cache.lock();
         let Some((tp, log)) = cache.logs.get(&key) else {
             return Vec::new();

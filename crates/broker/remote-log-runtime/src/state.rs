@@ -1,15 +1,15 @@
 //! Reads the leader epochs and producer state stored with a remote segment. A replica needs this state to start its log
 //! at the end of that segment without replicating the earlier records.
 
-use super::{PartitionKey, RemoteLogManager, partition_key};
+use super::RemoteLogManager;
 use bytes::Bytes;
 use partition_log::ProducerStates;
 use remote_log::layout::{INDEXES_SUFFIX, IndexKind, ObjectDecodeError, object_key};
-use remote_log::{LeaderEpochHistory, RemoteLog, SegmentState, TopicIdPartition};
+use remote_log::{LeaderEpochHistory, RemoteLog, RemoteTopicPartition, SegmentState};
 use remote_storage::{RemoteSegmentRef, RemoteStorageError};
 use std::cmp::Reverse;
 use std::sync::Arc;
-use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Uuid};
+use types::{ApiError, ErrorCode, LeaderEpoch, Offset, TopicIdPartition, Uuid};
 
 /// The leader epoch history and producer state of a log as of the end of a remote segment.
 pub struct RemoteLogAuxState {
@@ -49,12 +49,16 @@ impl RemoteLogManager {
     }
 
     /// Returns whether the metadata lists the segment as fully uploaded.
-    pub(super) fn is_uploaded(&self, tp: &TopicIdPartition, id: Uuid) -> bool {
+    pub(super) fn is_uploaded(&self, tp: &RemoteTopicPartition, id: Uuid) -> bool {
         self.segment_state(tp, id) == Some(SegmentState::CopyFinished)
     }
 
     /// Returns the state of a segment, or `None` if the metadata does not list it.
-    pub(super) fn segment_state(&self, tp: &TopicIdPartition, id: Uuid) -> Option<SegmentState> {
+    pub(super) fn segment_state(
+        &self,
+        tp: &RemoteTopicPartition,
+        id: Uuid,
+    ) -> Option<SegmentState> {
         let cache = self.metadata_cache.lock();
         cache.segment(tp.key(), id).map(|segment| segment.state)
     }
@@ -63,11 +67,11 @@ impl RemoteLogManager {
     /// record. The latest epoch comes first.
     pub fn segments_containing(
         &self,
-        (topic_id, index): (Uuid, i32),
+        key: TopicIdPartition,
         offset: Offset,
     ) -> Vec<(RemoteSegmentRef, LeaderEpoch)> {
         let cache = self.metadata_cache.lock();
-        let Some((tp, log)) = cache.logs.get(&partition_key(topic_id, index)) else {
+        let Some((tp, log)) = cache.logs.get(&key) else {
             return Vec::new();
         };
 
@@ -125,7 +129,12 @@ impl RemoteLogManager {
 
     /// Returns the log start offset for a replica whose records before `end` exist only in tiered storage. `epochs` is
     /// the replica's leader epoch checkpoint, which determines the remote segments that belong to its log.
-    pub(super) fn remote_log_start(&self, key: PartitionKey, end: Offset, epochs: &[u8]) -> Offset {
+    pub(super) fn remote_log_start(
+        &self,
+        key: TopicIdPartition,
+        end: Offset,
+        epochs: &[u8],
+    ) -> Offset {
         let history = LeaderEpochHistory::from_checkpoint(epochs)
             .expect("the epochs should be validated when read");
 

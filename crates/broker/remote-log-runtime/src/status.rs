@@ -1,6 +1,6 @@
 //! Determines which leaders on this node cannot serve their tiered records, for `thalweg cluster health`.
 
-use super::{OUTDATED_METADATA, PartitionKey, RemoteLogManager, tiered_partitions};
+use super::{OUTDATED_METADATA, RemoteLogManager, tiered_partitions};
 use partition::ReplicaManager;
 use partition::partition::Partition;
 use protocol::replica_status::{ReplicaCondition, ReplicaStatus};
@@ -8,7 +8,7 @@ use remote_storage::{RemoteSegmentRef, RemoteStorageError};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
-use types::{ApiError, ErrorCode, TopicPartition, Uuid};
+use types::{ApiError, ErrorCode, TopicIdPartition, TopicPartition, Uuid};
 
 /// How long a failed read is reported. A consumer that is still blocked fails again sooner.
 const READ_FAILURE_LIFETIME: Duration = Duration::from_secs(15);
@@ -80,7 +80,7 @@ impl RemoteLogManager {
         statuses
     }
 
-    fn leader_status(&self, key: PartitionKey, partition: &Partition) -> Option<ReplicaStatus> {
+    fn leader_status(&self, key: TopicIdPartition, partition: &Partition) -> Option<ReplicaStatus> {
         let is_outdated = self.is_metadata_outdated();
 
         if partition.is_awaiting_remote_state() {
@@ -106,7 +106,7 @@ impl RemoteLogManager {
     }
 
     /// Returns why a leader may be unable to read the records that it has only in tiered storage.
-    fn read_problem(&self, key: PartitionKey, partition: &Partition) -> Option<ReplicaStatus> {
+    fn read_problem(&self, key: TopicIdPartition, partition: &Partition) -> Option<ReplicaStatus> {
         if !partition.is_tiered() || !partition.has_remote_only_records() {
             return None;
         }

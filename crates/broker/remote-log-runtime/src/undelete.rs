@@ -6,18 +6,17 @@
 //! If the leader crashes between the two steps, the segment belongs to both topics until the next leader completes the
 //! transfer.
 
-use super::PartitionKey;
 use super::leader_tasks::TieringWorker;
 use crate::error::TieringError;
 use config::RestoreSource;
 use partition::partition::Partition;
 use remote_log::layout::custom_metadata_referencing;
 use remote_log::{
-    DeletionState, RemoteLogMetadataEvent, RemoteSegment, SegmentState, TopicDefinition,
-    TopicIdPartition,
+    DeletionState, RemoteLogMetadataEvent, RemoteSegment, RemoteTopicPartition, SegmentState,
+    TopicDefinition,
 };
 use std::sync::Arc;
-use types::Uuid;
+use types::{TopicIdPartition, Uuid};
 
 const TOPIC_RESOURCE_TYPE: i8 = 2;
 
@@ -26,7 +25,7 @@ impl TieringWorker {
     /// to this partition. Returns false for any other topic.
     pub(super) async fn adopt_deleted_topic_segments(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
     ) -> Result<bool, TieringError> {
         let Some(origin) = partition.restore_source() else {
@@ -34,7 +33,7 @@ impl TieringWorker {
         };
 
         // A segment that is not adopted now is deleted with the old topic.
-        let old_key = PartitionKey {
+        let old_key = TopicIdPartition {
             topic_id: origin,
             ..key
         };
@@ -62,8 +61,8 @@ impl TieringWorker {
     /// Records the uploaded `segments` of `old_tp` under `new_tp`, and then removes them from `old_tp`.
     async fn transfer_segments(
         &self,
-        old_tp: &TopicIdPartition,
-        new_tp: &TopicIdPartition,
+        old_tp: &RemoteTopicPartition,
+        new_tp: &RemoteTopicPartition,
         segments: Vec<RemoteSegment>,
     ) -> Result<(), TieringError> {
         let context = &self.replica_manager.context;
@@ -114,7 +113,7 @@ impl TieringWorker {
 
     /// Returns the topic's current definition (partition count, replication factor and configs) as JSON. Returns `None`
     /// if the remote log metadata already contains that definition.
-    pub(super) fn topic_definition_if_changed(&self, tp: &TopicIdPartition) -> Option<String> {
+    pub(super) fn topic_definition_if_changed(&self, tp: &RemoteTopicPartition) -> Option<String> {
         let image = self.replica_manager.context.quorum.borrow_image();
         let topic = image.topics().by_id(tp.topic_id)?;
         let first_partition = topic.partition(0)?;
@@ -145,7 +144,7 @@ impl TieringWorker {
     /// if the newest segment is among `deletions`, because the deletion task may be changing its state.
     pub(super) async fn record_topic_definition(
         &self,
-        tp: &TopicIdPartition,
+        tp: &RemoteTopicPartition,
         deletions: &[Uuid],
     ) -> Result<(), TieringError> {
         let newest = {

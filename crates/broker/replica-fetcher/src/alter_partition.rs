@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::Notify;
 use tokio::time::Duration;
-use types::{ErrorCode, MonotonicTime, NodeId, TopicIdPartition, Uuid};
+use types::{ErrorCode, MonotonicTime, NodeId, TopicIdPartition};
 
 /// The AlterPartition version to send. This version includes each replica's broker epoch (KIP-903).
 const ALTER_PARTITION_VERSION: i16 = 3;
@@ -40,7 +40,7 @@ impl AlterPartitionQueue {
     /// Queues an ISR change for the partition, if one is due. Returns whether it did.
     pub fn maybe_propose(
         &self,
-        (topic_id, index): (Uuid, i32),
+        key: TopicIdPartition,
         partition: &Arc<Partition>,
         image: &MetadataImage,
         now: MonotonicTime,
@@ -50,7 +50,6 @@ impl AlterPartitionQueue {
             return false;
         };
 
-        let key = partition_key(topic_id, index);
         self.enqueue([(key, (Arc::clone(partition), proposal))]);
         self.pending_notify.notify_one();
         true

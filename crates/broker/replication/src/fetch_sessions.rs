@@ -32,7 +32,13 @@ pub enum SessionTopic {
 }
 
 /// A partition as identified in a request.
-pub type PartitionKey = (SessionTopic, i32);
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PartitionKey {
+    /// The topic name or ID.
+    pub topic: SessionTopic,
+    /// The partition index.
+    pub index: i32,
+}
 
 /// The fetch parameters for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +90,7 @@ impl SessionRequest {
     /// Returns whether the request names a topic that cannot exist. Such a name can take 32 KiB, so it is never kept.
     #[must_use]
     pub fn has_overlong_name(&self) -> bool {
-        self.partitions.iter().any(|((topic, _), _)| match topic {
+        self.partitions.iter().any(|(key, _)| match &key.topic {
             SessionTopic::Name(name) => name.len() > MAX_TOPIC_NAME_BYTES,
             SessionTopic::Id(_) => false,
         })

@@ -210,7 +210,10 @@ mod tests {
             purpose: FetchPurpose::Standard,
         };
 
-        let keys = indexes.iter().map(|at| (SessionTopic::Id(Uuid(9)), *at));
+        let keys = indexes.iter().map(|&index| PartitionKey {
+            topic: SessionTopic::Id(Uuid(9)),
+            index,
+        });
         keys.map(|key| (key, request)).collect()
     }
 
@@ -221,7 +224,7 @@ mod tests {
     }
 
     fn active(fetch: &SessionlessFetch) -> Vec<i32> {
-        Vec::from_iter(fetch.active_partitions().iter().map(|one| one.key.1))
+        Vec::from_iter(fetch.active_partitions().iter().map(|one| one.key.index))
     }
 
     #[test]
@@ -234,10 +237,13 @@ mod tests {
         assert_eq!(active(&fetch), [5]);
 
         let activated = fetch.activate(&[0, 2]);
-        assert_eq!(Vec::from_iter(activated.iter().map(|one| one.key.1)), [7]);
+        assert_eq!(
+            Vec::from_iter(activated.iter().map(|one| one.key.index)),
+            [7]
+        );
         assert_eq!(active(&fetch), [5, 7]);
 
-        let listed = fetch.listed_partitions().map(|(_, one)| one.key.1);
+        let listed = fetch.listed_partitions().map(|(_, one)| one.key.index);
         assert_eq!(Vec::from_iter(listed), [5, 1, 3, 7]);
     }
 

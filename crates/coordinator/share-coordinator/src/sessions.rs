@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use types::{ApiError, ErrorCode, Uuid};
+use types::{ApiError, ErrorCode, TopicIdPartition};
 
 /// The epoch that opens a session.
 pub const INITIAL_EPOCH: i32 = 0;
@@ -13,9 +13,6 @@ pub const INITIAL_EPOCH: i32 = 0;
 pub const FINAL_EPOCH: i32 = -1;
 /// Maximum total number of partitions across all sessions.
 const PARTITIONS_MAX: usize = 1_000_000;
-
-/// A topic ID and partition index.
-pub type TopicIdPartition = (Uuid, i32);
 
 /// A member's share session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -229,12 +226,15 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
-    use super::{FINAL_EPOCH, Sessions, TopicIdPartition};
+    use super::{FINAL_EPOCH, Sessions};
     use std::sync::Arc;
-    use types::{ApiError, ErrorCode, Uuid};
+    use types::{ApiError, ErrorCode, PartitionId, TopicIdPartition, Uuid};
 
     fn topic_partition(index: i32) -> TopicIdPartition {
-        (Uuid(1), index)
+        TopicIdPartition {
+            topic_id: Uuid(1),
+            partition: PartitionId(index),
+        }
     }
 
     fn error_code_of<T>(result: Result<T, ApiError>) -> ErrorCode {

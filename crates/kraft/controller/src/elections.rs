@@ -4,7 +4,7 @@ use crate::partition_change::{
     LastResort, LeaderElectionType, PartitionChangeSpec, compute_partition_change,
 };
 use crate::resource_types::TOPIC_RESOURCE_TYPE;
-use crate::sweep::{PartitionCursor, first_partition};
+use crate::sweep::first_partition;
 use crate::{Controller, ControllerResult, ResponseProgress, VersionedRecord, error_fields};
 use metadata::{ELIGIBLE_REPLICAS, PartitionCondition, PartitionRegistration, TopicImage};
 use protocol::custom_tagged_fields::UNCLEAN_DRY_RUN_ELECTION;
@@ -14,8 +14,7 @@ use protocol::messages::elect_leaders_response::{
 };
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use std::borrow::Cow;
-use std::sync::Arc;
-use types::{ApiError, ErrorCode, NodeId};
+use types::{ApiError, ErrorCode, NodeId, TopicPartition};
 
 const PREFERRED_ELECTION: i8 = 0;
 const UNCLEAN_ELECTION: i8 = 1;
@@ -369,10 +368,13 @@ pub(crate) fn find_requested_partition(
 }
 
 /// Returns the position that follows the last partition in `results`, if there is one.
-fn partition_after(results: &[ReplicaElectionResult<'_>]) -> Option<PartitionCursor> {
+fn partition_after(results: &[ReplicaElectionResult<'_>]) -> Option<TopicPartition> {
     let last_topic = results.last()?;
     let last_index = last_topic.partition_result.last()?.partition_id;
-    Some((Arc::from(&*last_topic.topic), last_index.saturating_add(1)))
+    Some(TopicPartition::new(
+        &*last_topic.topic,
+        last_index.saturating_add(1),
+    ))
 }
 
 fn topic_result(name: &str) -> ReplicaElectionResult<'static> {

@@ -20,7 +20,7 @@ use crate::{Controller, VersionedRecord};
 use metadata::is_thalweg_incarnation;
 use metadata::{PartitionCondition, PartitionRegistration, TopicImage};
 use std::sync::Arc;
-use types::{NodeId, Offset};
+use types::{NodeId, Offset, TopicPartition};
 
 /// The default of [`Settings::partition_changes_per_batch`](crate::Settings::partition_changes_per_batch).
 pub const PARTITION_CHANGES_PER_BATCH: usize = 2_500;
@@ -29,12 +29,9 @@ const VISITS_PER_CHANGE: usize = 20;
 /// The sweep pauses while this many batches are uncommitted.
 const MAX_UNCOMMITTED_BATCHES: usize = 4;
 
-/// A topic name and a partition index, at which an interrupted pass over the partitions continues.
-pub(crate) type PartitionCursor = (Arc<str>, i32);
-
-/// Returns the cursor that precedes all partitions.
-pub(crate) fn first_partition() -> PartitionCursor {
-    (Arc::from(""), 0)
+/// Returns the position that precedes all partitions, at which a pass over them starts.
+pub(crate) fn first_partition() -> TopicPartition {
+    TopicPartition::new("", 0)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +56,8 @@ impl SweepPhase {
 #[derive(Debug)]
 pub(crate) struct PartitionSweep {
     phase: SweepPhase,
-    next: PartitionCursor,
+    /// The partition at which the phase continues.
+    next: TopicPartition,
 }
 
 /// The records of one batch, and the work that it may still do.
@@ -209,22 +207,22 @@ impl Controller {
     fn sweep_topics(
         &self,
         phase: SweepPhase,
-        (first_topic, first_index): PartitionCursor,
+        start: TopicPartition,
         offline: &[NodeId],
         batch: &mut SweepBatch,
-    ) -> Option<PartitionCursor> {
+    ) -> Option<TopicPartition> {
         if offline.is_empty() {
             return None;
         }
 
-        for topic in self.image.topics().iter_from(Arc::clone(&first_topic)) {
-            let first = if *topic.name() == first_topic {
-                first_index
+        for topic in self.image.topics().iter_from(Arc::clone(&start.topic)) {
+            let first = if *topic.name() == start.topic {
+                start.partition.0
             } else {
                 0
             };
             if !batch.try_visit() {
-                return Some((Arc::clone(topic.name()), first));
+                return Some(TopicPartition::new(Arc::clone(topic.name()), first));
             }
 
             if !offline.iter().any(|node| topic.has_replica_on(*node)) {
@@ -233,7 +231,7 @@ impl Controller {
 
             for (index, partition) in topic.partitions_from(first) {
                 if !batch.try_visit() {
-                    return Some((Arc::clone(topic.name()), index));
+                    return Some(TopicPartition::new(Arc::clone(topic.name()), index));
                 }
                 if self.is_due_in_phase(phase, partition, offline) {
                     self.sweep_partition(topic, index, partition, batch);
@@ -268,15 +266,15 @@ impl Controller {
     /// Visits the partitions without a leader. Returns where to continue if the batch ends first.
     fn sweep_leaderless(
         &self,
-        first: PartitionCursor,
+        first: TopicPartition,
         batch: &mut SweepBatch,
-    ) -> Option<PartitionCursor> {
+    ) -> Option<TopicPartition> {
         let topics = self.image.topics();
         let leaderless = topics.partitions_in_from(PartitionCondition::Leaderless, first);
 
         for (topic, index, partition) in leaderless {
             if !batch.try_visit() {
-                return Some((Arc::clone(topic.name()), index));
+                return Some(TopicPartition::new(Arc::clone(topic.name()), index));
             }
 
             let can_lead = |node: &NodeId| self.can_lead(partition, *node);

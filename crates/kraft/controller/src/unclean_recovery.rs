@@ -14,7 +14,7 @@ mod operator;
 
 use crate::log_report::{LogCondition, LogReport};
 use crate::partition_change::{LastResort, LeaderElectionType, PartitionChangeSpec};
-use crate::sweep::{PartitionCursor, first_partition};
+use crate::sweep::first_partition;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use choice::{Choice, Presence, ReplicaState, choose};
 use metadata::is_thalweg_incarnation;
@@ -63,7 +63,7 @@ pub(crate) struct RecoveryState {
     /// When the leaderless partitions are checked next. `None` if a check is due.
     next_check: Option<MonotonicTime>,
     /// The partition at which the check in progress continues.
-    resume_at: Option<PartitionCursor>,
+    resume_at: Option<TopicPartition>,
 }
 
 impl RecoveryState {
@@ -81,7 +81,7 @@ impl RecoveryState {
 
     /// Returns the partition at which the check in progress continues, or starts a new check if one is due. A new check
     /// first forgets the deleted topics.
-    fn start_or_resume_check(&mut self, topics: &Topics) -> Option<PartitionCursor> {
+    fn start_or_resume_check(&mut self, topics: &Topics) -> Option<TopicPartition> {
         if self.resume_at.is_some() {
             return self.resume_at.take();
         }
@@ -369,7 +369,8 @@ impl Controller {
             .partitions_in_from(PartitionCondition::Leaderless, first);
         for (checked, (topic, index, partition)) in leaderless.enumerate() {
             if checked == MAX_PARTITIONS_PER_CALL {
-                self.recovery.resume_at = Some((Arc::clone(topic.name()), index));
+                self.recovery.resume_at =
+                    Some(TopicPartition::new(Arc::clone(topic.name()), index));
                 break;
             }
 

@@ -7,7 +7,7 @@ mod indexes;
 use imbl::OrdMap;
 use indexes::{Counts, Indexes, collision_key};
 use std::sync::Arc;
-use types::{LeaderEpoch, NodeId, Uuid};
+use types::{LeaderEpoch, NodeId, TopicPartition, Uuid};
 
 pub use indexes::PartitionCondition;
 
@@ -197,12 +197,13 @@ impl Topics {
             .map(move |entry| self.indexed_partition(entry))
     }
 
-    /// Works like [`Topics::partitions_in`], but skips the partitions that sort before `first`, a topic name and index.
+    /// Works like [`Topics::partitions_in`], but skips the partitions that sort before `first`.
     pub fn partitions_in_from(
         &self,
         condition: PartitionCondition,
-        first: (Arc<str>, i32),
+        first: TopicPartition,
     ) -> impl Iterator<Item = (&TopicImage, i32, &PartitionRegistration)> {
+        let first = (first.topic, first.partition.0);
         self.indexes.by_condition[condition as usize]
             .range(first..)
             .map(move |entry| self.indexed_partition(entry))

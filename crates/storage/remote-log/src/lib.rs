@@ -23,8 +23,8 @@ pub use epochs::LeaderEpochHistory;
 pub use orphans::OrphanDetector;
 pub use plan::{LocalLog, LocalSegment, TieringPlan, TieringPolicy, plan_tiering};
 pub use records::{
-    DeletionState, RemoteLogMetadataEvent, RemoteMetadataError, TopicIdPartition, decode, encode,
-    metadata_partition,
+    DeletionState, RemoteLogMetadataEvent, RemoteMetadataError, RemoteTopicPartition, decode,
+    encode, metadata_partition,
 };
 pub use remote_log::{RemoteCoverage, RemoteLog, SegmentPrefix};
 pub use segment::{RemoteSegment, SegmentState};

@@ -9,7 +9,7 @@
 //! The objects of a read-only segment are left alone for the same reason.
 
 use crate::layout::is_read_only;
-use crate::{RemoteLogMetadataEvent, SegmentState, TopicIdPartition};
+use crate::{RemoteLogMetadataEvent, RemoteTopicPartition, SegmentState};
 use std::collections::BTreeSet;
 use types::Uuid;
 
@@ -24,7 +24,7 @@ pub struct OrphanDetector {
 
 impl OrphanDetector {
     /// Applies a metadata event.
-    pub fn apply(&mut self, tp: &TopicIdPartition, event: &RemoteLogMetadataEvent) {
+    pub fn apply(&mut self, tp: &RemoteTopicPartition, event: &RemoteLogMetadataEvent) {
         match event {
             RemoteLogMetadataEvent::SegmentAdded(segment) if is_read_only(segment) => {}
             RemoteLogMetadataEvent::SegmentAdded(segment) => {
@@ -78,12 +78,12 @@ mod tests {
     use super::OrphanDetector;
     use crate::layout::{SegmentDirectory, object_key};
     use crate::remote_log::tests::{segment, state_change_event};
-    use crate::{RemoteLogMetadataEvent, SegmentState, TopicIdPartition};
+    use crate::{RemoteLogMetadataEvent, RemoteTopicPartition, SegmentState};
     use types::Uuid;
 
     #[test]
     fn objects_of_a_deleted_read_only_segment_are_not_orphans() {
-        let tp = TopicIdPartition {
+        let tp = RemoteTopicPartition {
             topic: "rides".to_owned(),
             topic_id: Uuid(1),
             partition: 0,
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn only_objects_of_deleted_segments_are_orphans() {
-        let tp = |topic_id| TopicIdPartition {
+        let tp = |topic_id| RemoteTopicPartition {
             topic: "rides".to_owned(),
             topic_id: Uuid(topic_id),
             partition: 0,

@@ -24,7 +24,7 @@ const MAX_PLAUSIBLE_NUMBER: u32 = 15;
 
 /// The topic partition that a metadata record refers to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TopicIdPartition {
+pub struct RemoteTopicPartition {
     /// The topic name.
     pub topic: String,
     /// The topic ID.
@@ -33,7 +33,7 @@ pub struct TopicIdPartition {
     pub partition: i32,
 }
 
-impl TopicIdPartition {
+impl RemoteTopicPartition {
     /// Returns the topic ID and partition index, without the topic name.
     #[must_use]
     pub fn key(&self) -> types::TopicIdPartition {
@@ -175,7 +175,7 @@ fn java_long_hash(number: u64) -> u32 {
 /// Panics if the custom metadata or the topic name is longer than Kafka's format allows. Both are validated when they
 /// are accepted.
 #[must_use]
-pub fn encode(tp: &TopicIdPartition, event: &RemoteLogMetadataEvent) -> Vec<u8> {
+pub fn encode(tp: &RemoteTopicPartition, event: &RemoteLogMetadataEvent) -> Vec<u8> {
     match event {
         RemoteLogMetadataEvent::SegmentAdded(segment) => {
             encode_framed(SEGMENT_RECORD_API_KEY, &segment_record(tp, segment))
@@ -248,7 +248,7 @@ fn encode_framed(api_key: u32, record: &impl Encode) -> Vec<u8> {
 }
 
 fn segment_record<'a>(
-    tp: &'a TopicIdPartition,
+    tp: &'a RemoteTopicPartition,
     segment: &'a RemoteSegment,
 ) -> metadata::RemoteLogSegmentMetadataRecord<'a> {
     let entry = metadata::TopicIdPartitionEntry {
@@ -293,7 +293,7 @@ fn segment_record<'a>(
 /// See [`RemoteMetadataError`].
 pub fn decode(
     value: &[u8],
-) -> Result<(TopicIdPartition, RemoteLogMetadataEvent), RemoteMetadataError> {
+) -> Result<(RemoteTopicPartition, RemoteLogMetadataEvent), RemoteMetadataError> {
     let mut reader = Reader::new(value);
     let frame = reader.uvarint()?;
     let kind = reader.uvarint()?;
@@ -319,11 +319,11 @@ pub fn decode(
 
 fn decode_segment_added(
     reader: &mut Reader<'_>,
-) -> Result<(TopicIdPartition, RemoteLogMetadataEvent), RemoteMetadataError> {
+) -> Result<(RemoteTopicPartition, RemoteLogMetadataEvent), RemoteMetadataError> {
     let record = metadata::RemoteLogSegmentMetadataRecord::decode(reader, 0)?;
 
     let entry = &record.remote_log_segment_id.topic_id_partition;
-    let tp = TopicIdPartition {
+    let tp = RemoteTopicPartition {
         topic: entry.name.to_string(),
         topic_id: entry.id,
         partition: entry.partition,
@@ -335,11 +335,11 @@ fn decode_segment_added(
 
 fn decode_segment_updated(
     reader: &mut Reader<'_>,
-) -> Result<(TopicIdPartition, RemoteLogMetadataEvent), RemoteMetadataError> {
+) -> Result<(RemoteTopicPartition, RemoteLogMetadataEvent), RemoteMetadataError> {
     let record = update::RemoteLogSegmentMetadataUpdateRecord::decode(reader, 0)?;
 
     let entry = &record.remote_log_segment_id.topic_id_partition;
-    let tp = TopicIdPartition {
+    let tp = RemoteTopicPartition {
         topic: entry.name.to_string(),
         topic_id: entry.id,
         partition: entry.partition,
@@ -359,11 +359,11 @@ fn decode_segment_updated(
 
 fn decode_partition_deleted(
     reader: &mut Reader<'_>,
-) -> Result<(TopicIdPartition, RemoteLogMetadataEvent), RemoteMetadataError> {
+) -> Result<(RemoteTopicPartition, RemoteLogMetadataEvent), RemoteMetadataError> {
     let record = deletion::RemotePartitionDeleteMetadataRecord::decode(reader, 0)?;
 
     let entry = &record.topic_id_partition;
-    let tp = TopicIdPartition {
+    let tp = RemoteTopicPartition {
         topic: entry.name.to_string(),
         topic_id: entry.id,
         partition: entry.partition,

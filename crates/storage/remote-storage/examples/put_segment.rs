@@ -6,7 +6,7 @@
 //! arguments are configs such as `chunk.size=1024`.
 
 use remote_log::layout::Indexes;
-use remote_log::{RemoteSegment, SegmentState, TopicIdPartition};
+use remote_log::{RemoteSegment, RemoteTopicPartition, SegmentState};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -59,7 +59,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             .ok_or("an epoch must have the form EPOCH:OFFSET")?;
         epochs.push((LeaderEpoch(epoch.parse()?), Offset(offset.parse()?)));
     }
-    let tp = TopicIdPartition {
+    let tp = RemoteTopicPartition {
         topic: text("topic")?,
         topic_id: text("topic.id")?.parse()?,
         partition: text("partition")?.parse()?,

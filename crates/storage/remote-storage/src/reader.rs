@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use partition_log::TxnEntry;
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, CompressionScratch, TimestampType};
 use remote_log::layout::{self, IndexKind, Manifest, ObjectDecodeError};
-use remote_log::{RemoteSegment, TopicIdPartition};
+use remote_log::{RemoteSegment, RemoteTopicPartition};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -31,13 +31,13 @@ const TIME_ENTRY_BYTES: usize = 12;
 #[derive(Clone, Debug)]
 pub struct RemoteSegmentRef {
     /// The segment's partition.
-    pub topic_partition: Arc<TopicIdPartition>,
+    pub topic_partition: Arc<RemoteTopicPartition>,
     /// The segment's metadata.
     pub segment: Arc<RemoteSegment>,
 }
 
 impl RemoteSegmentRef {
-    fn as_parts(&self) -> (&TopicIdPartition, &RemoteSegment) {
+    fn as_parts(&self) -> (&RemoteTopicPartition, &RemoteSegment) {
         (&self.topic_partition, &self.segment)
     }
 

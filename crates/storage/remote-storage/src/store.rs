@@ -23,7 +23,7 @@ use object_store::{
 };
 use parking_lot::Mutex;
 use remote_log::layout::{self, Encryption, Indexes, Manifest, ObjectDecodeError, object_key};
-use remote_log::{RemoteSegment, TopicIdPartition};
+use remote_log::{RemoteSegment, RemoteTopicPartition};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -261,7 +261,7 @@ impl RemoteSegmentStore {
     /// the store returns different data.
     pub async fn upload_segment(
         &self,
-        (tp, segment): (&TopicIdPartition, &RemoteSegment),
+        (tp, segment): (&RemoteTopicPartition, &RemoteSegment),
         file: &dyn UploadSource,
         indexes: &Indexes,
         data_key: &DataKey,
@@ -315,7 +315,7 @@ impl RemoteSegmentStore {
     /// Returns [`RemoteStorageError::NotFound`] if the segment is not fully uploaded or was deleted.
     pub async fn fetch_manifest(
         &self,
-        tp: &TopicIdPartition,
+        tp: &RemoteTopicPartition,
         segment: &RemoteSegment,
     ) -> Result<Manifest, RemoteStorageError> {
         let key = object_key(&self.settings.prefix, tp, segment, layout::MANIFEST_SUFFIX);
@@ -329,7 +329,7 @@ impl RemoteSegmentStore {
     /// Fails on an object store error, if the data is missing or corrupt, or if this node lacks the key pair.
     pub async fn fetch_part(
         &self,
-        (tp, segment): (&TopicIdPartition, &RemoteSegment),
+        (tp, segment): (&RemoteTopicPartition, &RemoteSegment),
         manifest: &Manifest,
         suffix: &str,
         range: Range<u64>,
@@ -399,7 +399,7 @@ impl RemoteSegmentStore {
     /// Fails if any object may still exist.
     pub async fn delete_segment(
         &self,
-        tp: &TopicIdPartition,
+        tp: &RemoteTopicPartition,
         segment: &RemoteSegment,
     ) -> Result<(), RemoteStorageError> {
         if layout::is_read_only(segment) {
@@ -445,7 +445,7 @@ impl RemoteSegmentStore {
     /// must be removed separately.
     fn remove_staging_files(
         &self,
-        tp: &TopicIdPartition,
+        tp: &RemoteTopicPartition,
         segment: &RemoteSegment,
     ) -> Result<(), RemoteStorageError> {
         let Backend::FileSystem(root) = &self.settings.backend else {

@@ -13,9 +13,8 @@ use authorizer::{Operation, Resource};
 use metadata::MetadataImage;
 use node_context::NodeContext;
 use share_coordinator::SharePartitionKey;
-use share_coordinator::sessions::TopicIdPartition;
 use std::sync::Arc;
-use types::{ApiError, ErrorCode};
+use types::{ApiError, ErrorCode, TopicIdPartition};
 
 /// The maximum length of a member ID, which is that of a UUID.
 const MEMBER_LEN_MAX: usize = 36;
@@ -70,8 +69,11 @@ fn validate_group_member<'a>(
 fn check_partition(
     caller: &Caller,
     image: &MetadataImage,
-    (topic_id, index): TopicIdPartition,
+    tp: TopicIdPartition,
 ) -> Result<(), ApiError> {
+    let topic_id = tp.topic_id;
+    let index = tp.partition.0;
+
     let Some(topic) = image.topics().by_id(topic_id) else {
         let reason = format!("topic id {topic_id} does not exist");
         return Err(ApiError::new(ErrorCode::UnknownTopicId, reason));
@@ -87,13 +89,10 @@ fn check_partition(
     Ok(())
 }
 
-fn share_partition_key(
-    group: &Arc<str>,
-    (topic, partition): TopicIdPartition,
-) -> SharePartitionKey {
+fn share_partition_key(group: &Arc<str>, tp: TopicIdPartition) -> SharePartitionKey {
     SharePartitionKey {
         group: Arc::clone(group),
-        topic,
-        partition,
+        topic: tp.topic_id,
+        partition: tp.partition.0,
     }
 }

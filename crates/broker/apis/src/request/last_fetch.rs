@@ -135,7 +135,10 @@ mod tests {
             purpose: FetchPurpose::Standard,
         };
 
-        let keys = (0..).map(|index| (SessionTopic::Id(Uuid(9)), index));
+        let keys = (0..).map(|index| PartitionKey {
+            topic: SessionTopic::Id(Uuid(9)),
+            index,
+        });
         let requested = Vec::from_iter(keys.take(partitions).map(|key| (key, request)));
         slot.remember(total, 16, context, &requested)
     }

@@ -5,7 +5,7 @@ use crate::error::BackupError;
 use backup::{Coverage, PartitionBackup, RecoveredLog, SCHEMAS_TOPIC, TopicBackup};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use remote_log::layout::{self, IndexKind, SegmentDirectory};
-use remote_log::{LeaderEpochHistory, RemoteLog, RemoteSegment, TopicIdPartition};
+use remote_log::{LeaderEpochHistory, RemoteLog, RemoteSegment, RemoteTopicPartition};
 use remote_storage::{RemoteSegmentReader, RemoteSegmentRef, RemoteStorageError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ const MAX_CONCURRENT_MANIFESTS: usize = 8;
 
 /// What can be restored of one partition.
 struct RecoveredPartition {
-    tp: TopicIdPartition,
+    tp: RemoteTopicPartition,
     log: RecoveredLog,
     /// The reasons why the log may lack records.
     damage: Vec<String>,
@@ -66,7 +66,7 @@ impl RestorePlan {
         index: i32,
         partition: &PartitionBackup,
     ) -> Result<RecoveredPartition, BackupError> {
-        let tp = TopicIdPartition {
+        let tp = RemoteTopicPartition {
             topic: topic.name.clone(),
             topic_id: topic.id,
             partition: index,
@@ -124,7 +124,7 @@ impl RestorePlan {
     async fn recover_copied_or_tiered(
         &self,
         topic: &TopicBackup,
-        tp: &TopicIdPartition,
+        tp: &RemoteTopicPartition,
         partition: &PartitionBackup,
         damage: &mut Vec<String>,
     ) -> Result<RecoveredLog, BackupError> {
@@ -163,7 +163,7 @@ impl RestorePlan {
     /// Recovers a partition from its remote segments.
     async fn recover_tiered(
         &self,
-        tp: &TopicIdPartition,
+        tp: &RemoteTopicPartition,
         partition: &PartitionBackup,
         damage: &mut Vec<String>,
     ) -> Result<RecoveredLog, BackupError> {
@@ -208,7 +208,7 @@ impl RestorePlan {
     /// Returns the complete segments in all directories of a partition.
     async fn read_stored_segments(
         &self,
-        tp: &TopicIdPartition,
+        tp: &RemoteTopicPartition,
         partition: &PartitionBackup,
         damage: &mut Vec<String>,
     ) -> Result<Vec<RemoteSegment>, BackupError> {
@@ -232,7 +232,7 @@ impl RestorePlan {
     /// Recovers the log that ends with the latest of the `stored` segments whose leader epochs are intact.
     async fn recover_latest(
         &self,
-        tp: &TopicIdPartition,
+        tp: &RemoteTopicPartition,
         partition: &PartitionBackup,
         mut stored: Vec<RemoteSegment>,
         damage: &mut Vec<String>,

@@ -7,7 +7,7 @@ use client::{FailurePolicy, PoolId, Producer, ProducerOptions, ProducerRecord, T
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::messages::restore_partition_request::RestorePartitionRequest;
 use protocol::messages::restore_partition_response::RestorePartitionResponse;
-use remote_log::{METADATA_TOPIC, RemoteLogMetadataEvent, TopicIdPartition};
+use remote_log::{METADATA_TOPIC, RemoteLogMetadataEvent, RemoteTopicPartition};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -124,7 +124,7 @@ impl RestorePlan {
 
         let now = Timestamp(self.options.time_ms);
         for restore in partitions {
-            let tp = TopicIdPartition {
+            let tp = RemoteTopicPartition {
                 topic: restore.topic.name.clone(),
                 topic_id: restore.new_topic_id,
                 partition: restore.index,

@@ -6,7 +6,6 @@
 use super::Fetcher;
 use super::truncate::EARLIEST_TIMESTAMP;
 use node_context::DynamicConfig;
-use partition::keys::id_and_index;
 use partition::partition::Partition;
 use partition::truncation::{checkpoint_log_start, prepare_restart};
 use remote_log_runtime::{
@@ -179,7 +178,7 @@ impl Fetcher {
         let first_needed = self.leader_offset(partition, timestamp).await?;
         let preceding = Offset(first_needed.0 - 1);
 
-        for (segment, epoch) in remote_logs.segments_containing(id_and_index(key), preceding) {
+        for (segment, epoch) in remote_logs.segments_containing(key, preceding) {
             let epoch_end = self.epoch_end(partition, epoch).await;
             let epoch_end = epoch_end.ok_or(LookupError::LeaderDidNotRespond)?;
 

@@ -34,7 +34,10 @@ const WITH_RECORDS: PartitionResponseSummary = PartitionResponseSummary {
 };
 
 fn partition_key(partition: i32) -> PartitionKey {
-    (SessionTopic::Id(Uuid(9)), partition)
+    PartitionKey {
+        topic: SessionTopic::Id(Uuid(9)),
+        index: partition,
+    }
 }
 
 fn request(epoch: i32, partitions: &[i32], forgotten: &[i32]) -> SessionRequest {
@@ -71,7 +74,10 @@ fn open_session(count: i32, response: PartitionResponseSummary) -> FetchSession 
 }
 
 fn indexes(partitions: &[PartitionToRead]) -> Vec<i32> {
-    partitions.iter().map(|partition| partition.key.1).collect()
+    partitions
+        .iter()
+        .map(|partition| partition.key.index)
+        .collect()
 }
 
 /// Applies `request`, and returns the indexes of the partitions to read.

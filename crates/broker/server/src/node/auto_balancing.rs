@@ -162,11 +162,11 @@ impl MeasuredDirs {
 
     fn load_report(&self, broker: &Broker) -> LoadReport {
         let mut replicas = Vec::new();
-        for ((topic, index), partition) in broker.replica_manager.partitions.all_with_keys() {
+        for (key, partition) in broker.replica_manager.partitions.all_with_keys() {
             if let Some(dir) = self.position_of(&partition) {
                 replicas.push(ReplicaLoad {
-                    topic,
-                    partition: index,
+                    topic: key.topic_id,
+                    partition: key.partition.0,
                     dir: u16::try_from(dir).unwrap_or(u16::MAX),
                     size_bytes: partition.size_bytes(),
                 });

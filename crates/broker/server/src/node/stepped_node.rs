@@ -559,7 +559,7 @@ impl SteppedNode {
     #[must_use]
     pub fn remote_segments(
         &self,
-    ) -> Vec<(remote_log::TopicIdPartition, remote_log::RemoteSegment)> {
+    ) -> Vec<(remote_log::RemoteTopicPartition, remote_log::RemoteSegment)> {
         self.broker
             .remote_log_manager
             .as_ref()

@@ -3,10 +3,7 @@
 
 use super::{GroupAssignment, GroupSpec, TopicPartitions};
 use std::collections::{BTreeMap, BTreeSet};
-use types::Uuid;
-
-/// An unassigned partition.
-type UnassignedPartition = (Uuid, i32);
+use types::{PartitionId, TopicIdPartition, Uuid};
 
 /// The member index of each partition's owner, by topic ID and partition index.
 type OwnersByTopic = BTreeMap<Uuid, Vec<Option<usize>>>;
@@ -51,8 +48,12 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
     let mut free = free.into_iter();
     let mut assignment = GroupAssignment::new();
     for (id, (mut assigned, missing)) in group.members.keys().zip(retained_by_member) {
-        for (topic, partition) in free.by_ref().take(missing) {
-            assigned.entry(topic).or_default().insert(partition);
+        for TopicIdPartition {
+            topic_id,
+            partition,
+        } in free.by_ref().take(missing)
+        {
+            assigned.entry(topic_id).or_default().insert(partition.0);
         }
         assignment.insert((*id).to_owned(), assigned);
     }
@@ -60,12 +61,15 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
     assignment
 }
 
-fn unowned_partitions(owners: &OwnersByTopic) -> Vec<UnassignedPartition> {
+fn unowned_partitions(owners: &OwnersByTopic) -> Vec<TopicIdPartition> {
     let mut unowned = Vec::new();
     for (topic, topic_owners) in owners {
         for (partition, owner) in (0_i32..).zip(topic_owners) {
             if owner.is_none() {
-                unowned.push((*topic, partition));
+                unowned.push(TopicIdPartition {
+                    topic_id: *topic,
+                    partition: PartitionId(partition),
+                });
             }
         }
     }
@@ -113,7 +117,7 @@ fn retain_partitions(
     assigned: &TopicPartitions,
     mut quota: usize,
     owners: &OwnersByTopic,
-    free: &mut Vec<UnassignedPartition>,
+    free: &mut Vec<TopicIdPartition>,
 ) -> (TopicPartitions, usize) {
     let mut retained = TopicPartitions::new();
     for (topic, partitions) in assigned {
@@ -131,7 +135,10 @@ fn retain_partitions(
                 kept.insert(partition);
                 quota -= 1;
             } else {
-                free.push((*topic, partition));
+                free.push(TopicIdPartition {
+                    topic_id: *topic,
+                    partition: PartitionId(partition),
+                });
             }
         }
 

@@ -3,7 +3,7 @@
 use super::chunks::{ChunkIndex, StoredChunkSizes, last_chunk_size};
 use super::indexes::IndexRanges;
 use super::{IndexKind, ObjectDecodeError};
-use crate::{RemoteSegment, SegmentState, TopicIdPartition};
+use crate::{RemoteSegment, RemoteTopicPartition, SegmentState};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
@@ -185,7 +185,7 @@ impl Manifest {
     /// Creates the manifest for a segment whose chunks and indexes are uploaded.
     #[must_use]
     pub fn new(
-        tp: &TopicIdPartition,
+        tp: &RemoteTopicPartition,
         segment: &RemoteSegment,
         chunks: ChunkIndex,
         indexes: IndexRanges,
@@ -458,7 +458,7 @@ fn read_big_endian(bytes: &[u8]) -> u64 {
         .fold(0, |number, byte| (number << 8) | u64::from(*byte))
 }
 
-fn segment_metadata_json(tp: &TopicIdPartition, segment: &RemoteSegment) -> Value {
+fn segment_metadata_json(tp: &RemoteTopicPartition, segment: &RemoteSegment) -> Value {
     let epochs: serde_json::Map<String, Value> = segment
         .epochs
         .iter()

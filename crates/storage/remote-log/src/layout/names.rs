@@ -3,7 +3,7 @@
 //! A segment's custom metadata can override its object keys, using the fields that Aiven's tiered storage plugin
 //! defines for that purpose. This lets a topic that was restored after deletion keep using the deleted topic's objects.
 
-use crate::{RemoteSegment, TopicIdPartition};
+use crate::{RemoteSegment, RemoteTopicPartition};
 use protocol::wire::{DecodeError, Reader, Sink, UnknownTags, Writer};
 use serde::{Deserialize, Serialize};
 
@@ -29,11 +29,11 @@ impl SegmentDirectory {
     /// Returns the directory to which a partition uploads its segments.
     #[must_use]
     pub fn for_uploads(
-        TopicIdPartition {
+        RemoteTopicPartition {
             topic,
             topic_id,
             partition,
-        }: &TopicIdPartition,
+        }: &RemoteTopicPartition,
     ) -> SegmentDirectory {
         SegmentDirectory {
             prefix: None,
@@ -44,7 +44,7 @@ impl SegmentDirectory {
 
     /// Returns the directory of a segment.
     #[must_use]
-    pub fn of_segment(tp: &TopicIdPartition, segment: &RemoteSegment) -> SegmentDirectory {
+    pub fn of_segment(tp: &RemoteTopicPartition, segment: &RemoteSegment) -> SegmentDirectory {
         let ObjectKeyFields {
             prefix,
             key,
@@ -158,7 +158,7 @@ impl ObjectKeyFields {
 #[must_use]
 pub fn object_key(
     prefix: &str,
-    tp: &TopicIdPartition,
+    tp: &RemoteTopicPartition,
     segment: &RemoteSegment,
     suffix: &str,
 ) -> String {
@@ -171,20 +171,23 @@ pub fn object_key(
 /// Returns custom metadata that contains the object key of `segment`. A segment of another topic that is given this
 /// metadata shares the objects of `segment`.
 #[must_use]
-pub fn custom_metadata_referencing(tp: &TopicIdPartition, segment: &RemoteSegment) -> Box<[u8]> {
+pub fn custom_metadata_referencing(
+    tp: &RemoteTopicPartition,
+    segment: &RemoteSegment,
+) -> Box<[u8]> {
     let mut fields = ObjectKeyFields::from_segment(segment);
     fields.key.get_or_insert_with(|| key_stem(tp, segment));
     fields.encode()
 }
 
-fn key_stem(tp: &TopicIdPartition, segment: &RemoteSegment) -> String {
+fn key_stem(tp: &RemoteTopicPartition, segment: &RemoteSegment) -> String {
     SegmentDirectory::for_uploads(tp).key_stem(segment)
 }
 
 #[cfg(test)]
 mod tests {
     use super::{ObjectKeyFields, custom_metadata_referencing, object_key};
-    use crate::TopicIdPartition;
+    use crate::RemoteTopicPartition;
     use crate::remote_log::tests::segment;
     use types::Uuid;
 
@@ -205,7 +208,7 @@ mod tests {
 
     #[test]
     fn segment_can_reference_objects_of_another_topic() {
-        let tp_for = |topic_id| TopicIdPartition {
+        let tp_for = |topic_id| RemoteTopicPartition {
             topic: "rides".to_owned(),
             topic_id: Uuid(topic_id),
             partition: 3,

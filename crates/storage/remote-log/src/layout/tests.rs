@@ -2,7 +2,7 @@ use super::{
     ChunkIndex, IndexKind, Indexes, Manifest, ObjectDecodeError, compress_chunk, object_key,
     open_chunk,
 };
-use crate::{RemoteSegment, SegmentState, TopicIdPartition};
+use crate::{RemoteSegment, RemoteTopicPartition, SegmentState};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp};
 
 macro_rules! vector {
@@ -14,8 +14,8 @@ macro_rules! vector {
 const SEGMENT_CONTENTS: &[u8] = vector!("source/segment.log");
 
 /// Returns the partition and metadata of the remote segment that is stored in the test data files.
-fn golden_segment() -> (TopicIdPartition, RemoteSegment) {
-    let tp = TopicIdPartition {
+fn golden_segment() -> (RemoteTopicPartition, RemoteSegment) {
+    let tp = RemoteTopicPartition {
         topic: "ledger".to_owned(),
         topic_id: "V2O6cluBQ3O7mtvnDqhu_g".parse().unwrap(),
         partition: 0,

@@ -1,4 +1,4 @@
-use super::{RemoteLogMetadataEvent, TopicIdPartition, decode, encode, metadata_partition};
+use super::{RemoteLogMetadataEvent, RemoteTopicPartition, decode, encode, metadata_partition};
 use crate::{DeletionState, SegmentState};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
@@ -8,7 +8,7 @@ fn decode_hex(hex: &str) -> Vec<u8> {
         .collect()
 }
 
-fn golden_records() -> Vec<(Vec<u8>, TopicIdPartition, RemoteLogMetadataEvent)> {
+fn golden_records() -> Vec<(Vec<u8>, RemoteTopicPartition, RemoteLogMetadataEvent)> {
     let lines = include_str!("../../testdata/metadata-records.txt")
         .lines()
         .filter(|line| line.starts_with("01"));

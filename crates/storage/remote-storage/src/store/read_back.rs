@@ -5,13 +5,13 @@
 
 use super::{RemoteSegmentStore, RemoteStorageError, UploadSource, read_exact_at};
 use remote_log::layout::{self, Manifest, ObjectDecodeError, object_key};
-use remote_log::{RemoteSegment, TopicIdPartition};
+use remote_log::{RemoteSegment, RemoteTopicPartition};
 
 impl RemoteSegmentStore {
     /// Compares a segment's objects with the `file`, `indexes` object and `manifest` that were just uploaded.
     pub(super) async fn read_back_segment(
         &self,
-        (tp, segment): (&TopicIdPartition, &RemoteSegment),
+        (tp, segment): (&RemoteTopicPartition, &RemoteSegment),
         file: &dyn UploadSource,
         indexes: &[u8],
         manifest: &Manifest,
@@ -45,7 +45,7 @@ impl RemoteSegmentStore {
     /// Compares one chunk of a segment's log object with the same range of `file`.
     async fn read_back_chunk(
         &self,
-        (tp, segment): (&TopicIdPartition, &RemoteSegment),
+        (tp, segment): (&RemoteTopicPartition, &RemoteSegment),
         file: &dyn UploadSource,
         manifest: &Manifest,
         chunk: u64,

@@ -8,7 +8,7 @@ use crate::{
 use futures_util::FutureExt;
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use remote_log::layout::Indexes;
-use remote_log::{RemoteSegment, SegmentState, TopicIdPartition};
+use remote_log::{RemoteSegment, RemoteTopicPartition, SegmentState};
 use std::io;
 use std::sync::Arc;
 use test_util::TempDir;
@@ -80,7 +80,7 @@ fn build_segment(
         state: SegmentState::CopyFinished,
         has_aborted: false,
     };
-    let tp = TopicIdPartition {
+    let tp = RemoteTopicPartition {
         topic: "rides".to_owned(),
         topic_id: Uuid(5),
         partition: 0,
@@ -470,7 +470,7 @@ fn segments_written_by_aiven_plugin_are_readable() {
     let vectors = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../remote-log/testdata");
     let source = std::fs::read(vectors.join("source/segment.log")).unwrap();
     let (mut copied, ..) = build_segment(0, 50, b"");
-    copied.topic_partition = Arc::new(TopicIdPartition {
+    copied.topic_partition = Arc::new(RemoteTopicPartition {
         topic: "ledger".to_owned(),
         topic_id: Uuid(9),
         partition: 0,

@@ -7,7 +7,7 @@ use crate::negative_controls::InjectedBug;
 use crate::topics::tiered_configs;
 use partition_log::Disk;
 use remote_log::layout::{SUFFIXES, object_key};
-use remote_log::{RemoteSegment, SegmentState, TopicIdPartition};
+use remote_log::{RemoteSegment, RemoteTopicPartition, SegmentState};
 use remote_storage::{CHECK_DIR_PREFIX, StoreFaults};
 use server::{PartitionView, SteppedNode};
 use std::collections::{BTreeMap, BTreeSet};
@@ -209,9 +209,9 @@ impl Simulation {
 /// Returns whether `segment` is an unfinished upload of records that no finished one has. It is deleted once the
 /// current leader has uploaded them, which it does not while they are in its active segment.
 fn is_awaiting_replacement(
-    partition: &TopicIdPartition,
+    partition: &RemoteTopicPartition,
     segment: &RemoteSegment,
-    all: &[(TopicIdPartition, RemoteSegment)],
+    all: &[(RemoteTopicPartition, RemoteSegment)],
 ) -> bool {
     let is_replaced = all.iter().any(|(other_partition, other)| {
         other_partition == partition

@@ -3,6 +3,7 @@
 
 use crate::request::caller::Caller;
 use network::Reply;
+use partition::keys::partition_key;
 use partition::{ReplicaManager, future_dir_name_fits};
 use protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
 use protocol::messages::alter_replica_log_dirs_response::{
@@ -124,6 +125,6 @@ fn start_replica_move(
 
     manager
         .partitions
-        .request_move((topic_id, index), &partition, target_dir);
+        .request_move(partition_key(topic_id, index), &partition, target_dir);
     Ok(())
 }

@@ -252,7 +252,7 @@ async fn find_remote_offset(
     }
 
     let search = remote.start_timestamp_lookup(
-        broker.context.topic_id_and_index(&partition.tp)?,
+        broker.context.topic_id_partition(&partition.tp)?,
         partition,
         Timestamp(requested.timestamp),
     )?;

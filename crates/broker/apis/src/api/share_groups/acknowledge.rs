@@ -6,6 +6,7 @@ use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
 use network::Reply;
 use node_context::NodeContext;
+use partition::keys::partition_key;
 use protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, ShareAcknowledgeRequest,
 };
@@ -14,11 +15,11 @@ use protocol::messages::share_acknowledge_response::{
     ShareAcknowledgeTopicResponse,
 };
 use share_coordinator::partition::Acknowledgement;
-use share_coordinator::sessions::{FINAL_EPOCH, TopicIdPartition};
+use share_coordinator::sessions::FINAL_EPOCH;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use types::{ApiError, ErrorCode};
+use types::{ApiError, ErrorCode, TopicIdPartition};
 
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
@@ -97,7 +98,7 @@ fn request_acks(
 ) -> impl Iterator<Item = (TopicIdPartition, Vec<Acknowledgement>)> {
     request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| {
-            let tp = (topic.topic_id, partition.partition_index);
+            let tp = partition_key(topic.topic_id, partition.partition_index);
             (tp, partition_acks(partition))
         })
     })
@@ -124,13 +125,13 @@ fn build_response(
     let mut topics: Vec<ShareAcknowledgeTopicResponse<'static>> = Vec::new();
     let mut leaders = BTreeSet::new();
 
-    for ((topic_id, index), outcome) in ack_results {
-        let data = partition_data(context, (topic_id, index), outcome, &mut leaders);
+    for (tp, outcome) in ack_results {
+        let data = partition_data(context, tp, outcome, &mut leaders);
 
         match topics.last_mut() {
-            Some(topic) if topic.topic_id == topic_id => topic.partitions.push(data),
+            Some(topic) if topic.topic_id == tp.topic_id => topic.partitions.push(data),
             _ => topics.push(ShareAcknowledgeTopicResponse {
-                topic_id,
+                topic_id: tp.topic_id,
                 partitions: vec![data],
                 ..Default::default()
             }),
@@ -162,12 +163,12 @@ fn build_response(
 /// Returns one partition's result. If it refers the client to another leader, adds that node to `leaders`.
 fn partition_data(
     context: &NodeContext,
-    (topic_id, partition_index): TopicIdPartition,
+    tp: TopicIdPartition,
     outcome: Result<(), ApiError>,
     leaders: &mut BTreeSet<i32>,
 ) -> PartitionData<'static> {
     let mut data = PartitionData {
-        partition_index,
+        partition_index: tp.partition.0,
         ..PartitionData::default()
     };
     let Err(error) = outcome else {
@@ -175,7 +176,7 @@ fn partition_data(
     };
 
     if error.code == ErrorCode::NotLeaderOrFollower
-        && let Some((leader, epoch)) = context.partition_leader(topic_id, "", partition_index)
+        && let Some((leader, epoch)) = context.partition_leader(tp.topic_id, "", tp.partition.0)
     {
         data.current_leader = LeaderIdAndEpoch {
             leader_id: leader.0,

@@ -6,11 +6,10 @@ use coordinator_runtime::Coordinators;
 use coordinator_runtime::share_partitions::{HostedSharePartition, persist};
 use metadata::MetadataImage;
 use share_coordinator::partition::{Acknowledgement, StateWrite};
-use share_coordinator::sessions::TopicIdPartition;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot;
-use types::{ApiError, ErrorCode};
+use types::{ApiError, ErrorCode, TopicIdPartition};
 
 /// The code of the Reject acknowledge type. It is the highest valid code in versions that do not support lock renewal.
 const ACK_TYPE_REJECT: i8 = 3;
@@ -90,8 +89,7 @@ impl AcknowledgingMember<'_> {
         batches: &[Acknowledgement],
     ) -> Result<Option<PendingWrite>, ApiError> {
         // An unknown topic is reported as such, even if its batches are invalid.
-        let (topic_id, _) = tp;
-        if self.image.topics().by_id(topic_id).is_some() {
+        if self.image.topics().by_id(tp.topic_id).is_some() {
             self.validate_batches(batches)?;
         }
         check_partition(self.caller, self.image, tp)?;

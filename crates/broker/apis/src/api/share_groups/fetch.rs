@@ -14,16 +14,17 @@ use crate::request::caller::Caller;
 use crate::request::session::Session;
 use metadata::MetadataImage;
 use network::{ConnectionContext, Reply};
+use partition::keys::partition_key;
 use partition::partition::{PartitionEvent, WakeupSignal};
 use protocol::messages::share_fetch_request::{FetchPartition, ShareFetchRequest};
 use protocol::wire::Request;
 use read::{AcquireAttempt, RecordAcquirer};
 use remote_log_runtime as tiers;
 use share_coordinator::partition::{Acknowledgement, AcquireMode, AcquireRequest};
-use share_coordinator::sessions::{FINAL_EPOCH, INITIAL_EPOCH, TopicIdPartition};
+use share_coordinator::sessions::{FINAL_EPOCH, INITIAL_EPOCH};
 use std::sync::Arc;
 use tiered::RemoteRead;
-use types::{ApiError, ErrorCode};
+use types::{ApiError, ErrorCode, TopicIdPartition};
 
 /// The KIP-1206 acquire mode in which a member never gets more records than it requested.
 const RECORD_LIMIT: i8 = 1;
@@ -300,7 +301,7 @@ fn requested_partitions(request: &ShareFetchRequest<'_>) -> Vec<TopicIdPartition
 
     for topic in &request.topics {
         for partition in &topic.partitions {
-            partitions.push((topic.topic_id, partition.partition_index));
+            partitions.push(partition_key(topic.topic_id, partition.partition_index));
         }
     }
 
@@ -312,7 +313,7 @@ fn forgotten_partitions(request: &ShareFetchRequest<'_>) -> Vec<TopicIdPartition
 
     for topic in &request.forgotten_topics_data {
         for index in &topic.partitions {
-            partitions.push((topic.topic_id, *index));
+            partitions.push(partition_key(topic.topic_id, *index));
         }
     }
 
@@ -329,7 +330,7 @@ fn request_acks(
             .iter()
             .filter(|partition| !partition.acknowledgement_batches.is_empty())
             .map(|partition| {
-                let tp = (topic.topic_id, partition.partition_index);
+                let tp = partition_key(topic.topic_id, partition.partition_index);
                 (tp, partition_acks(partition))
             })
     })

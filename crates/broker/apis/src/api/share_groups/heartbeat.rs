@@ -12,14 +12,14 @@ use coordinator_runtime::share_partitions::persister;
 use coordinator_runtime::share_partitions::persister::ShareStateRequest;
 use group_coordinator::share::InitializeStateRequest;
 use network::Reply;
+use partition::keys::partition_key;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
 use protocol::wire::FromApiError;
 use share_coordinator::coordinator::InitialState;
-use share_coordinator::sessions::TopicIdPartition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use types::{ApiError, Uuid};
+use types::{ApiError, TopicIdPartition, Uuid};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
@@ -80,12 +80,12 @@ pub(super) async fn initialize_share_state(
 ) {
     let outcomes = initialize_states(&broker, &node_caller, &group, initialize).await;
 
-    for ((topic, partition), outcome) in &outcomes {
+    for (tp, outcome) in &outcomes {
         if let Err(error) = outcome {
             tracing::warn!(
                 %group,
-                %topic,
-                partition = *partition,
+                topic = %tp.topic_id,
+                partition = tp.partition.0,
                 %error,
                 "failed to initialize partition state for a share group"
             );
@@ -107,12 +107,15 @@ pub(super) fn report_initialized(
 
     let mut failed: BTreeMap<Uuid, BTreeSet<i32>> = BTreeMap::new();
     let mut initialized: BTreeMap<Uuid, BTreeSet<i32>> = BTreeMap::new();
-    for ((topic, partition), outcome) in outcomes {
+    for (tp, outcome) in outcomes {
         let topics = match outcome {
             Ok(()) => &mut initialized,
             Err(_) => &mut failed,
         };
-        topics.entry(*topic).or_default().insert(*partition);
+        topics
+            .entry(tp.topic_id)
+            .or_default()
+            .insert(tp.partition.0);
     }
 
     let coordinator = &broker.coordinators.groups;
@@ -139,7 +142,7 @@ pub(super) async fn initialize_states(
     let mut outcomes = Vec::new();
     for (topic, start_offsets) in initialize.topics {
         for (partition, start) in start_offsets {
-            let tp = (topic, partition);
+            let tp = partition_key(topic, partition);
             if let Err(error) = &state_topic {
                 outcomes.push((tp, Err(error.clone())));
                 continue;

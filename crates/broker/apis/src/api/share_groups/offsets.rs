@@ -20,6 +20,7 @@ use group_coordinator::share::PartitionsByTopicId;
 use group_coordinator::{GroupShardState, RequestContext};
 use metadata::{MetadataImage, TopicImage};
 use network::Reply;
+use partition::keys::partition_key;
 use protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestTopic,
 };
@@ -43,11 +44,10 @@ use protocol::messages::describe_share_group_offsets_response::{
 use protocol::wire::FromApiError;
 use share_coordinator::ShareStateSummary;
 use share_coordinator::coordinator::Reply as ShareCoordinatorReply;
-use share_coordinator::sessions::TopicIdPartition;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use types::{ApiError, ErrorCode, Uuid};
+use types::{ApiError, ErrorCode, TopicIdPartition, Uuid};
 
 /// Runs an operation on the group coordinator shard that owns the group.
 async fn run_on_group(
@@ -165,7 +165,7 @@ async fn describe_group(
     let mut topics = Vec::new();
     for (topic_id, (name, indexes)) in partitions_by_topic {
         let partitions = indexes.into_iter().map(|index| {
-            let tp = (topic_id, index);
+            let tp = partition_key(topic_id, index);
             describe_partition_offset(index, summaries.get(&tp), latest.get(&tp))
         });
 
@@ -245,7 +245,7 @@ async fn read_summaries(
 
     for (&topic_id, (_, indexes)) in partitions_by_topic {
         for &index in indexes {
-            let tp = (topic_id, index);
+            let tp = partition_key(topic_id, index);
             let key = share_partition_key(group, tp);
 
             match persister::send_with_retry(&broker.coordinators, &key, request).await {
@@ -451,16 +451,19 @@ fn rejected_topic_result(
 /// Replaces a partition's results in the first entry of its topic with `error`.
 fn set_partition_error(
     topics: &mut [AlterShareGroupOffsetsResponseTopic<'static>],
-    (topic_id, index): TopicIdPartition,
+    tp: TopicIdPartition,
     error: &ApiError,
 ) {
-    let Some(topic) = topics.iter_mut().find(|topic| topic.topic_id == topic_id) else {
+    let Some(topic) = topics
+        .iter_mut()
+        .find(|topic| topic.topic_id == tp.topic_id)
+    else {
         return;
     };
 
     for result in &mut topic.partitions {
-        if result.partition_index == index {
-            *result = alter_result(index, Some(error));
+        if result.partition_index == tp.partition.0 {
+            *result = alter_result(tp.partition.0, Some(error));
         }
     }
 }
@@ -579,7 +582,7 @@ pub(crate) async fn delete_group_state(
         // Try every partition, and keep the first error.
         let mut outcome = Ok(());
         for &index in indexes {
-            let key = share_partition_key(group, (topic_id, index));
+            let key = share_partition_key(group, partition_key(topic_id, index));
             let reply =
                 persister::send_with_retry(&broker.coordinators, &key, &ShareStateRequest::Delete)
                     .await;

@@ -9,6 +9,7 @@ use coordinator_runtime::share_partitions::persister::{
     ShareStateRequest, not_coordinator_error, submit_local,
 };
 use network::Reply;
+use partition::keys::partition_key;
 use protocol::custom_tagged_fields::{
     KEEP_SHARE_STATE_TAG, LEADER_EPOCH_HISTORY_TAG, SHARE_PROGRESS_TAG,
 };
@@ -69,7 +70,7 @@ fn submit_and_respond<R: Response + 'static>(
     for (topic_id, partitions) in requests {
         let mut receivers = Vec::with_capacity(partitions.len());
         for (index, request) in partitions {
-            let key = share_partition_key(&group, (topic_id, index));
+            let key = share_partition_key(&group, partition_key(topic_id, index));
             receivers.push((index, submit_local(coordinators, &key, &request)));
         }
         submitted.push((topic_id, receivers));

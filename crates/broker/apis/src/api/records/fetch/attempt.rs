@@ -3,6 +3,7 @@
 use crate::Broker;
 use crate::api::records::fetch::plan::{ClientLocation, FetchPlan, FetchTarget};
 use config::keys;
+use partition::keys::partition_key;
 use partition::partition::{FollowerFetch, Partition, ReadOutcome, ReadRequest, ReadWatch};
 use replica_fetcher::{ReplicationRole, THROTTLED_FETCH_BYTES_MAX};
 use replication::{FetchMode, FetchPurpose, SessionTopic};
@@ -246,14 +247,14 @@ impl<'a> PartitionReader<'a> {
         target: &FetchTarget,
         partition: &Arc<Partition>,
     ) {
-        let (SessionTopic::Id(topic_id), index) = target.key else {
+        let SessionTopic::Id(topic_id) = target.key.topic else {
             return;
         };
 
         let context = &self.broker.context;
         let lag_max_ms = context.config.get(keys::REPLICA_LAG_TIME_MAX_MS);
         self.broker.replicas.alter_partition_queue.maybe_propose(
-            (topic_id, index),
+            partition_key(topic_id, target.key.index),
             partition,
             &context.quorum.borrow_image(),
             self.now,

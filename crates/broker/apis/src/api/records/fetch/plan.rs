@@ -187,7 +187,7 @@ impl FetchPlan {
         };
 
         let targets = to_read.into_iter().map(|partition| {
-            let (topic, _) = &partition.key;
+            let topic = &partition.key.topic;
             resolve_target(broker, authorization.check(topic), partition)
         });
 
@@ -218,7 +218,7 @@ impl FetchPlan {
         let mut authorization = TopicReadAuthorizer::new(broker, caller, is_unauthorized_replica);
 
         for partition in activated {
-            let (topic, _) = &partition.key;
+            let topic = &partition.key.topic;
             let allowed = if self.is_replica {
                 Ok(())
             } else {
@@ -328,7 +328,10 @@ fn requested_partitions(
         partitions.reserve(topic.partitions.len());
 
         for partition in &topic.partitions {
-            let key = (identifier.clone(), partition.partition);
+            let key = PartitionKey {
+                topic: identifier.clone(),
+                index: partition.partition,
+            };
             let requested = PartitionRequest {
                 fetch_offset: partition.fetch_offset,
                 current_leader_epoch: partition.current_leader_epoch,
@@ -349,12 +352,10 @@ fn forgotten_partitions(request: &FetchRequest<'_>, version: i16) -> Vec<Partiti
 
     for topic in &request.forgotten_topics_data {
         let identifier = session_topic(version, topic.topic_id, &topic.topic);
-        keys.extend(
-            topic
-                .partitions
-                .iter()
-                .map(|index| (identifier.clone(), *index)),
-        );
+        keys.extend(topic.partitions.iter().map(|index| PartitionKey {
+            topic: identifier.clone(),
+            index: *index,
+        }));
     }
 
     keys
@@ -426,13 +427,10 @@ fn authorize_replica(caller: &Caller) -> Result<(), ApiError> {
         })
 }
 
-fn find_partition(
-    broker: &Broker,
-    (topic, index): &PartitionKey,
-) -> Result<Arc<Partition>, ApiError> {
-    match topic {
-        SessionTopic::Id(id) => broker.replica_manager.partition_by_id(*id, *index),
-        SessionTopic::Name(name) => broker.replica_manager.partition_by_name(name, *index),
+fn find_partition(broker: &Broker, key: &PartitionKey) -> Result<Arc<Partition>, ApiError> {
+    match &key.topic {
+        SessionTopic::Id(id) => broker.replica_manager.partition_by_id(*id, key.index),
+        SessionTopic::Name(name) => broker.replica_manager.partition_by_name(name, key.index),
     }
 }
 

@@ -153,7 +153,7 @@ impl<'a> ResponseBuilder<'a> {
         Ok(())
     }
 
-    fn add_idle(&mut self, (topic, index): &PartitionKey, offsets: IdleOffsets) {
+    fn add_idle(&mut self, PartitionKey { topic, index }: &PartitionKey, offsets: IdleOffsets) {
         let lists_aborted = self.plan.isolation == Isolation::ReadCommitted;
 
         let data = PartitionData {
@@ -199,7 +199,7 @@ impl<'a> ResponseBuilder<'a> {
             self.leaders.insert(leader);
         }
 
-        let (topic, _) = &target.key;
+        let topic = &target.key.topic;
         push_partition_data(&mut self.response, topic, data);
         Ok(())
     }
@@ -355,7 +355,7 @@ fn partition_data(
         ..EpochEndOffset::default()
     });
 
-    let (_, partition_index) = target.key;
+    let partition_index = target.key.index;
     Ok(PartitionData {
         partition_index,
         high_watermark: read.high_watermark.0,
@@ -439,7 +439,7 @@ fn partition_error(
         code => code,
     };
 
-    let (_, partition_index) = target.key;
+    let partition_index = target.key.index;
     let mut data = PartitionData {
         partition_index,
         error_code: code.code(),
@@ -483,7 +483,7 @@ fn leader_and_epoch(broker: &Broker, target: &FetchTarget) -> Option<(NodeId, Le
         return Some(partition.leader_and_epoch());
     }
 
-    let (topic, index) = &target.key;
+    let PartitionKey { topic, index } = &target.key;
     match topic {
         SessionTopic::Id(id) => broker.context.partition_leader(*id, "", *index),
         SessionTopic::Name(name) => broker.context.partition_leader(Uuid::ZERO, name, *index),

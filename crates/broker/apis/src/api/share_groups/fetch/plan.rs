@@ -2,9 +2,8 @@
 
 use coordinator_runtime::share_partitions::{HostedSharePartition, ShareGroupSettings};
 use share_coordinator::partition::AcquireRequest;
-use share_coordinator::sessions::TopicIdPartition;
 use std::sync::Arc;
-use types::{ApiError, MonotonicTime};
+use types::{ApiError, MonotonicTime, TopicIdPartition};
 
 /// A partition that a member reads.
 pub(super) struct ShareFetchTarget {

@@ -10,11 +10,10 @@ use partition_log::{SegmentSlice, TxnEntry};
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView};
 use remote_storage::RemoteRecords;
 use share_coordinator::partition::{AcquireRequest, AcquiredRange, KeyedRecord, LogBatch};
-use share_coordinator::sessions::TopicIdPartition;
 use std::cell::Cell;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
-use types::{ApiError, ErrorCode, LeaderEpoch, Offset};
+use types::{ApiError, ErrorCode, LeaderEpoch, Offset, TopicIdPartition};
 
 /// The read size for scanning batch headers.
 const HEADER_SCAN_BYTES: usize = 4 * 1024;

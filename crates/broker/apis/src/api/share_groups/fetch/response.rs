@@ -14,11 +14,10 @@ use protocol::messages::share_fetch_response::{
 };
 use protocol::wire::Records;
 use remote_log_runtime as tiers;
-use share_coordinator::sessions::TopicIdPartition;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use types::{ApiError, ErrorCode};
+use types::{ApiError, ErrorCode, TopicIdPartition};
 
 /// Records up to this size are copied into the response, which is cheaper than a separate system call.
 const MAX_INLINE_RECORD_BYTES: usize = 8 * 1024;
@@ -107,9 +106,9 @@ fn node_endpoints(
         .collect()
 }
 
-fn empty_partition_data((_, partition_index): TopicIdPartition) -> PartitionData<'static> {
+fn empty_partition_data(tp: TopicIdPartition) -> PartitionData<'static> {
     PartitionData {
-        partition_index,
+        partition_index: tp.partition.0,
         records: Records::Bytes(Cow::Borrowed(&[])),
         ..PartitionData::default()
     }
@@ -120,7 +119,7 @@ fn empty_partition_data((_, partition_index): TopicIdPartition) -> PartitionData
 /// entry.
 fn push_partition_data(
     response: &mut ShareFetchResponse<'static>,
-    (topic_id, _): TopicIdPartition,
+    TopicIdPartition { topic_id, .. }: TopicIdPartition,
     data: PartitionData<'static>,
 ) {
     let topics = &mut response.responses;
@@ -197,7 +196,7 @@ fn set_records(
 fn set_error(
     context: &NodeContext,
     data: &mut PartitionData<'static>,
-    (topic_id, index): TopicIdPartition,
+    tp: TopicIdPartition,
     error: &ApiError,
     leaders: &mut BTreeSet<i32>,
 ) {
@@ -215,7 +214,8 @@ fn set_error(
         error.code,
         ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
     );
-    if is_leader_change && let Some((leader, epoch)) = context.partition_leader(topic_id, "", index)
+    if is_leader_change
+        && let Some((leader, epoch)) = context.partition_leader(tp.topic_id, "", tp.partition.0)
     {
         data.current_leader = LeaderIdAndEpoch {
             leader_id: leader.0,

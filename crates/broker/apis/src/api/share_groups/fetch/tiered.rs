@@ -5,9 +5,8 @@ use crate::api::share_groups::fetch::plan::ShareFetchPlan;
 use crate::request::caller::Caller;
 use remote_log_runtime as tiers;
 use remote_log_runtime::{RemoteReadRequest, TieredRecords, wait_max};
-use share_coordinator::sessions::TopicIdPartition;
 use std::sync::Arc;
-use types::{ApiError, ErrorCode, Offset};
+use types::{ApiError, ErrorCode, Offset, TopicIdPartition};
 
 /// The maximum bytes per remote read. The first batch is returned in full regardless of size.
 const BYTES_MAX: usize = 1 << 20;

@@ -4,17 +4,17 @@ use crate::request::awaited_commits::AwaitedCommits;
 use group_coordinator::share::PartitionsByTopicId;
 use network::{PeerError, TimerPool};
 use partition::ReplicaManager;
+use partition::keys::partition_key;
 use partition::partition::{Isolation, Partition};
 use protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use protocol::messages::list_offsets_response::ListOffsetsResponse;
-use share_coordinator::sessions::TopicIdPartition;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Uuid};
+use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, TopicIdPartition, Uuid};
 
 const LIST_OFFSETS_TIMEOUT: Duration = Duration::from_secs(5);
 const LATEST_TIMESTAMP: i64 = -1;
@@ -38,7 +38,7 @@ pub(super) async fn fetch_latest_offsets(
 
     for (&topic_id, (name, indexes)) in topic_partitions {
         for &index in indexes {
-            let tp = (topic_id, index);
+            let tp = partition_key(topic_id, index);
             if !is_requested(tp) {
                 continue;
             }
@@ -118,8 +118,8 @@ async fn list_leader_offsets(
 
     let request = build_request(topic_partitions);
     let mut topic_ids = BTreeMap::new();
-    for &((id, _), name) in topic_partitions {
-        topic_ids.insert(name, id);
+    for &(tp, name) in topic_partitions {
+        topic_ids.insert(name, tp.topic_id);
     }
 
     let result = manager.context.peers.metrics_queries.send_request(
@@ -134,12 +134,12 @@ async fn list_leader_offsets(
 
 fn build_request<'a>(topic_partitions: &[(TopicIdPartition, &'a str)]) -> ListOffsetsRequest<'a> {
     let mut by_topic: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
-    for &((_, partition_index), name) in topic_partitions {
+    for &(tp, name) in topic_partitions {
         by_topic
             .entry(name)
             .or_default()
             .push(ListOffsetsPartition {
-                partition_index,
+                partition_index: tp.partition.0,
                 timestamp: LATEST_TIMESTAMP,
                 ..Default::default()
             });
@@ -177,7 +177,7 @@ fn add_listed_offsets(
                 Some(code) => Err(code),
                 None => Err(ErrorCode::UnknownServerError),
             };
-            latest_offsets.insert((topic_id, partition.partition_index), offset);
+            latest_offsets.insert(partition_key(topic_id, partition.partition_index), offset);
         }
     }
 }
