@@ -21,8 +21,9 @@ const STARTER_PROJECT_CRATES: [&str; 11] = [
 ];
 /// The other published crates. `cargo package` fails if a published crate depends on a workspace crate that is in
 /// neither list, such as a part of the broker.
-const OPTIONAL_CRATES: [&str; 4] = [
+const OPTIONAL_CRATES: [&str; 5] = [
     "thalweg-blocking-calls",
+    "thalweg-decimal",
     "thalweg-kerberos",
     "thalweg-schema-client",
     "thalweg-schema-formats",

@@ -5,8 +5,8 @@
 
 mod parse;
 
-use crate::decimal::Decimal;
 use crate::json::{self, PathStep};
+use decimal::DecimalLiteral;
 use memchr::memchr;
 use memchr::memmem::Finder;
 use regex::bytes::Regex;
@@ -328,7 +328,7 @@ impl Predicate {
 
 impl Literal {
     fn new(text: &str) -> Literal {
-        let is_number = Decimal::parse(text).is_some();
+        let is_number = DecimalLiteral::parse_json_like(text).is_some();
         Literal {
             text: text.to_owned(),
             is_number,
@@ -349,8 +349,8 @@ impl Literal {
 
     /// Compares `text` with this literal by value. Returns `None` unless both are numbers.
     fn compare_as_numbers(&self, text: &[u8]) -> Option<Ordering> {
-        let number = Decimal::parse(std::str::from_utf8(text).ok()?)?;
-        let literal = Decimal::parse(&self.text)?;
+        let number = DecimalLiteral::parse_json_like(std::str::from_utf8(text).ok()?)?;
+        let literal = DecimalLiteral::parse_json_like(&self.text)?;
         Some(number.compare(&literal))
     }
 }

@@ -2,6 +2,5 @@
 //!
 //! This crate does no I/O. It handles numbers as text, so they keep every digit.
 
-pub mod decimal;
 pub mod filter;
 pub mod json;

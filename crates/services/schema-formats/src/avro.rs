@@ -6,7 +6,6 @@
 //! that must be kept in a registered schema's text.
 
 mod compatibility;
-mod decimal;
 mod decode;
 mod encode;
 mod logical_type;

@@ -1,5 +1,6 @@
 //! Exact decimal numbers of up to 38 digits.
 
+use decimal::DecimalLiteral;
 use std::cmp::Ordering;
 use std::fmt;
 
@@ -65,14 +66,11 @@ fn divide_rounded(number: i128, by: i128, rounding: Rounding) -> i128 {
     }
 }
 
-/// Parses ASCII digits as a number. Returns `None` for any other byte, and on overflow.
+/// Parses ASCII digits as a number. Returns `None` on overflow.
 #[inline]
 fn parse_digits(digits: impl Iterator<Item = u8>) -> Option<i128> {
     let mut number = 0i128;
     for digit in digits {
-        if !digit.is_ascii_digit() {
-            return None;
-        }
         number = number
             .checked_mul(10)?
             .checked_add(i128::from(digit - b'0'))?;
@@ -84,29 +82,22 @@ fn parse_digits(digits: impl Iterator<Item = u8>) -> Option<i128> {
 impl Decimal {
     /// Parses a number such as `-12.50`, with an optional exponent.
     pub(crate) fn parse(text: &str) -> Option<Decimal> {
-        let (mantissa, exponent) = match text.find(['e', 'E']) {
-            Some(at) => (&text[..at], text[at + 1..].parse::<i32>().ok()?),
-            None => (text, 0),
-        };
-        let (is_negative, digits) = match mantissa.as_bytes().first()? {
-            b'-' => (true, &mantissa[1..]),
-            b'+' => (false, &mantissa[1..]),
-            _ => (false, mantissa),
-        };
-        let (int_part, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-        if int_part.is_empty() && fraction.is_empty() {
-            return None;
-        }
-
-        let mut unscaled = parse_digits(int_part.bytes().chain(fraction.bytes()))?;
+        let literal = DecimalLiteral::parse(text)?;
+        let mut unscaled = parse_digits(literal.digits())?;
 
         // A scale cannot be negative, so an exponent that moves the point past the last digit appends zeros.
-        let scale = i32::try_from(fraction.len()).ok()?.checked_sub(exponent)?;
+        let scale = i32::try_from(literal.fraction.len())
+            .ok()?
+            .checked_sub(literal.exponent)?;
         if scale < 0 {
             unscaled = unscaled.checked_mul(power_of_ten(scale.unsigned_abs())?)?;
         }
         let number = Decimal {
-            unscaled: if is_negative { -unscaled } else { unscaled },
+            unscaled: if literal.is_negative {
+                -unscaled
+            } else {
+                unscaled
+            },
             scale: u32::try_from(scale).unwrap_or(0),
         };
 

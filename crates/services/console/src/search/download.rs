@@ -290,7 +290,7 @@ fn format_csv_cell(value: &Value) -> String {
     };
 
     let is_formula = text.starts_with(['=', '+', '-', '@', '\t', '\r'])
-        && record_filter::decimal::Decimal::parse(&text).is_none();
+        && decimal::DecimalLiteral::parse_json_like(&text).is_none();
     let safe = if is_formula { format!("'{text}") } else { text };
 
     // Quote an empty string to distinguish it from null.

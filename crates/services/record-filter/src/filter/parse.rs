@@ -384,7 +384,7 @@ impl Parser {
 }
 
 fn is_boolean_or_number(word: &str) -> bool {
-    matches!(word, "true" | "false") || crate::decimal::Decimal::parse(word).is_some()
+    matches!(word, "true" | "false") || decimal::DecimalLiteral::parse_json_like(word).is_some()
 }
 
 fn step_name(step: &PathStep) -> String {

@@ -1,8 +1,9 @@
 //! Avro logical types: times, dates, decimals and UUIDs. A logical type says how to interpret the underlying number or
 //! bytes, for example with which time unit or decimal scale.
 
-use super::{NamedTypeBody, Schema, TypeKind, TypeNode, Value, decimal};
+use super::{NamedTypeBody, Schema, TypeKind, TypeNode, Value};
 use crate::parsing::ValidationError;
+use decimal::twos_complement;
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::temporal::Pieces;
@@ -148,7 +149,7 @@ impl LogicalType {
 
     /// Encodes, as a decimal of this type, a decimal that has `scale` fractional digits.
     fn rescale_decimal(self, bytes: &[u8], scale: usize) -> Result<Vec<u8>, ValidationError> {
-        let Some(text) = decimal::to_text(bytes, scale) else {
+        let Some(text) = twos_complement::to_text(bytes, scale) else {
             return Err(ValidationError(
                 "a decimal has too many digits to be rescaled".to_owned(),
             ));
@@ -167,9 +168,10 @@ impl LogicalType {
         else {
             unreachable!("encode_decimal should only be called on a decimal type")
         };
-        let bytes = decimal::from_text(text, scale, precision)?;
+        let bytes = twos_complement::from_text(text, scale, precision)
+            .map_err(|error| ValidationError(error.to_string()))?;
         let Some(size) = size else { return Ok(bytes) };
-        decimal::sign_extend(&bytes, size)
+        twos_complement::sign_extend(&bytes, size)
             .ok_or_else(|| ValidationError(format!("{text} does not fit into {size} bytes")))
     }
 
@@ -178,7 +180,7 @@ impl LogicalType {
     pub(super) fn to_human_readable(self, value: &Value) -> Option<String> {
         match (self, value) {
             (LogicalType::Decimal { scale, .. }, Value::Bytes(bytes)) => {
-                decimal::to_text(bytes, scale)
+                twos_complement::to_text(bytes, scale)
             }
             (LogicalType::Uuid, Value::Bytes(bytes)) => format_uuid(bytes),
             (LogicalType::Date, Value::Int(days)) => {

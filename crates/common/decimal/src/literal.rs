@@ -1,58 +1,76 @@
-//! Exact comparison of decimal numbers. Comparing them as `f64` would treat 9007199254740993 and 9007199254740992 as
-//! equal.
+//! Parses decimal literals and compares them exactly. Comparing them as `f64` would treat 9007199254740993 and
+//! 9007199254740992 as equal.
 
 use std::cmp::Ordering;
 
-/// A decimal number in its textual form.
+/// The parts of a decimal number in its textual form, such as `-12.50e3`.
 #[derive(Clone, Copy, Debug)]
-pub struct Decimal<'a> {
-    is_negative: bool,
-    integer_part: &'a [u8],
-    fraction: &'a [u8],
-    exponent: i64,
+pub struct DecimalLiteral<'a> {
+    /// Whether the literal has a minus sign, which zero may have too.
+    pub is_negative: bool,
+    /// The ASCII digits before the decimal point.
+    pub integer_part: &'a [u8],
+    /// The ASCII digits after the decimal point.
+    pub fraction: &'a [u8],
+    /// The power of ten by which the number is multiplied.
+    pub exponent: i32,
 }
 
-impl<'a> Decimal<'a> {
-    /// Parses a decimal number with an optional fraction and exponent.
-    pub fn parse(text: &'a str) -> Option<Decimal<'a>> {
-        let text = text.trim();
-        let (is_negative, rest) = match text.strip_prefix('-') {
-            Some(rest) => (true, rest),
-            None => (false, text),
+impl<'a> DecimalLiteral<'a> {
+    /// Parses a number that has at least one digit, and optionally a sign, a decimal point and an exponent.
+    #[inline]
+    pub fn parse(text: &'a str) -> Option<DecimalLiteral<'a>> {
+        let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
+        let (mantissa, exponent) = match unsigned.split_once(['e', 'E']) {
+            Some((mantissa, exponent)) => (mantissa, exponent.parse().ok()?),
+            None => (unsigned, 0),
         };
-        let (digits, exponent) = match rest.split_once(['e', 'E']) {
-            Some((digits, exponent)) => (digits, exponent.parse::<i32>().ok()?),
-            None => (rest, 0),
-        };
-        let (integer_part, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+        let (integer_part, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
 
-        let is_number =
-            !integer_part.is_empty() && is_all_digits(integer_part) && is_all_digits(fraction);
+        let has_digits = !integer_part.is_empty() || !fraction.is_empty();
+        let is_number = has_digits && is_all_digits(integer_part) && is_all_digits(fraction);
         if !is_number {
             return None;
         }
 
-        Some(Decimal {
-            is_negative,
+        Some(DecimalLiteral {
+            is_negative: text.starts_with('-'),
             integer_part: integer_part.as_bytes(),
             fraction: fraction.as_bytes(),
-            exponent: i64::from(exponent),
+            exponent,
         })
+    }
+
+    /// Parses a number that begins as in JSON: with no plus sign, and with a digit before any decimal point. Ignores
+    /// surrounding whitespace.
+    pub fn parse_json_like(text: &'a str) -> Option<DecimalLiteral<'a>> {
+        let text = text.trim();
+        if text.starts_with('+') {
+            return None;
+        }
+
+        DecimalLiteral::parse(text).filter(|literal| !literal.integer_part.is_empty())
+    }
+
+    /// Returns the ASCII digits of the integer part, followed by those of the fraction.
+    #[inline]
+    pub fn digits(&self) -> impl Iterator<Item = u8> {
+        self.integer_part.iter().chain(self.fraction).copied()
     }
 
     /// Returns the number in scientific notation: the exponent of its first nonzero digit, and its digits starting from
     /// that one. Returns `None` for zero.
     fn significant_digits(&self) -> Option<(i64, impl Iterator<Item = u8>)> {
-        let digits = || self.integer_part.iter().chain(self.fraction).copied();
-        let leading_zeros = digits().position(|digit| digit != b'0')?;
+        let leading_zeros = self.digits().position(|digit| digit != b'0')?;
 
         let signed = |length: usize| i64::try_from(length).unwrap_or(i64::MAX);
-        let exponent = signed(self.integer_part.len()) - 1 - signed(leading_zeros) + self.exponent;
-        Some((exponent, digits().skip(leading_zeros)))
+        let exponent =
+            signed(self.integer_part.len()) - 1 - signed(leading_zeros) + i64::from(self.exponent);
+        Some((exponent, self.digits().skip(leading_zeros)))
     }
 
     /// Compares the values of two numbers.
-    pub fn compare(&self, other: &Decimal<'_>) -> Ordering {
+    pub fn compare(&self, other: &DecimalLiteral<'_>) -> Ordering {
         match (self.significant_digits(), other.significant_digits()) {
             (None, None) => Ordering::Equal,
             (Some(_), None) => self.sign(),
@@ -108,15 +126,15 @@ fn compare_digits(
 
 #[cfg(test)]
 mod tests {
-    use super::Decimal;
+    use super::DecimalLiteral;
     use std::cmp::Ordering::{Equal, Greater, Less};
 
     #[test]
     fn numbers_are_compared_exactly() {
         let compare = |a: &str, b: &str| {
             let (a, b) = (
-                Decimal::parse(a).expect("the number should parse"),
-                Decimal::parse(b).expect("the number should parse"),
+                DecimalLiteral::parse_json_like(a).expect("the number should parse"),
+                DecimalLiteral::parse_json_like(b).expect("the number should parse"),
             );
             assert_eq!(a.compare(&b), b.compare(&a).reverse());
             a.compare(&b)
@@ -133,6 +151,17 @@ mod tests {
     }
 
     #[test]
+    fn only_the_general_syntax_allows_a_plus_sign_or_no_integer_part() {
+        for text in ["+1", ".5", "-.5e+3"] {
+            assert!(DecimalLiteral::parse(text).is_some(), "{text}");
+            assert!(DecimalLiteral::parse_json_like(text).is_none(), "{text}");
+        }
+
+        assert!(DecimalLiteral::parse(" 1. ").is_none());
+        assert!(DecimalLiteral::parse_json_like(" 1. ").is_some());
+    }
+
+    #[test]
     fn non_numeric_text_is_rejected() {
         for text in [
             "",
@@ -146,7 +175,7 @@ mod tests {
             "--1",
             "NaN",
         ] {
-            assert!(Decimal::parse(text).is_none(), "{text}");
+            assert!(DecimalLiteral::parse_json_like(text).is_none(), "{text}");
         }
     }
 }
