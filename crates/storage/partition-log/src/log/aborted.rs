@@ -161,3 +161,17 @@ fn count_valid_entries(bytes: &[u8], mut offsets: Range<Offset>) -> usize {
 
     count
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{TxnEntry, count_valid_entries};
+    use types::Offset;
+
+    /// Zeros parse as a transaction of producer 0 whose marker is at offset 0, which is within the first segment.
+    #[test]
+    fn zeros_are_not_an_aborted_transaction_of_the_first_segment() {
+        let zeros = [0; TxnEntry::SIZE];
+
+        assert_eq!(count_valid_entries(&zeros, Offset::ZERO..Offset(9)), 0);
+    }
+}

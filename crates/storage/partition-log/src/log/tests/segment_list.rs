@@ -3,7 +3,7 @@
 use super::recovery::{append_abort_marker, append_producer_batch};
 use super::rolling::log_with_config;
 use super::*;
-use crate::{DamagedSuffix, PatchOutcome, SEGMENT_LIST_FILE};
+use crate::{DamagedSuffix, InterruptedTxn, PatchOutcome, SEGMENT_LIST_FILE};
 
 /// Returns a log with at least five segments, and their base offsets.
 fn filled_log(disk: &FaultyMemDisk) -> (Log, Vec<Offset>) {
@@ -246,6 +246,7 @@ fn missing_segment_is_forgotten_once_the_log_start_offset_passes_it() {
     let end = log.log_end();
 
     let damage = log.missing_segment_damage().remove(0);
+    assert!(damage.is_missing_segment());
     let source_has_it = build_batch(0, 2, 200);
     assert_eq!(
         log.patch(&damage, &source_has_it).unwrap(),
@@ -260,6 +261,32 @@ fn missing_segment_is_forgotten_once_the_log_start_offset_passes_it() {
     log.close().unwrap();
     let (log, _) = reopen_log(&disk, true, end).unwrap();
     assert_eq!((missing_bases(&log), log.log_start()), (vec![], bases[1]));
+}
+
+#[test]
+fn transaction_whose_marker_is_in_a_missing_segment_is_interrupted() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = new_log(&disk);
+    append_producer_batch(&mut log, 7, 0, 1_000, true);
+    log.roll().unwrap();
+    append_batch(&mut log, 2, 10);
+    log.roll().unwrap();
+
+    let gap_start = log.log_end();
+    append_abort_marker(&mut log, 7);
+    log.roll().unwrap();
+    log.close().unwrap();
+
+    disk.remove_file(&segment_path(gap_start)).unwrap();
+    let (log, _) = reopen_log(&disk, true, log.log_end()).unwrap();
+
+    let expected = InterruptedTxn {
+        producer_id: ProducerId(7),
+        first_offset: Offset::ZERO,
+        gap_start,
+    };
+    let interrupted = log.interrupted_transactions(Offset::ZERO..gap_start);
+    assert_eq!(interrupted.unwrap(), [expected]);
 }
 
 #[test]

@@ -44,6 +44,21 @@ fn scan(log: &mut Log, from: i64) -> Option<Corruption> {
 }
 
 #[test]
+fn scan_reports_the_size_and_crc_of_what_it_has_verified() {
+    let (mut log, _, intact) = sample_log(&FaultyMemDisk::new(1), false);
+    let batch_bytes = intact.len() / 4;
+    let mut scan = log.start_verification(Offset::ZERO).unwrap().unwrap();
+
+    for batch_count in 1..=4 {
+        assert_eq!(scan.verify_next(1), Ok(batch_bytes as u64));
+
+        let verified = &intact[..batch_count * batch_bytes];
+        assert_eq!(scan.verified_crc(), record::crc32c(verified));
+    }
+    assert_eq!(scan.verify_next(1), Ok(0));
+}
+
+#[test]
 fn every_flipped_bit_is_found_and_patched() {
     for is_compacted in [false, true] {
         let disk = FaultyMemDisk::new(1);
