@@ -213,6 +213,17 @@ mod tests {
     }
 
     #[test]
+    fn only_an_epoch_with_records_has_a_start() {
+        let mut log = sample_log_epochs();
+        assert_eq!(log.epoch_start(LeaderEpoch::NONE), None);
+        assert_eq!(log.epoch_start(LeaderEpoch(4)), Some(Offset(5)));
+
+        log.advance_start(epoch_end(4, 9));
+        assert_eq!(log.epoch_start(LeaderEpoch(4)), Some(Offset(9)));
+        assert_eq!(log.epoch_start(LeaderEpoch(5)), None);
+    }
+
+    #[test]
     fn epoch_before_log_start_is_retained_when_log_start_advances() {
         let mut log = sample_log_epochs();
         log.advance_start(epoch_end(1, 3));

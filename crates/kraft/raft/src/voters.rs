@@ -227,6 +227,9 @@ mod tests {
             ),
             (&fixed, Some(voters(&[1])))
         );
+        assert!(history.was_voter(NodeId(2), Uuid(2), Offset(10)));
+        assert!(!history.was_voter(NodeId(2), Uuid(2), Offset(9)));
+        assert!(!history.was_voter(NodeId(2), Uuid(3), Offset(10)));
         history.truncate(Offset(9));
         assert_eq!(history.latest().to_voters_record(), Some(voters(&[1])));
         apply(&mut history, 10, &[1, 3]);

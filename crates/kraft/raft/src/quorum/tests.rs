@@ -3,6 +3,7 @@ mod simulation;
 
 use super::{Quorum, QuorumTimeouts, RaftInput, RaftOutput, RequestId, Settings};
 use crate::message::{FetchRequest, FetchResponse, Request, Response, VoteRequest, VoteResponse};
+use crate::message::{VoterChange, VoterChangeOutcome};
 use crate::{ElectionState, EpochEnd, LogEpochs, VoterHistory, VoterSet};
 
 use record::control::{LeaderChange, Voter, Voters};
@@ -549,4 +550,64 @@ fn leader_allows_a_voter_time_to_receive_records_and_snapshots() {
     );
     assert!(leads_at(&mut leader, 16_800));
     assert!(!leads_at(&mut leader, 16_900));
+}
+
+#[test]
+fn static_quorum_is_upgraded_only_once_every_voter_supports_it() {
+    let (mut leader, mut out) = elected_leader(2, false, 0);
+    let from = NodeId(2);
+    let epoch = leader.epoch();
+    let response = Response::Vote(VoteResponse {
+        epoch,
+        leader: None,
+        granted: true,
+        pre_vote: false,
+    });
+    step_at(&mut leader, 0, RaftInput::Response { from, response });
+    for node in [NodeId(1), from] {
+        leader.on_log_durable(node, leader.log_end(), &mut out);
+    }
+
+    let not_ready = RaftOutput::Respond {
+        request: RequestId(2),
+        response: Response::ChangeVoters(VoterChangeOutcome::VoterNotReady),
+    };
+    for max_kraft_version in [0, 1] {
+        let voter = Voter {
+            max_kraft_version,
+            ..settings(2, true).voters.voters[&from].clone()
+        };
+        let update = VoterChange::Update { epoch, voter };
+        leader.on_change_voters(RequestId(1), &update, &mut out);
+
+        out.clear();
+        leader.on_change_voters(RequestId(2), &VoterChange::Upgrade, &mut out);
+        assert_eq!(out.contains(&not_ready), max_kraft_version == 0);
+        assert_eq!(leader.voters.latest().kraft_version, max_kraft_version);
+    }
+}
+
+#[test]
+fn static_voter_reports_its_entry_to_the_leader() {
+    let settings = settings(3, false);
+    let epoch = LeaderEpoch(1);
+    let voter = settings.local_replica.clone();
+    let voters = VoterHistory::new(Offset::NONE, settings.voters.clone());
+    let state = ElectionState {
+        epoch,
+        leader: Some(NodeId(2)),
+        ..ElectionState::unattached(vec![])
+    };
+    let log = LogEpochs::new(EpochEnd::EMPTY, [], Offset::ZERO);
+    let mut follower = Quorum::new(settings, state, log, voters);
+    step_at(&mut follower, 0, RaftInput::Tick);
+
+    let mut out = Vec::new();
+    follower.send_voter_change(&mut out);
+
+    let update = RaftOutput::SendRequest {
+        to: NodeId(2),
+        request: Request::ChangeVoters(VoterChange::Update { epoch, voter }),
+    };
+    assert_eq!(out, [update]);
 }

@@ -258,6 +258,51 @@ fn snapshot_must_be_able_to_include_the_committed_records() {
 }
 
 #[test]
+fn snapshot_of_a_previous_leader_does_not_replace_the_log() {
+    let log_end = position(1, 9);
+    let snapshot = SnapshotId::from(position(2, 20));
+    for (leader_changes, expected_end) in [(false, Offset(20)), (true, log_end.end)] {
+        let mut node = TestNode::start(3, log_end, log_end);
+        node.follow(2);
+        node.receive(FetchResponse {
+            snapshot: Some(snapshot),
+            ..node.response()
+        });
+        if leader_changes {
+            node.follow(3);
+        }
+
+        node.step(RaftInput::SnapshotLoaded {
+            snapshot,
+            voters: None,
+        });
+        assert_eq!(node.quorum.log_end(), expected_end);
+    }
+}
+
+#[test]
+fn fetched_batch_must_start_at_the_log_end() {
+    let log_end = position(1, 9);
+    for (base_offset, expected_end) in [(8, 9), (9, 11), (10, 9)] {
+        let mut node = TestNode::start(3, log_end, log_end);
+        node.follow(1);
+        let mut batch = BatchBuilder::new(BatchOptions {
+            base_offset: Offset(base_offset),
+            leader_epoch: log_end.epoch,
+            ..BatchOptions::default()
+        });
+        batch.append(&NewRecord::default());
+        batch.append(&NewRecord::default());
+
+        node.receive(FetchResponse {
+            records: batch.build(),
+            ..node.response()
+        });
+        assert_eq!(node.quorum.log_end(), Offset(expected_end), "{base_offset}");
+    }
+}
+
+#[test]
 fn log_that_is_fetched_again_must_have_the_committed_records() {
     let committed = position(1, 9);
     let lost = RaftOutput::MetadataLost(committed);
@@ -267,6 +312,25 @@ fn log_that_is_fetched_again_must_have_the_committed_records() {
 
         assert!(!node.fetch(position(1, first_epoch_end), 12).contains(&lost));
         assert_eq!(node.fetch(position(2, 12), 12).contains(&lost), is_lost);
+    }
+}
+
+#[test]
+fn leader_whose_log_ends_before_the_committed_records_has_lost_metadata() {
+    let committed = position(2, 9);
+    for (fetched, high_watermark, is_lost) in [
+        (position(2, 5), 5, true),
+        // The leader has more records to send.
+        (position(2, 5), 9, false),
+        // The leader has not committed a record of its own epoch, so its high watermark may be out of date.
+        (position(1, 5), 5, false),
+    ] {
+        let mut node = TestNode::catching_up(3, EpochEnd::EMPTY, committed);
+        node.follow(2);
+
+        let out = node.fetch(fetched, high_watermark);
+        let is_reported = out.contains(&RaftOutput::MetadataLost(committed));
+        assert_eq!(is_reported, is_lost, "{fetched:?}, {high_watermark}");
     }
 }
 
