@@ -110,6 +110,7 @@ impl BearerValidator {
         if header.get("crit").is_some() {
             return Err("the token header has an unsupported critical extension (crit)".into());
         }
+        // The claims are untrusted until the signature is verified, so they are parsed only afterward.
         keys.verify_jwt_signature(&header, signed.as_bytes(), &signature)?;
 
         let claims = decode_jwt_part(claims).ok_or("the token claims are malformed")?;

@@ -153,6 +153,7 @@ impl SaslServer {
             })?;
 
         let mut server = Self::new(Mechanism::Gssapi);
+        // There is a reply token only if the client requested mutual authentication.
         if reply_token.is_empty() {
             let offer = server.offer_security_layer(context, user)?;
             return Ok((server, offer));
@@ -309,6 +310,8 @@ impl SaslServer {
         let token = match accounts.validate_bearer_token(first.token) {
             Ok(token) => token,
             Err(reason) => {
+                // RFC 7628, section 3.2.2: the server sends the error as a challenge, and fails the exchange only
+                // after the client has acknowledged it.
                 self.state = SaslServerState::BearerRejected(reason.into());
                 let response = oauth_bearer::INVALID_TOKEN_RESPONSE.as_bytes().to_vec();
                 return Ok(SaslStepResult::Continue(response));

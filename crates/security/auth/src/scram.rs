@@ -290,6 +290,8 @@ impl ScramChallenge {
         let mut parts = without_proof.split(',');
         let binding = STANDARD.decode(parts.next()?.strip_prefix("c=")?).ok()?;
         let nonce = parts.next()?.strip_prefix("r=")?;
+        // The client must repeat its header, which the proof does not otherwise cover, and this
+        // exchange's nonce, which prevents a replay.
         if binding != self.client_first.header.as_bytes() || nonce != self.nonce {
             return None;
         }
@@ -300,6 +302,7 @@ impl ScramChallenge {
         );
         let stored_key = &self.credential.stored_key;
         let client_signature = self.hash.compute_hmac(stored_key, auth_message.as_bytes());
+        // RFC 5802, section 3: the proof is ClientKey XOR ClientSignature, and StoredKey is H(ClientKey).
         let client_key = xor(&STANDARD.decode(proof).ok()?, &client_signature)?;
         let is_valid = bool::from(self.hash.digest(&client_key).ct_eq(stored_key));
         if !is_valid {

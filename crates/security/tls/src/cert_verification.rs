@@ -34,6 +34,8 @@ impl ServerCertVerifier for ServerVerifier {
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(end_entity)?;
 
+        // As in Java, a certificate that is itself in the truststore needs no issuer. Many clusters rely on
+        // this for self-signed certificates.
         if !self.trusted_certificates.contains(end_entity) {
             let algorithms = self.algorithms.all;
             verify_server_cert_signed_by_trust_anchor(

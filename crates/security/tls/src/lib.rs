@@ -87,9 +87,11 @@ impl<C> ReloadableTlsConfig<C> {
         let snapshot;
         if settings.files.is_empty() {
             let provided = provided_files(&settings);
+            // Record the states before reading the files, so that a change in between triggers a reload.
             file_states = read_file_states(&settings, &provided);
             snapshot = settings.snapshot(&provided);
         } else {
+            // With no states recorded, the first reload treats the files on disk as replacements.
             file_states = Vec::new();
             snapshot = settings.snapshot(&settings.files);
         }

@@ -107,6 +107,7 @@ impl Certificates {
         let provider = settings.crypto_provider()?;
         let now = UnixTime::now();
 
+        // Only trust is verified here, so the host is a placeholder. `check_names` covers the names.
         let server_verifier = ServerVerifier {
             roots: roots.clone(),
             trusted_certificates: trusted.clone(),

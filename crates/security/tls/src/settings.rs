@@ -135,6 +135,7 @@ impl TlsSettings {
                 .map(|word| word.trim().to_owned())
                 .collect()
         };
+        // These are configs of nodes, so they must not restrict a client that lacks them.
         let is_allowed =
             |name: &str| value(name).is_none_or(|value| !value.eq_ignore_ascii_case("false"));
 

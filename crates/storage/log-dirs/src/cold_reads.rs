@@ -166,6 +166,8 @@ impl ColdReadPrefetcher {
         drop(queue);
         self.workers.wake();
 
+        // The range is not evicted while this reference exists. It must outlive the inner future, because
+        // the connection sends the range only after the read.
         let pin_guard = Arc::clone(&read_completed);
         Some(Box::pin(RangeReadFuture {
             notified: Box::pin(async move { read_completed.notified().await }),

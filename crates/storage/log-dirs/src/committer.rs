@@ -121,6 +121,7 @@ impl GroupCommit {
                 self.selected.members.push(member);
                 self.selected.pending_syncs.push(ticket);
             } else {
+                // The write-ahead file has made the writes durable, so only the directories are left.
                 ticket.writes.clear();
                 unfinished.push((member, ticket));
             }
@@ -428,6 +429,7 @@ impl Committer {
         selected: SelectedCommit,
         now: MonotonicTime,
     ) -> GroupCommit {
+        // After a disk error, no sync can prove durability, so the commit fails without syncing.
         let outcome = match &queue.failure {
             Some(error) => Err(error.clone()),
             None => Ok(SyncMethod::NothingToSync),

@@ -214,6 +214,7 @@ impl LogDirHandle {
         tp: &TopicPartition,
         offset: Offset,
     ) -> Result<(), LogError> {
+        // This mutex also serializes the writes of checkpoint files.
         let _checkpoints = self.removed_partitions.lock();
         let mut checkpoint = self.load_checkpoint(name)?;
 
@@ -231,6 +232,7 @@ impl LogDirHandle {
         }
 
         if name == checkpoint_name::HIGH_WATERMARK {
+            // The delta extends the file that is about to be replaced, so the next checkpoint must be a full one.
             *self.high_watermark_delta.lock() = None;
         }
         Ok(self.dir.store_checkpoint(name, &checkpoint)?)
@@ -281,6 +283,7 @@ impl LogDirHandle {
     ) -> Result<OffsetCheckpoint, DiskError> {
         self.wal.check_not_failed()?;
 
+        // Build under the lock, so that older offsets cannot overwrite those of a concurrent checkpoint.
         let mut removed = self.removed_partitions.lock();
         let checkpoint = build();
 
@@ -289,11 +292,13 @@ impl LogDirHandle {
         if name == checkpoint_name::HIGH_WATERMARK {
             *delta = match stored {
                 Ok(()) => Some(CheckpointDelta::new(&checkpoint)),
+                // It is unknown which version the file now has, so the next checkpoint must be a full one.
                 Err(_) => None,
             };
         }
         stored?;
 
+        // The new file has no entries for partitions that were removed earlier.
         removed.remove(name);
         if name == checkpoint_name::CLEANER_CHECKPOINT_FILE {
             *self.compacted_partitions.lock() = checkpoint.0.keys().cloned().collect();

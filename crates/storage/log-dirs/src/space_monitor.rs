@@ -35,6 +35,7 @@ impl SpaceMonitor {
         budget.update(space.usable_bytes);
         self.refill_emergency_space(dir, budget);
 
+        // The message is rate limited, so try again at each measurement while the disk is full.
         let is_or_was_full = was_full || budget.is_full();
         if is_or_was_full {
             self.log_full(now, dir, budget, space);

@@ -93,6 +93,8 @@ impl ScanBuffer {
             .map_err(disk_error)?;
         let parsed_header = BatchHeader::parse(head);
 
+        // A legacy message has no valid batch header, so look for one before reporting the parse error.
+        // Corrupt data can resemble its header; only a valid checksum proves the format.
         if let Some(legacy_size) = LegacyMessage::declared_size(head)
             && legacy_size <= left
         {

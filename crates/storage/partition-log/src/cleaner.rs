@@ -201,6 +201,7 @@ impl<'a> CompactionRun<'a> {
         limits: KeyMapConfig,
         throttle: &'a dyn CompactionThrottle,
     ) -> Result<CompactionRun<'a>, ReadError> {
+        // The key map is built from the dirty range only, so that pass never sees an earlier marker.
         let aborted_in_dirty_range = plan
             .aborted
             .iter()
@@ -240,6 +241,7 @@ impl<'a> CompactionRun<'a> {
             cleaning.rewritten_end = last.end;
         }
 
+        // The rewrite starts at the first segment, so it needs a fresh state with all aborted transactions.
         cleaning.transactions = CleanerTxnState::new(cleaning.plan.aborted.clone());
         Ok(cleaning)
     }
@@ -340,6 +342,7 @@ impl<'a> CompactionRun<'a> {
         let has_aborted_batches = self.transactions.has_aborted_batches(marker.producer_id);
         self.transactions.on_marker(marker, commits);
 
+        // The index decided whether the batches were skipped as aborted or had their keys mapped.
         let contradicts_index = if commits {
             has_aborted_batches
         } else {
@@ -448,6 +451,7 @@ impl<'a> CompactionRun<'a> {
             let fits = bytes <= config.segment_bytes.min(self.merged_bytes_max)
                 && index_bytes <= config.segment_index_bytes
                 && last_relative_offset <= i64::from(i32::MAX);
+            // The first segment is always taken, even if it exceeds a limit by itself.
             if count > 0 && !fits {
                 break;
             }
@@ -469,6 +473,7 @@ impl<'a> CompactionRun<'a> {
         let header = &batch.header;
         let kind = self.classify_batch(batch, new);
         if kind == BatchKind::AbortedAfterKeyMap {
+            // A mirror's failback can still replace the abort marker with a commit marker, and needs the records.
             new.add_batch(batch.bytes())?;
             return Ok(false);
         }
@@ -528,6 +533,7 @@ impl<'a> CompactionRun<'a> {
         if !batch.header.is_control() {
             return match self.transactions.on_data_batch(&batch.header) {
                 Some(abort_offset) if abort_offset >= self.key_map_end => {
+                    // The marker is not below the new cleaner offset, so the records must be retained for now.
                     BatchKind::AbortedAfterKeyMap
                 }
                 Some(_) => BatchKind::Aborted,

@@ -246,6 +246,7 @@ impl LogDirState {
         let clean_shutdown = read_clean_shutdown(disk, dir)?;
         let mut high_watermarks = loader.load_or_discard(checkpoint_name::HIGH_WATERMARK)?;
         if clean_shutdown.is_none() {
+            // The delta file has the high watermarks that advanced after the last full checkpoint.
             apply_delta(&mut high_watermarks, &delta);
         }
 

@@ -261,6 +261,7 @@ impl<E: IndexEntry> SparseIndex<E> {
             let middle = usize::midpoint(low, high);
             let entry = Self::read_entry_from(file.as_ref(), path, middle)?;
 
+            // Keys increase, so only the first entry can have a key of zero.
             let is_preallocated = middle > 0 && entry.key() <= 0;
             if predicate(entry) && !is_preallocated {
                 low = middle + 1;
@@ -420,6 +421,7 @@ impl<E: IndexEntry> SparseIndex<E> {
         if let PageSearchResult::AtEndOrAfterPage = self.search_page(predicate)
             && let Some(page) = &self.page
         {
+            // Overlap the pages by one entry, because the last cached entry may be the result.
             let last_cached_index = page.first_index + page.entries.len() - 1;
             self.load_page(file.as_ref(), path, last_cached_index)?;
             if let PageSearchResult::Found(entry) = self.search_page(predicate) {

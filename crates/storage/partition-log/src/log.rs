@@ -452,6 +452,7 @@ impl Log {
         // Update the leader epochs in memory only. After a crash, the epoch's start offset is recovered either from the
         // checkpoint or from the epoch's first batch.
         let starts_epoch = self.epochs.assign(header.leader_epoch, header.base_offset);
+        // If `start_epoch` has already added the entry, its checkpoint was put off until this first batch.
         if starts_epoch || self.epoch_pending {
             self.epochs_dirty = true;
         }
@@ -520,6 +521,8 @@ impl Log {
             return None;
         }
 
+        // Passing the marker's end as the high watermark counts every marker so far as replicated, so only
+        // open transactions hold the offset back.
         let last_stable_offset = self
             .producers
             .first_unstable_offset(header.next_offset())
@@ -595,6 +598,7 @@ impl Log {
             .segments
             .last_mut()
             .expect("a log should have at least one segment");
+        // A new segment would have the same base offset as this empty one.
         if segment.size == 0 {
             return Ok(false);
         }

@@ -240,6 +240,7 @@ impl ProducerStates {
         }
 
         let id = header.producer_id;
+        // The state of an unknown producer may have expired, so any sequence number is accepted (KIP-360).
         let Some(entry) = self.producers.get(&id) else {
             return Ok(None);
         };
@@ -257,6 +258,7 @@ impl ProducerStates {
 
         let base_sequence = header.base_sequence;
         if header.producer_epoch > entry.epoch {
+            // A new epoch must start at sequence 0. As in Kafka, an entry without an epoch is exempt.
             let is_sequence_reset = base_sequence == 0 || entry.epoch.0 < 0;
             if is_sequence_reset {
                 return Ok(None);
@@ -299,6 +301,7 @@ impl ProducerStates {
             .entry(header.producer_id)
             .or_insert_with(|| ProducerEntry::new(header.producer_epoch));
         if header.producer_epoch != entry.epoch {
+            // Sequence numbers restart with each epoch, so no earlier batch can be retried.
             entry.epoch = header.producer_epoch;
             entry.batches.clear();
             entry.has_partial_dedup_window = false;
@@ -314,6 +317,7 @@ impl ProducerStates {
 
             let first_offset = entry.txn_first_offset.take()?;
             self.open.remove(&first_offset);
+            // The transaction holds back the last stable offset until the high watermark passes its marker.
             self.unreplicated_txns
                 .insert(first_offset, header.last_offset());
             return Some(first_offset);

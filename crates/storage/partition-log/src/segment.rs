@@ -220,6 +220,7 @@ impl Segment {
         header: &BatchHeader,
         index_interval: u64,
     ) -> Result<(), DiskError> {
+        // The maximum is loaded lazily, and `update_indexes` would take an unloaded one for no timestamp.
         self.load_max_timestamp(disk, dir)?;
 
         // Mark the segment dirty first, because a failed write may have written part of the data.
@@ -524,6 +525,8 @@ impl Segment {
                 batches_after_gap += 1;
             }
 
+            // Read two batches past the gap, because a base offset that is too high shows only as an overlap
+            // with the batch after it.
             !is_in_order || batches_after_gap == 2
         })?;
 
@@ -560,6 +563,7 @@ impl Segment {
         let batch = match self.scan_headers(disk, dir, position, |_| true) {
             Ok(Some(batch)) => batch,
             Err(ReadError::Disk(error)) => return Err(error.into()),
+            // The index entry may be corrupt. The caller falls back to a scan, which reports real corruption.
             Ok(None) | Err(_) => return Ok(None),
         };
 
@@ -824,6 +828,7 @@ impl Segment {
         }
 
         self.truncate_indexes(disk, dir)?;
+        // These may come from removed batches. They are computed again on first use.
         self.max_timestamp = None;
         self.first_timestamp = None;
         self.restore_bytes_since_index();

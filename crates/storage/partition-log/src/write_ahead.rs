@@ -249,6 +249,8 @@ impl WriteAheadLog {
         rng: &mut SeededRng,
         region_bytes: u64,
     ) -> Self {
+        // A random generation keeps producers from crafting records that look like a block. The shift
+        // leaves room to count up without overflow.
         let first_live_generation = rng.next_u64() >> 1;
         let inner = WalState {
             file: None,
@@ -516,6 +518,8 @@ impl WriteAheadLog {
             return Some(block_bytes);
         }
 
+        // Extend the file ahead of the blocks. Most syncs then leave its length unchanged, and need no
+        // file system journal commit.
         let new_end = (position + block_bytes)
             .next_multiple_of(PREALLOCATION_STEP_BYTES)
             .min(region_end);
@@ -573,6 +577,8 @@ impl WriteAheadLog {
                 .open(&path, mode)
                 .map_err(DiskError::context("create", &path))
         };
+        // The kernel reports a write error once per descriptor. With a shared one, the sync of a control
+        // record could consume the error of a block.
         let blocks = open(OpenMode::Truncate)?;
         let control = open(OpenMode::Existing)?;
 
@@ -633,6 +639,7 @@ impl WriteAheadLog {
         base: Offset,
         position: u64,
     ) -> Result<bool, DiskError> {
+        // Count the truncation even if no record is written, so that `append` refuses older pending syncs.
         self.truncation_count.fetch_add(1, Ordering::AcqRel);
 
         // Replay can restore nothing of a log that has no data in the file.

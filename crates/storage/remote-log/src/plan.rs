@@ -176,6 +176,7 @@ fn segments_to_delete(
         let is_below_log_start = segment.end_offset() <= local.log_start;
         let is_redundant = !needed_ids.contains(&segment.id) && segment.end_offset() <= covered_to;
 
+        // Wait for another node's upload, because it could write objects that no metadata refers to.
         if is_partly_deleted
             || is_below_log_start
             || (is_redundant && is_upload_over(now, me, segment))

@@ -111,6 +111,7 @@ impl RemoteLog {
             .expect("both maps should have the same segments");
 
         let is_deletion = state >= SegmentState::DeleteStarted;
+        // An unfinished upload was never readable, so its deletion does not prove that records are gone.
         if is_deletion && segment.state == SegmentState::CopyFinished {
             self.deleted_end = self.deleted_end.max(segment.end_offset());
         }

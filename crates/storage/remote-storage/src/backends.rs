@@ -121,6 +121,8 @@ fn open_s3(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClient
         None => s3_endpoint_from_environment(&builder)?,
     };
     if let Some(endpoint) = &endpoint {
+        // With a custom endpoint, `object_store` expects a virtual-hosted URL to include the bucket. An IP
+        // address cannot, so it falls back to path style.
         let bucket_url = if *path_style {
             None
         } else {

@@ -120,6 +120,7 @@ impl KeyRing {
         let Some(id) = &self.active else {
             return Ok(None);
         };
+        // The settings parser has checked that the active ID names a key pair.
         let Some(pair) = self.key_pairs.get(id) else {
             return Ok(None);
         };

@@ -18,6 +18,7 @@ pub(crate) fn validate_url(setting: &str, text: &str) -> Result<String, ConfigEr
     }
 
     let url = Url::parse(text).map_err(|error| invalid_endpoint(setting, error))?;
+    // `object_store` builds request URLs from this text, and panics if the result is invalid.
     for character in url.as_str().chars() {
         let is_allowed = character.is_ascii_alphanumeric() || "-._~:/[]%".contains(character);
         if !is_allowed {

@@ -372,6 +372,7 @@ impl RemoteSegmentReader {
             parts.push(slice_or_copy(&chunk_bytes, start_in_chunk..end_in_chunk));
 
             if to == chunk_range.end {
+                // The chunk is not consumed yet, because the next fetch may read its last batch again.
                 self.part_cache
                     .lower_priority(&source.chunk_key(chunk), EvictionPriority::ReadToEnd);
             }

@@ -74,6 +74,7 @@ pub(super) fn read_store(
     let (content, digest) = bytes
         .split_last_chunk::<DIGEST_BYTES>()
         .ok_or("unexpected end of file")?;
+    // As in Java, the store's integrity is checked only if a password is given.
     if let Some(password) = password
         && !encrypted_key::verify_jks_digest(content, digest, password)
     {

@@ -62,6 +62,7 @@ fn open_archive(
 
     let archive = match Pkcs12Archive::from_pkcs12(bytes, store_password) {
         Err(Error::MacError(_)) if password.is_some() => return Err(WRONG_PASSWORD_MESSAGE.into()),
+        // The key may have its own password, or there may be no password to check the MAC with.
         Err(_) => read_archive(bytes, store_password, key_password),
         Ok(archive) => return Ok(archive),
     };

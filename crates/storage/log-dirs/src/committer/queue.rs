@@ -155,6 +155,7 @@ impl CommitQueue {
         }
 
         let is_deferred_due = match self.deferred_deadline {
+            // After a disk error, the deferred members are notified without waiting for their deadline.
             Some(deadline) => self.is_due(deadline, now) || self.failure.is_some(),
             None => false,
         };

@@ -284,6 +284,7 @@ fn insert_slot(slots: &mut [Slot], mut slot: Slot) -> bool {
             *resident = slot;
             return true;
         }
+        // A displaced slot came from the table, so it has no duplicate there.
         if !has_displaced && resident.has_same_hash(slot) {
             resident.low = resident.low.max(slot.low);
             return false;

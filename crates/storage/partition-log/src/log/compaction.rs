@@ -297,6 +297,7 @@ impl Log {
         new: &CleanedSegment,
         removal_bound: Offset,
     ) -> Option<Range<usize>> {
+        // The bound may have dropped since the plan was made, so that a replica needs a removed tombstone.
         let lacks_needed_tombstone = new.removal_end > removal_bound;
         if self.was_truncated_since(plan) || self.offline.is_some() || lacks_needed_tombstone {
             return None;
@@ -331,6 +332,8 @@ impl Log {
             return Ok(None);
         };
 
+        // The offset must be durable before any tombstone is removed. It tells which replicas are too far
+        // behind to continue from this log.
         self.raise_tombstone_removal_offset(new.removal_end)?;
         self.begin_removal(replaced.clone(), Some(new.base), RemovalReason::Compaction)?;
 
@@ -353,6 +356,8 @@ impl Log {
         }
 
         self.remove_swap_suffixes(new)?;
+        // The new segment's files are already synced. It inherits the snapshot of the first old segment,
+        // which may not be.
         self.unsynced_files.retain(|(base, suffix)| {
             let is_replaced = (new.base..new.end).contains(base);
             let is_reused_snapshot = *suffix == SNAPSHOT && *base == new.base;

@@ -216,6 +216,7 @@ impl Log {
         if closes {
             self.needs_write_on_close = false;
         } else if has_changes {
+            // Closing writes data that a flush skips, such as the final time index entry.
             self.needs_write_on_close = true;
         }
 

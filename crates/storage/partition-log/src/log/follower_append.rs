@@ -86,6 +86,7 @@ impl Log {
 
             let will_roll = self.mark_offline_on_error(|log| log.should_roll(now, &header))?;
             if will_roll {
+                // The batches so far belong in the segment that `write_batch` is about to close.
                 self.write_replicated(&bytes[unwritten.clone()], mode)?;
                 unwritten.start = unwritten.end;
             }
@@ -114,6 +115,7 @@ impl Log {
             });
         }
 
+        // Compare with the epoch of the last record, because the latest epoch may have no records yet.
         let last_epoch = self.epochs.epoch_for_offset(self.log_end.plus(-1));
         if let Some(current) = last_epoch
             && current > header.leader_epoch

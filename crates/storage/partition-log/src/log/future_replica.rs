@@ -89,9 +89,11 @@ impl Log {
         self.config = Arc::clone(&old.config);
 
         self.log_start = self.log_start.max(old.log_start);
+        // A count that `old` never had makes its syncs and compactions in progress count as stale.
         self.truncation_count = old.truncation_count + 1;
         self.producers = std::mem::take(&mut old.producers);
 
+        // An epoch without records needs no checkpoint yet. Its first append sets the flag.
         if !old.epoch_pending && self.epochs != old.epochs {
             self.epochs_dirty = true;
         }

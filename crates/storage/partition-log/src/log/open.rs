@@ -109,6 +109,7 @@ impl Log {
     ) -> Result<(Log, RecoveryStats), LogError> {
         let mut files = clean_up_and_list_files(disk.as_ref(), &options.partition_dir.path())?;
 
+        // A checkpointed offset shows that the log once had records, so an empty one needs the full checks.
         let has_checkpointed_offsets = options.synced_end() != Offset::ZERO
             || options.log_start != Offset::ZERO
             || options.first_dirty_offset != Offset::ZERO;
@@ -161,6 +162,7 @@ impl Log {
 
         log.lower_synced_offsets_to(log.log_end);
         if options.had_clean_shutdown {
+            // A clean shutdown has synced the whole log.
             log.recovery_point = log.log_end;
         }
 
@@ -345,6 +347,8 @@ impl Log {
         } else {
             self.recovery_point
         };
+        // This must precede the rebuild of the offset indexes, because a missing offset index is the only
+        // sign that a transaction index may be missing too.
         self.restore_txn_indexes(synced_end, files)?;
 
         for segment_index in 0..flushed_count {
@@ -358,6 +362,7 @@ impl Log {
                 self.rebuild_indexes(segment_index, tracker)?;
             }
             if segment_index == last {
+                // Only the active segment receives appends, which need this count to place the next index entry.
                 self.segments[segment_index].restore_bytes_since_index();
             }
         }

@@ -77,6 +77,7 @@ impl Log {
                 continue;
             }
 
+            // A snapshot below the first segment is useless, because the batches after it cannot be replayed.
             let is_needed = loaded_offset.is_none() && offset >= first_base;
             if !is_needed && !is_after_crash {
                 continue;
@@ -129,6 +130,8 @@ impl Log {
 
             let aborted = self.replay_segment(segment_index, from..NO_END)?;
 
+            // Recovery after another crash may trust an index below the recovery point, so it is replaced
+            // atomically and never left incomplete.
             let has_synced_index = (untrusted_from..self.recovery_point).contains(&base);
             if has_synced_index {
                 self.replace_txn_index(segment_index, &aborted)?;
@@ -136,6 +139,7 @@ impl Log {
             }
 
             for entry in aborted {
+                // The index still has the entries below `untrusted_from`.
                 if entry.last_offset >= untrusted_from {
                     self.append_aborted(segment_index, entry)?;
                 }
@@ -235,6 +239,7 @@ impl Log {
             replayed_count = segment_index + 1;
         }
 
+        // The state was needed only for these indexes. `load_producers` restores the real one.
         self.producers = ProducerStates::default();
         Ok(())
     }

@@ -111,6 +111,7 @@ impl Log {
         let disk = self.disk.as_ref();
         let batch = segment.locate_by_offset(disk, &self.partition_dir, from)?;
 
+        // Compaction or a corrupt base offset can cause a gap. Skipping the latter would hide records.
         let is_in_gap = batch
             .as_ref()
             .is_none_or(|batch| batch.header.base_offset > from);
@@ -289,6 +290,7 @@ impl Log {
         let log_start = self.log_start;
 
         let has_one_timestamp = batch.header.timestamp_type() == TimestampType::LogAppendTime;
+        // With log append time, every record has the timestamp of its batch.
         if has_one_timestamp && batch.header.base_offset >= log_start {
             return Ok(Some(TimestampLookupResult {
                 timestamp: batch.header.max_timestamp,

@@ -150,6 +150,8 @@ impl Log {
         files: &SegmentFileListing,
         tracker: &mut RecoveryTracker<'_>,
     ) -> Result<Offset, LogError> {
+        // If a segment ends exactly at the recovery point, start with it. Its indexes were written when it
+        // rolled, and may not be synced.
         let first = self.segment_index_below(self.recovery_point);
         tracker.add_segments(self.segments.len() - first);
 
@@ -215,6 +217,7 @@ impl Log {
             }
             ScanStart::InvalidIndexes => self.reindex_atomically(segment_index, purpose, tracker),
             ScanStart::Beginning => {
+                // Empty index files have no stale entries to remove.
                 let index_files = if files.has_empty_indexes(self.segments[segment_index].base) {
                     IndexFiles::Keep
                 } else {
@@ -352,6 +355,7 @@ impl Log {
         let times_path = self.segment_path(segment_index, "timeindex");
 
         let mut scan = self.start_scan(segment_index);
+        // Only the index entries below the recovery point are known to be synced.
         scan.segment.offsets =
             SparseIndex::load_while(disk, &offsets_path, offsets_len, |entry: OffsetEntry| {
                 i64::from(entry.relative_offset) < flushed_offsets
@@ -697,12 +701,14 @@ impl Log {
 
         match following_base {
             Some(following_base) => {
+                // If the next batch continues as if there were no gap, only this base offset is wrong.
                 let end_without_gap = scan
                     .next_offset
                     .plus(i64::from(header.last_offset_delta) + 1);
                 Ok(following_base == end_without_gap)
             }
             None => {
+                // No successor can confirm the gap. Accept it if the batch was synced or compaction explains it.
                 let ends_above_synced_offset = header.next_offset() > self.synced_offset();
                 Ok(ends_above_synced_offset && !self.may_have_gap_before(header.base_offset))
             }
@@ -756,6 +762,7 @@ impl Log {
             return Ok(None);
         }
 
+        // Indexes are rebuilt only for synced segments, so corruption there is not an incomplete write.
         let was_synced = purpose == ScanPurpose::IndexRebuild || next_offset < self.synced_offset();
         if was_synced {
             let path = self.partition_dir.segment_file_path(base, "log");

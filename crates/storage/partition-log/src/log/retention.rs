@@ -271,6 +271,8 @@ impl Log {
         }
 
         let new_first_base = self.segments[count].base;
+        // Recovery cannot rebuild producer state or leader epochs from deleted batches, so make both
+        // durable first.
         self.sync_producer_snapshot(new_first_base)?;
         self.store_epochs_of_deleted_records(new_first_base)?;
         self.begin_removal(0..count, None, reason)?;

@@ -88,6 +88,7 @@ impl Log {
             }
             None => false,
         };
+        // The list has only closed segments, so a log with one segment has nothing to take off it.
         let has_list = self.segments.len() > 1;
         if is_unlisted || !has_list {
             return Ok(());
@@ -98,6 +99,7 @@ impl Log {
 
         let mut remaining = list_entries(&self.segments);
         remaining.splice(removed, replacement);
+        // The last remaining segment is the active one, which is not listed.
         let _active = remaining.pop();
         self.replace_segment_list(&remaining)
     }
@@ -269,9 +271,11 @@ impl SegmentList {
         files: &mut SegmentFileListing,
         entry: ListedSegment,
     ) -> Result<(), DiskError> {
+        // A listed segment without a file gets a placeholder later.
         let Some(&size) = files.logs.get(&entry.base) else {
             return Ok(());
         };
+        // The last segment is the active one, so its size may differ from the listed one.
         let Some((&next_base, _)) = files.logs.range(entry.base.plus(1)..).next() else {
             return Ok(());
         };
@@ -284,6 +288,7 @@ impl SegmentList {
         let had_records = has_shrunk || (may_have_gap && has_time_entries(files, entry.base));
         let is_emptied = size == 0 && had_records;
         if is_emptied {
+            // Without its file, the segment counts as missing, not as emptied by compaction.
             let path = options.partition_dir.segment_file_path(entry.base, "log");
             disk.remove_file(&path)
                 .map_err(DiskError::context("remove", &path))?;
@@ -306,6 +311,7 @@ impl SegmentList {
         self.remove_entries_in(entry.base.plus(1)..end);
 
         if has_shrunk && end < next_base {
+            // An entry without a file makes the lost offsets count as a missing segment.
             self.add_entry(end);
         }
         Ok(())

@@ -147,6 +147,7 @@ impl Log {
             }
 
             let segment = &mut self.segments[segment_index - 1];
+            // Tiered storage already has these records, so skipping the segment leaves no gap.
             if segment.is_missing && end <= self.remote_end_offset {
                 continue;
             }

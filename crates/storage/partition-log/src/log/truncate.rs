@@ -199,6 +199,7 @@ impl Log {
         &mut self,
         offset: Offset,
     ) -> Result<Option<Offset>, LogError> {
+        // A truncation that removes nothing or all local records reads no batch.
         if offset >= self.log_end || offset <= self.segments[0].base {
             return Ok(None);
         }
@@ -246,6 +247,8 @@ impl Log {
         }
 
         let first_base = self.segments[0].base;
+        // If older records are in tiered storage, an emptied first segment still continues them, so the
+        // log need not restart.
         let removes_all_segments =
             offset < first_base || (offset == first_base && self.tiered_start.is_none());
         if removes_all_segments {
@@ -305,6 +308,7 @@ impl Log {
         offset: Offset,
     ) -> Result<(), LogError> {
         let base = self.segments[segment_index].base;
+        // Record the truncation first, because new segments may reuse the names of the removed ones.
         self.record_truncation_in_wal(base, position)?;
         self.drop_segments_from(segment_index + 1, RemovalReason::Truncation)?;
 
@@ -325,6 +329,8 @@ impl Log {
             truncated?;
         }
 
+        // Record it again, because a concurrent group commit may have copied the old bytes to the
+        // write-ahead file in the meantime.
         self.record_truncation_in_wal(base, position)?;
         Ok(())
     }

@@ -197,6 +197,8 @@ impl SegmentScan {
             .buffer
             .read_batch(self.file.as_ref(), &self.path, self.position, self.size);
 
+        // Indexes have no checksum. Trust the position only if it has a valid batch that starts at or
+        // before the offset that was looked up.
         if let Some(lookup_offset) = self.unconfirmed_lookup.take() {
             match &read {
                 Ok(header)
@@ -287,6 +289,7 @@ impl SegmentScan {
         let Some(first) = self.open_txns.remove(&header.producer_id) else {
             return Ok(());
         };
+        // The scan may have started inside the transaction, so the entry can start earlier.
         let is_listed = aborted.get(&header.last_offset()).is_some_and(|entry| {
             entry.producer_id == header.producer_id
                 && entry.first_offset <= first
@@ -431,6 +434,7 @@ impl Log {
             Some(self.read_txn_index(segment_index)?)
         };
 
+        // The scan reads through its own descriptor, which does not see buffered batches.
         self.segments[segment_index].write_buffered()?;
         let position = self.verification_start_position(segment_index, from)?;
 
@@ -588,6 +592,7 @@ impl Log {
         for batch in Batches::new(fetched) {
             let batch = match batch {
                 Ok(batch) if batch.verify_crc().is_ok() => batch,
+                // A fetch response can end with a partial batch, which is not corruption.
                 _ if has_match || ends_after_valid_batches(fetched) => break,
                 _ => return Ok(PatchOutcome::SourceCorrupt),
             };
@@ -664,6 +669,7 @@ impl Log {
             return false;
         }
 
+        // If either the CRC or the bytes that it covers have survived, they identify the batch.
         let has_same_crc = local.get(CRC_FIELD) == batch.bytes().get(CRC_FIELD);
         let after_crc = CRC_FIELD.end..header.size;
         if has_same_crc || local.get(after_crc.clone()) == batch.bytes().get(after_crc) {

@@ -75,6 +75,7 @@ impl Log {
         let disk = self.disk.as_ref();
         let dir = &self.partition_dir;
 
+        // The log forgets its producers at a cluster change, so earlier batches are not part of the window.
         let cluster_start = self
             .epochs
             .last_cluster_change(missing.before)

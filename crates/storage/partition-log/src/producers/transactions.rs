@@ -82,6 +82,7 @@ impl ProducerStates {
         header: &BatchHeader,
         guard: Option<TxnVerificationGuard>,
     ) -> Result<(), ProducerStateError> {
+        // A duplicate writes nothing, so it needs no open transaction.
         let is_duplicate = self.validate_batch(header)?.is_some();
         if is_duplicate {
             return Ok(());
@@ -114,6 +115,7 @@ impl ProducerStates {
         epoch: ProducerEpoch,
         guard: Option<TxnVerificationGuard>,
     ) -> Result<(), ProducerStateError> {
+        // Only the current marker offset is read from this guard, so the `false` has no effect.
         let Some(current) = self.new_transaction(id, epoch, false)? else {
             return Ok(());
         };

@@ -137,6 +137,7 @@ pub(super) fn put_data_record(
     buffer.resize(data_start + len as usize, 0);
 
     let Some(read_len) = read(&mut buffer[data_start..])? else {
+        // The segment was deleted with its topic, so there is nothing to restore.
         buffer.truncate(record_start);
         return Ok(());
     };

@@ -66,10 +66,12 @@ pub(super) fn find_live_blocks(
         check_no_later_block(reader, &first, live_from)?;
         check_no_later_block(reader, &second, live_from)?;
 
+        // Either region can have the newer generation. At most one of these checks applies.
         check_prev_generation_complete(reader.path(), &first, &second, live_from)?;
         check_prev_generation_complete(reader.path(), &second, &first, live_from)?;
     }
 
+    // The regions are written alternately, and replay must apply the older one first.
     let mut scans = [first, second];
     scans.sort_by_key(|scan| scan.generation);
 
@@ -141,10 +143,12 @@ fn scan_region(
     };
 
     if generation < live_from {
+        // The generation was retired, so its data is already synced in the segments.
         return Ok(scan);
     }
 
     while let Some(header) = read_header(reader, &scan.rest)? {
+        // Regions are reused without being erased, so blocks of an older generation can follow.
         let is_next = header.generation == generation && header.number == scan.blocks.len() as u64;
         if !is_next {
             break;

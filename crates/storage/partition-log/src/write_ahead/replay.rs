@@ -163,6 +163,7 @@ pub(super) fn replay_with_optional_checks(
     drop(reader);
 
     let mut stats = replay.stats;
+    // The restored data must be durable in the segments before the write-ahead file is removed.
     if stats.segments > 0 {
         disk.sync_filesystem(root)
             .map_err(DiskError::context("sync the file system of", root))?;
@@ -190,6 +191,8 @@ impl Replay<'_> {
         for (index, window) in windows.iter().enumerate() {
             let mut plan = plan_window(self.read_records(reader, window)?);
 
+            // A truncation also discards the writes of earlier windows. `plan_window` has applied those of
+            // this window.
             for truncation in truncations
                 .iter()
                 .filter(|truncation| truncation.window > index)
@@ -290,6 +293,7 @@ impl Replay<'_> {
         };
 
         for (base, writes) in writes {
+            // A segment without a file was deleted, and must not be brought back.
             if let Ok(index) = bases.binary_search(base) {
                 let next_base = bases.get(index + 1).copied();
                 self.restore_segment(&dir, *base, next_base, writes)?;

@@ -194,6 +194,7 @@ impl<'d> RestoreTarget<'d> {
     fn check_boundary(&mut self, position: u64) -> Result<BoundaryCheck, LogError> {
         let mut segment = Segment::from_dir_listing(self.base, self.len);
         if self.known_boundary.position > position {
+            // Batches can only be walked forward.
             self.known_boundary = BatchBoundary::segment_start(self.base);
         }
         if self.known_boundary.position == 0 {

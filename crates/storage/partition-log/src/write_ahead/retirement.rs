@@ -225,6 +225,7 @@ impl WriteAheadLog {
             return Ok(false);
         }
 
+        // This may be the retirement of the previous generation, which has to finish first.
         let is_wanted = retirement.generation == generation;
         self.finish_retirement(&mut in_progress, self.bulk_sync())?;
         Ok(is_wanted)
@@ -327,6 +328,7 @@ impl WriteAheadLog {
         }
 
         let due = &retirement.segments[retirement.synced_count..due_count];
+        // A sync covers only what is in the file, and a tail can hold batches that are not written yet.
         for (_, segment) in due {
             if let Some(file) = segment.file.upgrade() {
                 file.write_tail()?;

@@ -134,6 +134,7 @@ impl RemoteSegmentStore {
             part.extend(chunk.bytes);
 
             let part_bytes = part.len() as u64;
+            // Hold the last part back until the checksum of the whole file has been compared.
             if part_bytes >= self.settings.upload_part_bytes && position < len {
                 let upload = match multipart {
                     Some(upload) => upload,

@@ -209,6 +209,7 @@ impl Tail {
             return false;
         }
 
+        // A reader may still hold the buffer, in which case this copies it.
         let bytes = Arc::make_mut(&mut self.bytes);
         bytes.reserve_exact(self.claimed_bytes - bytes.len());
         for part in parts {
