@@ -465,12 +465,17 @@ fn check_number(schema: &Object, number: f64, at: &str) -> JsonValidationResult 
     }
 
     if let Some(factor) = limit("multipleOf")
-        && (number / factor).fract().abs() > MULTIPLE_OF_TOLERANCE
+        && distance_to_integer(number / factor) > MULTIPLE_OF_TOLERANCE
     {
         return violation("multipleOf");
     }
 
     Ok(())
+}
+
+/// Returns the distance to the nearest integer. Rounding can leave a quotient on either side: 0.3 / 0.1 is below 3.
+fn distance_to_integer(number: f64) -> f64 {
+    (number - number.round()).abs()
 }
 
 fn check_text(schema: &Object, text: &str, at: &str) -> JsonValidationResult {
@@ -562,6 +567,14 @@ mod tests {
     fn accepts(schema: &Json, value: &Json) -> bool {
         let schema = Schema::parse(&schema.to_string(), &[]).expect("the schema should parse");
         schema.validate(value).is_ok()
+    }
+
+    #[test]
+    fn multiple_of_tolerates_rounding_in_both_directions() {
+        let schema = json!({"multipleOf": 0.1});
+
+        assert!(accepts(&schema, &json!(0.3)));
+        assert!(!accepts(&schema, &json!(0.35)));
     }
 
     #[test]
