@@ -159,6 +159,7 @@ async fn check_cluster(admin: &Admin) -> Result<ClusterHealth, Error> {
         // DescribeQuorum is not available before Kafka 3.3.
         Ok(Err(error)) if error.is_unsupported() => None,
         Ok(Err(Error::Deadline { .. })) | Err(_) => {
+            // A broker responds in order, so the abandoned request would block the later ones on its connection.
             admin.client().reset_shared_channels();
             problems.push(HealthProblem::no_active_controller());
             None
@@ -359,6 +360,7 @@ fn is_replica(quorum: &QuorumDescription, node: i32) -> bool {
 /// Reports an unfenced broker that no longer keeps up with the metadata log. Its heartbeats may still succeed, for
 /// example while the only controller's disk hangs, and its view of the partitions may then be out of date.
 fn stale_broker_problem(quorum: &QuorumDescription, broker: i32) -> Option<HealthProblem> {
+    // `lagging_voter_problems` reports the voters.
     if quorum.voters.iter().any(|voter| voter.node_id == broker) {
         return None;
     }
@@ -388,6 +390,7 @@ fn stale_broker_problem(quorum: &QuorumDescription, broker: i32) -> Option<Healt
         .filter(|observer| observer.node_id == broker && observer.last_fetch_ms > 0)
         .max_by_key(|observer| observer.last_fetch_ms)?;
 
+    // A leader is always caught up, so its timestamp is the current time on the clock that the others come from.
     let silence_ms = leader.last_caught_up_ms - observer.last_fetch_ms;
     let lag_ms = leader.last_caught_up_ms - observer.last_caught_up_ms;
 

@@ -136,6 +136,7 @@ pub async fn committed_offsets(
 
     match kind {
         GroupKind::Consumer => {
+            // `ReadCommitted` would wait for open transactions that commit offsets.
             let commits = admin
                 .group_offsets(group, Isolation::ReadUncommitted)
                 .await?;

@@ -162,6 +162,7 @@ async fn fetch_from_replica(
 ) -> Result<Vec<u8>, Error> {
     let context = format!("cannot read {}-{partition} on broker {node}", topic.name);
     let request = fetch_request(topic, partition, from, max_bytes);
+    // Later Fetch versions identify a topic only by its ID, so they are of no use without one.
     let newest = if topic.id == Uuid::ZERO {
         TOPIC_NAMES_MAX_VERSION
     } else {

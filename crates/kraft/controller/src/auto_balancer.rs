@@ -266,11 +266,13 @@ impl AutoBalancer {
         let is_wanted =
             |planned: &PlannedReassignment| settings.is_enabled && !problems.interrupts(planned);
         self.check_batch(now, image, settings, is_wanted, &mut out);
+        // A new plan or batch must be based on an image that includes these changes, so it waits for a later step.
         if !settings.is_enabled || !out.changes.is_empty() {
             return out;
         }
 
         let pause = self.find_pause(now, image, settings);
+        // The other pause reasons stop only the balancing, which `scope` takes care of. Urgent moves continue.
         if pause == Some(PauseReason::OtherReassignment) {
             self.drop_plan_and_wait(now, QUIET_INTERVALS);
         } else if self.batch.is_empty() {
@@ -280,10 +282,11 @@ impl AutoBalancer {
             }
             self.start_batch(now, image, settings, &mut out);
         } else if self.is_full_disk_waiting() && self.is_plan_due(now, settings) {
+            // The current batch may take hours, so the moves that relieve a full disk join it.
             self.compute_plan(now, image, settings, Scope::FullDisks, &mut out);
             self.start_batch(now, image, settings, &mut out);
 
-            // The plan does not know the older moves in the batch.
+            // This plan does not account for the older moves in the batch, so the rest of it is discarded.
             self.plan = None;
         }
 
@@ -349,6 +352,7 @@ impl AutoBalancer {
             let previous = self.brokers.get(&node).copied();
             let status = BrokerStatus::next(previous, broker, now, settings);
 
+            // A report from before the change is obsolete. The broker gets the full time to send a new one.
             if previous != Some(status) {
                 self.reports.remove(&node);
                 self.heard_at.insert(node, now);
@@ -494,6 +498,7 @@ impl AutoBalancer {
         let mut reassigning = image
             .topics()
             .partitions_in(PartitionCondition::Reassigning);
+        // A batch in progress continues. Once it is empty, any reassignment was started by someone else.
         if self.batch.is_empty() && reassigning.any(|(_, _, partition)| !is_stuck(partition)) {
             return Some(PauseReason::OtherReassignment);
         }
@@ -568,6 +573,7 @@ impl AutoBalancer {
         scope: Scope,
         out: &mut BalancerOutput,
     ) {
+        // Take the reports first, because starting the wait discards them.
         let reports = std::mem::take(&mut self.reports);
         self.drop_plan_and_wait(now, 1);
 

@@ -145,6 +145,7 @@ impl Controller {
         }
 
         let version = self.metadata_version();
+        // The registration record comes last, so its offset is after those of the fencing records.
         let broker_epoch = log_end.0 + records.len() as i64;
         let record = registration_record(request, broker_epoch, version);
         records.push((record.into(), version.register_broker_version()));
@@ -297,6 +298,8 @@ impl Controller {
         let Some(previous) = self.image.broker(NodeId(request.broker_id)) else {
             return false;
         };
+        // Only Thalweg brokers send this tag. Apache Kafka acknowledges records that are only in the page cache,
+        // so neither incarnation may be a Kafka broker.
         let Some(default_durability) = request.unknown_tags.get(FSYNC_DURABILITY_TAG) else {
             return false;
         };
@@ -305,12 +308,14 @@ impl Controller {
             return false;
         }
 
+        // A replaced or missing disk may have held this replica.
         let old_dirs = &previous.record.log_dirs;
         let has_same_disks = !old_dirs.is_empty()
             && old_dirs.iter().all(|dir| request.log_dirs.contains(dir))
             && is_online_dir(partition.directory_of(previous.node()), &request.log_dirs);
 
         let uses_fsync = if metadata::is_internal_topic(topic.name()) {
+            // Brokers always use `fsync` for internal topics, whatever their configs say.
             true
         } else {
             match self
@@ -333,6 +338,7 @@ impl Controller {
         for (name, level) in self.image.finalized_features() {
             let (min, max) = match request.features.iter().find(|feature| feature.name == name) {
                 Some(feature) => (feature.min_supported_version, feature.max_supported_version),
+                // A broker that does not list a feature supports only level 0, at which the feature is disabled.
                 None => (0, 0),
             };
 
@@ -532,6 +538,7 @@ impl Controller {
         online_dirs.retain(|id| !request.offline_log_dirs.contains(id));
         let has_lost_dirs = online_dirs.len() < broker.record.log_dirs.len();
         if has_lost_dirs && online_dirs.is_empty() {
+            // No record can express this, because an empty list of directories means no change.
             self.brokers_without_dirs.insert(node);
         } else if has_lost_dirs && version.has_directories() {
             let record = BrokerRegistrationChangeRecord {
@@ -600,6 +607,8 @@ impl Controller {
 
         self.start_sweep();
         self.recovery = RecoveryState::new(now);
+        // Without a predecessor, the whole cluster may have lost power. Each broker then counts as silent until
+        // its first heartbeat.
         self.recovery.is_cold_start = predecessor.is_none();
     }
 

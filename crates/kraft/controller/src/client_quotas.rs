@@ -57,6 +57,7 @@ impl Controller {
             .iter()
             .map(|(kind, name)| (kind.name().to_owned(), name.clone()))
             .collect();
+        // The image stores the parts of an entity in sorted order.
         key.sort();
         let current: BTreeMap<&str, f64> = self.image.entity_quotas(&key).collect();
 

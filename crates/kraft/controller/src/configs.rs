@@ -439,6 +439,7 @@ impl Controller {
             }
         }
 
+        // An eligible leader replica is safe to elect only if the controller and the leaders use the same minimum.
         if self.image.feature_level(ELIGIBLE_REPLICAS) > 0 {
             self.check_min_isr_is_cluster_wide(name, values)?;
         }

@@ -51,6 +51,7 @@ impl Controller {
             return Err(ApiError::new(ErrorCode::ControllerIdNotRegistered, reason));
         }
 
+        // Otherwise `missing_registration_records` would write the registration to the log again.
         self.controllers.remove(&node);
         let record = UnregisterControllerRecord {
             controller_id: node.0,

@@ -50,6 +50,7 @@ impl Controller {
         let current: BTreeSet<Demotion> = broker.demotions().collect();
         let next = self.disk_health.on_report(now, node, report, &current);
 
+        // Partition changes are computed from the demotions in the image, so they follow with the next report.
         if next != current {
             let version = self.metadata_version().registration_change_version();
             return vec![(broker.demotion_record(&next).into(), version)];

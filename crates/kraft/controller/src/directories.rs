@@ -64,6 +64,7 @@ impl Controller {
             && let Some(bytes) = request.unknown_tags.get(LOG_REPORTS_TAG)
         {
             let mut reports = LogReport::decode_all(bytes)?;
+            // The extended reports go last, because the last report for a partition takes precedence.
             let extended = request.unknown_tags.get(EXTENDED_LOG_REPORTS_TAG);
             reports.extend(LogReport::decode_all(extended.unwrap_or_default())?);
 

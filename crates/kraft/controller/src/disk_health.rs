@@ -88,6 +88,7 @@ impl DiskHealth {
         };
 
         let histories = self.brokers.entry(node).or_default();
+        // Only the directories in this report are put back, which drops the history of the others.
         let mut previous = std::mem::take(histories);
         let mut demotions = BTreeSet::new();
 
@@ -207,6 +208,7 @@ impl DirHistory {
             return false;
         };
 
+        // After a long gap in the measurements, it is unknown whether the condition held in between.
         if self.recent_latency(now).is_none() {
             self.streak = None;
         }

@@ -151,6 +151,7 @@ impl Controller {
         };
         let key = (topic.id(), index);
 
+        // A disk that is merely unmounted looks like a lost one, so the operator must name the partition (RFC 0006).
         let may_restart_empty =
             election.elect == LeaderElectionType::Unclean && election.names_partitions;
         let restart = if may_restart_empty {
@@ -215,6 +216,7 @@ impl Controller {
 
         let is_preferred = elect == LeaderElectionType::Preferred;
         match change {
+            // A negative `leader` means that the leader is unchanged or that there is none.
             Some((_, record)) if is_preferred || record.leader >= 0 => Ok(record),
             _ if is_preferred => Err(ApiError::new(
                 ErrorCode::PreferredLeaderNotAvailable,
@@ -265,11 +267,14 @@ impl Controller {
         spec: PartitionChangeSpec,
         can_lead: impl Fn(NodeId) -> bool,
     ) -> Option<(PartitionRegistration, PartitionChangeRecord)> {
+        // Kafka's rules elect a replica whatever its log contains. Where the logs can be compared, leave the
+        // election to unclean recovery.
         let last_resort = match spec.last_resort {
             LastResort::ByMetadata if self.compares_logs(partition) => LastResort::Deferred,
             other => other,
         };
 
+        // The list matters only for an election from outside the ISR. A single replica has no log to be compared with.
         let mut reporting_replicas = Vec::new();
         let has_isr_leader = partition
             .isr
@@ -320,6 +325,7 @@ impl Controller {
                 .replicas
                 .first()
                 .is_some_and(|node| partition.isr.contains(node));
+            // The sweep and unclean recovery take care of leaderless partitions.
             if partition.leader != NodeId::NONE && is_preferred_in_sync {
                 // Ignore a failed election. It is retried the next time that automatic elections run.
                 drop(self.elect_partition(

@@ -106,6 +106,7 @@ impl Controller {
             .feature_updates
             .iter()
             .any(|update| update.feature == ELIGIBLE_REPLICAS && update.max_version_level > 0);
+        // An eligible leader replica is safe to elect only if the controller and the leaders use the same minimum ISR.
         if requests_elr && self.image.feature_level(ELIGIBLE_REPLICAS) == 0 {
             records.extend(self.cluster_min_isr_records());
         }
@@ -171,6 +172,7 @@ impl Controller {
         }
 
         for controller in self.image.controllers() {
+            // `check_update` has already checked this controller's own levels.
             if controller.controller_id == self.settings.node_id.0 {
                 continue;
             }

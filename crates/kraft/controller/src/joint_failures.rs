@@ -40,6 +40,8 @@ impl Controller {
             }
         }
 
+        // A silent broker may have failed at the same time. If the brokers left the ISR one at a time, the last one
+        // would seem to be the only complete replica, so wait for a limited time and fence them together.
         let may_wait = failed.iter().all(|node| now < self.wait_deadline(*node));
         if failed.is_empty() || (is_another_silent && may_wait) {
             return Vec::new();

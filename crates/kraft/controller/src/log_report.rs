@@ -99,10 +99,12 @@ impl LogReport {
         let mut basic = Vec::new();
         let mut extended = Vec::new();
         for report in reports {
+            // An earlier controller would reject `Absent` and `Recovered`, so they go in a field that it ignores.
             match report.condition {
                 LogCondition::Absent => report.encode(report.condition, &mut extended),
                 LogCondition::Recovered => {
-                    // An earlier controller compares all logs after a crash anyway.
+                    // An earlier controller compares all logs after a crash anyway, so `Intact` is safe for it.
+                    // A current one prefers the extended report.
                     report.encode(LogCondition::Intact, &mut basic);
                     report.encode(report.condition, &mut extended);
                 }

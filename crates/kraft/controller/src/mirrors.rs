@@ -269,6 +269,7 @@ impl Controller {
         after: &Configs,
     ) -> Result<(), ApiError> {
         let link = self.image.active_mirror_link(topic);
+        // The mirror cannot read the source's configs, so the operator sets them on this cluster.
         if link.is_some_and(|link| link.has_unknown_configs) {
             return Ok(());
         }
@@ -315,6 +316,8 @@ impl Controller {
         let mut context = self.topic_change_context(mirror)?;
         let mut collision_keys = BTreeSet::new();
         for change in &request.topics {
+            // Names that differ only in `.` and `_` collide. The image cannot reveal that for two topics that this
+            // request creates.
             let is_first = collision_keys.insert(change.name.replace('.', "_"));
             let outcome = if is_first {
                 self.change_mirror_topic(&mut context, change)
@@ -476,6 +479,7 @@ impl Controller {
         let plan = self.plan_topic(&topic, &self.topic_policy(), &mut context.partition_budget)?;
 
         let topic_id = if self.may_keep_source_id(context, change) {
+            // The image does not have this topic yet, so remember its ID for the rest of the request.
             context.new_topic_ids.insert(change.source_topic_id);
             change.source_topic_id
         } else {
@@ -557,6 +561,7 @@ impl Controller {
                 configs.entry(name).or_insert(value);
             }
         } else {
+            // Remove the mirrored configs first, so that one that the source no longer sets is deleted here too.
             configs.retain(|name, _| !context.config.topic_configs.matches(name));
             configs.extend(requested);
         }

@@ -105,6 +105,7 @@ pub(crate) fn compute_partition_change(
         spec.min_isr,
         &spec.unclean_shutdown_replicas,
     );
+    // `update_elr` adds the replicas that have left the ISR, but a damaged one lacks committed records.
     next.elr.retain(|node| Some(*node) != spec.damaged);
 
     update_leader(partition, &mut next, &spec, &can_lead);
@@ -114,8 +115,10 @@ pub(crate) fn compute_partition_change(
         .replicas
         .iter()
         .any(|node| !next.replicas.contains(node));
+    // Completing a reassignment or dropping a replica changes the set of followers, even if the leader stays.
     let is_new_epoch = completes_reassignment || drops_replica || spec.starts_new_epoch;
     let record = change_record(partition, &next, is_new_epoch);
+    // Every field's default means "unchanged".
     if record == PartitionChangeRecord::default() {
         return None;
     }
@@ -184,6 +187,8 @@ fn update_leader(
 ) {
     let has_isr = !next.isr.is_empty();
     let may_be_elected = |node: NodeId| {
+        // An eligible leader replica may have crashed. If its broker reports its log, only unclean recovery may
+        // elect it.
         let awaits_recovery = !has_isr
             && spec.reporting_replicas.contains(&node)
             && spec.last_resort != LastResort::Elect(node);
@@ -313,6 +318,7 @@ fn elect(
 ) {
     if let Some(leader) = find_clean_leader(next, spec, &can_lead) {
         if next.isr.is_empty() {
+            // The leader comes from the eligible leader replicas.
             next.isr = vec![leader];
             next.elr.retain(|node| *node != leader);
         }
@@ -333,6 +339,7 @@ fn elect(
         next.isr = vec![next.leader];
         next.elr.clear();
         next.last_known_elr.clear();
+        // This state marks the election as unclean (KIP-704).
         next.leader_recovery_state = LEADER_RECOVERING;
     }
 }

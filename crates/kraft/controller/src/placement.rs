@@ -52,6 +52,8 @@ pub(crate) fn assign_replicas(
             let candidates = successors
                 .entry(leader)
                 .or_insert_with(|| next_candidates(&ring, &chosen, ring.len()));
+            // The second replica takes over when the leader fails. Each leader cycles through its candidates, so
+            // that its load then spreads evenly.
             let round = first_round + partition / leaders.len();
             chosen.push(candidates[round % candidates.len()]);
         }

@@ -65,6 +65,7 @@ impl Controller {
         let mut response = CreateTopicsResponse::default();
         let mut responded = BTreeSet::new();
         for topic in &request.topics {
+            // A name that is listed more than once gets a single result, which is an error.
             let is_first = responded.insert(&*topic.name);
             if !is_first {
                 continue;
@@ -139,6 +140,7 @@ impl Controller {
             return Err(ApiError::new(ErrorCode::InvalidTopicException, reason));
         }
 
+        // An internal topic may not exist yet, and a colliding name would prevent its creation.
         for internal in InternalTopic::names() {
             if internal != name && has_collision(internal, name) {
                 let reason = format!("Topic '{name}' collides with internal topic: {internal}");
@@ -612,6 +614,7 @@ impl Controller {
         let mut response = CreatePartitionsResponse::default();
         let mut responded = BTreeSet::new();
         for topic in &request.topics {
+            // A name that is listed more than once gets a single result, which is an error.
             let is_first = responded.insert(&*topic.name);
             if !is_first {
                 continue;

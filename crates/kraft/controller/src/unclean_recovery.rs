@@ -169,6 +169,7 @@ impl Controller {
             }
             MetadataRecord::BrokerRegistrationChange(change) => {
                 self.recovery.starting.remove(&NodeId(change.broker_id));
+                // The change may allow an election, so check the leaderless partitions without delay.
                 self.recovery.next_check = None;
             }
             // With a lower minimum, a leader can commit records that the witnesses do not have.
@@ -215,6 +216,7 @@ impl Controller {
         let has_leader = after.leader != NodeId::NONE;
         // A new leader from outside the ISR and the ELR may have a log that differs from the witnesses' logs.
         let has_unclean_leader = has_leader && !was_candidate(&after.leader);
+        // Once the partition commits records again, the witnesses no longer have all of them.
         if (has_leader && can_commit) || has_unclean_leader {
             self.recovery.partitions.remove(&key);
             return;
@@ -222,6 +224,7 @@ impl Controller {
 
         let after = after.clone();
         let recovery = self.recovery.partitions.entry(key).or_default();
+        // A replica that is dropped while the ISR is large enough to commit can miss later records.
         if !can_commit {
             recovery.witnesses.extend(dropped);
         }
@@ -231,6 +234,7 @@ impl Controller {
             has_same_dir && after.replicas.contains(node)
         });
 
+        // A report is valid only for the leader epoch in which it was created.
         if after.leader_epoch != before.leader_epoch {
             recovery.reports.clear();
             recovery.waiting_since = None;
@@ -273,11 +277,13 @@ impl Controller {
         }
 
         let change = self.damaged_replica_change(topic, partition, node, &report);
+        // A replica that leaves the ISR for a rebuild is about to discard its log, which also counts as a loss.
         let has_lost_records = change.is_some()
             || matches!(
                 report.condition,
                 LogCondition::Incomplete | LogCondition::Unreadable
             );
+        // A log does not change during a leaderless epoch. Any other report may already be out of date.
         let is_current =
             partition.leader == NodeId::NONE && partition.leader_epoch == report.leader_epoch;
 
@@ -306,6 +312,7 @@ impl Controller {
         let can_lead = |other: NodeId| other != node && self.can_lead(partition, other);
 
         let starts_new_epoch = match report.condition {
+            // A corrupt batch is patched in place, so it alone does not remove the replica (RFC 0003).
             LogCondition::Intact
             | LogCondition::Recovered
             | LogCondition::Corrupt
@@ -460,6 +467,7 @@ impl Controller {
     ) -> ReplicaState<'r> {
         let broker_epoch = self.image.broker(node).map(BrokerRegistration::epoch);
         let report = match recovery.and_then(|recovery| recovery.reports.get(&node)) {
+            // If the broker has restarted since its report, the log may have changed.
             Some((report_epoch, report)) if Some(*report_epoch) == broker_epoch => Some(report),
             _ => None,
         };
@@ -474,6 +482,7 @@ impl Controller {
 
         let has_lost_records = recovery.is_some_and(|recovery| recovery.lost.contains(&node));
         let is_tracked = recovery.is_some_and(|recovery| recovery.witnesses.contains(&node));
+        // A reported loss removes a replica from the two lists in the metadata, but not from the tracked witnesses.
         let is_witness = partition.elr.contains(&node)
             || partition.last_known_elr.contains(&node)
             || (is_tracked && !has_lost_records);
@@ -501,6 +510,7 @@ impl Controller {
             return Presence::Offline;
         };
         let has_dir = is_online_dir(partition.directory_of(node), &broker.record.log_dirs);
+        // No report can be expected from an offline log directory or from an Apache Kafka broker.
         if !has_dir || !self.sends_reports(node) {
             return Presence::Offline;
         }
@@ -536,7 +546,7 @@ fn decide_by_eligible_replicas(
     let mut eligible = replicas.to_vec();
     eligible.retain(|replica| members.contains(&replica.node));
 
-    // Kafka prefers the order of the assignment to the last known leader.
+    // `replicas` starts with the last known leader. Elect in the order of the assignment instead, as Kafka does.
     for node in &partition.replicas {
         if eligible
             .iter()
@@ -549,6 +559,8 @@ fn decide_by_eligible_replicas(
     let has_eligible_log = eligible
         .iter()
         .any(|replica| replica.electable_log().is_some());
+    // A member is known to have had all committed records, so its report is worth waiting for. An unclean election
+    // accepts data loss, and waits only for a member that is online.
     let waits_for_eligible = if elect == LeaderElectionType::Unclean {
         eligible.iter().any(ReplicaState::can_lead)
     } else {

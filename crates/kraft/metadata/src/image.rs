@@ -400,6 +400,7 @@ impl MetadataImage {
             MetadataRecord::FeatureLevel(record) => {
                 changes.features = true;
                 match record.feature_level {
+                    // Level 0 means that the feature is disabled.
                     0 => self.features.remove(record.name.as_ref()),
                     level => self.features.insert(record.name.to_string(), level),
                 };
@@ -685,6 +686,7 @@ fn apply_registration_change(
         broker.in_controlled_shutdown = true;
     }
 
+    // An empty list means no change. For the cordoned directories, null has that meaning.
     if !change.log_dirs.is_empty() {
         broker.log_dirs.clone_from(&change.log_dirs);
     }

@@ -142,6 +142,7 @@ impl Mirror {
         mirror.cutover = CutoverKind::from_name(configs.get("_cutover")?)?;
         mirror.state = MirrorState::from_name(configs.get("_state")?)?;
 
+        // With a selection, `_state` holds the state of the topics outside it.
         if let Some(selected_state) = configs.get("_selection.state") {
             mirror.unselected_state = mirror.state;
             mirror.state = MirrorState::from_name(selected_state)?;

@@ -316,6 +316,8 @@ impl Topics {
             return;
         };
 
+        // The indexes and counts are derived from the partition's state, so remove it before the change and add it
+        // again afterward.
         let indexes = Arc::make_mut(&mut self.indexes);
         indexes.remove_partition(&topic.name, index, partition);
         topic

@@ -40,6 +40,7 @@ pub(crate) fn encode_records(records: &[VersionedRecord]) -> Result<Vec<Vec<u8>>
             )
         })?;
 
+        // These records may all end up in one batch, so their total must fit in one.
         if !may_start_batch(record) {
             inseparable_bytes += frame.len() + RECORD_OVERHEAD_BYTES;
         }
@@ -78,6 +79,7 @@ fn batch_lengths(
 
         let fits = batch_records + group.len() <= records_max
             && batch_bytes + group_bytes <= BATCH_BYTES_MAX;
+        // A group cannot be split, so an empty batch takes it even if it exceeds the limits.
         if !fits && batch_records > 0 {
             lengths.push(batch_records);
             batch_records = 0;

@@ -61,6 +61,7 @@ pub(crate) fn read_bootstrap_records(
         };
 
         let records = decode_snapshot_records(&path, &reader)?;
+        // Before Kafka 4.4, the snapshot has only the voters, so the two parts can come from different files.
         if !records.is_empty() {
             bootstrap.records = records;
         }

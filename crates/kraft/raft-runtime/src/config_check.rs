@@ -37,6 +37,7 @@ impl LoadedMetadata {
     /// Fails if the voters newly added to `controller.quorum.voters` form a majority on their own. The new voters could
     /// elect a leader with an empty log, and this node would then lose its metadata or continue as a separate cluster.
     fn check_new_voters(&self, config: &NodeConfig) -> Result<(), ConfigError> {
+        // A node that has not been a voter has no earlier voters to compare with.
         if !self.is_known_voter(self.node) {
             return Ok(());
         }

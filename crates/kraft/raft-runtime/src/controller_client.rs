@@ -209,6 +209,7 @@ impl ControllerClient {
     ) -> Option<BrokerHeartbeatResponse> {
         let image = self.quorum.publisher.latest_brokers();
         let broker = image.broker(NodeId(request.broker_id))?;
+        // A heartbeat from another incarnation must not renew the registered broker's session.
         if broker.epoch().0 != request.broker_epoch {
             return None;
         }

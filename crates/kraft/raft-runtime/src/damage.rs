@@ -60,11 +60,13 @@ impl MetadataQuorum {
         inner: &mut LockedQuorumState,
         offset: Offset,
     ) -> Result<Option<Vec<u8>>, DiskError> {
+        // The Raft state machine is ahead of the log while some of its appends have not been executed yet.
         let end = inner.quorum.log_end().min(inner.log.log_end());
         if offset >= end {
             return Ok(Some(Vec::new()));
         }
 
+        // `true` returns the first batch even if it exceeds the limit. Otherwise the replica could never get past it.
         let read = match inner.log.read(offset, end, FETCH_BYTES_MAX, true) {
             Ok(slice) => inner.log.read_slice(&slice).map_err(ReadError::Disk),
             Err(error) => Err(error),
@@ -129,6 +131,7 @@ impl MetadataQuorum {
             reader
                 .read_chunk(&chunk)
                 .map_err(|error| LogError::malformed(&path, error))?;
+            // Only the checks matter. Dropping the records keeps a large snapshot from filling the memory.
             reader.frames.clear();
             position += chunk.len() as u64;
         }

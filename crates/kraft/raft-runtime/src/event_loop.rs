@@ -297,6 +297,8 @@ impl MetadataQuorum {
         inner: &mut LockedQuorumState,
         input: RaftInput,
     ) -> Result<(), DiskError> {
+        // This step may end the leadership. A former leader would treat its deferred records as fetched ones, and
+        // apply them twice.
         self.execute_deferred_outputs(inner)?;
 
         let was_leader = inner.quorum.is_leader();
@@ -359,6 +361,7 @@ impl MetadataQuorum {
         inner: &mut LockedQuorumState,
         out: Vec<RaftOutput>,
     ) -> Result<(), DiskError> {
+        // The addresses go first, because an action may send a request to a new voter.
         inner
             .nodes
             .update_voters(inner.quorum.voter_history().latest());
@@ -381,6 +384,7 @@ impl MetadataQuorum {
 
         let has_joined = inner.quorum.disable_auto_join();
         if has_joined {
+            // The marker keeps a voter that is removed later from joining again after a restart.
             self.replace_file(super::AUTO_JOINED_MARKER_FILE, &[])?;
         }
 
@@ -574,6 +578,7 @@ impl MetadataQuorum {
 
         let (mut outbound, kind) = wire::encode_request(&inner.nodes, to, &request);
         if matches!(request, Request::Fetch(_)) {
+            // A large response on a slow link must not make this follower time out on its leader.
             outbound.on_progress = Some(self.progress_callback(to));
         }
 
@@ -588,6 +593,7 @@ impl MetadataQuorum {
             }
         };
 
+        // The response to a voter change can be slow, and must not block replication on the same connection.
         let transport = if kind.is_voter_change() {
             &self.deps.voter_change_transport
         } else {
@@ -727,6 +733,7 @@ impl MetadataQuorum {
         snapshot: SnapshotId,
         chunk: Option<wire::SnapshotChunk>,
     ) -> Result<(), DiskError> {
+        // The leader may have changed while the chunk was in flight.
         let is_needed = self.inner.lock().quorum.is_fetching_snapshot(snapshot);
         if !is_needed {
             self.discard_snapshot_download(snapshot);
@@ -799,6 +806,7 @@ impl MetadataQuorum {
             .metrics
             .limits
             .record(HardLimit::MetadataSnapshot, u64::from(is_too_large));
+        // After an empty chunk, the download would request the same position forever.
         if is_too_large || chunk.bytes.is_empty() {
             return Ok(None);
         }
@@ -834,6 +842,7 @@ impl MetadataQuorum {
         LoadedSnapshot { image, voters }: LoadedSnapshot,
     ) -> Result<(), DiskError> {
         let snapshot = file.id();
+        // The snapshot must be on disk before the log is truncated. After a crash in between, startup truncates it.
         file.commit()?;
         self.reset_recovery_point()?;
         inner

@@ -299,6 +299,7 @@ impl MetadataQuorum {
         };
 
         let fetch = raft::FetchRequest {
+            // The correlation is not sent over the network. The fetching node tracks it locally.
             correlation: 0,
             epoch: LeaderEpoch(requested.current_leader_epoch),
             directory_id: requested.replica_directory_id,
@@ -382,6 +383,7 @@ impl MetadataQuorum {
         };
         let mut partition = empty_snapshot_partition(snapshot_id, &status);
 
+        // A replica cannot report that a snapshot is corrupt, so each new download makes this node verify it.
         if requested.position == 0 {
             self.damage.on_snapshot_requested();
         }
@@ -398,6 +400,7 @@ impl MetadataQuorum {
                 }
             };
 
+        // A voter sends no other fetch until it has the whole snapshot, so this one counts as contact with the leader.
         if requested.current_leader_epoch == status.epoch.0 {
             self.event_queue.push_input(RaftInput::SnapshotChunkSent {
                 to: NodeId(request.replica_id),

@@ -359,7 +359,7 @@ impl MetadataQuorum {
 
         match submitted {
             Ok(_) => Ok(true),
-            // This node lost leadership while it waited for the lock, so there is nothing to do.
+            // This node has lost leadership since the check above, so there is nothing to do.
             Err(error) if error.code == ErrorCode::NotController => Ok(true),
             Err(error) => Err(error),
         }

@@ -132,6 +132,7 @@ fn read_or_replace_log(
     progress: &RecoveryProgress,
 ) -> Result<StoredLog, LogError> {
     let mut read = read_stored_log(disk, config, dir_state, progress);
+    // An I/O error may be transient, so it counts as damage only if it happens twice.
     if let Err(LoadError::Damaged(LogError::Disk(error))) = &read {
         tracing::warn!(%error, "failed to read the metadata log; reading it once more");
         read = read_stored_log(disk, config, dir_state, progress);
@@ -163,6 +164,7 @@ fn read_or_replace_log(
         return Err(LogError::malformed(dir, reason));
     }
 
+    // The marker goes first, so that a crash cannot leave this node voting freely with an emptied log.
     mark_catching_up(disk.as_ref(), &dir)?;
     let old_files = set_log_aside(disk.as_ref(), root, DAMAGED_PREFIX, None)?;
     tracing::error!(%damage, old_files = %old_files.display(), "the metadata log is damaged; fetching it again from the other controllers");
@@ -260,10 +262,12 @@ pub fn load(
 
     let stored_state = read_election_state(disk.as_ref(), &dir)?;
     let has_empty_log = log.log_end() == Offset::ZERO;
+    // This may be a new cluster, but it looks the same as a replaced disk whose votes and records are lost.
     let is_new_voter =
         is_voter && has_empty_log && !matches!(stored_state, StoredElectionState::Intact(_));
     let mut state = election_state(stored_state, epochs.last_epoch_end().epoch, is_voter, &dir);
 
+    // Keep the stored voters for `check_quorum_config`, which looks for voters that the configuration has added.
     let configured_voters = settings.voters.voters.keys().copied().collect();
     let last_static_voters = std::mem::replace(&mut state.static_voters, configured_voters);
 
@@ -393,6 +397,7 @@ fn open_log(
         segment_bytes: u64::try_from(config.get(keys::METADATA_LOG_SEGMENT_BYTES))
             .unwrap_or(1 << 30),
         segment_ms: config.get(keys::METADATA_LOG_SEGMENT_MS),
+        // Segments may be deleted only once a snapshot covers them, never because of their own age or size.
         delete: false,
         ..LogConfig::default()
     };

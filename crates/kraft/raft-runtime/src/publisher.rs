@@ -290,6 +290,7 @@ impl MetadataPublisher {
 
         let mut unpublished = self.apply_queued();
         let commit_position = unpublished.commit_position.take();
+        // `republish_topics` marks topics as changed without any new record.
         if commit_position.is_none() && unpublished.changes.topics.is_empty() {
             return false;
         }

@@ -114,7 +114,9 @@ impl MetadataCopy {
         for (_, record) in &replay.uncommitted_records {
             image.apply(record, &mut changes);
         }
+        // The log may end inside a metadata transaction, which would hold back every record that is applied later.
         image.apply(&AbortTransactionRecord::default().into(), &mut changes);
+        // If the cluster's first records never reached this copy, start from those that `format` wrote.
         if image.metadata_version().is_none() {
             for (record, _) in &bootstrap.records {
                 image.apply(record, &mut changes);
@@ -122,6 +124,7 @@ impl MetadataCopy {
         }
 
         let committed_position = load_position(disk, config, &meta.cluster_id);
+        // The recovered epoch must exceed every epoch that this node has seen, and each source may be out of date.
         let mut epoch = position.epoch.max(committed_position.epoch);
         if let StoredElectionState::Intact(state) = read_election_state(disk, &dir)? {
             epoch = epoch.max(state.epoch);
@@ -194,6 +197,7 @@ impl MetadataCopy {
         let path = dir.join(QUORUM_STATE_FILE);
         disk.replace_atomically(&path, state.to_json(version).as_bytes())
             .map_err(DiskError::context("write", &path))?;
+        // This copy now defines what is committed, and there is no other voter to catch up from.
         mark_caught_up(disk.as_ref(), &dir)?;
 
         set_log_aside(disk.as_ref(), &self.root, "replaced", Some(id))

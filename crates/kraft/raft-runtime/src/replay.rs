@@ -105,6 +105,7 @@ impl LogReplay {
     pub(crate) fn run(&mut self, log: &mut Log, dir: &Path) -> Result<(), LoadError> {
         while self.next_offset < log.log_end() {
             let offset = self.next_offset;
+            // `true` returns the first batch even if it exceeds `READ_BYTES`.
             let slice = match log.read(offset, log.log_end(), READ_BYTES, true) {
                 Ok(slice) => slice,
                 Err(ReadError::Disk(error)) => return Err(error.into()),
@@ -158,6 +159,7 @@ impl LogReplay {
 
         for record in records {
             let record = record.map_err(|error| LogError::malformed(dir, error))?;
+            // The snapshot already covers this record.
             if record.offset < self.start {
                 continue;
             }

@@ -110,6 +110,7 @@ impl MetadataQuorum {
         }
         let covered_bytes = inner.bytes_since_snapshot;
         let voter_history = inner.quorum.voter_history();
+        // The latest voters may come from a record that the image does not cover yet.
         let voters = voter_history.voters_at(id.end_offset).to_voters_record();
         drop(inner);
 

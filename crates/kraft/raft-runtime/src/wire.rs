@@ -197,6 +197,7 @@ fn vote_request<'a>(
         replica_id: nodes.node.0,
         replica_directory_id: vote.directory_id,
         voter_directory_id: vote.voter_directory_id,
+        // An empty log has epoch -1 here, but 0 in Apache Kafka, which rejects a negative epoch.
         last_offset_epoch: vote.log_end.epoch.0.max(0),
         last_offset: vote.log_end.end.0,
         pre_vote: vote.pre_vote,
@@ -284,6 +285,7 @@ fn fetch_request<'a>(nodes: &'a NodeAddressBook, fetch: &raft::FetchRequest) -> 
     let partition = fetch::FetchPartition {
         current_leader_epoch: fetch.epoch.0,
         fetch_offset: fetch.log_end.end.0,
+        // An empty log has epoch -1 here, but 0 in Apache Kafka, which rejects a negative epoch.
         last_fetched_epoch: fetch.log_end.epoch.0.max(0),
         replica_directory_id: fetch.directory_id,
         high_watermark: fetch.high_watermark.0,
@@ -303,6 +305,7 @@ fn fetch_request<'a>(nodes: &'a NodeAddressBook, fetch: &raft::FetchRequest) -> 
         },
         max_wait_ms: FETCH_WAIT_MS,
         max_bytes: nodes.fetch_bytes_max,
+        // No fetch session (KIP-227).
         session_epoch: -1,
         topics: vec![topic],
         ..FetchRequest::default()

@@ -56,6 +56,7 @@ impl ElectionState {
                     .iter()
                     .map(|voter| json!({ "voterId": voter.0 }))
                     .collect();
+                // `clusterId` and `appliedOffset` are unused, but are part of Kafka's format.
                 json!({
                     "clusterId": "",
                     "leaderId": leader,

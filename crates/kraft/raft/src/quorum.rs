@@ -408,6 +408,7 @@ impl Quorum {
     ) {
         match request {
             Request::Vote(vote) => {
+                // Epochs never decrease, so adopting one near `i32::MAX` would leave none for later elections.
                 if self.is_acceptable_epoch(vote.epoch, REQUEST_EPOCH_MAX) {
                     self.on_vote(from, id, vote, out);
                 } else {

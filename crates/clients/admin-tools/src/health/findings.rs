@@ -72,6 +72,7 @@ fn summarize(group: &[&HealthProblem]) -> HealthFinding {
         fix: first.fix.clone(),
     };
 
+    // Only the problems of partitions are grouped, never those of nodes.
     if group.len() > 1 {
         finding.subject = format!("{} partitions", group.len());
         finding.reason = plural_reason(&first.reason);

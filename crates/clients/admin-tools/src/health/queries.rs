@@ -214,6 +214,7 @@ async fn uncounted_replicas(
             continue;
         };
 
+        // An Apache Kafka leader counts the replicas that are being added. Only Thalweg reports a version.
         if !runs_thalweg.contains_key(leader) {
             let status = admin.broker_status(*leader, 0).await?;
             runs_thalweg.insert(*leader, status.version.is_some());
@@ -326,6 +327,7 @@ async fn query_broker_once(
 
         for topic in &dir.topics {
             let statuses = report.statuses.entry(topic.name.to_string()).or_default();
+            // A future replica (a move between log directories) must not hide the current one's status.
             for replica in topic
                 .partitions
                 .iter()

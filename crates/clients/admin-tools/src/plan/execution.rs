@@ -253,6 +253,7 @@ impl Execution<'_> {
             let topic = &planned.current.topic;
             let partition = planned.current.partition;
 
+            // A request that fails may still take effect, so record the partition for the cleanup first.
             self.started.push((topic.clone(), partition));
             targets.push((
                 topic.clone(),
@@ -265,6 +266,7 @@ impl Execution<'_> {
         self.wait_for_copies(batch).await?;
         self.started.clear();
 
+        // A reassignment also ends when it is canceled, and a broker's metadata may lag behind the controller's.
         self.wait_for_metadata(batch).await?;
         self.elect_new_leaders(batch).await?;
 

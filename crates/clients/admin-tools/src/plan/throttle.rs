@@ -145,6 +145,7 @@ impl<'a> Throttle<'a> {
                 .any(|entry| entry.name == name && is_dynamic(entry, &resource));
 
             if !is_set {
+                // `true` marks the rate for removal at the end. An existing rate gets `false`, so that it survives.
                 self.rates.insert((broker, name), true);
                 changes.insert(name.to_owned(), Some(self.bytes_per_second.to_string()));
             } else if let Entry::Vacant(unseen) = self.rates.entry((broker, name)) {

@@ -60,6 +60,7 @@ pub(super) fn plan(input: &PlanInput<'_>, scope: Scope) -> Plan {
         .count();
 
     if moves.is_empty() && scope == Scope::Full {
+        // Unlike an urgent move, balancing must leave under-replicated partitions alone.
         cluster.pinned = at_risk;
         moves = plan_balance(&cluster);
     }
@@ -67,6 +68,7 @@ pub(super) fn plan(input: &PlanInput<'_>, scope: Scope) -> Plan {
     Plan {
         schedule: Schedule::new(&cluster, moves),
         irreplaceable: match scope {
+            // This scope does not try to replace dead replicas, so it cannot tell which are irreplaceable.
             Scope::FullDisks => 0,
             Scope::Urgent | Scope::Full => affected - replaced,
         },

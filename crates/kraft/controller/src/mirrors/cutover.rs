@@ -27,6 +27,7 @@ impl Controller {
             }
             _ => BTreeSet::new(),
         };
+        // If a cutover of selected topics is being replaced, it has already saved the state of the other topics.
         if mirror.selection.is_empty() {
             mirror.unselected_state = match mirror.state {
                 MirrorState::Paused => MirrorState::Paused,

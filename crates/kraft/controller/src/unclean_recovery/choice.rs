@@ -142,6 +142,8 @@ pub(super) fn choose(
         .count();
     let has_second_witness = witnesses >= 2;
 
+    // The most complete of the reported logs has all committed records if one of them is a witness's. If all
+    // replicas have reported, there is no better log to wait for.
     let leader = if witnesses > 0 || !replicas.iter().any(ReplicaState::is_unreported) {
         most_complete(replicas)
     } else if is_unclean {
@@ -153,6 +155,7 @@ pub(super) fn choose(
         return Err(find_blocker(replicas));
     };
 
+    // A single witness may have lost records without noticing. A second one covers that case.
     if !is_unclean
         && !has_second_witness
         && let Some(log) = leader.report
@@ -162,6 +165,7 @@ pub(super) fn choose(
 
     let mut awaited = Vec::new();
     for replica in replicas.iter().filter(|replica| replica.is_unreported()) {
+        // An online broker reports soon. The longer wait for any other broker is needed only without a second witness.
         let is_awaited = match replica.presence {
             Presence::Online => true,
             Presence::Starting => !has_second_witness,

@@ -28,6 +28,7 @@ impl Controller {
         // The operator wants a leader now, so do not wait for brokers that are still starting.
         replicas.retain(|replica| replica.presence != Presence::Starting);
         let Ok(choice) = choose(&replicas, LeaderElectionType::Unclean) else {
+            // `ByMetadata` would fall back on Kafka's rules, which elect a replica whatever its log contains.
             return Ok(LastResort::Deferred);
         };
 

@@ -175,6 +175,7 @@ impl Quorum {
                 if now >= campaign.deadline {
                     match campaign.kind {
                         VoteKind::PreVote => self.abandon_pre_vote(out),
+                        // Return to pre-votes, so that a disconnected node does not keep raising the epoch (KIP-996).
                         VoteKind::Vote => self.start_campaign(VoteKind::PreVote, out),
                     }
                 } else if now >= campaign.retry_at {
@@ -194,6 +195,8 @@ impl Quorum {
                 }
             }
             Role::Resigned { .. } => {
+                // Only a node that may lead moves to the next epoch. An observer that did could never follow a leader
+                // of a lower epoch.
                 if self.may_lead() {
                     self.become_unattached(LeaderEpoch(self.state.epoch.0 + 1), out);
                 } else {
@@ -451,6 +454,8 @@ impl Quorum {
         if request.epoch > self.state.epoch {
             self.become_unattached(request.epoch, out);
         }
+        // A real vote request is no evidence for a node that is catching up: its sender may still be counting a vote
+        // that this node has forgotten.
         if request.pre_vote {
             self.record_voter_log(from, request.log_end, out);
         }
@@ -495,7 +500,8 @@ impl Quorum {
         request: &VoteRequest,
         out: &mut Vec<RaftOutput>,
     ) -> bool {
-        // A candidate in a static quorum does not know the voters' directory IDs.
+        // A replaced disk has lost the votes and records of the voter that the candidate is asking. A candidate in a
+        // static quorum does not know the voters' directory IDs, and sends zero.
         let is_for_this_disk = request.voter_directory_id
             == self.settings.local_replica.directory_id
             || request.voter_directory_id == Uuid::ZERO
@@ -568,6 +574,7 @@ impl Quorum {
             out.truncate(outputs_before_vote);
         }
 
+        // Restart the election timer, so that the candidate has time to win.
         self.become_unattached(self.state.epoch, out);
         true
     }
@@ -591,6 +598,7 @@ impl Quorum {
         let Role::Campaigning(campaign) = &mut self.role else {
             return;
         };
+        // The response may belong to an earlier campaign in this epoch. A pre-vote must never count as a vote.
         if campaign.is_pre_vote() != response.pre_vote {
             return;
         }

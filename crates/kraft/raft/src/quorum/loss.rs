@@ -125,6 +125,8 @@ impl Quorum {
         outdated.responses = outdated.responses.saturating_add(1);
         self.outdated_leader = Some(outdated);
 
+        // Neither condition suffices alone. A deposed leader responds until it resigns, and a paused process can send
+        // a response or two at any later time.
         let tolerance = self.settings.timeouts.voter_liveness_timeout() * OUTDATED_LEADER_TIMEOUTS;
         let has_persisted = self.now >= outdated.first_response_at.plus(tolerance);
         if has_persisted && outdated.responses >= OUTDATED_LEADER_RESPONSES {

@@ -110,6 +110,7 @@ impl Quorum {
     /// Adds a voters record to the leader's next batch and applies it immediately. Returns the record's offset.
     pub(super) fn add_voters(&mut self, batch: &mut BatchBuilder, voters: VoterSet) -> Offset {
         let level = voters.kraft_version;
+        // Voters without an offset come from the configuration or the bootstrap snapshot, not from the log.
         let is_level_in_log = self.voters.latest_offset() != Offset::NONE
             && self.voters.latest().kraft_version == level;
         if !is_level_in_log {
@@ -391,6 +392,7 @@ impl Quorum {
 
         if self.is_voter() {
             let voter = self.local_voter_entry(voters);
+            // A static quorum has no voters record, so only the leader's response confirms an update.
             let is_up_to_date = if is_static {
                 following.is_voter_update_acked
             } else {
@@ -419,6 +421,7 @@ impl Quorum {
             }),
             None => Some(VoterChange::Add {
                 voter: local.clone(),
+                // As KIP-1186 specifies for auto-join. Committing the change may need this node's own fetches.
                 ack_when_committed: false,
             }),
         }

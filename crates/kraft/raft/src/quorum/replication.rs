@@ -239,9 +239,11 @@ impl Quorum {
             return Self::respond(id, Response::Fetch(response), out);
         }
 
+        // Even a fetch that gets no records below shows that the replica is alive.
         self.record_fetch(from, &request);
 
         let log_start = self.log.epoch_before_start();
+        // If the replica's last epoch is older than the log start, the point of divergence is no longer in this log.
         let needs_snapshot =
             request.log_end.end < log_start.end || request.log_end.epoch < log_start.epoch;
         if needs_snapshot {
@@ -367,6 +369,7 @@ impl Quorum {
     ) {
         self.check_for_outdated_leader(from, &response, out);
 
+        // Check this first, because adopting the leader makes an unattached node its follower again.
         let names_abandoned_leader =
             matches!(self.role, Role::Unattached { .. }) && response.leader == self.state.leader;
         self.adopt_epoch_and_leader(response.epoch, response.leader, out);
@@ -508,6 +511,7 @@ impl Quorum {
         let end = if local_end.epoch == diverging.epoch {
             local_end.end.min(diverging.end)
         } else {
+            // This log lacks that epoch, so drop everything after the preceding one. The next fetch compares again.
             local_end.end
         };
         if self.truncation_loses_metadata(end) {
@@ -534,6 +538,7 @@ impl Quorum {
     /// Validates fetched batches and, if all are complete, contiguous and in non-decreasing epoch order, adds them to
     /// the log state. Voter records in them take effect immediately.
     fn accept_fetched_batches(&mut self, records: &[u8]) -> bool {
+        // Work on copies, so that an invalid batch leaves the state unchanged.
         let mut log = self.log.clone();
         let mut voters = self.voters.clone();
 
@@ -620,6 +625,7 @@ impl Quorum {
         self.snapshot = self.snapshot.max(Some(snapshot));
 
         self.voters = match voters {
+            // The offset of the voters record is unknown, so use the last offset that the snapshot covers.
             Some(voters) => VoterHistory::new(Offset(log_start.0 - 1), voters),
             // The snapshots of a static quorum do not store the voters.
             None => VoterHistory::new(Offset::NONE, self.settings.voters.clone()),
