@@ -229,6 +229,7 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
     pub fn on_metadata_update(&self, image: &MetadataImage, changes: &MetadataChanges) {
         let is_relevant = affects_shards(changes);
         if is_relevant {
+            // Only queue the change, so that publishing metadata never waits for a shard's lock.
             for host in self.shards.read().values() {
                 host.queue_metadata(image, changes.topic_layouts.iter().copied());
             }

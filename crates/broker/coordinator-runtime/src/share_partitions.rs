@@ -83,6 +83,7 @@ impl SharePartitionManager {
         }
 
         let mut partitions = self.partitions.lock();
+        // State from an earlier leader epoch is outdated, because another leader may have changed it since.
         if let Some(cached) = partitions.get(key)
             && cached.matches_partition(&partition, epoch)
         {
@@ -139,6 +140,7 @@ impl SharePartitionManager {
         for share_partition in self.partitions_of_group(group) {
             share_partition.release_member(coordinators, member);
             if was_last_member {
+                // An administrator may now alter the start offset, which would make the cached state stale.
                 self.evict_if_unused(coordinators, &share_partition);
             }
         }

@@ -131,6 +131,7 @@ pub fn compute_partition_lag(
     let unread = unread_records(offsets_between(from, log.stable_end), readable);
     let records = unread.records.saturating_sub(done);
     let has_lag = records > 0;
+    // A negative commit is counted from the log start offset, but it may mean "start at the end".
     let is_inexact = unread.is_upper_bound || state == CommittedOffsetStatus::NegativeCommit;
 
     PartitionLag {
@@ -144,6 +145,7 @@ pub fn compute_partition_lag(
         } else {
             None
         },
+        // The position is only compared with an earlier one to detect progress, so it may wrap.
         position: committed.map_or(0, i64::cast_unsigned).wrapping_add(done),
     }
 }

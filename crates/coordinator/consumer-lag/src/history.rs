@@ -210,6 +210,7 @@ impl GroupLagHistory {
         for chunk in &self.open {
             if !chunk.contains_minute(minute) {
                 has_any_ended = true;
+                // The per-partition chunk is the one that ends every ten minutes. The others end on the hour.
                 has_hour_ended |= chunk.kind() != ChunkKind::PerMinuteByPartition;
             }
         }

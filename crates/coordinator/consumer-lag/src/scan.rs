@@ -102,6 +102,8 @@ impl ReadableRecordScanner {
         self.has_gaps |= header.base_offset.0 > self.next_offset;
         self.next_offset = self.next_offset.max(last_offset.saturating_add(1));
 
+        // As in a `read_committed` consumer, a producer's batches count as aborted from the first offset
+        // of its aborted transaction until its next marker.
         while let Some(&(first_offset, producer_id)) = self.aborted.first()
             && first_offset <= last_offset
         {
@@ -115,6 +117,7 @@ impl ReadableRecordScanner {
             return;
         }
 
+        // A transactional batch implies a gap, because its marker takes an offset but is not readable.
         self.has_gaps |= !has_record_at_every_offset(header) || header.is_transactional();
         let is_aborted =
             header.is_transactional() && self.aborted_producers.contains(&header.producer_id.0);

@@ -128,9 +128,12 @@ impl TrendDirection {
             Some(records) => records as f64,
         };
 
+        // A consumer with manually assigned partitions is not a member, but it does commit.
         if !activity.has_members && !activity.has_recent_progress {
             return TrendDirection::Abandoned;
         }
+        // Only committed offsets show a stall. The time lag also grows by one second per second while a
+        // group works through records that were written in one burst.
         if activity.lagging_without_progress_ms >= STALLED_AFTER_MS {
             let seconds = activity.lagging_without_progress_ms as f64 / 1e3;
             return TrendDirection::Stalled { seconds };

@@ -278,6 +278,7 @@ impl<M: StateMachine> Shard<M> {
         let mut count = 0;
 
         for (index, staged) in self.staged_changes.iter().enumerate() {
+            // A batch holds changes of only one kind, and a transaction marker needs a control batch of its own.
             let is_marker = staged.record.is_none();
             if index > 0 && (staged.kind != kind || is_marker) {
                 count = index;

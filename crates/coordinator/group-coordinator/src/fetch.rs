@@ -133,6 +133,7 @@ impl GroupShardState {
 
             let fetched =
                 self.fetch_partition_offset(group, topic, partition, committed, require_stable);
+            // `group_partitions` is sorted by topic, so the partitions of a topic are adjacent.
             match topics.last_mut() {
                 Some(last) if last.name == *topic => last.partitions.push(fetched),
                 _ => topics.push(OffsetFetchResponseTopics {

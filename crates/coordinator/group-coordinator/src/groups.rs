@@ -67,7 +67,9 @@ impl GroupShardState {
                     deleted_topics.push((*topic_id, Arc::clone(deleted.name())))
                 }
                 (None, Some(created)) => {
+                    // Regex subscriptions that were resolved before this offset must be resolved again.
                     self.last_new_topic_offset = image.provenance().offset.0;
+                    // Offsets of an earlier topic with this name remain if the coordinator missed its deletion.
                     self.delete_offsets_of_predecessors(created, effects);
                 }
                 (Some(_), Some(_)) | (None, None) => {}
@@ -114,6 +116,7 @@ impl GroupShardState {
             return;
         }
 
+        // A topic's hash includes the racks of its replicas, so any topic may be affected.
         if changes.racks_changed {
             self.topic_hashes = TopicHashCache::default();
         }
@@ -232,6 +235,7 @@ impl StateMachine for GroupShardState {
     fn apply(&mut self, record: &Record, origin: RecordOrigin) {
         match record {
             Record::LegacyOffset(key, value) | Record::Offset(key, value) => {
+                // Offsets committed without group membership have no group record, so they create the group.
                 if value.is_some() {
                     self.ensure_classic_group(&key.group, origin);
                 }
@@ -245,6 +249,7 @@ impl StateMachine for GroupShardState {
                     .insert(id, Group::Classic(ClassicGroup::from_record(value)));
             }
             Record::Classic(key, None) => {
+                // The tombstone must not remove a group of another type that now has this ID.
                 if matches!(self.groups.get(&*key.group), Some(Group::Classic(_))) {
                     self.remove(&key.group);
                 }
@@ -273,6 +278,7 @@ impl StateMachine for GroupShardState {
             | Record::ShareStates(..) => self.apply_group_record::<ShareGroup>(record),
         }
 
+        // The record may have removed the group that `ensure_classic_group` remembers as existing.
         self.last_replayed_group = None;
     }
 

@@ -103,6 +103,8 @@ impl AclPlanner<'_> {
                 continue;
             }
 
+            // The source no longer has this ACL, but access to a frozen topic must not change. If the ACL also covers
+            // topics that follow the source, replace it with one literal ACL for each frozen topic.
             if !self.local.contains(acl) || !self.is_frozen(acl, &moved) {
                 plan.delete.push(acl.clone());
             } else if self.covers(acl, TopicRole::Following) {
@@ -114,6 +116,7 @@ impl AclPlanner<'_> {
 
         copied.acls.extend(create.iter().cloned());
         plan.create = Vec::from_iter(create);
+        // Create denials first, so that no grant is in effect without the denials that limit it.
         plan.create
             .sort_by_key(|acl| acl.permission == Permission::Allow);
 
@@ -159,6 +162,7 @@ impl AclPlanner<'_> {
                 .covered(acl)
                 .find(|(_, role)| *role == TopicRole::Local);
 
+            // An ACL that already exists here changes nobody's access, so it needs none of the checks below.
             if self.local.contains(acl) {
                 wanted.insert(acl.clone());
             } else if is_grant && let Some((topic, _)) = exposed {
@@ -167,6 +171,7 @@ impl AclPlanner<'_> {
             } else if !self.is_frozen(acl, moved) {
                 wanted.insert(acl.clone());
             } else if acl.resource_type == ResourceType::Topic {
+                // The ACL covers a frozen topic, whose access must not change. Apply it only to the other topics.
                 wanted.extend(self.split(acl, |role| role == TopicRole::Following));
             } else if !is_grant {
                 plan.notes.push(format!(
@@ -208,6 +213,8 @@ impl AclPlanner<'_> {
             return is_left_over || is_shared || self.config.is_failback;
         }
 
+        // Adopting an ACL that the source no longer calls for lets this mirror delete it. Do so only if no
+        // mirror owns it, and it applies to something that still follows the source.
         let is_released_by_other = running
             .iter()
             .any(|other| other.released_acls.contains(acl));

@@ -85,6 +85,7 @@ pub(crate) fn find_cut(
         has_changed = false;
 
         for units in &mut included {
+            // Units are oldest first. Excluding one also excludes the producer's later transactions.
             let complete = units
                 .iter()
                 .take_while(|unit| is_complete(unit, &cut))
@@ -97,6 +98,7 @@ pub(crate) fn find_cut(
         }
     }
 
+    // An included transaction may have a marker beyond the cut. The cutover must then commit it again.
     for fragment in included.iter().flatten().flat_map(|unit| &unit.fragments) {
         let partition = &mut cut[fragment.partition];
         let loses_marker = fragment.offsets.marker_offset >= partition.offset;

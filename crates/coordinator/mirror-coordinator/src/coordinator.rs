@@ -262,6 +262,7 @@ impl MirrorCoordinator {
 
     /// Applies a sample of the source, or `None` if the source did not respond.
     pub fn on_sample(&mut self, state: MirrorState, sample: Option<SourceSample>) {
+        // Clear the last sample even if there is no new one, so that no promotion relies on outdated offsets.
         let previous = self.latest.take();
         let Some(mut sample) = sample else { return };
 
@@ -279,6 +280,8 @@ impl MirrorCoordinator {
 
             partition.source_start = sampled.start;
             partition.source_end = Some(end);
+            // Keep an older target that is still unreached. A partition with a steady lag would never reach a
+            // target that moves with each sample.
             self.lag_targets
                 .entry(name.clone())
                 .or_insert((sample.time, end));
@@ -290,6 +293,8 @@ impl MirrorCoordinator {
         self.link_sampled_transactions(&sample);
 
         if state != MirrorState::Paused {
+            // The recovery point expires because it holds back compaction and tiering. While no partition with
+            // transactions grows, it does not age, so that an idle mirror keeps it.
             let holds_back_records = self.has_new_transactional_records || !self.has_transactions();
             if holds_back_records {
                 self.age_recovery_point(self.sample_interval_ms);
@@ -368,6 +373,7 @@ impl MirrorCoordinator {
     ) -> MirrorReplicaDirective {
         let (topic, index) = name;
         let state = mirror.state_of(topic);
+        // The leader must keep reporting the transactions that overlap the samples that it has yet to reach.
         let unreached_offset = self.oldest_unreached_offset(name);
 
         let mut directive = MirrorReplicaDirective {
@@ -494,6 +500,7 @@ impl MirrorCoordinator {
             if let Some(offset) = apply_report(partition, &leader) {
                 lowest_end = lowest_end.min(offset);
                 self.stored.truncations.insert(name.clone(), offset);
+                // The pending samples may cover records that the truncation has removed.
                 self.pending.clear();
             }
 

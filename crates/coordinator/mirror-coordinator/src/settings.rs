@@ -89,6 +89,7 @@ impl SettingsPlanner<'_> {
         let changes = plan.changes.entry(owner.clone()).or_default();
         changes.insert(name.clone(), wanted.cloned());
         Some(CopiedSetting {
+            // The record is stored before the change is applied, so either value may be found here later.
             values: local.into_iter().chain(wanted).cloned().collect(),
             was_seen: false,
         })

@@ -127,6 +127,7 @@ impl TopicPlanner<'_> {
         }
 
         for (name, source) in sources {
+            // The source's topic was created again, and is not the one whose records this cluster has.
             if plan.orphans.contains(name) {
                 continue;
             }
@@ -157,6 +158,7 @@ impl TopicPlanner<'_> {
         }
 
         if link.is_reserved {
+            // A topic is reserved only to check that it is empty. While that is unknown, it stays reserved.
             if source.is_none() || (self.is_empty)(local) == Some(false) {
                 plan.changes.push(MirrorTopicChange {
                     name: name.to_owned().into(),
@@ -253,6 +255,7 @@ impl TopicPlanner<'_> {
         }
 
         if link.is_reserved {
+            // The topic is read-only now, so no producer can write to it between this check and the attachment.
             let is_empty = (self.is_empty)(local) == Some(true);
             return Ok(is_empty.then_some(MirrorTopicAction::Attach));
         }
@@ -285,6 +288,7 @@ impl TopicPlanner<'_> {
         let source_origin = source_configs
             .get(MirrorLink::SOURCE_CONFIG)
             .and_then(|id| id.value.parse::<Uuid>().ok());
+        // A source without topic IDs reports zero for every topic, which proves nothing.
         let was_mirrored_from_source =
             link.is_some_and(|link| link.source_topic_id == source.id && source.id != Uuid::ZERO);
         let shares_history = source.id == local.id()
@@ -308,6 +312,7 @@ impl TopicPlanner<'_> {
         }
 
         match (self.is_empty)(local) {
+            // A producer could still write to the topic. Make it read-only, and check again before attaching it.
             Some(true) => Ok(Some(MirrorTopicAction::Reserve)),
             Some(false) => Err(name_conflict(local.name(), "other records")),
             None => Err("it exists here, and its partitions are unavailable".to_owned()),
@@ -316,6 +321,8 @@ impl TopicPlanner<'_> {
 
     /// Checks that a writable topic that shares its history with the source may become a mirror of it.
     fn check_failback(&self, local: &TopicImage, source: &SourceTopic) -> Result<(), &'static str> {
+        // A cutover raises the leader epoch far above the source's, so the cluster with the higher epoch is the
+        // one that took the topic over last.
         let is_newer = local
             .partitions_from(0)
             .any(|(_, partition)| partition.leader_epoch.0 > source.leader_epoch);
@@ -363,6 +370,8 @@ impl TopicPlanner<'_> {
             } else {
                 &self.config.topic_configs
             };
+            // Copy a value that the source topic only inherits if this cluster's default would otherwise change which
+            // records the topic accepts or retains.
             let may_inherit = is_tiering || INHERITED_CONFIGS.contains(&&**name);
             let needs_override =
                 *is_override || (may_inherit && self.defaults.get(name) != Some(value));

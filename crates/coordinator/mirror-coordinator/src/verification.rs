@@ -80,6 +80,8 @@ impl GroupPosition {
             return Some((behind, message));
         }
 
+        // The group may have advanced between the two reads, so it is ahead only if it also passes the source's
+        // offset that was read afterward.
         if is_mirrored
             && let Some(later) = self.later_source
             && local > source.max(later)

@@ -206,6 +206,7 @@ impl ShareStates {
         initial: InitialState,
         effects: &mut Effects<Self>,
     ) {
+        // A first initialization is retried, and a duplicate can arrive after members have acknowledged records.
         if !initial.replaces_existing && self.states.contains_key(key) {
             return effects.reply(ticket, Ok(Reply::Done));
         }
@@ -229,6 +230,8 @@ impl ShareStates {
             complete_count,
         };
 
+        // Leader epoch 0 is only a placeholder until a leader reads the state. It says nothing about the log
+        // that the offsets refer to, so it must not cause a rewind.
         let is_leader_epoch_confirmed = false;
         let record = snapshot_record(
             now,
@@ -292,10 +295,12 @@ impl ShareStates {
 
         let confirms_leader_epoch = !state.is_leader_epoch_confirmed && !epochs.is_empty();
         if rewind.is_some() || confirms_leader_epoch {
+            // An update record can neither remove batches nor carry the tag that confirms leader epoch 0.
             let snapshot_epoch = state.snapshot_epoch + 1;
             let record = snapshot_record(now, key, snapshot_epoch, summary, &batches, true);
             effects.append(record);
         } else if state.highest_leader_epoch != leader_epoch {
+            // Persist the new leader epoch, which fences the writes of earlier leaders.
             effects.append(self.update_or_snapshot_record(now, key, state, summary, &[]));
         }
 
@@ -517,6 +522,7 @@ impl ShareStates {
                 start: value.start_offset,
                 complete_count: value.delivery_complete_count,
             },
+            // A reset writes leader epoch 0, but earlier leaders must stay fenced.
             highest_leader_epoch: previous_highest_epoch.max(value.leader_epoch),
             is_leader_epoch_confirmed,
             batches: value

@@ -92,6 +92,7 @@ impl Sessions {
         partitions: Vec<TopicIdPartition>,
         connection: u64,
     ) -> Result<(), ApiError> {
+        // End the old session first, so that it does not count toward the limits.
         self.end(group, member);
 
         if self.len() >= self.sessions_max || self.partitions + partitions.len() > PARTITIONS_MAX {

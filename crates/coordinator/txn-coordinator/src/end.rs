@@ -110,6 +110,7 @@ impl TransactionShardState {
 
         let mut entry = entry.clone();
         if entry.state.is_prepared() {
+            // The markers still need the current producer ID, so the new one takes over when they are written.
             entry.next_id = spare;
         } else {
             entry.previous_id = producer_id;
@@ -147,6 +148,7 @@ impl TransactionShardState {
         effects: &mut Effects<TransactionShardState>,
     ) {
         if entry.state != State::Ongoing {
+            // The client aborts a transaction that never started. It has no partitions, and so needs no markers.
             entry.started_at = now.wall;
             entry.partitions.clear();
         }
@@ -166,6 +168,7 @@ impl TransactionShardState {
         self.counters.record_outcome(outcome);
 
         match markers {
+            // Write the markers only once the outcome is committed to the log, so that no failure can change it.
             Some(markers) => effects.after_commit(markers),
             None => self.complete_transaction(now, id, effects),
         }
@@ -185,6 +188,7 @@ impl TransactionShardState {
         let Some(entry) = self.entries.get_mut(id) else {
             return;
         };
+        // Marker writes are retried, so a result can arrive after its transaction has completed.
         let is_same_txn = entry.state.is_prepared() && entry.producer == transaction;
         if !is_same_txn {
             return;
@@ -221,6 +225,7 @@ impl TransactionShardState {
             _ => State::CompleteAbort,
         };
 
+        // If the epochs ran out, the producer ID changes here. Keep the old one to recognize a retried EndTxn.
         let (producer_id, _) = entry.producer;
         entry.previous_id = producer_id;
         entry.producer = entry.next_producer();
@@ -274,6 +279,7 @@ fn check_end_with_epoch_bump(
     let (id, epoch) = producer;
     let (current_id, current_epoch) = entry.producer;
 
+    // If the last transaction used up the epochs, a retry of its EndTxn carries the previous producer ID.
     let id_was_rotated =
         current_id != id && entry.previous_id == id && current_epoch == ProducerEpoch(0);
     if current_id != id && !id_was_rotated {

@@ -159,6 +159,7 @@ impl TransactionMetadata {
             let partition_ids = topic.partition_ids.iter().copied().collect();
             partitions.insert((&*topic.topic).into(), partition_ids);
         }
+        // The log does not record which markers were written, so all of them are written again.
         let pending_markers = if state.is_prepared() {
             partitions.clone()
         } else {
@@ -183,6 +184,7 @@ impl TransactionMetadata {
                 Timestamp(value.transaction_last_update_timestamp_ms),
             )
         };
+        // The last epoch is not persisted. Derive it, so that a new coordinator recognizes a retried EndTxn.
         entry.last_epoch = entry.epoch_before_end();
         Some(entry)
     }

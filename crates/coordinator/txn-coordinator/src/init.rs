@@ -59,6 +59,8 @@ impl TransactionShardState {
 
         match entry.state {
             State::Ongoing => {
+                // Park the request first, because an abort without markers completes, and resumes the waiting requests,
+                // within `fence_producer`.
                 let id = TransactionalId::clone(&init.id);
                 self.park_request(now, ticket, &id, Request::Init(init), effects);
                 self.fence_producer(now, &id, effects);
@@ -143,6 +145,7 @@ fn choose_producer_id_action(
         ProducerIdAction::Epoch
     };
 
+    // A client without a producer ID is a new instance, which always replaces the current producer.
     let Some((client_id, client_epoch)) = client_producer else {
         return Ok(action);
     };
@@ -150,6 +153,8 @@ fn choose_producer_id_action(
         return Ok(action);
     }
 
+    // A client that missed the response still sends its previous epoch (KIP-360). If that epoch was
+    // exhausted, it also sends the previous producer ID.
     let id_was_rotated = client_id == entry.previous_id && is_epoch_exhausted(client_epoch);
     let is_retry = (client_id == id || id_was_rotated) && client_epoch == entry.last_epoch;
     if is_retry {

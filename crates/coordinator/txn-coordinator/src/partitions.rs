@@ -28,6 +28,7 @@ impl TransactionShardState {
         add: AddPartitionsParams,
         effects: &mut Effects<TransactionShardState>,
     ) {
+        // EndTxn responds before the markers are written, so the producer may already start its next transaction.
         if let Some(entry) = self.entries.get(&add.id)
             && entry.is_starting_before_markers(add.producer)
         {

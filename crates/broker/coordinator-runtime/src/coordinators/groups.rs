@@ -166,6 +166,7 @@ fn consumer_settings(config: &NodeConfig) -> ConsumerSettings {
         ),
         assignment_interval: bounded(
             config,
+            // This config is dynamic, and the coordinator applies the override itself.
             config.file_value(keys::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS),
             keys::GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS,
             keys::GROUP_CONSUMER_MAX_ASSIGNMENT_INTERVAL_MS,
@@ -199,6 +200,7 @@ fn streams_settings(config: &NodeConfig) -> StreamsSettings {
         ),
         assignment_interval: bounded(
             config,
+            // This config is dynamic, and the coordinator applies the override itself.
             config.file_value(keys::GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS),
             keys::GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS,
             keys::GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS,
@@ -227,6 +229,7 @@ fn share_group_settings(config: &NodeConfig) -> ShareSettings {
         ),
         assignment_interval: bounded(
             config,
+            // This config is dynamic, and the coordinator applies the override itself.
             config.file_value(keys::GROUP_SHARE_ASSIGNMENT_INTERVAL_MS),
             keys::GROUP_SHARE_MIN_ASSIGNMENT_INTERVAL_MS,
             keys::GROUP_SHARE_MAX_ASSIGNMENT_INTERVAL_MS,

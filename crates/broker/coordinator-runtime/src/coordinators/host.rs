@@ -401,6 +401,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         decide: impl FnOnce(&mut M, CurrentTime, PendingRequestId, &mut Effects<M>, T),
         signal: Option<Arc<WakeupSignal>>,
     ) -> Result<ReplyReceiver<M>, ApiError> {
+        // The client may already have seen a metadata change that the coordinator thread has yet to apply.
         self.apply_metadata(now);
 
         let mut inner = self.lock();
@@ -564,10 +565,12 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
             tracing::error!(partition = %self.partition.tp, %error, "coordinator append failed; reloading its state");
         }
 
+        // Read the backoff before increasing it, so that the first reload is immediate.
         let reload_at = now.monotonic.plus_millis(inner.reload_backoff_ms);
         inner.increase_reload_backoff();
 
         if error.code == ErrorCode::KafkaStorageError {
+            // The log directory has failed, so there is no log to reload from.
             inner.unload_state_machine(ShardState::Closed, &self.metrics);
             self.deadline.set(None);
         } else {
@@ -575,6 +578,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
             self.deadline.set(Some(reload_at));
         }
 
+        // NOT_COORDINATOR makes the client look up the coordinator again, which is about to move in both cases.
         let code = match error.code {
             ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower => {
                 ErrorCode::NotCoordinator

@@ -73,6 +73,7 @@ pub(super) fn replay<M: CoordinatorStateMachine>(
             offset = batch.header.next_offset();
         }
 
+        // The log has more bytes but they do not parse. Reading them again would loop forever.
         if offset == read_offset {
             let reason = format!("no complete batch at offset {offset}");
             return Err(ReplayError::CorruptBatch { offset, reason });

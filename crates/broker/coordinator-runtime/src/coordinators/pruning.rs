@@ -59,6 +59,7 @@ impl ShareStatePruner {
         if schedule.pending.is_empty() {
             Some(next_check)
         } else {
+            // Nothing wakes this thread when a snapshot is committed, so poll for it.
             Some(next_check.min(now.plus_millis(COMMIT_POLL_INTERVAL_MS)))
         }
     }

@@ -150,6 +150,7 @@ pub async fn compute_lag(
                 .entry((entry.id, entry.partition, entry.query_offset()))
                 .or_insert_with(|| query_local(coordinators, entry, needs_exact_timestamp));
             if let Some(response) = response {
+                // A local query has only this entry's offset, so its result is at position 0.
                 entry.apply_response(response, 0);
             }
         } else if leader != NodeId::NONE {
@@ -364,6 +365,7 @@ fn apply_response(body: &[u8], mut queries: LagQueriesByPartition<'_>) {
             };
 
             let lag = parse_lag_response(partition);
+            // The leader responds in the order of the query, which listed the keys of this map.
             for (position, entries) in entries_by_offset.into_values().enumerate() {
                 for entry in entries {
                     entry.apply_response(&lag, position);

@@ -86,6 +86,7 @@ fn scan_records(
     // If the log has no gaps, the record count follows from the offsets. A single read is then enough, to get the first
     // record's timestamp.
     let is_contiguous = end - from > ALWAYS_SCAN_MAX_RANGE && !partition.may_have_offset_gaps();
+    // Only a `read_committed` read looks up aborted transactions, which takes too long for a large range.
     let isolation = if end - from <= MAX_ABORTED_TXN_LOOKUP_RANGE {
         Isolation::ReadCommitted
     } else {
@@ -176,6 +177,7 @@ impl LogScan {
             }
             scanned_bytes += batch_bytes;
 
+            // After a large batch, the next is likely to be large too, and only its header is needed.
             let was_large_batch = batch_bytes > read_bytes + self.budget.bytes / 2;
             next_read_bytes = if was_large_batch {
                 self.budget.bytes_after_large_batch

@@ -104,6 +104,7 @@ fn history_topic_like(offsets: &TopicImage) -> CreatableTopic<'static> {
 
     CreatableTopic {
         name: Cow::Borrowed(TOPIC),
+        // CreateTopics requires -1 for both counts when the assignments are explicit.
         num_partitions: -1,
         replication_factor: -1,
         assignments: assignments.collect(),

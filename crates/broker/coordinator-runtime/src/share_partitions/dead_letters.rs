@@ -264,6 +264,7 @@ impl PendingDeadLetter {
         image: &MetadataImage,
         target: &DeadLetterTarget,
     ) -> Result<(), NotAuthorized> {
+        // No user is recorded if the configs were set without an authorizer, or by Apache Kafka.
         let Some(author) = DeadLetterAuthor::for_group(image, &self.share_partition.key.group)
         else {
             return Ok(());
@@ -475,6 +476,7 @@ impl PendingDeadLetter {
         let last_offset = self.range.last_offset;
         let mut collector = PayloadCollector {
             offsets: self.range.first_offset..=last_offset,
+            // The copies are sent in one Produce request, so stay well below the request size limit.
             remaining_bytes: coordinators.context.config.request_bytes_max / 2,
             payloads: BTreeMap::new(),
             scratch: Vec::new(),

@@ -330,6 +330,7 @@ fn initial_start_offset(
 
             match partition.offset_for_timestamp(since, epoch, settings.isolation)? {
                 Some(position) => position,
+                // All records are older than the duration, so the group starts with the next one.
                 None => partition.latest_offset(epoch, settings.isolation)?,
             }
         }
@@ -364,6 +365,8 @@ pub async fn persist(
 
     let manager = &coordinators.share_partitions;
     if let Err(error) = result {
+        // After a leader change, an offset reset or a group deletion, the cached state is no longer valid.
+        // Evicting it makes the next fetch load it again.
         let is_outdated = matches!(
             error.code,
             ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch | ErrorCode::GroupIdNotFound

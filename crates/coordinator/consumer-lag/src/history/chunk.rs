@@ -349,6 +349,7 @@ impl LagHistoryChunk {
 
             let row_count = usize::try_from(level::read_varint(&mut rest)?).ok()?;
             let sample_count = row_count.checked_mul(kind.samples_per_row())?;
+            // The row count is untrusted, and decoding allocates for it. Bound the total first.
             sample_budget = sample_budget.checked_sub(sample_count)?;
 
             topics.insert(topic.into(), TopicSamples::decode(&mut rest, sample_count)?);

@@ -39,6 +39,7 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
         .iter()
         .map(|(id, member)| (*id, member))
         .collect();
+    // A static member gets a new member ID when it restarts. Ordering by instance ID keeps its range.
     members.sort_by(cmp_static_members_first);
 
     let mut topic_states = initial_topic_states(group);

@@ -173,6 +173,7 @@ fn balance_topic(topic: &mut TopicAssignmentState, loads: &mut [usize]) -> usize
     let subscriber_loads = topic.subscribers.iter().map(|member| loads[*member]);
     let lowest_load = subscriber_loads.clone().min().unwrap_or(0);
     let highest_load = subscriber_loads.max().unwrap_or(0);
+    // With a difference of one, a move would only swap the loads of two members.
     if highest_load - lowest_load <= 1 {
         return 0;
     }

@@ -276,7 +276,8 @@ impl Offsets {
                 continue;
             }
 
-            // A tombstone deletes both offsets, so the committed one has decided.
+            // A tombstone deletes both the pending and the committed offset. If there is a committed one, the
+            // loop above has already deleted it, or it is not obsolete and must stay.
             if self.get(group, topic, *partition).is_none() {
                 records.push(tombstone(group, topic, *partition));
             }

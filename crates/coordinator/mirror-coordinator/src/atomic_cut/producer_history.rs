@@ -92,6 +92,7 @@ impl<'a> ProducerHistory<'a> {
 
             for offsets in history.fragments {
                 let fragment = Fragment::new(partition, history.ends, offsets);
+                // Every cut is at or after the first round, so it cannot remove this fragment's marker.
                 if fragment.had_ended_by(0) {
                     continue;
                 }
@@ -222,6 +223,8 @@ impl<'a> ProducerHistory<'a> {
             let earlier_boundaries =
                 boundaries.partition_point(|round| !fragment.had_ended_by(*round));
 
+            // Two fragments are known to be in different transactions only if a producer epoch or a boundary
+            // separates them.
             let key = (fragment.offsets.producer_epoch, earlier_boundaries);
             grouped.entry(key).or_default().push(*fragment);
         }
@@ -231,6 +234,8 @@ impl<'a> ProducerHistory<'a> {
             let follows_boundary = earlier_boundaries > 0;
             let precedes_boundary = earlier_boundaries < boundaries.len();
 
+            // Excluding a unit requires that none of its markers precedes the first round. Including it requires
+            // that none of its records follows the last round.
             let can_exclude = follows_boundary || self.commits_after_first_round(&fragments);
             let has_ended = precedes_boundary || self.commits_before_last_round(&fragments);
             let has_all_markers = fragments.iter().all(|fragment| fragment.marker().is_some());

@@ -137,6 +137,7 @@ impl MirrorCoordinator {
             return Some(format!("{topic}-{index} is unavailable at the source"));
         };
 
+        // The mirrored end counts only committed records, and the log end also the uncommitted ones.
         if leader.mirrored_end_offset != end || leader.log_end_offset != end {
             return Some(format!(
                 "{topic}-{index} is at offset {} of {end}",
@@ -227,6 +228,7 @@ impl MirrorCoordinator {
                 self.stall_clause()
             ));
         };
+        // Only the default failover limits the rollback. With `recovery-point`, the operator has accepted it.
         if kind != CutoverKind::RecentRecoveryPoint {
             return None;
         }
@@ -370,6 +372,7 @@ impl MirrorCoordinator {
 
         self.stored.copied.has_cut_over = true;
 
+        // The notes of an earlier cutover still apply while its topics are not writable yet.
         if !self.has_departing_topics() {
             self.stored.cutover_notes.clear();
         }
@@ -496,6 +499,8 @@ impl MirrorCoordinator {
             ..PartitionCutover::default()
         };
         if kind == CutoverKind::DiscardAll {
+            // With offset 0 and no group offsets, the log is truncated at its first commit marker, and every group
+            // reads the partition again.
             return cutover;
         }
 

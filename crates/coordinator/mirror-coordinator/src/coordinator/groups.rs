@@ -58,6 +58,7 @@ impl MirrorCoordinator {
         let offset = if state == MirrorState::Stopping {
             self.offset_after_cutover(mirror, group, name, leader)?
         } else if !state.is_fetching() || !leader.is_verified {
+            // Until the log is known to be a prefix of the source's, an offset may refer to other records here.
             return None;
         } else if mirror_has_transactions && self.stored.recovery_point.is_some() {
             // A later offset would skip input whose output a failover removes.

@@ -113,6 +113,7 @@ impl PendingSample {
             None => PartitionCut::at(sampled_end.unwrap_or(mirrored_end)),
         };
 
+        // A rollback may abort a transaction that spans the cut, so its earlier records are not stable either.
         let stable_offset = match self.first_unstable_offset(name) {
             Some(first_unstable) => first_unstable.min(offset),
             None => offset,
@@ -146,6 +147,8 @@ impl PendingSample {
         let (names, mut histories) = self.transactional_histories()?;
 
         if histories.is_empty() || is_idle_in_first_gap(&histories, &sample.timeline) {
+            // The group offsets were read between rounds 0 and 1. No transaction was committing then, so they match
+            // a cut at round 1.
             let cuts = histories
                 .iter()
                 .map(|history| PartitionCut::at(history.ends[1]));
@@ -162,6 +165,8 @@ impl PendingSample {
         let cuts = find_cut(&histories, &sample.timeline.without_first_round())
             .map_err(|fragment| NoCut::Undecided(names[fragment.partition].clone(), fragment))?;
 
+        // The cut may include transactions that committed after the group offsets were read. Those offsets are
+        // exact only if no group commits in transactions.
         let has_only_plain_groups = sample.groups.keys().all(|id| sample.is_plain_group(id));
         Ok(Cut {
             partitions: names.into_iter().zip(cuts).collect(),
@@ -183,6 +188,7 @@ impl PendingSample {
             }
 
             let ends = &sample.partitions[name].ends;
+            // A partition without known transactions is sampled in only the first and the last round.
             let has_inner_rounds = ends.len() > 2 && ends.len() == sample.timeline.rounds.len();
             if !has_inner_rounds {
                 return Err(NoCut::FirstTransaction);
@@ -377,6 +383,7 @@ impl MirrorCoordinator {
             }
 
             let overlaps = |fragment: &&TransactionFragment| {
+                // An open transaction has a negative marker offset, so it does not count as ended.
                 let had_ended = (0..first).contains(&fragment.marker_offset);
                 fragment.first_offset < last && !had_ended
             };

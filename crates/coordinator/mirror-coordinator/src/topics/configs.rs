@@ -76,6 +76,7 @@ impl TopicPlanner<'_> {
         report.count(check, 1);
 
         let mut omissions = Vec::new();
+        // The topic is not new, so this omits the tiering configs, which are copied only at creation.
         let wanted = self.copied_configs(topic, source_configs, false, &mut omissions);
         for omission in omissions {
             report.add(check, topic, Severity::Warning, omission);

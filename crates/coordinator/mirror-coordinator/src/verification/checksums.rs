@@ -89,6 +89,7 @@ fn compare_pair(
         return Pair::Different("is corrupt at the source");
     }
 
+    // Each cluster compacts on its own schedule, so either may have rewritten or removed a batch.
     let may_be_compacted = compaction == Compaction::Possible;
     match (source, local) {
         (Some(source), Some(local)) if source.header.crc == local.header.crc => Pair::Identical,

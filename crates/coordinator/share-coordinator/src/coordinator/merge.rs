@@ -44,6 +44,7 @@ pub(super) fn merge_batches(
     let mut first_offset = i64::MIN;
 
     for edge in sorted_edges(known, changed, start) {
+        // Where batches overlap, the state with the highest precedence wins.
         if edge.offset > first_offset
             && let Some((winner, _)) = covering.last_key_value()
         {

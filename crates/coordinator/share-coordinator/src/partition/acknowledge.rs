@@ -114,6 +114,7 @@ impl SharePartition {
         acknowledgements: &[Acknowledgement],
     ) -> Result<Option<StateWrite>, ApiError> {
         let mut changes = AckChanges {
+            // This is the ID that `next_state_write` assigns below.
             write_id: self.write_count + 1,
             ..AckChanges::default()
         };
@@ -258,6 +259,7 @@ impl SharePartition {
             }
             expected_offset = run.last_offset + 1;
 
+            // The distinction only selects which of Kafka's error messages to return.
             let is_whole_batch = (first_offset, run.last_offset) == run.original_range;
             let reason = match &run.state {
                 RangeState::Acquired(lock) if lock.member == *member => continue,
@@ -304,6 +306,7 @@ impl SharePartition {
                 } else if lock.expires_at <= now {
                     run.state = RangeState::Is(state_after_release(run.count, limits));
                 } else {
+                    // The expiry check ignores pending writes, so the deadline may no longer cover this lock.
                     self.next_lock_expiry =
                         Some(earliest_expiry(self.next_lock_expiry, lock.expires_at));
                     run.state = RangeState::Acquired(lock.clone());
@@ -313,6 +316,7 @@ impl SharePartition {
                     has_released_records = true;
                 }
                 if !is_written && run.count >= limits.max_deliveries {
+                    // The records may be archived in memory only, so a new leader could deliver them again.
                     self.has_unpersisted_archives = true;
                 }
             }
@@ -368,6 +372,7 @@ impl SharePartition {
             let outcome = state_after_release(run.count, limits);
             run.state = RangeState::Is(outcome);
             if outcome != DeliveryState::Available {
+                // A release takes effect immediately, and nothing waits for its write, which may be lost.
                 self.has_unpersisted_archives = true;
             }
 

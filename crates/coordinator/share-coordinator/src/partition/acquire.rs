@@ -121,6 +121,7 @@ impl SharePartition {
 
         let capacity = limits.max_record_locks - self.in_flight_count();
         if capacity <= 0 {
+            // The limit on in-flight records is reached, so only offsets that are already in flight can be read.
             return first_available.map(|from| (from, self.next - 1));
         }
 
@@ -206,6 +207,8 @@ impl SharePartition {
         while offset <= last && acquisition.remaining_records > 0 {
             match self.range_at_or_after(offset) {
                 Some((run_first, run)) if run_first <= offset => {
+                    // Records that were first acquired together are redelivered together, even if their range was
+                    // split.
                     let (_, original_last) = run.original_range;
                     let range_last = original_last.min(last);
                     let may_continue = self.acquire_for_redelivery(acquisition, offset, range_last);
@@ -407,7 +410,8 @@ impl SharePartition {
         let mut throttle_limit = None;
 
         for &(first_offset, count) in available {
-            // On its last attempt, a record is delivered alone.
+            // On its last attempt, a record is delivered alone, so that a poison record cannot get its neighbors
+            // archived. With a limit of 2 or less, that would apply to every redelivery.
             let is_last_attempt = max_deliveries > 2 && count == max_deliveries - 1;
             if is_last_attempt && acquired_records > 0 {
                 break;

@@ -122,6 +122,7 @@ impl ClassicGroup {
 
     /// Restores a group from its log record.
     pub(crate) fn from_record(value: &GroupMetadataValue<'_>) -> Self {
+        // The record has no state field. A rebalance in progress is not persisted.
         let state = if value.members.is_empty() {
             State::Empty
         } else {

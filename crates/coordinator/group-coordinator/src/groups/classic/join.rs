@@ -101,6 +101,7 @@ pub(crate) fn join(
 
     let is_classic_group = matches!(shard.groups.get(&id), Some(Group::Classic(_)));
     if !is_classic_group {
+        // The group is about to be created, so it cannot have issued this member ID.
         if !request.member_id.is_empty() {
             let reply = join_error(ErrorCode::UnknownMemberId, &request.member_id);
             return effects.reply(cx.request_id, Ok(reply));
@@ -132,6 +133,7 @@ fn join_group(
     join: ParsedJoinRequest<'_>,
 ) {
     if !has_capacity_for(group, operation, join.member_id) {
+        // A current member can be rejected too, if the size limit was lowered.
         let was_member = group.remove_member(join.member_id).is_some();
         join.reject(operation, ErrorCode::GroupMaxSizeReached, "");
         if was_member {
@@ -250,6 +252,7 @@ fn join_existing_member(
         State::CompletingRebalance if !has_same_protocols => {
             "changed its supported protocols".to_owned()
         }
+        // The leader rejoins to request a new assignment, for example after topic metadata has changed.
         State::Stable if group.is_leader(id) => "is the group leader and rejoined".to_owned(),
         State::Stable if !has_same_protocols => "changed its supported protocols".to_owned(),
         State::CompletingRebalance | State::Stable => {
@@ -277,6 +280,7 @@ fn add_member(
     join: ParsedJoinRequest<'_>,
     id: String,
 ) {
+    // A new member cannot send heartbeats until it gets its response, so the session timeout does not apply.
     let deadline = operation.deadline_after_ms(NEW_MEMBER_JOIN_TIMEOUT_MS);
     let member = Member {
         instance_id: join.instance_id.map(str::to_owned),
@@ -296,6 +300,7 @@ fn add_member(
     let is_initial_rebalance =
         group.state == State::PreparingRebalance && group.previous == State::Empty;
     if is_initial_rebalance {
+        // This extends the initial rebalance delay, to wait for further members (KIP-134).
         group.new_member_added = true;
     }
     if group.members.is_empty() {
@@ -362,6 +367,8 @@ fn replace_static_member(
 
     let instance = join.instance_id.unwrap_or_default();
     match group.state {
+        // KIP-345: a static member keeps its assignment without a rebalance, unless it changes the group's
+        // protocol or the group's record can no longer be written.
         State::Stable
             if group.select_protocol() == group.protocol && group.fits_in_record(&operation.id) =>
         {

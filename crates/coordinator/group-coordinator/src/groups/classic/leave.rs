@@ -21,6 +21,7 @@ pub(crate) fn leave(
     effects: &mut Effects<GroupShardState>,
 ) {
     let id = shard.intern_group_id(&request.group_id);
+    // Older versions have no member list, and remove only the sender.
     let sender = [MemberIdentity {
         member_id: Cow::Borrowed(&*request.member_id),
         ..MemberIdentity::default()

@@ -17,6 +17,8 @@ impl ClassicGroup {
         instance: Option<&str>,
         generation: i32,
     ) -> Result<(), ApiError> {
+        // An admin client or a consumer with manually assigned partitions has no generation. It may commit
+        // only while the group is empty.
         if generation < 0 && self.state == State::Empty {
             return Ok(());
         }
@@ -28,7 +30,9 @@ impl ClassicGroup {
         self.validate_offset_committer(member_id, instance, generation)?;
 
         match self.state {
+            // The member has the new generation, but has not received its new assignment yet.
             State::CompletingRebalance => Err(error_from_code(ErrorCode::RebalanceInProgress)),
+            // While a rebalance is being prepared, members commit for the partitions that they are about to lose.
             State::Stable | State::PreparingRebalance => {
                 self.renew_session(operation, member_id);
                 Ok(())

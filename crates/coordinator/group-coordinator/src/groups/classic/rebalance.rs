@@ -48,6 +48,7 @@ pub(super) fn prepare_rebalance(
     group.transition(State::PreparingRebalance, operation.now);
 
     if was_empty {
+        // KIP-134: wait for more members, so that consumers that start together need only one rebalance.
         let delay_ms = operation.settings.classic_initial_rebalance_delay_ms;
         let remaining_ms = (group.rebalance_timeout_ms().saturating_sub(delay_ms)).max(0);
         let wait = JoinWait::Initial {
@@ -128,6 +129,7 @@ pub(super) fn complete_join(group: &mut ClassicGroup, operation: &mut OperationC
         }
     }
 
+    // Wrap to 0, because a negative generation in a request means that the sender is not a member.
     group.generation = group.generation.wrapping_add(1).max(0);
     group.pending_syncs.clear();
     group.protocol = group.select_protocol();
@@ -136,6 +138,7 @@ pub(super) fn complete_join(group: &mut ClassicGroup, operation: &mut OperationC
     if group.members.is_empty() {
         group.transition(State::Empty, operation.now);
         group.leader = None;
+        // A generation with members is persisted when the leader's assignment arrives. This one gets none.
         let record = group.metadata_record(&operation.id);
         operation.effects.append_applied(record);
         operation

@@ -61,6 +61,7 @@ pub(crate) fn sync(
             }
         }
         State::Stable => {
+            // The leader's assignment arrived before this request, so there is nothing to wait for.
             group.mark_synced(member_id);
             group.renew_session(&mut operation, member_id);
             let reply = group.sync_response(member_id);
@@ -112,10 +113,12 @@ fn apply_assignment(
         .map(|entry| (&*entry.member_id, &*entry.assignment))
         .collect_map();
     for (id, member) in &mut group.members {
+        // A member that the leader left out gets an empty assignment.
         member.assignment = assigned.remove(id.as_str()).unwrap_or_default().to_vec();
     }
 
     let record = group.metadata_record(&operation.id);
+    // A larger record is not written, so that the log can always be loaded.
     if record.encoded_len() > RECORD_BYTES_MAX {
         return reject_assignment(group, operation);
     }

@@ -98,6 +98,7 @@ fn validate_join<'a>(
         return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     }
 
+    // KIP-394: a dynamic member is added only when it rejoins with the ID that this error carries.
     let is_new_member = request.member_id.is_empty();
     if is_new_member && instance.is_none() && version >= classic::MEMBER_ID_REQUIRED_MIN_VERSION {
         return Err(error_from_code(ErrorCode::MemberIdRequired));
@@ -118,6 +119,7 @@ fn validate_join<'a>(
         }
     }
 
+    // All of a member's protocols carry the same subscription, so the first one is enough.
     let metadata = request
         .protocols
         .first()
@@ -159,6 +161,7 @@ fn try_join(
         member_id,
         &joining,
     )?;
+    // Read the epoch first, because a downgrade replaces the consumer group.
     let generation = group.members()[member_id].epoch;
 
     if joining.is_downgrade {
@@ -307,6 +310,7 @@ fn updated_member(
             .iter()
             .map(ToString::to_string)
             .collect(),
+        // The classic protocol has no server-side regex. Clear any that a replaced static member had.
         topic_regex: Some(String::new()),
         classic: Some(convert::classic_metadata(
             request.session_timeout_ms,

@@ -58,6 +58,7 @@ pub(super) fn build_upgraded_group(
 
     let hash = hashes.combined_hash(image, &upgraded.subscribed_topics());
     upgraded.assignment.set_epoch(group.generation(), hash);
+    // Timestamp 0 lets the next assignment run without waiting for the assignment interval.
     upgraded.assignment.set_target_epoch(group.generation(), 0);
 
     let records = upgraded.creation_records(id);
@@ -162,6 +163,7 @@ fn decode_assignment(
     }
 
     let assignment = consumer_protocol::assignment(bytes).map_err(|_| ConversionError::Bytes)?;
+    // User data is the state of a custom client-side assignor, which a consumer group cannot preserve.
     let user_data = assignment.user_data.as_deref().unwrap_or_default();
     if !user_data.is_empty() {
         return Err(ConversionError::UserData);

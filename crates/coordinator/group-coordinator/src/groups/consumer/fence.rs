@@ -144,6 +144,8 @@ pub(crate) fn on_timer(
     let Some((_, runtime, mut operation)) = shard.consumer_context(id, now, effects) else {
         return;
     };
+    // A revocation deadline from an earlier member epoch removes no member. Clear it, or it would set
+    // the timer again immediately.
     runtime.clear_past_revocation_deadlines(now.monotonic);
     if let Some(deadline) = runtime.next_deadline() {
         operation.set_timer(deadline);

@@ -262,6 +262,7 @@ impl ConsumerGroup {
         let member = self.members.remove(id)?;
         self.release_partitions(&member);
 
+        // The instance ID may already belong to the member that has replaced this one.
         if let Some(instance) = &member.instance_id
             && self
                 .static_members

@@ -77,8 +77,10 @@ fn topic_hash(image: &MetadataImage, name: &str) -> Option<u64> {
             .iter()
             .filter_map(|node| image.broker(*node)?.record.rack.as_deref());
         let mut racks: Vec<&str> = racks.collect();
+        // The hash must equal Kafka's, so sort in Java's string order, which compares UTF-16 code units.
         racks.sort_unstable_by(|a, b| a.encode_utf16().cmp(b.encode_utf16()));
         for rack in racks {
+            // Kafka prefixes each rack with its length, in addition to the length that follows every string.
             put_length(&mut bytes, rack.encode_utf16().count());
             put_string(&mut bytes, rack);
         }

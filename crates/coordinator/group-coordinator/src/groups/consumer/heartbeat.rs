@@ -160,6 +160,7 @@ fn create_group(
 
     let is_upgrade = !upgrade_records.is_empty();
     if !is_upgrade {
+        // A new group has nothing to write yet. The heartbeat that follows writes its first records.
         return;
     }
     for record in upgrade_records {
@@ -172,6 +173,7 @@ fn create_group(
     operation.record_rebalance_event(
         "upgraded the classic group to a consumer group: a member joined with the consumer protocol".to_owned(),
     );
+    // The members' session deadlines were discarded with the classic group.
     for (member_id, member) in group.members() {
         runtime.renew_session(
             &mut operation,
@@ -213,6 +215,8 @@ fn apply_heartbeat(
     operation.finish_rebalance_if_stable(group);
 
     let member = &group.members[id];
+    // A client sends all fields again after an error or a lost response, so it may have missed its
+    // assignment.
     let has_subscription =
         request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
     let is_full_request = has_subscription
@@ -256,6 +260,7 @@ pub(super) fn replace_static_member(
     let Some(member) = group.members.get(old) else {
         return;
     };
+    // The new instance joins at epoch 0. Reconciliation then moves it to the target epoch.
     let member = Member {
         epoch: 0,
         previous_epoch: 0,
@@ -302,6 +307,7 @@ fn updated_member(
     let mut member = current.cloned().unwrap_or_default();
     cx.client_id.clone_into(&mut member.client_id);
     cx.client_host.clone_into(&mut member.client_host);
+    // The member now uses the consumer protocol, even if it replaces a classic-protocol member.
     member.classic = None;
 
     // A null field keeps its value.
@@ -502,6 +508,7 @@ pub(super) fn reconcile(
     let has_other_partitions = next.assigned != member.assigned;
     let record = records::current_assignment_record(&operation.id, id, &next);
     operation.apply_and_append(group, record);
+    // A classic-protocol member has join and sync deadlines instead.
     if next.classic.is_none() {
         runtime.update_revoke_deadline(operation, id, &next);
     }

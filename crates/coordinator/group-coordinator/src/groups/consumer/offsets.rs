@@ -39,6 +39,7 @@ impl ConsumerGroup {
             .members()
             .get(member_id)
             .ok_or_else(|| unknown_member(id, member_id))?;
+        // Older versions have no member epoch, and their clients do not know STALE_MEMBER_EPOCH.
         if member.classic.is_none() && version < MEMBER_EPOCH_MIN_VERSION {
             let reason = "OffsetCommit version 9 or above must be used by members using the consumer group protocol";
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
@@ -46,6 +47,8 @@ impl ConsumerGroup {
 
         match epoch.cmp(&member.epoch) {
             std::cmp::Ordering::Equal => Ok(CommitCheck::AllPartitions),
+            // KIP-1251: the epoch may have advanced while the commit was in flight. That is harmless for the
+            // partitions that the member has owned throughout.
             std::cmp::Ordering::Less => Ok(CommitCheck::OwnedSinceEpoch { member, epoch }),
             std::cmp::Ordering::Greater => {
                 let reason = format!(

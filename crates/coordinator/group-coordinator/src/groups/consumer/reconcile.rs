@@ -131,6 +131,8 @@ impl Reconciliation<'_> {
             pending_revocation: OwnedPartitions::new(),
             ..member.clone()
         };
+        // The member keeps its epoch and acquires nothing until it has revoked. If it reports that it no
+        // longer owns those partitions, there is nothing to wait for.
         if !revoking.is_empty() && self.still_owns_any(&revoking) {
             next.state = MemberState::UnrevokedPartitions;
             next.pending_revocation = revoking;
@@ -161,6 +163,7 @@ impl Reconciliation<'_> {
     ) -> MemberState {
         let mut state = MemberState::Stable;
         for (&topic, partitions) in self.target {
+            // The target may predate a change of the member's subscription.
             if !self.subscribed.contains(&topic) {
                 continue;
             }

@@ -106,6 +106,7 @@ pub(super) fn update_regex(
     }
 
     match new {
+        // The count includes this member, so 1 means that no other member subscribes to the regex.
         Some(new) if group.regex_subscriber_count(new) == 1 => RegexUpdate::NeedsResolution,
         Some(new) if group.resolved_regexes.contains_key(new) => RegexUpdate::Resolved,
         Some(_) => RegexUpdate::ResolutionPending,
@@ -132,6 +133,7 @@ pub(super) fn schedule_refresh(
         Some(last_resolved_at) => operation.age_ms(last_resolved_at),
         None => i64::MAX,
     };
+    // The limit also applies to a new regex. A later heartbeat finds it through `has_unresolved`.
     if age_ms <= MIN_REFRESH_INTERVAL_MS {
         return;
     }

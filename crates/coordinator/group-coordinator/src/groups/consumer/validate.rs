@@ -27,6 +27,8 @@ pub(super) fn validate_request_fields(
     settings: &ConsumerSettings,
 ) -> Result<(), ApiError> {
     let epoch = request.member_epoch;
+    // In older versions the coordinator generates the ID of a joining member (KIP-1082), and a static
+    // member is identified by its instance ID.
     let needs_member_id =
         version >= CLIENT_MEMBER_ID_MIN_VERSION || epoch > 0 || epoch == LEAVE_EPOCH;
     if needs_member_id && request.member_id.trim().is_empty() {

@@ -157,6 +157,7 @@ impl GroupShardState {
 
         match self.groups.get(id) {
             Some(Group::Consumer(group, _)) => {
+                // The caller checks the individual partitions afterward, in `check_partitions`.
                 group.check_commit(id, member, generation, cx.version)?;
                 Ok(())
             }
@@ -196,6 +197,7 @@ impl GroupShardState {
             Some(Group::Consumer(..)) => {
                 self.check_partitions(request).map_err(to_txn_commit_error)
             }
+            // `i16::MAX` skips the check of the OffsetCommit version, which does not apply to TxnOffsetCommit.
             Some(Group::Streams(group, _)) => group
                 .check_commit(id, member, generation, i16::MAX, partitions_of(request))
                 .map_err(to_txn_commit_error),
@@ -335,6 +337,7 @@ impl GroupShardState {
                 continue;
             }
 
+            // A tombstone also deletes an offset that is pending in an open transaction.
             let has_offset = self.offsets.get(group, &topic.name, index).is_some()
                 || self.offsets.is_unstable(group, &topic.name, index);
             if has_offset {
@@ -391,6 +394,7 @@ impl GroupShardState {
                 effects.allow_batch_split();
             }
 
+            // No batch split is allowed between the group's tombstones, so that it is deleted atomically.
             if !has_offsets_left {
                 for record in expired_group_tombstones(id, group) {
                     effects.append(record);

@@ -162,6 +162,8 @@ fn apply_heartbeat(
     request: &ShareGroupHeartbeatRequest<'_>,
 ) -> HeartbeatOutcome {
     let id = &*request.member_id;
+    // Only initialized partitions are assigned. One that was initialized after the target was computed
+    // needs a new epoch, unless the target is stale and will be computed again anyway.
     let is_target_incomplete =
         !group.assignment.is_target_stale() && group.has_unassigned_partitions();
     let has_subscription_changed = update_subscription(group, operation, cx, request);
@@ -183,6 +185,8 @@ fn apply_heartbeat(
     operation.finish_rebalance_if_assigned(group);
 
     let member = &group.members[id];
+    // A client sends its subscription again after an error or a lost response, so it may have missed its
+    // assignment.
     let send_assignment = request.member_epoch == JOIN_EPOCH
         || request.subscribed_topic_names.is_some()
         || has_other_partitions;
@@ -269,8 +273,10 @@ fn reconcile(
         .get(id)
         .cloned()
         .unwrap_or_default();
+    // The target may predate a change of the member's subscription.
     assigned.retain(|topic, _| subscribed.contains(topic));
 
+    // Members share partitions, so there is nothing to revoke or wait for before reaching the target.
     let mut next = Member {
         assigned,
         ..member.clone()

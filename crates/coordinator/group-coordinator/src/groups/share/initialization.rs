@@ -77,6 +77,7 @@ pub(super) fn request_state_initialization(
     Some(InitializeStateRequest {
         state_epoch: group.assignment.group_epoch,
         topics,
+        // The request may be repeated, and a duplicate must not reset what members have acknowledged since.
         replaces_existing: false,
     })
 }

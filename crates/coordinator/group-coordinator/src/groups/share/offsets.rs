@@ -336,6 +336,7 @@ fn delete_offsets(
             states.deleting.insert(topic.id(), topic_name.clone());
             deleted.topics.insert(topic.id(), (topic_name, partitions));
         } else if states.deleting.contains_key(&topic.id()) {
+            // An earlier deletion has not finished. `deleting` stores no partitions, so retry all of them.
             deleted
                 .topics
                 .insert(topic.id(), name_and_partitions(topic));

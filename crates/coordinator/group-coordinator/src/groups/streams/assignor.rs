@@ -108,6 +108,7 @@ pub(super) fn assign(
     plan.assign_active(all_tasks.into_iter().collect());
 
     if standbys > 0 {
+        // A standby only keeps a copy of a task's state, so stateless tasks get none.
         let stateful = subtopologies
             .iter()
             .filter(|subtopology| subtopology.has_state);
@@ -295,6 +296,7 @@ impl<'a> TaskAssignmentPlan<'a> {
         holders: &[usize],
         quota: &TaskQuota,
     ) -> Option<usize> {
+        // The threads of a process share a disk, so a process can hold only one copy of a task.
         let holding_processes: BTreeSet<&str> = holders
             .iter()
             .map(|holder| self.members[*holder].process)

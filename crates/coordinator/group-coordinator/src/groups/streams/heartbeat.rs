@@ -124,6 +124,7 @@ fn apply_heartbeat(
             None => false,
         };
     if let Some(topology) = admitted.topology {
+        // The stored description belongs to the previous topology.
         runtime.description = None;
         let record = records::topology_record(&operation.id, topology);
         operation.apply_and_append(group, record);
@@ -141,6 +142,8 @@ fn apply_heartbeat(
     }
 
     let was_ready = group.state() != State::NotReady;
+    // A change to the topics or the configs discards the resolved topology. If it was still there, only
+    // this member can require a new epoch.
     if must_assign || !was_topology_resolved {
         maybe_bump_epoch(group, runtime, operation, must_assign);
     }
@@ -209,6 +212,7 @@ fn replace_static_member(
     let Some(member) = group.members.get(old) else {
         return;
     };
+    // The new instance joins at epoch 0. Reconciliation then moves it to the target epoch.
     let member = Member {
         epoch: 0,
         previous_epoch: 0,
@@ -341,6 +345,7 @@ fn persist_member_metadata(
     let current = group.members.get(id).map(|member| &member.metadata);
     let current_endpoint = current.and_then(|current| current.user_endpoint.as_ref());
     if current_endpoint != metadata.user_endpoint.as_ref() {
+        // A new endpoint epoch makes every member receive the endpoints for interactive queries again.
         runtime.endpoint_epoch += 1;
     }
 
@@ -492,6 +497,7 @@ fn reconcile(
 
     let has_other_tasks = next.assigned != member.assigned;
     if has_other_tasks && next.metadata.user_endpoint.is_some() {
+        // The endpoint now serves other partitions, which all members must learn for interactive queries.
         runtime.endpoint_epoch += 1;
     }
 

@@ -116,6 +116,7 @@ pub(super) fn remove_members(
             .get(id)
             .is_some_and(|member| member.metadata.user_endpoint.is_some());
         if has_endpoint {
+            // The remaining members must stop sending interactive queries to this endpoint.
             runtime.endpoint_epoch += 1;
         }
 

@@ -111,6 +111,8 @@ impl Reconciliation<'_> {
             ..member.clone()
         };
         if self.still_owns_any_of(&plan.revoking) {
+            // The member keeps its epoch and acquires nothing until it has revoked. The standbys that await
+            // promotion therefore all keep running.
             next.state = MemberState::UnrevokedTasks;
             next.tasks_pending_revocation = plan.revoking;
             next.retain_passive_tasks(plan.promoting, &Tasks::default());
@@ -118,6 +120,7 @@ impl Reconciliation<'_> {
             return next;
         }
 
+        // A standby that awaits promotion keeps running, unless its active task is acquired now.
         next.retain_passive_tasks(plan.promoting, &plan.free);
         for role in TaskRole::ALL {
             next.assigned

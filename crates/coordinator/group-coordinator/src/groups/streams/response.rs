@@ -144,6 +144,7 @@ fn collect_statuses(
     }
 
     let missing = missing_client_tags(member, &operation.config.rack_tags);
+    // Older clients do not know the MISSING_CLIENT_TAGS status code.
     if !missing.is_empty() && cx.version >= DESCRIPTION_MIN_VERSION {
         let reason = format!(
             "Missing required client tags for rack-aware standby assignment: [{}]. Configure them via 'client.tag.<tagKey>' in your Streams config.",

@@ -88,6 +88,7 @@ impl StreamsRuntimeState {
                 && deadline <= now
                 && epoch == member.epoch
             {
+                // The deadline applies only at its own epoch, because a member keeps its epoch until it has revoked.
                 expired.rebalance.insert(id.clone());
             }
         }

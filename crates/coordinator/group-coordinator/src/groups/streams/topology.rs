@@ -232,6 +232,7 @@ fn size_repartition_topics<'a>(
         }
     }
 
+    // One repartition topic can feed another, so each pass resolves those whose inputs are known by then.
     loop {
         unresolved.retain(|name| !counts.contains_key(name));
         if unresolved.is_empty() {
@@ -337,6 +338,7 @@ fn copartition<'a>(
         return Err(copartition_problem(&fixed_counts));
     }
 
+    // Without a fixed count, use the largest, so that no repartition topic loses parallelism.
     let common_count = match distinct_counts.first() {
         Some(fixed) => Some(*fixed),
         None => flexible

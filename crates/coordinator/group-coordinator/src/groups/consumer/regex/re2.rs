@@ -69,6 +69,7 @@ pub(super) fn translate(re2: &str) -> Result<String, &'static str> {
             '*' | '+' | '?' if was_repeated => return Err(NESTED_REPETITION),
             '*' | '+' | '?' => {
                 out.push(c);
+                // A `?` after a repetition makes it non-greedy, and is not a nested repetition.
                 out.extend(rest.next_if_eq(&'?'));
                 is_repeated = true;
             }
@@ -80,6 +81,7 @@ pub(super) fn translate(re2: &str) -> Result<String, &'static str> {
                     out.extend(rest.next_if_eq(&'?'));
                     is_repeated = true;
                 }
+                // In RE2, a brace that starts no repeat count is a literal.
                 None => out.push_str("\\{"),
             },
             other => out.push(other),
@@ -131,6 +133,7 @@ fn translate_escape(
     };
 
     match c {
+        // These classes are ASCII-only in RE2, but match Unicode in the `regex` crate.
         'w' => push_ranges(out, "0-9A-Za-z_", position),
         'd' => push_ranges(out, "0-9", position),
         's' => push_ranges(out, r"\t\n\f\r ", position),
@@ -138,6 +141,7 @@ fn translate_escape(
         'D' => out.push_str("[^0-9]"),
         'S' => out.push_str(r"[^\t\n\f\r ]"),
         '0'..='7' => translate_octal(c, rest, out)?,
+        // RE2 has no `\u` or `\U` escapes and no backreferences.
         'u' | 'U' | '8' | '9' => return Err("invalid escape sequence"),
         'p' | 'P' => translate_property(c, rest, out)?,
         'x' => {
