@@ -59,7 +59,8 @@ pub(crate) fn parse_position(text: &str) -> Result<OffsetPosition, String> {
     // Also accept kcat's `s@<millis>` syntax for timestamps and rpk's leading minus sign for durations.
     let time = text.strip_prefix("s@").map(|millis| format!("@{millis}"));
     if let Some(millis) = parse_millis(time.as_deref().unwrap_or(text)) {
-        return Ok(OffsetPosition::At(Start::Timestamp(millis)));
+        // Brokers give negative timestamps special meanings.
+        return Ok(OffsetPosition::At(Start::Timestamp(millis.max(0))));
     }
 
     let back = text
@@ -129,19 +130,25 @@ impl OffsetPosition {
             Start::Earliest => start,
             Start::Latest => end,
             Start::Offset(offset) => offset,
-            // If no record has a timestamp at or after the requested time, use the end offset.
             Start::Timestamp(millis) => {
                 let (offset, _) = client
                     .list_offset(topic, partition, millis, isolation)
                     .await?;
-                if offset == UNKNOWN_OFFSET {
-                    end
-                } else {
-                    offset.clamp(start, end)
-                }
+                clamp_listed_offset(offset, start, end)
             }
         })
     }
+}
+
+/// Limits the offset that ListOffsets returned for a time to the range from `start` to `end`.
+fn clamp_listed_offset(offset: i64, start: i64, end: i64) -> i64 {
+    // No record has a timestamp at or after the requested time.
+    if offset == UNKNOWN_OFFSET {
+        return end;
+    }
+
+    // The end can precede the start, if the topic was recreated between the two lookups. `clamp` would then panic.
+    offset.max(start).min(end)
 }
 
 #[cfg(test)]
@@ -184,6 +191,23 @@ mod tests {
                 .iter()
                 .all(|text| parse_position(text).is_err())
         );
+    }
+
+    #[test]
+    fn time_before_1970_is_clamped_to_zero() {
+        assert_eq!(
+            parse_position("1969-12-31T23:59Z"),
+            Ok(OffsetPosition::At(Start::Timestamp(0)))
+        );
+    }
+
+    #[test]
+    fn listed_offset_is_clamped_even_if_the_start_exceeds_the_end() {
+        assert_eq!(clamp_listed_offset(2, 3, 7), 3);
+        assert_eq!(clamp_listed_offset(5, 3, 7), 5);
+        assert_eq!(clamp_listed_offset(9, 3, 7), 7);
+        assert_eq!(clamp_listed_offset(UNKNOWN_OFFSET, 3, 7), 7);
+        assert_eq!(clamp_listed_offset(5, 7, 3), 3);
     }
 
     #[test]
