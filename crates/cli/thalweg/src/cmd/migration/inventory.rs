@@ -49,6 +49,8 @@ pub(super) struct NodeInfo {
     pub(super) address: String,
     /// The implementation that the node runs, or `None` if it does not respond.
     pub(super) implementation: Option<NodeImplementation>,
+    /// Whether the node is a broker, and not a dedicated controller.
+    pub(super) is_broker: bool,
     /// Whether the node is a voter in the metadata quorum.
     pub(super) is_voter: bool,
     /// Whether the node is the active controller.
@@ -130,6 +132,7 @@ async fn collect_nodes(admin: &Admin, quorum: &QuorumDescription) -> Result<Vec<
         let is_before_4_4 =
             served.is_ok_and(|apis| apis.iter().all(|api| api.key != KAFKA_4_4_API.code()));
         members.push(NodeInfo {
+            is_broker: true,
             is_before_4_4,
             ..build_node_info(quorum, broker.id, broker.address(), configs)
         });
@@ -210,6 +213,7 @@ fn build_node_info(
         id,
         address,
         implementation: configs.as_deref().map(detect_implementation),
+        is_broker: false,
         is_voter: quorum.voters.iter().any(|voter| voter.node_id == id),
         is_active_controller: quorum.leader_id == id,
         is_before_4_4: false,

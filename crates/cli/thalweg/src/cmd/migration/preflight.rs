@@ -61,7 +61,12 @@ pub(super) fn run_checks(
     }
 
     if !allows_downtime {
-        let brokers: Vec<i32> = inventory.members.iter().map(|member| member.id).collect();
+        let brokers: Vec<i32> = inventory
+            .members
+            .iter()
+            .filter(|member| member.is_broker)
+            .map(|member| member.id)
+            .collect();
         for topic in &inventory.topics {
             failures.extend(check_topic(topic, &brokers));
         }
@@ -194,6 +199,7 @@ mod tests {
             id,
             address: format!("{id}.example:9092"),
             implementation: Some(NodeImplementation::Kafka),
+            is_broker: true,
             is_voter: true,
             is_active_controller: id == 1,
             is_before_4_4: false,
@@ -244,6 +250,19 @@ mod tests {
                 .map(|next| next.id),
             Some(2),
             "next node for a rollback"
+        );
+    }
+
+    #[test]
+    fn replicas_are_not_moved_to_a_dedicated_controller() {
+        let mut inventory = healthy_inventory();
+        inventory.members[0].is_broker = false;
+        inventory.topics[0].replicas = 1;
+
+        let failures = run_checks(&inventory, NodeImplementation::Thalweg, false);
+        assert_eq!(
+            failures[0].fix,
+            "`thalweg cluster move rides --to 2,3 --execute`"
         );
     }
 
