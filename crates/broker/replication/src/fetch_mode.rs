@@ -107,6 +107,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn leader_reads_the_mode_that_the_follower_wrote() {
+        for bytes in [&[0][..], &[1], &[2], &[0, 1], &[1, 1], &[1, 2]] {
+            assert_eq!(FetchMode::from_bytes(bytes).to_bytes(), bytes);
+        }
+    }
+
+    #[test]
     fn no_encoding_makes_a_continuation_acknowledge() {
         for purpose in 0..=3 {
             for step in 0..=3 {

@@ -75,6 +75,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn read_position_is_an_offset_followed_by_an_epoch() {
+        let bytes = [0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 4];
+        let position = ReadPosition {
+            offset: Offset(9),
+            last_epoch: LeaderEpoch(4),
+        };
+
+        assert_eq!(position.to_bytes(), bytes);
+        assert_eq!(ReadPosition::from_bytes(&bytes), Some(position));
+    }
+
+    #[test]
     fn read_ahead_needs_a_link_that_is_long_and_fast() {
         let millis = Duration::from_millis;
         let mut round_trips = RoundTrips::default();

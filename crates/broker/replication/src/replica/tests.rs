@@ -1,7 +1,8 @@
 mod randomized;
 
-use super::{FollowerIdentity, IsrProposal, LeaderAndIsr, Replica};
-use types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset};
+use super::{FollowerIdentity, IsrProposal, LeaderAndIsr, LeaderCompactionState, Replica};
+use crate::fetch_mode::FetchMode;
+use types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp};
 
 const LAG_MAX_MS: i64 = 30_000;
 
@@ -122,6 +123,7 @@ fn request_with_older_or_newer_leader_epoch_is_rejected() {
             .check_leader_epoch(LeaderEpoch(epoch))
             .map_err(|error| error.code)
     };
+    assert_eq!(replica.leader_and_epoch(), (NodeId(1), LeaderEpoch(4)));
     assert_eq!(code(&replica, 3), Err(ErrorCode::FencedLeaderEpoch));
     assert_eq!(code(&replica, 5), Err(ErrorCode::UnknownLeaderEpoch));
     assert_eq!((code(&replica, 4), code(&replica, -1)), (Ok(()), Ok(())));
@@ -533,4 +535,58 @@ fn high_watermark_follows_the_log_start_offset() {
 
     replica.on_log_start_advanced(Offset(9));
     assert_eq!(replica.high_watermark(), Offset(9));
+}
+
+#[test]
+fn fetch_that_runs_ahead_of_the_disk_acknowledges_nothing() {
+    let replica = leader_replica(&[1, 2]);
+    let records_only = FetchMode::from_bytes(&[1]);
+
+    assert!(replica.is_acknowledgement(FetchMode::STANDARD));
+    assert!(replica.is_acknowledgement(FetchMode::ACKNOWLEDGEMENT));
+    assert!(!replica.is_acknowledgement(FetchMode::CONTINUATION));
+    assert!(!replica.is_acknowledgement(records_only));
+}
+
+#[test]
+fn log_is_fully_replicated_once_the_whole_isr_has_fetched_from_its_end() {
+    let mut replica = leader_replica(&[1, 2, 3]);
+    replica.on_follower_fetch(at_ms(1), follower(2), Offset(10));
+    assert!(!replica.is_fully_replicated());
+
+    replica.on_follower_fetch(at_ms(1), follower(3), Offset(10));
+    assert!(replica.is_fully_replicated());
+
+    replica.on_appended(Offset(11));
+    assert!(!replica.is_fully_replicated());
+}
+
+#[test]
+fn one_proposal_replaces_a_lagging_follower_with_one_that_has_caught_up() {
+    let mut replica = leader_replica(&[1, 2]);
+    replica.on_follower_fetch(at_ms(LAG_MAX_MS), follower(3), Offset(10));
+
+    let proposed = proposed_followers(&mut replica, LAG_MAX_MS + 1);
+
+    assert_eq!(proposed, Some(vec![follower(3)]));
+}
+
+#[test]
+fn follower_that_may_have_missed_tombstones_must_start_over() {
+    for (removal_offset, is_log_empty, may_continue) in
+        [(10, false, true), (11, false, false), (11, true, true)]
+    {
+        let mut replica = Replica::new(NodeId(2), true, Offset(10), Offset(10));
+        replica.apply_leader_and_isr(at_ms(0), &leader_and_isr(1, &[1, 3]));
+        let report = Some(LeaderCompactionState {
+            removal_offset: Offset(removal_offset),
+            wall_time: Timestamp(0),
+        });
+
+        assert_eq!(
+            replica.on_leader_compaction_state(at_ms(1), report, Offset(20), is_log_empty),
+            may_continue,
+            "removal offset {removal_offset}, empty: {is_log_empty}"
+        );
+    }
 }
