@@ -721,3 +721,71 @@ fn invalid_transaction_timeout_is_rejected() {
         );
     }
 }
+
+/// Returns a coordinator with a `PrepareCommit` transaction of producer 1 at its last usable epoch, and that producer.
+fn committing_at_last_epoch() -> (TxnFixture, ProducerIdAndEpoch) {
+    let last = producer(1, i16::MAX - 1);
+    let mut world = TxnFixture::new(2);
+    world.init_producer_id("tx", None).unwrap();
+    world.log[0].value.as_mut().unwrap().producer_epoch = i16::MAX - 1;
+    world.reload();
+
+    world.add_partitions(last, &[("t", 0)]).unwrap();
+    let next = world.end_txn(last, TransactionOutcome::Commit, 2);
+    assert_eq!(next, Ok(producer(2, 0)));
+    (world, last)
+}
+
+#[test]
+fn new_producer_id_survives_a_coordinator_failover() {
+    let (mut world, last) = committing_at_last_epoch();
+    let next = producer(2, 0);
+
+    world.reload();
+    assert_eq!(world.end_txn(last, TransactionOutcome::Commit, 2), Ok(next));
+
+    world.ack_all_markers();
+    world.reload();
+    assert_eq!(world.end_txn(last, TransactionOutcome::Commit, 2), Ok(next));
+    assert_eq!(world.add_partitions(next, &[("t", 0)]), Ok(()));
+}
+
+#[test]
+fn only_the_previous_producer_may_retry_after_its_id_was_replaced() {
+    let (mut world, last) = committing_at_last_epoch();
+    world.ack_all_markers();
+
+    for stranger in [producer(9, 0), producer(9, i16::MAX - 1)] {
+        assert_eq!(
+            world.end_txn(stranger, TransactionOutcome::Commit, 2),
+            Err(ErrorCode::InvalidProducerIdMapping)
+        );
+        assert_eq!(
+            world.init_producer_id("tx", Some(stranger)),
+            Err(ErrorCode::ProducerFenced)
+        );
+    }
+    assert_eq!(
+        world.init_producer_id("tx", Some(producer(1, 5))),
+        Err(ErrorCode::ProducerFenced)
+    );
+    assert_eq!(world.init_producer_id("tx", Some(last)), Ok(producer(2, 0)));
+}
+
+#[test]
+fn init_producer_id_is_repeatable_only_until_another_producer_starts() {
+    let mut world = TxnFixture::new(2);
+    let first = world.init_producer_id("tx", None).unwrap();
+    let second = producer(1, 1);
+    for _ in 0..2 {
+        assert_eq!(world.init_producer_id("tx", Some(first)), Ok(second));
+    }
+
+    assert_eq!(world.init_producer_id("tx", None), Ok(producer(1, 2)));
+    for fenced in [first, second] {
+        assert_eq!(
+            world.init_producer_id("tx", Some(fenced)),
+            Err(ErrorCode::ProducerFenced)
+        );
+    }
+}
