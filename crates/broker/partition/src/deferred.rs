@@ -13,7 +13,7 @@
 use crate::PartitionRegistry;
 use crate::keys::partition_key;
 use crate::placement::UnopenedPartition;
-use crate::removal::UnsyncedRenames;
+use crate::unsynced_renames::UnsyncedRenames;
 use config::NodeConfig;
 use metadata::{MetadataChanges, MetadataImage};
 use std::collections::{BTreeSet, VecDeque};

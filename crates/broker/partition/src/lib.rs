@@ -25,8 +25,10 @@ pub mod set_aside;
 mod strays;
 pub mod truncation;
 pub mod unreported_losses;
+mod unsynced_renames;
 
 use crate::partition::{CheckpointOffsets, LogDirContext, Partition, log_config};
+use crate::unsynced_renames::UnsyncedRenames;
 use assignments::PendingDirAssignments;
 use config::{Durability, NodeConfig, TopicConfig};
 use damage_reports::RepairQueue;
@@ -40,7 +42,6 @@ use node_context::{BROKER_CONFIGS, ShardedRwLock, TOPIC_CONFIGS};
 use parking_lot::Mutex;
 use partition_log::LogConfig;
 use placement::UnopenedPartition;
-use removal::UnsyncedRenames;
 use replication::LeaderAndIsr;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

@@ -14,8 +14,8 @@ use crate::lifecycle::{
 };
 use crate::partition::Partition;
 use crate::placement::UnopenedPartition;
-use crate::removal::UnsyncedRenames;
 use crate::strays::StrayRetention;
+use crate::unsynced_renames::UnsyncedRenames;
 use crate::{FoundPartitionDir, PartitionRegistry};
 use config::NodeConfig;
 use controller::{LogCondition, LogReport};

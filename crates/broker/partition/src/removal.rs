@@ -9,8 +9,8 @@ use crate::keys::{partition_key, topic_range};
 use crate::lifecycle::{DeletedDir, Disposal, Released, ReplicaEvent, ReplicaState};
 use crate::partition::Partition;
 use crate::strays::StrayRetention;
+use crate::unsynced_renames::{UnsyncedRenames, sync_names};
 use config::NodeConfig;
-use log_dirs::LogDirHandle;
 use metadata::{MetadataChanges, MetadataImage, PartitionRegistration};
 use partition_log::{DelayedDeletion, LogError, ReleasedFiles, RemovalReason};
 use std::collections::BTreeSet;
@@ -20,14 +20,6 @@ use types::{TopicIdPartition, TopicPartition, Uuid};
 /// The number of directories renamed between syncs. A sync writes all pending renames at once and producers have to
 /// wait for it, so the number is kept small.
 const RENAMES_PER_SYNC: usize = 512;
-
-/// The directories renamed since the log directories were last synced.
-#[derive(Default)]
-pub(super) struct UnsyncedRenames {
-    dir_count: usize,
-    /// The indexes of the affected log directories.
-    dirs: BTreeSet<usize>,
-}
 
 impl PartitionRegistry {
     /// Removes the partitions of deleted topics. Renames each topic's directories for deletion and subtracts their
@@ -379,8 +371,4 @@ impl PartitionRegistry {
             }
         }
     }
-}
-
-pub(super) fn sync_names(handle: &LogDirHandle) -> Result<(), LogError> {
-    handle.mark_offline_on_disk_error(handle.dir.sync_names())
 }

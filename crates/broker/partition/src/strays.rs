@@ -18,7 +18,7 @@
 
 use crate::keys::partition_key;
 use crate::lifecycle::{ReplicaEvent, ReplicaState};
-use crate::removal::{UnsyncedRenames, sync_names};
+use crate::unsynced_renames::{UnsyncedRenames, sync_names};
 use crate::{LeftoverFutureLog, PartitionRegistry};
 use metadata::{MetadataChanges, MetadataImage};
 use parking_lot::Mutex;

@@ -7,9 +7,9 @@
 mod configs;
 mod secrets;
 mod status;
-mod workers;
 
 use crate::caller::Caller;
+use crate::connect_workers::{ConnectWorkers, path_segment};
 use crate::query::JsonBody;
 use crate::response::{HandlerResult, HttpError, ok_empty_response, ok_json_response};
 use authorizer::{Operation, Resource};
@@ -23,8 +23,6 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use status::ConnectorView;
 use std::sync::Arc;
-pub use workers::ConnectWorkers;
-use workers::path_segment;
 
 /// The extractor for a request to Kafka Connect. Each handler starts with `authorize_view` or `authorize_change`.
 pub(crate) struct ConnectRequest {

@@ -1,10 +1,10 @@
 //! The clusters that a console serves, and its settings for each.
 
-use crate::connect::ConnectWorkers;
+use crate::connect_workers::ConnectWorkers;
 use crate::masking::MaskingRules;
 use crate::oidc::OidcConfig;
 use crate::response::HttpError;
-use crate::sql::SqlExecutor;
+use crate::sql_executor::SqlExecutor;
 use schema_registry::{AuthConfig, ClusterConnectionConfig};
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -3,16 +3,15 @@
 mod audit;
 mod catalog;
 mod comments;
-mod executor;
 
 use crate::ConsoleService;
 use crate::caller::Caller;
 use crate::query::{JsonBody, Query};
 use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE, to_json_line};
+use crate::sql_executor::{SqlExecutor, SqlRequest, StatementFuture};
 use axum::http::Method;
 use catalog::Catalog;
 use comments::blank_leading_comments;
-pub use executor::{ListingFuture, SqlExecutor, SqlRequest, StatementFuture};
 use http_server::{Body, BodySender, Response};
 use serde::Serialize;
 use serde_json::Value;

@@ -4,9 +4,8 @@
 //! completion even if its HTTP client disconnects.
 
 pub(crate) mod handlers;
-pub(crate) mod instances;
 
-use crate::consumers::instances::{
+use crate::consumer_instances::{
     BufferedRecord, ConsumerInstance, ConsumerState, FETCH_BYTES_MAX, IDLE_MAX,
 };
 use crate::entity::UNREADABLE_RECORD_CODE;

@@ -6,6 +6,7 @@
 
 mod api;
 mod clock;
+mod consumer_instances;
 mod consumers;
 mod entity;
 mod events;
@@ -17,7 +18,7 @@ mod user_proxy;
 mod v2;
 mod v3;
 
-use crate::consumers::instances::{ConsumerBudgets, ConsumerInstances};
+use crate::consumer_instances::{ConsumerBudgets, ConsumerInstances};
 use crate::user_proxy::{SharedState, UserProxy};
 use axum::Extension;
 use axum::extract::State;

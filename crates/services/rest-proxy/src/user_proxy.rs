@@ -1,6 +1,6 @@
 //! The state that the proxy keeps for each user, and the state that all users share.
 
-use crate::consumers::instances::{ConsumerBudgets, ConsumerInstances};
+use crate::consumer_instances::{ConsumerBudgets, ConsumerInstances};
 use crate::reply::ProxyError;
 use axum::http::request::Parts;
 use client::{Admin, BrokerNode, Client, Producer, ProducerOptions};

@@ -1,7 +1,7 @@
 //! Connector configs: their plugins' definitions, validation, and changes.
 
 use super::secrets::{Config, SecretRules, restore_secrets};
-use super::workers::{ConnectWorkers, path_segment};
+use crate::connect_workers::{ConnectWorkers, path_segment};
 use crate::json_fields::array_items;
 use crate::response::HttpError;
 use hyper::Method;

@@ -2,7 +2,7 @@
 
 use super::configs::ConnectorConfig;
 use super::secrets::Config;
-use super::workers::{ConnectWorkers, path_segment};
+use crate::connect_workers::{ConnectWorkers, path_segment};
 use crate::json_fields::array_items;
 use crate::masking::MaskingRules;
 use crate::response::HttpError;

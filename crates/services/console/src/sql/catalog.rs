@@ -1,10 +1,10 @@
 //! The SQL catalog and the persistent queries, as far as the user may see them.
 
-use super::executor::SqlRequest;
 use crate::UserContext;
 use crate::caller::Caller;
 use crate::json_fields::array_items;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
+use crate::sql_executor::SqlRequest;
 use crate::topics::is_internal_topic;
 use client::TopicMetadata;
 use serde::Serialize;

@@ -1,7 +1,7 @@
 //! The HTTP handlers of consumer instances.
 
 use super::{parse_offsets, parse_partitions};
-use crate::consumers::instances::{ConsumerInstance, CreateConsumerRequest, InstanceKey};
+use crate::consumer_instances::{ConsumerInstance, CreateConsumerRequest, InstanceKey};
 use crate::reply::{ProxyError, Reply, V2_CONTENT_TYPE, V2Result};
 use crate::v2::{V2Request, accepted_format};
 use axum::extract::Path;

@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 /// Idle time after which a consumer instance is dropped.
-pub(super) const IDLE_MAX: Duration = Duration::from_secs(300);
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(300);
 
 /// The limits on the number of consumer instances.
 const CONSUMER_LIMITS: Limits = Limits {
@@ -35,7 +35,7 @@ const DEFAULT_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum bytes of records in one fetch from the brokers. Fetched records are buffered until the HTTP client requests
 /// them.
-pub(super) const FETCH_BYTES_MAX: i32 = 4 * 1024 * 1024;
+pub(crate) const FETCH_BYTES_MAX: i32 = 4 * 1024 * 1024;
 
 /// The accepted consumer settings.
 const CONSUMER_SETTING_NAMES: [&str; 7] = [
@@ -49,24 +49,24 @@ const CONSUMER_SETTING_NAMES: [&str; 7] = [
 ];
 
 /// A request to create a consumer instance.
-pub(super) struct CreateConsumerRequest {
+pub(crate) struct CreateConsumerRequest {
     name: Option<String>,
-    pub(super) settings: ConsumerSettings,
+    pub(crate) settings: ConsumerSettings,
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct ConsumerSettings {
-    pub(super) format: Format,
-    pub(super) start: Start,
+pub(crate) struct ConsumerSettings {
+    pub(crate) format: Format,
+    pub(crate) start: Start,
     /// Whether auto-commit is enabled. If so, each request for records first commits the offsets of the records
     /// returned by earlier requests.
-    pub(super) auto_commit: bool,
+    pub(crate) auto_commit: bool,
     min_bytes: i32,
-    pub(super) wait: Duration,
+    pub(crate) wait: Duration,
 }
 
 impl CreateConsumerRequest {
-    pub(super) fn from_json(body: &Value) -> Result<CreateConsumerRequest, ProxyError> {
+    pub(crate) fn from_json(body: &Value) -> Result<CreateConsumerRequest, ProxyError> {
         check_known_fields(body, &CONSUMER_SETTING_NAMES)?;
 
         let text = |name: &str| body.get(name).and_then(Value::as_str);
@@ -79,7 +79,7 @@ impl CreateConsumerRequest {
 
 impl ConsumerSettings {
     /// Parses the settings in a request body. Numbers and booleans may be given as strings or as JSON values.
-    pub(super) fn from_json(body: &Value) -> Result<ConsumerSettings, ProxyError> {
+    pub(crate) fn from_json(body: &Value) -> Result<ConsumerSettings, ProxyError> {
         let format = match body["format"].as_str() {
             None => Format::Binary,
             Some(name) => {
@@ -126,7 +126,7 @@ impl ConsumerSettings {
         })
     }
 
-    pub(super) fn to_consumer_options(self) -> ConsumerOptions {
+    pub(crate) fn to_consumer_options(self) -> ConsumerOptions {
         ConsumerOptions {
             offset_reset: if self.start == Start::Latest {
                 OffsetResetPolicy::Latest
@@ -161,12 +161,12 @@ fn invalid_setting(name: &str, value: &str, rule: &str) -> ProxyError {
 }
 
 /// The group and the name of a consumer instance.
-pub(super) type InstanceKey = (String, String);
+pub(crate) type InstanceKey = (String, String);
 
 /// What the consumer instances of all users share.
 pub(crate) struct ConsumerBudgets {
-    pub(super) instances: Budget,
-    pub(super) buffered_bytes: Budget,
+    pub(crate) instances: Budget,
+    pub(crate) buffered_bytes: Budget,
 }
 
 impl ConsumerBudgets {
@@ -201,7 +201,7 @@ struct InstanceEntry {
     last_used: Instant,
 }
 
-pub(super) enum ConsumerState {
+pub(crate) enum ConsumerState {
     /// The consumer has no subscription and no assigned partitions.
     Idle,
     /// Manually assigned partitions.
@@ -211,7 +211,7 @@ pub(super) enum ConsumerState {
 }
 
 impl ConsumerState {
-    pub(super) fn topics(&self) -> &[String] {
+    pub(crate) fn topics(&self) -> &[String] {
         match self {
             ConsumerState::Subscribed(_, topics) => topics,
             ConsumerState::Idle | ConsumerState::Assigned(_) => &[],
@@ -219,7 +219,7 @@ impl ConsumerState {
     }
 
     /// Polls until `deadline`. Returns `None` on timeout.
-    pub(super) async fn poll(
+    pub(crate) async fn poll(
         &mut self,
         deadline: Instant,
     ) -> Result<Option<GroupConsumerEvent>, ProxyError> {
@@ -242,7 +242,7 @@ impl ConsumerState {
     }
 
     /// Stops consuming. A group member leaves its group.
-    pub(super) async fn stop(self) -> Result<(), ProxyError> {
+    pub(crate) async fn stop(self) -> Result<(), ProxyError> {
         match self {
             ConsumerState::Subscribed(member, _) => Ok(member.leave().await?),
             ConsumerState::Idle | ConsumerState::Assigned(_) => Ok(()),
@@ -250,32 +250,32 @@ impl ConsumerState {
     }
 }
 
-pub(super) struct ConsumerInstance {
-    pub(super) group: String,
-    pub(super) settings: ConsumerSettings,
-    pub(super) reader: ConsumerState,
+pub(crate) struct ConsumerInstance {
+    pub(crate) group: String,
+    pub(crate) settings: ConsumerSettings,
+    pub(crate) reader: ConsumerState,
     /// The assigned partitions.
-    pub(super) partitions: Vec<TopicPartition>,
+    pub(crate) partitions: Vec<TopicPartition>,
     /// Records that were fetched but not yet returned to the client.
-    pub(super) buffered: VecDeque<BufferedRecord>,
+    pub(crate) buffered: VecDeque<BufferedRecord>,
     /// The offset after the last returned record, by partition.
-    pub(super) read: BTreeMap<TopicPartition, i64>,
+    pub(crate) read: BTreeMap<TopicPartition, i64>,
     /// Charges `buffered` to the user. It is updated by each request for records.
-    pub(super) buffer_memory: Reservation,
+    pub(crate) buffer_memory: Reservation,
     /// Counts the instance against its user's limit.
     _admission: Reservation,
 }
 
 /// A record that was fetched but not yet returned to the client.
-pub(super) struct BufferedRecord {
-    pub(super) topic_partition: TopicPartition,
-    pub(super) offset: i64,
-    pub(super) key: KeyOrValue,
-    pub(super) value: KeyOrValue,
+pub(crate) struct BufferedRecord {
+    pub(crate) topic_partition: TopicPartition,
+    pub(crate) offset: i64,
+    pub(crate) key: KeyOrValue,
+    pub(crate) value: KeyOrValue,
 }
 
 impl BufferedRecord {
-    pub(super) fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let (topic, _) = &self.topic_partition;
 
         size_of::<BufferedRecord>()
@@ -294,7 +294,7 @@ impl ConsumerInstances {
     }
 
     /// Creates an instance that counts against `account`, and returns its name.
-    pub(super) fn create(
+    pub(crate) fn create(
         &self,
         budgets: &ConsumerBudgets,
         account: &Account,
@@ -341,7 +341,7 @@ impl ConsumerInstances {
     }
 
     /// Returns an instance, and restarts its idle time.
-    pub(super) fn get(
+    pub(crate) fn get(
         &self,
         key: &InstanceKey,
     ) -> Result<Arc<Mutex<ConsumerInstance>>, ProxyError> {
@@ -356,7 +356,7 @@ impl ConsumerInstances {
         Ok(Arc::clone(&entry.instance))
     }
 
-    pub(super) fn remove(&self, key: &InstanceKey) {
+    pub(crate) fn remove(&self, key: &InstanceKey) {
         self.instances.lock().remove(key);
     }
 }

@@ -72,13 +72,13 @@ impl ConnectWorkers {
         })
     }
 
-    pub(super) async fn get(&self, path: &str) -> Result<Value, HttpError> {
+    pub(crate) async fn get(&self, path: &str) -> Result<Value, HttpError> {
         self.send(Method::GET, path, None).await
     }
 
     /// Sends a request, and returns the response's JSON, or null if it has no body. A request that is refused because
     /// of a rebalance is repeated. An error may quote the worker's message, which can contain secrets.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &self,
         method: Method,
         path: &str,
@@ -220,7 +220,7 @@ fn parse_response(url: &str, status: u16, body: &[u8]) -> Result<Value, HttpErro
 }
 
 /// Encodes the name of a connector or plugin as one path segment.
-pub(super) fn path_segment(name: &str) -> Result<String, HttpError> {
+pub(crate) fn path_segment(name: &str) -> Result<String, HttpError> {
     // Some servers and proxies decode a path before they resolve its dot segments.
     let has_dot_segment = name
         .split(['/', '\\', ';'])
