@@ -156,6 +156,7 @@ fn execute_plan(
     let started = manager.context.clock.monotonic();
     let handle = &manager.log_dirs[dir];
 
+    // Otherwise a replay after a crash would write the old records into the compacted segments.
     if !plan.release_from_wal(&handle.wal, thread.sleep)? {
         return Ok(CleaningStats::default());
     }
@@ -183,12 +184,14 @@ fn execute_plan(
             None => return Ok(cleaning.stats()),
         }
 
+        // A sleep of zero only checks for shutdown.
         let is_running = (thread.sleep)(Duration::ZERO);
         if !is_running {
             return Ok(cleaning.stats());
         }
     }
 
+    // This leaves idle priority, because other threads may wait for the locks that the next steps hold.
     throttle.before_disk_io();
     partition.set_cleaner_offset(plan, cleaning.cleaned_end_offset());
     handle.mark_partitions_compacted(std::iter::once(&partition.tp));

@@ -144,6 +144,7 @@ impl PartitionRegistry {
             tracing::warn!(partition = %partition.tp, reason, is_replicated, "the replica has lost records");
         }
 
+        // An only replica has no source for a rebuild, so it continues with the records that it has.
         let loss = if is_replicated { loss } else { None };
         self.on_replica_event(&partition.tp, ReplicaEvent::Opened { loss });
         self.inherited_losses.lock().remove(&partition.tp);

@@ -101,6 +101,7 @@ fn try_flush(
     if tasks.probe {
         handle.probe_sync_latency();
     }
+    // This rewrite needs disk space, and a failure would take the log directory offline.
     if tasks.checkpoint_removals && !handle.space_budget.is_full() {
         write_offset_checkpoint(
             manager,

@@ -403,7 +403,7 @@ impl PartitionRegistry {
         };
         drop(lifecycle);
 
-        // That topic is removed before any log is opened.
+        // The state describes a deleted topic of the same name, which is removed before any log is opened.
         if belongs_to_earlier_topic {
             return true;
         }
@@ -476,6 +476,7 @@ impl PartitionRegistry {
         }
 
         let mut renamed = UnsyncedRenames::default();
+        // Defer nothing during startup, which ends by retiring every directory that no partition has opened.
         let mut allowance = if self.strays.is_startup_complete() {
             dirs_per_step
         } else {
@@ -492,6 +493,7 @@ impl PartitionRegistry {
             }
         }
 
+        // A new partition may need the name of a deleted one whose rename was deferred.
         for partition in &to_open {
             self.rename_deleted_dir(&partition.tp, &mut renamed);
         }
@@ -808,6 +810,7 @@ fn apply_mirror_retention(image: &MetadataImage, topic: &str, resolved: &mut Top
     let Some(link) = image.active_mirror_link(topic) else {
         return;
     };
+    // In both cases the topic's configs were set on this cluster, not copied from the source.
     if link.is_reserved || link.has_unknown_configs {
         return;
     }
@@ -815,13 +818,16 @@ fn apply_mirror_retention(image: &MetadataImage, topic: &str, resolved: &mut Top
         return;
     };
 
+    // Take the standby retention out first, so that the check sees only whether the operator has excluded
+    // the retention configs from mirroring.
     let standby_setting = mirror.settings.remove("standby.retention.ms");
     let is_chosen_per_topic = !config::has_source_retention(&mirror.settings);
     if is_chosen_per_topic {
         return;
     }
 
-    // A new standby retention reaches the topic's configs only while the mirror is running and can reach its source.
+    // A new standby retention reaches the topic's configs only while the mirror is running and can reach its
+    // source, so apply it here. Without one, only the source's log start offset deletes records.
     let standby_ms = standby_setting.and_then(|ms| ms.trim().parse::<i64>().ok());
     resolved.retention_ms = match standby_ms {
         Some(ms) if ms > 0 && resolved.retention_ms >= 0 => ms.max(resolved.retention_ms),

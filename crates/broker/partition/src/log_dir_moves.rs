@@ -451,6 +451,7 @@ impl PartitionRegistry {
                 tracing::warn!(path = %leftover.path.display(), %error, "failed to delete a future replica's log");
             }
 
+            // A future log of an earlier topic with the same name says nothing about where this replica belongs.
             if matches!(owner, Ok(PartitionDirOwner::Expected)) {
                 self.request_move(key, &partition, leftover.dir);
             }
@@ -669,6 +670,7 @@ impl LogDirMoveStep<'_> {
         let tp = &self.partition.tp;
         let handle = self.target_dir_handle();
 
+        // Sync most of the copy now, so that little is left to sync under the partition's lock.
         copy.flush()?;
         let (config, log_start) = self.partition.future_log_params();
 

@@ -303,10 +303,12 @@ impl PartitionRegistry {
             Ok(Some(existing)) => Ok(Some(OpenedLog {
                 dir: found.dir,
                 log: existing.log,
+                // A log without a topic ID file gets one in the same steps as a new log.
                 is_new: !existing.has_topic_id,
                 found: Some(found),
             })),
             Ok(None) => {
+                // The directory belongs to an earlier topic of this name, so its rebuild and its losses end here.
                 let event = if is_shortened {
                     ReplicaEvent::Removed
                 } else {
@@ -428,6 +430,7 @@ impl PartitionRegistry {
         // Only committed records are deleted or left to tiered storage, so the high watermark is at least the local log
         // start offset, even if the checkpointed high watermark is lower.
         let high_watermark = checkpointed.max(log.local_start());
+        // `Partition::new` replaces this with the topic's durability.
         let requires_fsync = true;
         let replica = Replica::new(self.node, requires_fsync, log.log_end(), high_watermark)
             .with_disabled_checks(self.disabled_checks.replicas);

@@ -393,6 +393,7 @@ impl LockedPartitionState {
             return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
         }
 
+        // Committed records are acknowledged even if this node has since lost its leadership or its disk.
         if self.replica.high_watermark() >= end {
             return Ok(true);
         }
@@ -401,6 +402,7 @@ impl LockedPartitionState {
             return Err(offline_error(error));
         }
         self.check_exists()?;
+        // Any leader epoch will do, because a re-elected leader can still commit the records.
         self.replica.check_leader_epoch(LeaderEpoch::NONE)?;
         Ok(false)
     }
@@ -584,6 +586,7 @@ impl Partition {
         }
 
         let mut wakeups = state.high_watermark_wakeups(old_high_watermark);
+        // DeleteRecords waits for the log start offsets of the ISR, which may have changed.
         wakeups
             .waiters
             .extend(state.take_waiters(PartitionEvent::Deleted));
@@ -654,8 +657,10 @@ impl Partition {
             return None;
         }
 
+        // A follower may join the ISR only once it has reached this log start offset.
         let log_start = state.log.log_start();
         state.replica.on_log_start(log_start);
+        // Fetch sessions skip idle partitions. Without this update, their followers would seem to lag.
         state.record_waiting_followers();
 
         let before = state.replica.high_watermark();
@@ -859,6 +864,7 @@ pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -
         retention_ms,
         retention_bytes,
         tiered: config.remote_log.is_some(),
+        // Local retention removes only segments that are in tiered storage, so it needs no `delete` policy.
         delete: config.delete || config.remote_log.is_some(),
         is_compacted: config.is_compacted,
         min_cleanable_ratio_ppm: config.min_cleanable_ratio_ppm,

@@ -88,6 +88,8 @@ impl PartitionRegistry {
             }
         }
 
+        // This is the previous run's registration. If one of its log directories is unavailable now, a partition
+        // without a directory may be in there, and must not be created empty.
         let registered_dirs = match image.broker(self.node) {
             Some(broker) => broker.record.log_dirs.as_slice(),
             None => &[],

@@ -245,6 +245,8 @@ impl PartitionRegistry {
     ) {
         let key = partition_key(log.topic_id, tp.partition.0);
         let has_crashed = !log.found.is_clean_shutdown;
+        // The last records of such a log may be newer than its checkpoints and exist nowhere else, so it must
+        // never be deleted automatically.
         if has_crashed && is_only_eligible_replica(self.node, registration) {
             self.lifecycle.lock().set_known_end(tp, KnownEnd::SoleCopy);
         }
@@ -271,6 +273,8 @@ impl PartitionRegistry {
                 LogCondition::Unreadable,
             )
         };
+        // Every new controller needs the report of a leaderless partition for its election. With a leader, the
+        // report only serves to remove this replica from the ISR and the ELR.
         if registration.leader == NodeId::NONE {
             self.log_reports.set_leaderless(report);
         } else if registration.isr.contains(&self.node) || registration.elr.contains(&self.node) {
@@ -302,6 +306,7 @@ impl PartitionRegistry {
         let suffix = self.damaged_suffix(tp, log, first_damaged)?;
         let known_end = self.known_end_of(tp, log);
         let space = match self.repair_space(tp, dir, suffix.bytes, registration) {
+            // Never make space by deleting what may be the only copy of acknowledged records.
             RepairSpace::AfterDeletion
                 if log.may_have_unique_records(known_end, registration.leader_epoch) =>
             {
@@ -493,6 +498,7 @@ impl PartitionRegistry {
         self.preloader.metrics().replicas.repairs.add(1);
         tracing::info!(partition = %partition.tp, "the damaged replica has been rebuilt and is in sync");
 
+        // Keep a quarantine unless the rebuilt log provably has all the records that the old one was known to have.
         for quarantine in quarantines {
             if quarantine
                 .known_end

@@ -84,6 +84,7 @@ impl PartitionRegistry {
             let has_records = partition.log_start_offset() < partition.log_end();
 
             let mut deleted = self.close_partition(&partition);
+            // An empty log is not worth setting aside, so it is always deleted.
             if has_records {
                 deleted.disposal = disposal;
             }
@@ -114,6 +115,7 @@ impl PartitionRegistry {
             }
         }
 
+        // Look the losses up first, because the removal ends the states that record them.
         let losses = self.losses_among(replicas.iter().map(|(tp, _)| tp));
 
         let mut deleted_dirs = Vec::new();
@@ -242,6 +244,7 @@ impl PartitionRegistry {
             self.rename_for_deletion(tp, deleted, RemovalReason::Reassigned, renamed);
         }
 
+        // The replica may return to this log directory, and crash recovery must not replay old records into it.
         if let Err(error) = self.dirs[dir].invalidate_wal(tp, id) {
             self.dirs[dir].report_failure(&error);
         }

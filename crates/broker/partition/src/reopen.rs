@@ -28,6 +28,7 @@ impl ReplicaManager {
                 registry.reopen(key, &partition);
                 changed_topics.push(key.topic_id);
             }
+            // The flags were cleared above, so a log that is still suspended must ask for the next check.
             if partition.is_suspended() {
                 partition.request_reopen();
             }

@@ -261,6 +261,8 @@ impl Scrubber {
         };
 
         if self.pass_job.is_none() {
+            // After a restart, the saved position is in a log that is not finished. Otherwise it is the log whose job
+            // has just ended, or it precedes all logs.
             let from = if is_resuming {
                 Bound::Included(key)
             } else {

@@ -356,6 +356,7 @@ impl PartitionRegistry {
         let Some(image) = image else {
             return StrayAction::Keep(FORGOTTEN_PARTITION);
         };
+        // Absence from the metadata proves nothing, because it may have been restored from an old backup.
         let topic = image.topics().by_id(id);
         let Some(partition) = topic.and_then(|topic| topic.partition(tp.partition.0)) else {
             return StrayAction::Keep(FORGOTTEN_PARTITION);
@@ -370,6 +371,7 @@ impl PartitionRegistry {
             if last_on_disk > Some(partition.leader_epoch) {
                 return StrayAction::Keep("it is newer than the metadata");
             }
+            // This node has replayed the replica's removal, and the directory has no epoch from after that.
             if last_assigned.is_some() && last_on_disk <= last_assigned {
                 return StrayAction::Delete(RemovalReason::Reassigned);
             }
@@ -461,6 +463,7 @@ impl PartitionRegistry {
     pub fn expire_strays(&self, now: Timestamp, uptime: Duration, retention_ms: i64) {
         self.strays.has_unchecked.store(false, Ordering::Relaxed);
 
+        // Require some uptime, so that a node that starts with a wrong clock deletes nothing at once.
         let may_delete = match u64::try_from(retention_ms) {
             Ok(retention_ms) => uptime >= MIN_UPTIME.min(Duration::from_millis(retention_ms)),
             Err(_) => false,

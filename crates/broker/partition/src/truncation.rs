@@ -211,6 +211,7 @@ fn truncate(truncation: &Truncation, offset: Offset, write: CheckpointWriter<'_>
     if after.log_start > before.log_start && partition.is_tiered() {
         names.push(LOG_START);
     }
+    // A restart would apply the old, higher offsets to the records that are appended next.
     if after.high_watermark < before.high_watermark {
         names.push(HIGH_WATERMARK);
     }

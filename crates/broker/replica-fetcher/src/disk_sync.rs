@@ -105,6 +105,7 @@ pub(super) async fn wait_until_synced(
 
     loop {
         let mut group = CommitGroup::default();
+        // Wake only once, when all partitions are done. Those with nothing to sync are counted off below.
         signal.wake_after_notifications(partitions.len());
 
         let mut has_unsynced = false;

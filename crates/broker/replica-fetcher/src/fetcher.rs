@@ -249,6 +249,8 @@ impl Fetcher {
             self.finish_remote_restarts();
 
             let mode = self.next_mode();
+            // The leader takes the offsets of a standard fetch as acknowledgements, so the records must be on disk,
+            // including those that pipelined fetches have left unacknowledged.
             if mode.purpose == FetchPurpose::Standard {
                 self.changed_partitions.extend(&self.pipelined_partitions);
                 self.wait_for_commits().await;
@@ -462,6 +464,7 @@ impl Fetcher {
         let pending = pending.map_err(FetchError::Unencodable)?;
         let series = mode.read_ahead.map(|_| self.start_series(&address));
 
+        // The request is already in flight, so the link stays busy while these steps wait for the disk.
         let listed = to_fetch.iter().map(|(key, _)| key);
         if mode.purpose == FetchPurpose::RecordsOnly {
             self.sync_and_acknowledge(&address, listed.clone()).await;
@@ -534,6 +537,7 @@ impl Fetcher {
             code => return Err(code.unwrap_or(ErrorCode::UnknownServerError)),
         }
 
+        // Epoch 0 is a full fetch, whose response shows whether the leader has created a session.
         if self.session.epoch == 0 {
             self.session.is_denied = response.session_id == 0;
             self.session.leader_support =
@@ -550,6 +554,8 @@ impl Fetcher {
             }
         }
 
+        // Without a session, the next request must list all partitions again. The leader fills its response in
+        // request order, so rotate them, or the later ones could starve.
         if self.session.id == 0 {
             self.rotate_partitions(response);
             self.reset_session();
@@ -673,6 +679,8 @@ impl Fetcher {
             position.log_end
         };
 
+        // A leader reports that all epochs of its deleted segments end at its log start offset, so a match at
+        // that offset says nothing about the records below it.
         if common_end == leader_start {
             // The leader of a mirrored partition can replace its whole log, so even an in-sync replica may differ below
             // it.
@@ -737,6 +745,7 @@ impl Fetcher {
             return Some(FetchOutcome::DiskFull);
         }
         if has_records {
+            // A log start offset inside a batch cannot be recovered from the log, so it needs a checkpoint.
             let contains_log_start =
                 BatchHeader::parse(bytes).is_ok_and(|first| first.base_offset < position.log_start);
             return Some(FetchOutcome::Appended {

@@ -155,6 +155,7 @@ async fn try_to_patch(
     let image = deps.context.image();
     let mut sources = registration.replicas.clone();
     sources.retain(|node| *node != deps.context.node_id && image.is_alive(*node));
+    // Try the in-sync replicas first.
     sources.sort_by_key(|node| !registration.isr.contains(node));
 
     let mut in_sync_outcomes = Vec::new();
@@ -165,6 +166,7 @@ async fn try_to_patch(
                 deps.replica_manager.partitions.on_patched(partition);
                 return RepairAttempt::Patched;
             }
+            // An out-of-sync replica may just lack the batch, so its failure is no reason for a rebuild.
             Some(outcome) if registration.isr.contains(&source) => in_sync_outcomes.push(outcome),
             Some(_) | None => {}
         }

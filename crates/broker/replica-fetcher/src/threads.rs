@@ -42,11 +42,13 @@ impl FetcherJob {
                 .unwrap_or_else(|| Arc::clone(shared))
         };
 
+        // The shared transport runs on the first thread's event loop, so only a fetcher there uses it.
         let fetches = if is_first_thread && self.index == 0 {
             Arc::clone(shared)
         } else {
             new_pool(self.index)
         };
+        // Pools that send to the same leader need distinct indexes, and the lower ones are taken by fetches.
         let acknowledgements = new_pool(MAX_FETCHERS_PER_LEADER + self.index);
 
         let fetcher = Fetcher::new(

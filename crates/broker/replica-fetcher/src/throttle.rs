@@ -132,6 +132,7 @@ impl ReplicationThrottle {
             .topics()
             .by_name(&partition.topic)?
             .partition(partition.partition.0)?;
+        // An in-sync replica is never throttled, or acks=all would wait for the throttle.
         if registration.isr.contains(&follower) {
             return None;
         }

@@ -106,6 +106,7 @@ impl CommitBatchingPolicy {
             self.grace_rounds_left = self.grace_rounds_left.saturating_sub(1);
             return None;
         }
+        // A single request has no others to share a round with.
         if waited <= 1 {
             return None;
         }

@@ -287,6 +287,7 @@ impl FetchSession {
             self.add_partition(key, partition);
         }
 
+        // Another follower identity, isolation level or ACL version can change the response of an idle partition.
         if self.context != request.context {
             self.context = request.context;
             self.active = self.tokens.values().copied().collect();

@@ -240,6 +240,7 @@ impl PeerReplicas {
             }
         }
 
+        // The slow followers were chosen for the previous ISR. The next ISR check chooses them again.
         for progress in &mut self.progress {
             progress.is_awaited = false;
         }
@@ -855,6 +856,7 @@ impl Replica {
         lag_max_ms: i64,
         serves: impl Fn(FollowerIdentity) -> bool,
     ) -> bool {
+        // A follower that cannot store records would block commits, so do not wait for it to lag.
         if progress.is_paused {
             return false;
         }
@@ -1011,6 +1013,8 @@ impl Replica {
             }
         }
 
+        // A slow follower might never reach a moving high watermark, and so never rejoin the ISR. See
+        // docs/rfcs/0008-slow-replicas.md.
         let is_alone_in_isr = peers.isr.len() == 1;
         if is_alone_in_isr {
             for progress in peers.progress.iter().filter(|progress| progress.is_awaited) {

@@ -142,6 +142,7 @@ impl Node {
             Arc::default(),
         ));
 
+        // Start this before the logs are opened, so that it can report the progress of their recovery.
         let monitored_node = Arc::new(MonitoredNode::new(Arc::clone(&progress)));
         let metrics_server = metrics_http::start_metrics_listener(
             &config.metrics_listen,
@@ -187,6 +188,7 @@ impl Node {
         // Return unused memory to the operating system, because startup allocates a lot that is not needed afterward.
         (environment.release_memory)(true);
 
+        // The quorum's only voter was registered and unfenced while it was built.
         if !is_cluster {
             node.broker.context.ready.store(true, Ordering::Release);
         }
@@ -502,6 +504,7 @@ impl Node {
         }
         self.stop_cleaners();
 
+        // `true` also writes the repeat counts whose deduplication window has not ended.
         let log_dirs = &self.broker.replica_manager.log_dirs;
         self.broker.authorization.audit.flush(true, log_dirs);
     }

@@ -262,6 +262,7 @@ impl Partition {
 
         match self.append(&batch, ACKS_ALL, CommitRequester::Caller, check, now) {
             Ok(written) => Ok(written.required_offset),
+            // The earlier copy of the marker may not be committed yet.
             Err(_) if is_repeated => Ok(self.uncommitted_end_offset()),
             // A mirrored log has no records of local transactions. An error would make the coordinator retry forever.
             Err(error) if error.code == ErrorCode::PolicyViolation => Ok(None),
@@ -331,6 +332,7 @@ impl Partition {
         };
 
         if appended.is_duplicate {
+            // The retry waits for the original records, which count as lost if their offset has another epoch.
             let original_epoch = state
                 .log
                 .epochs()
@@ -345,6 +347,7 @@ impl Partition {
         // Do not notify the high watermark listener here, because it reads the high watermark itself after each of its
         // appends.
         let mut woken = state.record_append(end);
+        // While commit batching delays the next round, the followers are woken when that delay ends.
         if !state.is_delaying_commit() {
             woken.extend(state.take_follower_waiters());
         }

@@ -42,6 +42,7 @@ impl LockedPartitionState {
             let end = TransactionEnd {
                 transaction: (id, producer.epoch),
                 outcome: TransactionOutcome::Abort,
+                // The coordinator epoch is -1 until the producer's first marker.
                 coordinator_epoch: producer.coordinator_epoch.max(0),
             };
             let batch = end_batch(end, time);

@@ -198,6 +198,7 @@ impl Partition {
         state.check_is_follower(epoch)?;
 
         let log_end = state.log.log_end();
+        // Producer state counts too, because it can hold an open transaction whose marker the leader has removed.
         let is_empty = state.log.log_start() >= log_end && state.log.producers().is_empty();
         let is_log_usable =
             state

@@ -154,6 +154,7 @@ impl Partition {
             Some((_, end)) => end,
             None => log_end,
         };
+        // The logs agree only as far as both have records of the shared epoch (KIP-101).
         let to = local_end.min(leader_end);
         state.log.prepare_truncation(to);
 
@@ -250,6 +251,7 @@ impl Partition {
         }
 
         let end = state.log.log_end();
+        // A future log that has copied truncated records is stale. Clearing its end offset restarts the move.
         state.future_log_end.take_if(|copied| **copied > end);
         state.requested_log_start = state.requested_log_start.min(end);
         update_replica(&mut state.replica, end);

@@ -165,10 +165,12 @@ impl Partition {
         copy.promote_future_replica(&mut state.log, dir, wal, destination.topic_id);
         let mut old = std::mem::replace(&mut state.log, copy);
         state.future_log_end = None;
+        // The partition may be queued for a sync in the old log directory, but not in the new one.
         state.commit_queue_status = super::CommitQueueStatus::NotQueued;
         self.dir_context.store(destination.context);
 
         let before = state.replica.high_watermark();
+        // The whole copy was synced above.
         state.replica.on_durable(log_end);
         let mut wakeups = state.high_watermark_wakeups(before);
         wakeups

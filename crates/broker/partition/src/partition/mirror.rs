@@ -318,6 +318,7 @@ impl Partition {
             };
             let end = TransactionEnd {
                 transaction: (id, producer.epoch),
+                // The coordinator epoch is -1 until the producer's first marker.
                 coordinator_epoch: producer.coordinator_epoch.max(0),
                 outcome,
             };

@@ -214,6 +214,7 @@ impl LockedPartitionState {
 
         let mut wakeups = self.high_watermark_wakeups(old_high_watermark);
         wakeups.waiters.extend(sessions);
+        // DeleteRecords requests wait for the followers' log start offsets.
         if has_new_log_start {
             wakeups
                 .waiters
@@ -333,6 +334,7 @@ impl super::PartitionGuard<'_> {
             }
         }
 
+        // The caller has ruled out a read at the end of the log, so an empty slice means that no batch fit.
         outcome.has_omitted_records = slice.len == 0;
         outcome.slice = (slice.len > 0).then_some(slice);
         Ok(())
@@ -484,6 +486,7 @@ impl LockedPartitionState {
             && !has_pending_records
             && follower.is_none_or(|node| self.replica.is_fully_caught_up(node));
 
+        // An idle reader needs a waiter too, because it skips this partition until a change is reported.
         let is_waiting = outcome.len() < watch.bytes_wanted;
         if is_waiting || outcome.is_idle {
             let event = match follower {
@@ -493,6 +496,7 @@ impl LockedPartitionState {
             self.add_fetch_waiter(EventWaiter::new(watch.signal, event, Some(watch.token)));
         }
 
+        // The consumer may be waiting for records whose sync was deferred because no producer waits for them.
         let is_consumer_waiting = is_waiting && follower.is_none();
         if is_consumer_waiting {
             self.raise_commit_urgency(CommitQueueStatus::Immediate)
@@ -697,6 +701,7 @@ impl Partition {
 
         // The fetch offset counts as follower progress only if the follower's log is a prefix of this one.
         let is_prefix = diverging.is_none() && request.offset <= state.log.log_end();
+        // Count the waiting requests first, because the follower's progress may commit some of them.
         let waited = state.commit_waiters.len();
         let wakeups = match request.follower {
             Some(follower) if is_prefix => state.record_follower_fetch(follower, request.offset),
@@ -704,6 +709,7 @@ impl Partition {
         };
         self.start_commit_delay(&mut state, waited);
 
+        // A follower may join the ISR only once it has reached this log start offset.
         let log_start = state.log.log_start();
         state.replica.on_log_start(log_start);
 

@@ -188,6 +188,7 @@ impl Partition {
         state.log.keep_uploaded_segments(!may_delete_local);
         state.are_remote_segments_known = true;
 
+        // Start one offset early: `truncation_limit` also needs a segment that ends where the local log starts.
         let overlapping = remote.covering_segments(local_start.plus(-1).max(old_start), &epochs);
         state.rare_mut().remote_segment_ends = overlapping
             .iter()

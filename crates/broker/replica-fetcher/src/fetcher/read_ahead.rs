@@ -72,6 +72,7 @@ impl Fetcher {
     }
 
     fn probe_round_trip(&mut self) {
+        // The callback of a probe holds the only other reference.
         let is_in_flight = Arc::strong_count(&self.probe.round_trips) > 1;
         let is_recent = self
             .probe

@@ -80,6 +80,7 @@ impl Fetcher {
 
         match self.start_download(key, partition, leader_epoch).await {
             Ok(restart) => {
+                // This only leaves the session. `pending_restart` keeps the partition out until the download ends.
                 self.pause(key, Duration::ZERO);
                 if let Some(followed) = self.partitions.get_mut(&key) {
                     followed.pending_restart = Some(restart);

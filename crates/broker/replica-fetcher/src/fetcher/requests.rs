@@ -83,6 +83,7 @@ impl Fetcher {
         epoch: i32,
         max_wait: Duration,
     ) -> FetchRequest<'static> {
+        // The fetches that a series has in flight share the size limit of one response.
         let bytes_max = match mode.read_ahead {
             Some(_) => self.response_limit.bytes().div_ceil(READ_AHEAD_DEPTH),
             None => self.response_limit.bytes(),
@@ -112,6 +113,7 @@ impl Fetcher {
         to_fetch: &[(TopicIdPartition, FetchPosition)],
         mode: FetchMode,
     ) -> FetchRequest<'static> {
+        // Do not wait at the leader while other partitions need the next request to join the session.
         let max_wait = if self.has_more_to_add {
             Duration::ZERO
         } else {
@@ -121,6 +123,7 @@ impl Fetcher {
         let mut request = self.session_request(mode, self.session.epoch, max_wait);
         request.topics = self.fetch_topics(to_fetch);
 
+        // A full fetch starts a new session, which has nothing to forget.
         let forgotten = std::mem::take(&mut self.forgotten_partitions);
         let is_incremental = self.session.epoch != 0;
         if is_incremental {

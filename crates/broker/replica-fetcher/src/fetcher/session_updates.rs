@@ -47,6 +47,7 @@ impl Fetcher {
         } else {
             std::mem::take(&mut self.pipelined_partitions)
         };
+        // Without a session, partitions cannot be added over several requests: each must list them all.
         let additions_left = if self.session.is_denied {
             MAX_LISTED_PARTITIONS
         } else {
@@ -87,6 +88,7 @@ impl Fetcher {
         let Some(followed) = self.partitions.get_mut(&key) else {
             return ChangeStatus::Handled;
         };
+        // `finish_remote_restarts` marks the partition as changed again when its download ends.
         if followed.pending_restart.is_some() {
             return ChangeStatus::Handled;
         }
@@ -111,6 +113,7 @@ impl Fetcher {
             }
             return ChangeStatus::Handled;
         };
+        // A pipelined fetch acknowledges nothing, so it can start after records that are not on disk yet.
         if updates.is_pipelined {
             position.next = position.log_end;
         }

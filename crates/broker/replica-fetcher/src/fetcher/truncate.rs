@@ -68,6 +68,7 @@ impl Fetcher {
         } else if local.log_end < leader_start {
             Some(TruncationTarget::Restart(leader_start))
         } else {
+            // The offset is within the leader's range by now, so the next fetch can simply repeat it.
             None
         }
     }

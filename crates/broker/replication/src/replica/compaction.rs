@@ -66,6 +66,7 @@ impl Replica {
             return Offset::ZERO;
         };
 
+        // Wait for all assigned replicas, in sync or not. One that missed a tombstone would keep its record.
         if self.is_leader() {
             return match self.slowest_follower() {
                 Some((_, end)) => end.min(self.high_watermark),

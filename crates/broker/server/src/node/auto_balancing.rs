@@ -85,6 +85,7 @@ impl LoadReporter {
         if now >= self.next_move_at && !partitions.has_pending_moves() {
             dirs.start_relieving_move(broker);
         }
+        // A move frees its space only after the deletion delay. A plan before that would move too much.
         if partitions.has_pending_moves() {
             self.next_move_at = settings.space_freed_at(now);
         }
@@ -304,6 +305,7 @@ impl BalancerTask {
 
         let settings = current_settings(context);
         let output = balancer.step(context.clock.monotonic(), &image, &settings, reports);
+        // A disabled balancer is dropped only now, because its last step cancels its moves.
         if !settings.is_enabled {
             self.balancer = None;
         }

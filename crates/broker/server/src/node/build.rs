@@ -198,6 +198,7 @@ fn assemble_node(
     )?;
 
     let registration = build_registration(config, &dirs, &addresses, incarnation);
+    // The only voter is its own controller. Any other node registers later, from its heartbeat thread.
     let (epoch, stage) = if is_cluster {
         (BrokerEpoch::NONE, lifecycle_stage::STARTING)
     } else {

@@ -149,6 +149,7 @@ impl LockedLogDirs {
     fn add_partition_dirs(&mut self, dir_index: usize, dir: &LogDir, state: &LogDirState) {
         for (name, partition) in &state.partitions {
             match partition {
+                // The quorum opens the metadata log itself.
                 PartitionDir::Live(_) if name == METADATA_DIR => {}
                 PartitionDir::Live(tp) if !is_canonical_dir_name(name, tp) => {
                     tracing::warn!(name, dir = %dir.path().display(), "ignoring a directory that does not belong to a partition");
@@ -205,6 +206,7 @@ impl LockedLogDirs {
             }
         }
 
+        // Checkpoint entries have no topic IDs, so a new topic of the same name would inherit the stale ones.
         for OffsetCheckpoint(offsets) in [
             &state.recovery_points,
             &state.high_watermarks,

@@ -81,6 +81,7 @@ impl DiskReporter {
             self.log_changes(&previous, directory, handle);
 
             if registration.is_demoted(directory, DemotionReason::SlowDisk) {
+                // Only a measured sync ends the demotion, and the directory may have no traffic.
                 handle.flusher.request_probe();
                 self.maybe_resign(&broker.context, &image, handle, now);
             }
@@ -98,6 +99,7 @@ impl DiskReporter {
     }
 
     fn take_due_report(&mut self, broker: &Broker, now: MonotonicTime) -> Option<DiskReport> {
+        // The task that sends a report holds the other reference until it has a response.
         if Arc::strong_count(&self.in_flight) > 1 {
             return None;
         }

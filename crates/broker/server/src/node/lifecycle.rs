@@ -399,6 +399,8 @@ impl BrokerLifecycle {
         self.reported_offline_dir_count = offline.len();
         self.reported_metadata_offset = request.current_metadata_offset;
 
+        // Listen before a heartbeat can unfence the broker, which needs the metadata up to its own registration.
+        // The broker epoch is the offset of that record.
         // The controller takes a refused connection to an unfenced broker as a sign that its process has exited.
         let can_unfence = request.current_metadata_offset >= request.broker_epoch;
         if can_unfence && let Err(error) = self.listeners.listen() {

@@ -32,6 +32,7 @@ pub(crate) async fn render_all(broker: &Arc<Broker>, services: &[ServiceStatus])
         usize::try_from(context.config.get(keys::THALWEG_METRICS_SERIES_MAX)).unwrap_or(0);
     let mut out = PrometheusWriter::new(series_max);
 
+    // The order matters: once `series_max` is reached, the later series are omitted.
     process::write_process_metrics(&mut out);
     process::write_service_metrics(services, &mut out);
     health::write_health_metrics(broker, &mut out);

@@ -68,6 +68,7 @@ impl Node {
         controller_listeners.start_accepting()?;
 
         let mut listeners = self.start_event_loops("loop", client_loops, for_clients, &shutdown)?;
+        // The quorum's only voter is already unfenced. Other brokers open these from their heartbeat thread.
         if self.broker.context.was_ever_unfenced() {
             listeners.start_accepting()?;
         }
@@ -106,6 +107,7 @@ impl Node {
             let thread_name = format!("{name}-{loop_index}");
             let loop_name = thread_name.clone();
             let body = move |broker: &Arc<Broker>| {
+                // Standard error can block, which must not delay heartbeats or votes.
                 if name == CONTROLLER_LOOP_NAME {
                     telemetry::enable_nonblocking_logging();
                 }
@@ -451,6 +453,7 @@ impl Node {
 
         let body = self.tick_loop(move |_| {
             let _panic_guard = broker.context.halt.panic_guard("the heartbeat thread");
+            // Standard error can block, which must not delay heartbeats.
             telemetry::enable_nonblocking_logging();
 
             heartbeat.tick(broker.context.clock.monotonic());

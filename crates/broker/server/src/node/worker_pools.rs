@@ -26,6 +26,7 @@ impl Node {
             keys::GROUP_COORDINATOR_THREADS,
             &coordinators.groups,
         );
+        // The transaction coordinator has no config of its own for this.
         self.start_loaders(
             "txn-loader",
             keys::GROUP_COORDINATOR_THREADS,

@@ -97,6 +97,8 @@ impl MetadataDerivedSettings {
             let topics = image.config_resources(TOPIC_CONFIGS);
             self.authorization.on_topic_configs_update(image, topics);
         } else if !changes.configs.is_empty() || !changes.topic_layouts.is_empty() {
+            // A created or deleted topic counts even without a config change, because the call also reloads
+            // the topics that already have derived ACLs.
             let topics = changes
                 .configs
                 .iter()
@@ -128,6 +130,7 @@ impl MetadataDerivedSettings {
                 .set_slow_threshold_ms(slow_threshold_ms);
         }
 
+        // The limits include the other brokers' hosts, which may connect beyond `max.connections`.
         if has_new_broker_configs || changes.quotas || !changes.brokers.is_empty() {
             match connection_limits(config, image) {
                 Ok(limits) => self.quotas.set_limits(limits),

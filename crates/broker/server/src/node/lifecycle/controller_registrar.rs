@@ -53,6 +53,7 @@ impl ControllerRegistrar {
                 return;
             }
 
+            // A registration with one of this node's listeners is from its previous process, not from another node.
             if let Some(endpoint) = registered.end_points.first()
                 && !has_listener(request, &endpoint.host, endpoint.port)
             {

@@ -28,6 +28,7 @@ pub(super) async fn write_local_group_metrics(
         .take(max_partitions)
         .collect();
 
+    // Exact record timestamps take too long to look up for all groups.
     lag::compute_lag(&broker.coordinators, &mut partitions, false).await;
     partitions.sort_by(|left, right| {
         (&left.group, &left.topic, left.partition).cmp(&(
