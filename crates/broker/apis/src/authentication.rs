@@ -244,6 +244,7 @@ impl Authentication {
             current.update_from(new);
         }
 
+        // The new validators have not fetched their provider's keys yet, and would reject every token until they do.
         let previous_listeners = self.listeners.load();
         for (name, listener) in &loaded.listeners {
             if let Some(validator) = listener.oauth_validator()
@@ -636,6 +637,7 @@ fn outbound_security(
     let security = ClientSecurity::read_for_node(&value, move |settings| {
         let settings = settings.starting_with(files);
 
+        // A standalone node has no peers that must keep trusting a renewed certificate.
         if is_standalone {
             settings
         } else {

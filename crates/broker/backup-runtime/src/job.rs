@@ -117,10 +117,12 @@ impl BackupJob<'_> {
         let stored_chunks = self.store.list(&backup::records_dir(instance)).await?;
         backup.inherit(previous, &stored_chunks);
 
+        // Offsets come before records, so that an application repeats work after a restore instead of skipping it.
         self.read_groups(&mut backup).await;
         let truncated = self.store_records(name, &mut backup).await;
         self.mark_running_applications(&mut backup).await;
 
+        // This retains the previous backup, which still has the lost records.
         if let Some(partition) = truncated
             && let Some(previous_name) = previous_name
         {

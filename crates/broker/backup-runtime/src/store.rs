@@ -106,6 +106,7 @@ impl BackupStore {
             old.iter().partition(|name| pinned.contains(&name.id));
         let used_chunks = self.chunks_used_by(retained.iter().chain(kept)).await?;
 
+        // The backups go before their chunks, so that a failure in between leaves no backup that lacks records.
         let expired_keys = expired.iter().map(|name| self.full_key(&name.key()));
         self.objects.delete_objects(expired_keys).await?;
 

@@ -294,6 +294,7 @@ impl PartitionBackup {
             .copy
             .chunks
             .split_at_checked(self.copy.full_copy_chunks)?;
+        // A log without new records has no tombstone that the copy could miss, whatever the copy's age.
         let is_unchanged = increments.is_empty() && last.end_offset == self.high_watermark;
         if is_unchanged {
             return Some(last.end_offset);
@@ -428,6 +429,7 @@ fn capture_topic(
         .map_err(|error| format!("topic {name}: {error}"))?;
 
     let partitions = || topic.partitions_from(0).map(|(_, partition)| partition);
+    // Replicas that a reassignment is adding do not count toward the replication factor.
     let replica_count = partitions()
         .map(|partition| partition.replicas.len() - partition.adding.len())
         .max()

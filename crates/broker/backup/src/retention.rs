@@ -108,6 +108,7 @@ impl Expiry {
             .fold(0, u64::saturating_add);
         let mut surplus_bytes = match u64::try_from(config.retention_bytes) {
             Ok(limit) => total_bytes.saturating_sub(limit),
+            // A negative limit means that there is none.
             Err(_) => 0,
         };
 
@@ -243,6 +244,7 @@ impl TopicBackup {
             return Ok(());
         }
 
+        // A local limit can default to the limit of the whole log, so lifting that one may have lifted it too.
         if before.local_retention_ms != after.local_retention_ms {
             let limit = before.local_retention_ms.to_string();
             self.configs.insert(LOCAL_RETENTION_MS.into(), limit);

@@ -151,6 +151,7 @@ impl LocalIdentity {
         }
         let address = &metadata.source_address;
 
+        // Two clusters can have the same ID. This one is recognized by its state topic's ID or its addresses.
         let state_topic = metadata.topics.get(MIRROR_STATE_TOPIC);
         if state_topic.is_some_and(|topic| Some(topic.id) == self.state_topic_id) {
             return Err(
@@ -267,6 +268,7 @@ impl Cluster {
             }
         }
 
+        // The address may lead to another cluster by now.
         self.check_id()?;
         result
     }

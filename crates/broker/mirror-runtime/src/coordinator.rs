@@ -259,9 +259,11 @@ impl MirrorTask {
     /// Returns the time until the next cycle. A large mirror spends at most half its time in cycles.
     fn pause_after(&self, cycle_duration: Duration) -> Duration {
         let state = self.mirror.state;
+        // Each step of a cutover takes a cycle.
         if matches!(state, MirrorState::FailingOver | MirrorState::Stopping) {
             return TICK;
         }
+        // The change is not in the metadata that this cycle has used, so only the next one can act on it.
         if self.topics.has_changed {
             return TICK * 2;
         }
@@ -343,6 +345,7 @@ impl MirrorTask {
     /// Adopts the mirror's definition in `image`, if it has changed.
     fn reload_mirror(&mut self, image: &MetadataImage) -> Result<(), MirrorError> {
         let mirror = match image.mirror(&self.mirror.name) {
+            // A mirror that was created again under the same name has another ID, and a task of its own.
             Some(mirror) if mirror.id == self.mirror.id => mirror,
             _ => return Err("the mirror was deleted".into()),
         };
@@ -382,6 +385,7 @@ impl MirrorTask {
             biased;
             sample = self.sync_with_source(image) => sample,
             () = changed(&manager, &mirror) => return ControlFlow::Break(()),
+            // A failover takes one last sample in case the source is still running, but does not wait for it.
             () = tokio::time::sleep(LAST_SAMPLE_TIMEOUT), if is_failing_over => {
                 Err("it did not respond in time".into())
             }
@@ -392,6 +396,7 @@ impl MirrorTask {
             self.source = None;
             problems.insert(0, format!("cannot read the source: {error}"));
         } else {
+            // The report of a failover includes the problems at the last contact with the source.
             self.core.stored.last_problems = problems.iter().take(MAX_MESSAGES).cloned().collect();
         }
 
@@ -562,6 +567,7 @@ impl MirrorTask {
         image: &MetadataImage,
         has_synced_groups: bool,
     ) -> Result<(), MirrorError> {
+        // A topic becomes writable only after its groups' offsets are committed, because applications start from them.
         let stopping_blockers = if !self.has_stopping_topics() {
             Vec::new()
         } else if has_synced_groups {
@@ -591,12 +597,14 @@ impl MirrorTask {
             return Ok(());
         }
 
+        // Store where each partition ends before the state advances, so that a new coordinator uses the same offsets.
         if self.mirror.state != MirrorState::Stopping {
             self.core.plan_cutover(&self.mirror);
             self.note_verification_warnings();
             self.store().await?;
         }
 
+        // A request without topics advances the cutover.
         self.send_to_controller(Vec::new()).await?;
         let _timed_out =
             tokio::time::timeout(LOCAL_TIMEOUT, changed(&self.manager, &self.mirror)).await;
@@ -678,6 +686,7 @@ impl MirrorTask {
             .map(|(topic, _)| &**topic.name())
             .collect();
         let mut progress = self.core.progress(now, &self.mirror, &read_only);
+        // The operator revokes access at the source on seeing a fence, so report only one that has been stored.
         if let Some((stored, _)) = &self.last_stored {
             progress.acl_fence = stored.acl_fence.clone().into();
         }

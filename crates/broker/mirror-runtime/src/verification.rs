@@ -410,6 +410,7 @@ impl Verification {
         for (name, stage) in stages {
             match stage {
                 TopicStage::Mirrored => planner.check_configs(name, &source.topics[name], report),
+                // After a cutover, the configs no longer follow the source's.
                 TopicStage::CutOver => report.count_skipped(MirrorCheck::Configs, 1),
             }
         }
@@ -429,6 +430,7 @@ impl Verification {
             Ok(log) => log,
             Err(error) => {
                 let is_denied = error.code() == Some(ErrorCode::TopicAuthorizationFailed);
+                // The mirror needs access to the source's schemas only if it copies them.
                 let severity = if is_denied && !is_copied {
                     Severity::Warning
                 } else {

@@ -138,6 +138,7 @@ impl RemoteLogManager {
 
         self.update_partition(key, &partition);
         let uploaded_end_offset = partition.remote_end_offset().0.max(log_start_offset);
+        // Only closed segments are uploaded.
         if partition.is_tiered() && uploaded_end_offset < requested.upload_offset {
             partition.roll_below(Offset(requested.upload_offset))?;
         }
@@ -211,6 +212,7 @@ impl RemoteLogManager {
             checkpoint_recovery_point(manager, partition)
         })?;
 
+        // The local segments do not show the log start offset, so a restart needs the checkpoint.
         if log_start > Offset::ZERO {
             let flusher = &manager.log_dirs[partition.log_dir_index()].flusher;
             let is_checkpointed = flusher.request_log_start_checkpoint().await == Ok(true);

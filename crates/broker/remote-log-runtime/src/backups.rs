@@ -263,6 +263,7 @@ impl Coordinator {
         let summary = summarize(name, &backup);
         log_backup(&summary, &backup.losses);
 
+        // Keep the backups that have data which the new one lacks, and those that a restore is reading.
         let mut pinned = backup.pinned_backups();
         pinned.extend(backup::backups_being_restored(&context.image()));
         drop(backup);

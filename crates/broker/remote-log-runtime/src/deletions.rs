@@ -119,6 +119,7 @@ impl TieringWorker {
         let Some(partition) = self.led_partition(key) else {
             return Ok(());
         };
+        // The local log is still empty, so it cannot show which remote segments are needed.
         if partition.is_awaiting_remote_state() {
             return Ok(());
         }
@@ -342,10 +343,12 @@ impl TieringWorker {
 
         let mut deleted = Vec::new();
         for (&key, (_, log)) in &cache.logs {
+            // A restored topic may still have to adopt the deleted topic's segments.
             if topic_exists(key.topic_id) || being_restored.contains(&key.topic_id) {
                 continue;
             }
 
+            // A topic can also be absent because recovered metadata has forgotten it (RFC 0007). Its segments stay.
             let deleted_at = log.topic_deleted_at();
             if deleted_at.is_none()
                 && self

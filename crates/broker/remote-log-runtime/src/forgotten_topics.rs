@@ -30,10 +30,12 @@ impl ForgottenTopics {
         stored: &BTreeSet<Uuid>,
         exists: impl Fn(Uuid) -> bool,
     ) -> Vec<Uuid> {
+        // A topic that was seen before the latest recovery may have been forgotten by it.
         if recoveries != self.recoveries {
             self.recoveries = recoveries;
             self.topics.clear();
         }
+        // Metadata that was never recovered has forgotten nothing.
         if recoveries == 0 {
             return Vec::new();
         }

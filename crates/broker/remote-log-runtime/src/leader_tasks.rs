@@ -328,6 +328,7 @@ impl TieringWorker {
         key: TopicIdPartition,
         partition: &Arc<Partition>,
     ) -> Result<bool, TieringError> {
+        // A plan from partly loaded metadata would not know all of the partition's remote segments.
         if !self.remote_logs.metadata_cache.lock().is_complete(key) {
             return Ok(false);
         }

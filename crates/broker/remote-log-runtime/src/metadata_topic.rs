@@ -250,6 +250,7 @@ async fn poll_once(
         return;
     };
 
+    // The topic no longer has this reader's position, so the cache no longer matches its records.
     if error.code() == Some(ErrorCode::OffsetOutOfRange) {
         remote_logs.mark_metadata_outdated();
     }
@@ -436,6 +437,7 @@ fn apply_entries(
         }
     }
 
+    // Writers act on their events as soon as this offset passes them, so it advances last.
     remote_logs.consumed_offsets.update(|read_to| {
         read_to.insert(records.partition, Offset(records.next_offset()));
     });

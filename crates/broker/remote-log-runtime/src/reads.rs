@@ -273,6 +273,7 @@ impl RemoteLogManager {
             .await;
         let mut records = self.observe_read(&source, records)?;
 
+        // The segment's records after `end` were truncated from the log, or are not visible to this reader yet.
         let end = end.min(visible_end);
         if end < source.segment.end_offset() {
             records.truncate_to_offset(end);
@@ -321,6 +322,7 @@ impl RemoteLogManager {
             entries.retain(|entry| entry.last_offset < end);
             aborted.extend(entries);
 
+            // If the segment has truncated markers, one of those may have ended the search, so it continues.
             if has_found_all && end == source.segment.end_offset() {
                 return Ok(aborted);
             }
@@ -348,6 +350,7 @@ impl RemoteLogManager {
         let covered_to = segments.last().map_or(start, |last| last.end);
 
         for ReadableSegment { source, end } in segments {
+            // The caller searches the local log.
             if source.segment.first_offset >= local_start {
                 break;
             }
@@ -359,6 +362,7 @@ impl RemoteLogManager {
                 .reader
                 .find_time(&source, time, start, record_bytes_max)
                 .await;
+            // The segment's records from `end` on were truncated from the log.
             if let Some(record) = self.observe_read(&source, result)?
                 && record.offset < end
             {
@@ -370,6 +374,7 @@ impl RemoteLogManager {
             }
         }
 
+        // The record may be in the gap before the local log, so a match there could be too late.
         if covered_to < local_start {
             Err(missing_segment_error(covered_to))
         } else {

@@ -91,6 +91,8 @@ impl TieringWorker {
                 }));
             }
 
+            // A segment is also missing if this node uses the wrong store. Give it up only if the store proves that the
+            // metadata is outdated, or if the operator has asked for the deletion.
             let is_newest = position == 0;
             if is_newest && !partition.should_delete_remote() {
                 self.check_metadata_is_outdated(source).await?;
@@ -102,6 +104,7 @@ impl TieringWorker {
             );
         }
 
+        // All segments are lost. The log still starts after them, so that their offsets are not reused.
         let end = newest.segment.end_offset();
         let state = RemoteLogAuxState {
             epochs: NO_EPOCHS.into(),

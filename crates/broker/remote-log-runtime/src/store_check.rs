@@ -114,6 +114,7 @@ pub(super) async fn run_store_checks(
         has_passed = true;
 
         let next_check = Instant::now() + CHECK_INTERVAL;
+        // Every failed upload, read or deletion requests a check, so limit how often they run.
         tokio::time::sleep(MIN_CHECK_INTERVAL).await;
         // A request and the timeout both lead to the next check.
         let _timed_out =

@@ -71,6 +71,7 @@ impl TieringWorker {
 
         for segment in segments {
             let id = segment.id;
+            // An earlier leader may have adopted the segment, and failed before removing it from the old topic.
             let is_adopted = self.remote_logs.is_uploaded(new_tp, id);
             if !is_adopted {
                 // Skip a segment whose upload has not finished or whose deletion has started. It is deleted later
@@ -99,6 +100,7 @@ impl TieringWorker {
             }
         }
 
+        // Adopt first. A crash in between then leaves the segments in both topics, instead of in neither.
         self.write_events(new_tp, &adoptions, None).await?;
         self.write_events(old_tp, &removals, None).await
     }

@@ -69,6 +69,7 @@ pub(crate) fn handle_request(
     now: MonotonicTime,
     trace: &Rc<RequestTrace>,
 ) -> Reply {
+    // A password that was checked on a worker thread could not update the session from there.
     if let Some(sasl_state) = cx.session.sasl()
         && let Some(login) = sasl_state.verified.take()
     {
@@ -83,6 +84,8 @@ pub(crate) fn handle_request(
     let mut reader = Reader::new(bytes);
     let header = match frame::decode_request_header(&mut reader) {
         Ok(header) => header,
+        // A client sends ApiVersions before it knows which versions the broker supports, so it gets a response that
+        // lists them (KIP-511).
         Err(HeaderError::UnsupportedVersion {
             key,
             correlation_id,
@@ -149,6 +152,7 @@ fn select_handler(
         return Err(Reply::Close(reason));
     }
 
+    // Controller listeners are exempt, because the quorum must form before any broker can be unfenced.
     if !is_controller_listener && !broker.context.was_ever_unfenced() {
         let reason =
             "the broker is not ready for requests: it is still catching up with the cluster";
@@ -314,6 +318,7 @@ fn handle_fetch(
         ));
     }
 
+    // Only nodes may read the metadata log. `decode` cannot check this, because consumers use the same API.
     if let Err(error) = caller.check(Operation::ClusterAction, Resource::CLUSTER) {
         return Err(caller.reply_error(&request, &error));
     }

@@ -84,6 +84,7 @@ fn execute_enclosed_request(
         host: format!("/{address}"),
         address,
         listener: caller.listener().into(),
+        // This keeps the handler from forwarding the request a second time.
         is_controller_listener: true,
         forwarded_attempt: RequestAttempt::from_tags(&request.unknown_tags),
         impersonator: decode_impersonator(request)?,

@@ -274,6 +274,8 @@ where
             return result;
         }
 
+        // Without a known controller, the request was not sent at all. Otherwise the controller may have appended it
+        // before it lost the leadership.
         if has_controller {
             may_have_executed = true;
             attempt = attempt.map(RequestAttempt::retry);

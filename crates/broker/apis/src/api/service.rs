@@ -60,6 +60,7 @@ impl Service for NodeService {
             return session;
         }
 
+        // On a SASL listener, the login determines the principal, even if the client also has a certificate.
         let uses_sasl = !authentication.mechanisms(&peer.listener).is_empty();
         if uses_sasl {
             session.require_authentication();

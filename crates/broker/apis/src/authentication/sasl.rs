@@ -93,6 +93,7 @@ pub(crate) fn handle_handshake(
     };
 
     sasl.exchange.replace(Some(SaslServer::new(*mechanism)));
+    // After a version 0 handshake, the client sends its tokens without SaslAuthenticate requests (KIP-152).
     sasl.uses_raw_tokens = caller.version() == 0;
     caller.reply_now(&response(ErrorCode::None))
 }

@@ -128,6 +128,7 @@ impl OauthTokenValidator {
 
         let key_set_json = match &self.source {
             SigningKeySource::File(path, loaded_mtime) => {
+                // Record the time before reading, so that a change during the read causes another reload.
                 *loaded_mtime.lock() = modified_time(path);
                 std::fs::read(path)
                     .map_err(|error| key_source_error(format!("{}: {error}", path.display())))?

@@ -105,6 +105,7 @@ impl AuditLog {
             return Ok(());
         }
 
+        // An ordinary user's change is refused if the log has no room for it. Routine lines are dropped instead.
         let kind = if is_allowed && !is_routine {
             log.admit_change(caller)?
         } else {

@@ -63,6 +63,7 @@ impl BrokerWatches {
                 continue;
             }
 
+            // The entry stays, because requests see this image only later and must still treat the broker as suspect.
             if other.is_fenced() {
                 if let Some(watched) = brokers.get_mut(&node) {
                     watched.connection = None;

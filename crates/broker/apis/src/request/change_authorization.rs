@@ -138,10 +138,12 @@ fn requirement<'a>(
         },
         MetadataRecord::Partition(partition) => match topic_name(partition.topic_id) {
             Some(name) => Requirement::Exactly(Operation::Alter, Resource::topic(name)),
+            // The topic is created by the same request, and its own record is checked.
             None => Requirement::Nothing,
         },
 
         MetadataRecord::Config(config) => match config.resource_type {
+            // The permission to create a topic covers its initial configs.
             TOPIC_CONFIGS if new_topics.contains(&*config.resource_name) => Requirement::Nothing,
             // Deleting a topic releases its link.
             MIRROR_LINK_RESOURCE_TYPE => Requirement::Nothing,
@@ -155,6 +157,7 @@ fn requirement<'a>(
             Requirement::Exactly(Operation::AlterConfigs, Resource::CLUSTER)
         }
 
+        // The controller checks a token's owner itself. The other records only follow from another one.
         MetadataRecord::ClearElr(_)
         | MetadataRecord::DelegationToken(_)
         | MetadataRecord::RemoveDelegationToken(_)

@@ -48,6 +48,7 @@ impl Impersonators {
         }
 
         let listener = config.inter_broker_listener();
+        // The certificate-only users identify the nodes only if the nodes authenticate with certificates.
         let uses_certificates = config.security_protocol_for(listener) == SecurityProtocol::Ssl;
         let certificate_users = if uses_certificates {
             value(CERTIFICATE_ONLY_USERS)

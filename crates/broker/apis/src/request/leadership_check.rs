@@ -99,6 +99,7 @@ impl LeaderEpochSnapshot {
 
                 // The first code is for this epoch, and the second for the next one.
                 match codes[..] {
+                    // A follower whose latest epoch is this one: it is not the leader, and does not know the next.
                     [
                         ErrorCode::NotLeaderOrFollower,
                         ErrorCode::UnknownLeaderEpoch,

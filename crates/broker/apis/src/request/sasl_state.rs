@@ -45,6 +45,7 @@ impl SaslSessionState {
         key: ApiKey,
         now: MonotonicTime,
     ) -> Result<(), ProtocolError> {
+        // These are allowed even after the session has expired, so that the client can re-authenticate (KIP-368).
         if matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
             return Ok(());
         }

@@ -148,6 +148,7 @@ impl ClientQuotaManager {
             return Ok(());
         };
 
+        // Older request versions do not know the error, so their clients are only throttled afterward (KIP-599).
         let client_handles_error = strict_mutation_quota_min_version(caller.api_key())
             .is_some_and(|min_version| caller.version() >= min_version);
 

@@ -38,6 +38,7 @@ impl BackupJob<'_> {
 
             let mut by_leader = BTreeMap::<NodeId, Vec<_>>::new();
             for task in &mut tasks {
+                // A partition without a responding leader is given up early. Only uploads get the whole timeout.
                 let is_pending =
                     task.backup.problem.is_some() && (may_describe || task.is_described());
                 if is_pending && let Some(leader) = task.leader(&image) {
@@ -47,6 +48,7 @@ impl BackupJob<'_> {
             if by_leader.is_empty() {
                 return;
             }
+            // Partitions without a leader have kept the loop running, because an election may give them one.
             by_leader.remove(&NodeId::NONE);
 
             tokio::time::sleep(pause).await;

@@ -52,6 +52,7 @@ impl BackupJob<'_> {
 
         self.check_size(task, task.local_bytes.unwrap_or(0))?;
 
+        // A copy records one key pair for all of its chunks, so a new key pair needs a full copy.
         let encryption = self.store.objects.settings().encryption.as_ref();
         let key_pair = encryption.and_then(|keys| keys.active.clone());
         let has_same_key_pair = task.backup.copy.key_pair == key_pair;

@@ -129,12 +129,14 @@ impl BackupJob<'_> {
             None => self.start_copy(name, task, deadline).await,
         };
 
+        // The earlier copy stays in the backup, but not with records that the log has since lost.
         if result.is_err() {
             task.backup.drop_truncated_chunks();
         }
 
         match result {
             Ok(progress) => progress,
+            // The application has deleted the records in the meantime, so the next pass starts the copy again.
             Err(BackupError::Cluster(error))
                 if error.code() == Some(ErrorCode::OffsetOutOfRange) =>
             {

@@ -185,6 +185,7 @@ impl RestorePlan {
         let history = partition.epoch_history();
         stored.retain(|segment| history.matches_segment(segment));
         let original = self.recover_latest(tp, partition, stored, damage).await?;
+        // The newer version has the backup's records only below the truncation.
         let unchanged = RecoveredLog {
             start: newest.start,
             end: truncated_at,

@@ -211,6 +211,7 @@ impl PartitionRestore<'_> {
 
         let log_end = self.progress.log_end_offset;
         for chunk in &self.log.chunks {
+            // An earlier attempt has already appended this chunk.
             if chunk.end_offset <= log_end {
                 continue;
             }

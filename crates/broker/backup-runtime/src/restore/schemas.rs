@@ -105,6 +105,7 @@ impl Schemas {
 impl RestorePlan {
     /// Fails if consumers could decode a selected topic with the wrong schema. `backed_up` is the backup's `_schemas`.
     pub(super) async fn check_schemas(&self, backed_up: &TopicBackup) -> Result<(), BackupError> {
+        // If the registry is restored too, every schema ID keeps its meaning.
         let mut selected = self.selected.iter();
         if selected.any(|topic| topic.id == backed_up.id && topic.name == SCHEMAS_TOPIC) {
             return Ok(());

@@ -110,6 +110,7 @@ impl RestorePlan {
                 .collect(),
             ..SegmentUsers::default()
         };
+        // A cluster without an instance ID has no `__remote_log_metadata`, and therefore no remote segments.
         if users.planned.is_empty() || self.target.instance.is_none() {
             return Ok(());
         }

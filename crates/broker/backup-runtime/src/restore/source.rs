@@ -27,6 +27,7 @@ pub(super) async fn select_backup(
     }
 
     let mut names = store.list_backups(None).await?;
+    // Any source other than `Own` is another cluster, even if this one has backups under the same prefix.
     names.retain(|name| {
         let is_of_target = Some(name.instance) == target;
         is_of_target == is_own

@@ -57,6 +57,7 @@ impl TargetTopics {
                 .describe_topic_config(names, RestoreSource::CONFIG_NAME)
                 .await?;
             for (name, text) in sources {
+                // `thalweg topic undelete` sets the same config, but its topics come from no backup.
                 if let Ok(source) = text.parse::<RestoreSource>()
                     && !matches!(source.origin, RestoreOrigin::DeletedTopic(_))
                 {
@@ -268,6 +269,8 @@ impl RestorePlan {
                 return Ok(created.id);
             }
 
+            // A restore into a running cluster never replaces a topic. In a new cluster, an empty one can go, such as a
+            // `_schemas` that the registry has just created.
             if self.options.selection.is_some() {
                 return Err(name_taken(name));
             }
@@ -354,6 +357,7 @@ impl RestorePlan {
             let mut extended = valid.clone();
             extended.configs.insert(name.clone(), value.clone());
 
+            // This only validates the topic. Configs are added one by one to find those that are rejected.
             match self.admin.create_topic(&extended, true).await {
                 Ok(_) => valid = extended,
                 Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => {

@@ -50,11 +50,13 @@ impl MirrorTask {
             }
         }
 
+        // Every incoming topic starts as withheld, so that an error in `copy_acls` cannot let it in unprotected.
         let mut sync = AclSync {
             withheld: incoming.keys().cloned().collect(),
             ..AclSync::default()
         };
         match self.copy_acls(source, &incoming, &mut sync).await {
+            // A requested fence takes effect only after this last copy, so that it misses no earlier change.
             Ok(()) => self.core.stored.acl_fence = self.config.acl_fence.to_string(),
             Err(error) => sync
                 .problems
@@ -225,6 +227,7 @@ impl MirrorTask {
         }
 
         let plan = planner.plan(&at_source, &mut self.core.stored.copied);
+        // The mirror changes only ACLs that it has recorded as copies, so that record must be stored first.
         self.store().await?;
         self.apply_acl_plan(plan, sync).await
     }
@@ -298,6 +301,7 @@ impl MirrorTask {
         }
 
         self.delete_copied_acls(&plan.delete).await?;
+        // Frozen topics need the replacements of these ACLs, so they stay if a creation has failed.
         if created.is_ok() {
             self.delete_copied_acls(&plan.delete_after_creation).await?;
         }

@@ -186,6 +186,7 @@ impl MirrorTask {
             sample.groups.insert(id, group);
         }
 
+        // A share group that would repeat records has still been read, so its problem is added afterward.
         sample.has_all_groups = problems.is_empty();
         problems.extend(repeated_jobs);
         problems
@@ -240,6 +241,7 @@ impl MirrorTask {
             is_complete = false;
         }
 
+        // Local offsets can expire, so even unchanged targets are compared with them again now and then.
         if is_stopping || self.cycles.is_multiple_of(RECHECK_CYCLES) {
             self.groups.applied.clear();
         }
@@ -281,6 +283,8 @@ impl MirrorTask {
             });
             plans.push((id, plan));
         }
+        // The plans have recorded which start offsets the mirror sets. That must be stored before it sets them, or a
+        // new coordinator would take them for the groups' own.
         self.store().await?;
 
         let commits = stream::iter(plans)
@@ -389,6 +393,7 @@ impl MirrorTask {
                 .plan_group_rewind(&group.id, group.is_share_group, &group.offsets);
             plans.push((group.id, plan));
         }
+        // The plans have recorded which start offsets the mirror sets, which must be stored before it sets them.
         self.store().await?;
 
         for (id, plan) in plans {
@@ -483,6 +488,7 @@ async fn fetch_source_offsets(
             }
             read.offsets.insert(name, GroupOffset::at(start));
         }
+        // A share group's offsets are never part of a transaction.
         read.is_stable = true;
     } else if let Some(node) = group.coordinator {
         read = fetch_stable_offsets(source, node, id).await?;

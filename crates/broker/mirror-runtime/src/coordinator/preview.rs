@@ -243,11 +243,13 @@ impl<'a> LogComparison<'a> {
         let has_own_retention = self.config.standby_retention_ms(topic).is_some();
         let is_tiered = start < local_start;
 
+        // If the logs end together, the local records conflict with none that the source still has.
         let ends_with_source = end == source_start && common_end == end;
         if has_own_retention && ends_with_source {
             return Ok(start..end);
         }
 
+        // The common records are already deleted on one of the clusters, so alignment would restart the log.
         let must_restart = common_end <= source_start.max(start);
         if must_restart {
             if has_own_retention && start < source_start {
@@ -314,6 +316,7 @@ async fn epoch_end(
     let partition = OffsetForLeaderPartition {
         partition: *index,
         current_leader_epoch: current.leader_epoch,
+        // A leader reports no end offset for an epoch above its own.
         leader_epoch: epoch.min(current.leader_epoch),
         ..OffsetForLeaderPartition::default()
     };

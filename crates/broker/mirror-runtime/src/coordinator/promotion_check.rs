@@ -37,6 +37,7 @@ impl MirrorTask {
     /// Returns what a promotion is waiting for: its `other_blockers` if there are any, and otherwise the verification.
     /// Call it once in each cycle of a promotion.
     pub(super) fn verify_promotion(&mut self, other_blockers: Vec<String>) -> Vec<String> {
+        // A result counts only if nothing has blocked or changed the promotion since its verification started.
         let is_same_promotion = self.promotion_check.mirror_version == self.mirror.version;
         if !other_blockers.is_empty() || !is_same_promotion {
             self.promotion_check = PromotionCheck {

@@ -103,6 +103,8 @@ impl MirrorTask {
         let first_count = first_round.add_to(&mut sample);
         let mut is_complete = first_count == names.len();
 
+        // The group offsets must be read after the first round and before the others. The proof of a recovery point
+        // relies on that order.
         let coordinators = groups.coordinators();
         let problems = self.read_source_groups(source, groups, &mut sample).await;
         self.messages.problems.extend(problems);
@@ -126,6 +128,7 @@ impl MirrorTask {
         recorder.add_transactions_to(&mut sample);
 
         let mut check = FinalCheck::default();
+        // A promotion waits until the source has no open transaction, which the last stable offsets show.
         if self.mirror.state == MirrorState::Promoting {
             check.stable_partitions = &names;
         }
@@ -226,6 +229,8 @@ impl MirrorTask {
             ..SourceSample::default()
         };
         let mut transactional = Vec::new();
+        // A first transaction in a partition without inner rounds spoils the sample. While producers keep reaching new
+        // partitions, all of them are therefore included.
         let includes_all =
             self.core.has_transactions() && self.core.expects_first_transactions(sample.time);
 

@@ -357,6 +357,7 @@ impl SchemaTask {
     }
 
     async fn merge(&mut self) -> Result<(), client::Error> {
+        // Creating the producer fences the registries, so first check that there is anything to write.
         if self.plan_merge().is_empty() {
             self.merged_at = Some(Instant::now());
             return Ok(());

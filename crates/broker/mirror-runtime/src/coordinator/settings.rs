@@ -99,6 +99,7 @@ impl MirrorTask {
         };
         let plan = planner.plan(&at_source, &mut self.core.stored.copied);
         sync.notes.extend(plan.notes);
+        // The mirror changes only settings that it has recorded as copies, so that record must be stored first.
         self.store().await?;
 
         let admin = Admin::new(self.local.client.clone());
@@ -181,6 +182,7 @@ impl MirrorTask {
         }
 
         let listed = list_configured_groups(&channel).await?;
+        // Without a list, only the known groups are described. A missing config may then not have been removed.
         read.is_complete = listed.is_some();
         let mut groups =
             listed.unwrap_or_else(|| self.core.stored.groups.keys().cloned().collect());

@@ -234,6 +234,7 @@ impl Alignment<'_> {
             )));
         }
 
+        // A failback is meant to remove the records that its source lacks, so the remaining limits do not apply.
         if self.is_taking_over()? {
             return Ok(());
         }
@@ -295,6 +296,8 @@ impl Alignment<'_> {
         let limit = log
             .truncation_limit
             .ok_or("waiting for the remote log metadata")?;
+        // A remote segment that contains the truncation offset must be uploaded again, which needs its earlier records
+        // in the local log.
         if common_end <= log.local_start || common_end < limit {
             return Err(Problem::Failure(format!(
                 "the source lacks the records from offset {common_end}, and removing them would make earlier records \
@@ -412,6 +415,8 @@ impl Alignment<'_> {
             source.topic_id == leader.link.source_topic_id && source.topic_id != Uuid::ZERO;
 
         let end_by_epochs = self.common_end_by_epochs(log).await?;
+        // Matching epochs are enough only if an earlier alignment has verified this log. A recreated topic can have the
+        // same epochs, and only its ID or its batches reveal it.
         let is_verified = leader.state.borrow().is_verified;
         if end_by_epochs == Some(log.log_end) && is_same_topic && is_verified {
             return Ok(None);
@@ -440,6 +445,7 @@ impl Alignment<'_> {
 
         match self.compare_before(log, common_end, source_start).await? {
             Comparison::Same => Ok(Some(common_end)),
+            // Without a batch to compare, only the topic ID shows that the epochs describe the same history.
             Comparison::Unknown if is_same_topic => Ok(Some(common_end)),
             Comparison::Uncommitted => Err(BELOW_MIRRORED_RECORDS.into()),
             Comparison::Unknown | Comparison::Different => {
@@ -654,6 +660,7 @@ fn compare_batches(local: &BatchHeader, source: &BatchHeader) -> Comparison {
         && local.last_offset_delta == source.last_offset_delta
         && local.producer_id == source.producer_id
         && local.base_sequence == source.base_sequence;
+    // A local epoch can be above the source's, because `check_batches` raises some, but never below it.
     if !has_same_identity || source.leader_epoch > local.leader_epoch {
         return Comparison::Different;
     }
@@ -668,6 +675,7 @@ fn compare_batches(local: &BatchHeader, source: &BatchHeader) -> Comparison {
         };
     }
 
+    // Compaction changes the CRC when it removes records or sets a delete horizon.
     let may_be_compacted = local.record_count != source.record_count
         || local.attributes != source.attributes
         || local.has_delete_horizon()

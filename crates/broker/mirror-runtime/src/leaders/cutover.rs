@@ -32,6 +32,7 @@ pub(super) async fn advance(
         if leader.link.is_reserved {
             leader.state.borrow_mut().is_cut_over = true;
         }
+        // A truncated log gets no appends until it has a new leader epoch, whose leader continues the cutover.
         if leader.state.borrow().is_cut_over || leader.was_truncated() {
             continue;
         }
@@ -138,6 +139,7 @@ async fn find_truncation(
         }
 
         for batch in Batches::new(&bytes).map_while(Result::ok) {
+            // The markers that this cutover has already appended have local epochs, and must stay.
             let is_from_source = leader.epoch.is_past_cluster_gap(batch.header.leader_epoch);
             if is_from_source && config.is_compacted && lacks_records(&batch.header, next_offset) {
                 return Ok(Some(next_offset));

@@ -414,6 +414,8 @@ impl MirrorLeader {
     ) -> Result<Offset, Problem> {
         let epochs = self.state.borrow().last_epoch..=self.max_batch_epoch();
         let checked = check_batches(bytes, fetch_offset..Offset(source_end), epochs)?;
+        // The local epoch must stay `CLUSTER_GAP` above those of the batches (RFC 0004). They are fetched again once
+        // the controller has raised it.
         if !self.epoch.is_past_cluster_gap(checked.last_epoch) {
             self.await_epoch(checked.last_epoch);
             return Ok(fetch_offset);
@@ -421,6 +423,8 @@ impl MirrorLeader {
 
         let mut state = self.state.borrow_mut();
         state.source_end = source_end;
+        // The records that replaced the compacted ones may be anywhere below the source's high watermark. A new leader
+        // does not know what its predecessor has seen, so it assumes that of its first response.
         if checked.has_gap || state.compacted_source_end.is_none() {
             state.compacted_source_end = Some(source_end);
         }

@@ -130,6 +130,7 @@ impl Verification {
             let (topic, _) = name;
             let position = GroupPosition {
                 stage: stages[topic],
+                // The mirror never commits an offset past the records that it has copied.
                 source: common.end.min(*offset),
                 later_source: later_source.get(name).copied(),
                 local: local.get(name).copied(),

@@ -41,6 +41,7 @@ pub(crate) fn describe(
         request.operation,
         request.permission_type,
     ];
+    // Match Kafka, which closes the connection if a client sends a value that it does not recognize itself.
     if codes.contains(&UNKNOWN_ENUM_CODE) {
         return close_connection(caller);
     }
@@ -122,6 +123,7 @@ pub(crate) fn create(
             creation.operation,
             creation.permission_type,
         ];
+        // Match Kafka, which closes the connection instead of rejecting the one ACL.
         if codes.contains(&UNKNOWN_ENUM_CODE) {
             return close_connection(caller);
         }
@@ -155,6 +157,7 @@ pub(crate) fn delete(
             filter.operation,
             filter.permission_type,
         ];
+        // Match Kafka, which closes the connection instead of rejecting the one filter.
         if codes.contains(&UNKNOWN_ENUM_CODE) {
             return close_connection(caller);
         }

@@ -54,6 +54,7 @@ pub(crate) fn handle(
         }
     }
 
+    // Only Thalweg's own clients are offered its extra APIs, so that other clients see exactly Kafka's.
     let with_extensions = request.client_software_name == "thalweg";
     caller.reply_now(&ApiVersionsResponse {
         unknown_tags,

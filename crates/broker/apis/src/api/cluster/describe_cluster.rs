@@ -36,6 +36,8 @@ pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &DescribeCluster
     }
 
     let image = context.image();
+    // Clients cannot reach the controllers through a broker listener. They get a broker as the controller instead,
+    // which forwards their requests.
     let (endpoints, controller_id) = if endpoint_type == ENDPOINT_TYPE_BROKER {
         let brokers = context.endpoints(&image, caller.listener(), request.include_fenced_brokers);
         (brokers, context.any_alive_broker(&image))

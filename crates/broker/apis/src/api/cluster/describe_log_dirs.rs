@@ -159,6 +159,7 @@ fn describe_replicas(
 
     for partition in manager.partitions.in_dir(dir_index) {
         let tp = &partition.tp;
+        // The caller cannot request a replica whose problem the metadata does not show, so include it anyway.
         if !selection.is_requested(tp) && !selection.has_hidden_problem(tp) {
             continue;
         }

@@ -87,6 +87,7 @@ async fn check_source(
         Some(MirrorOperation::Create) => None,
         Some(MirrorOperation::Alter) => match broker.context.image().mirror(&request.name) {
             Some(mirror) => Some(mirror),
+            // The controller reports that the mirror does not exist.
             None => return Ok(()),
         },
         _ => return Ok(()),
@@ -107,6 +108,7 @@ async fn check_source(
 
     let expected_id = existing.as_ref().map(|mirror| &*mirror.source_cluster_id);
     let source_cluster_id = broker.mirrors.check_source(&config, expected_id).await?;
+    // The controller stores this ID with a new mirror, which then refuses to read from any other cluster.
     request.source_cluster_id = source_cluster_id.into();
 
     Ok(())

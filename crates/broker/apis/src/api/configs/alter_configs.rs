@@ -99,6 +99,7 @@ pub(crate) fn handle_incremental(
         if let Err(error) = check_incremental_resource(broker, caller, &resource) {
             local_responses.push(resource_response(&resource, Some(error)));
         } else if resource.resource_type == resource::BROKER_LOGGER {
+            // Logger levels are local to this node, so the controller does not store them.
             logger_resources.push(resource);
         } else {
             request.resources.push(resource);

@@ -30,6 +30,7 @@ pub(crate) fn handle(
         &request.group_id,
         |groups, cx, effects| {
             groups.consumer_heartbeat(cx, request, effects);
+            // The filter is set afterward, because the heartbeat may create the group.
             if let Some(topic_filter) = topic_filter {
                 groups.set_topic_filter(&request.group_id, topic_filter);
             }

@@ -43,6 +43,7 @@ pub(crate) fn handle(
     Reply::Deferred(Box::pin(async move {
         let mut response = merge_shard_replies(submitted).await;
 
+        // As in Kafka, DESCRIBE on the cluster allows a caller to list every group.
         if !caller.is_authorized(Operation::Describe, Resource::CLUSTER) {
             response.groups.retain(|group| {
                 caller.is_authorized(Operation::Describe, Resource::group(&group.group_id))

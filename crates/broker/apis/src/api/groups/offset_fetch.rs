@@ -173,6 +173,8 @@ fn submit_fetch(
         .check(Operation::Describe, Resource::group(&group_id))
         .and_then(|()| GroupCoordinator::partition_for(&image, &group_id));
 
+    // Consumers request stable offsets before they start reading. A coordinator that has been replaced without
+    // noticing would give them stale ones, so its leadership must be confirmed.
     let leadership = match shard {
         Ok(index) if require_stable => {
             LeaderEpochSnapshot::from_image(&image, GroupShardState::TOPIC, index)

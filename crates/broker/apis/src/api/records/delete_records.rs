@@ -287,6 +287,7 @@ fn request_start_offset(
     caller.check(Operation::Delete, Resource::topic(topic))?;
 
     let partition = manager.partition_by_name(topic, requested.partition_index)?;
+    // Coordinators and tiered storage rebuild their state by replaying these topics.
     if manager.context.is_internal(topic) || topic == remote_log::METADATA_TOPIC {
         return Err(ApiError::new(
             ErrorCode::InvalidTopicException,

@@ -38,6 +38,7 @@ pub(crate) fn handle(
     };
     caller.trace(|trace| trace.set_kind(kind));
 
+    // A topic without partitions counts as one item, so that empty topics cannot evade the limit.
     let item_count = request
         .topics
         .iter()

@@ -44,6 +44,7 @@ pub(crate) fn handle(
 ) -> Reply {
     let commits = collect_awaited_commits(broker, &request);
 
+    // Slow lookups read batches, so several of them must yield to the event loop's other connections in between.
     let may_take_long = slow_lookup_count(&request) > 1
         || !commits.is_empty()
         || needs_remote_search(broker, &request);
@@ -464,6 +465,7 @@ fn partition_response(
             }
         }
         Err(error) => {
+            // Older clients do not know OFFSET_NOT_AVAILABLE (KIP-207).
             let code = match error.code {
                 ErrorCode::OffsetNotAvailable if version < OFFSET_NOT_AVAILABLE_MIN_VERSION => {
                     ErrorCode::LeaderNotAvailable

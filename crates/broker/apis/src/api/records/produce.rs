@@ -124,6 +124,7 @@ fn resolve_targets<'r>(
     caller: &'r Caller,
     request: &'r ProduceRequest<'_>,
 ) -> impl Iterator<Item = ProduceTargetResult> + 'r {
+    // `append_all` skips the same topics, and matches the targets to the batches by position.
     let topics = request
         .topic_data
         .iter()
@@ -441,6 +442,7 @@ fn find_partition(
         Err(error) => return Err(error.into()),
     };
 
+    // As in Kafka, administrative tools identify themselves by their client ID.
     if context.is_internal(&partition.tp.topic) && caller.client_id() != ADMIN_CLIENT_ID {
         let message = format!(
             "topic {} is internal: only brokers can write to it",

@@ -26,6 +26,7 @@ pub(crate) fn handle(
     caller: &Caller,
     request: &ShareAcknowledgeRequest<'_>,
 ) -> Reply {
+    // A topic without partitions counts as one item, so that empty topics cannot evade the limit.
     let item_count = request
         .topics
         .iter()
@@ -60,6 +61,7 @@ pub(crate) fn handle(
     Reply::Deferred(Box::pin(async move {
         let ack_results = pending_acks.await_persisted().await;
 
+        // Ending the session releases the member's records, so its last acknowledgements come first.
         if closes_session {
             coordinators
                 .share_partitions

@@ -37,6 +37,7 @@ pub(crate) fn handle(
     cx: &mut ConnectionContext<Session>,
     request: &ShareFetchRequest<'_>,
 ) -> Reply {
+    // A topic without partitions counts as one item, so that empty topics cannot evade the limit.
     let item_count = request
         .topics
         .iter()
@@ -50,6 +51,7 @@ pub(crate) fn handle(
 
     let (plan, pending_acks) = match prepare_fetch(broker, caller, cx, request) {
         Ok(prepared) => prepared,
+        // The client retries this error immediately, so the delay is its only backoff.
         Err(error) if error.code == ErrorCode::ShareSessionLimitReached => {
             return delayed_error_reply(broker, caller, request, error);
         }
@@ -62,6 +64,7 @@ pub(crate) fn handle(
         let fetch = wait_for_records(&broker, &caller, &plan);
         let (attempt, ack_results) = tokio::join!(fetch, await_acks(pending_acks));
 
+        // Ending the session releases the member's records, so its last acknowledgements come first.
         if plan.closes_session {
             broker.coordinators.share_partitions.end_member_session(
                 &broker.coordinators,
@@ -383,6 +386,7 @@ async fn wait_for_records(
         }
 
         if is_expired || attempt.should_respond(plan) {
+            // Clients retry a failed read immediately, so the delay is their only backoff.
             if has_failed && attempt.bytes == 0 {
                 tiers::delay_error_response(
                     &broker.replica_manager,

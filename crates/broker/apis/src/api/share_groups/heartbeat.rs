@@ -31,6 +31,7 @@ pub(crate) fn handle(
     }
 
     let group: Arc<str> = (*request.group_id).into();
+    // The share state topic may have to be created, for which the client needs no permission.
     let node_caller = caller.with_node_privileges();
     let task_broker = Arc::clone(broker);
 
@@ -46,6 +47,8 @@ pub(crate) fn handle(
         Err(error) => ShareGroupHeartbeatResponse::from_error(&error),
     };
 
+    // The group's new partitions are not assigned until their state is initialized, so `respond` must run even if the
+    // client disconnects.
     run_on_group_detached(
         &broker.coordinators,
         caller,

@@ -294,6 +294,7 @@ fn describe_partition_offset(
     match latest {
         None => result,
         Some(Ok(end)) => Partition {
+            // Records after the start offset that are already acknowledged or archived are not lag.
             lag: (end - summary.start).saturating_sub(i64::from(summary.complete_count)),
             ..result
         },
@@ -382,6 +383,7 @@ async fn alter_offsets(
 
     if !altered.initialize.topics.is_empty() {
         let group: Arc<str> = (*request.group_id).into();
+        // The share state topic may have to be created, for which the client needs no permission.
         let node_caller = caller.with_node_privileges();
         let outcomes = initialize_states(broker, &node_caller, &group, altered.initialize).await;
 

@@ -345,6 +345,7 @@ fn requested_topics(version: i16, request: &MetadataRequest<'_>) -> Option<Reque
         return None;
     }
 
+    // As in Kafka, the names are ignored if the request has any topic ID.
     if !ids.is_empty() {
         return Some(RequestedTopics::Ids(ids));
     }
@@ -508,6 +509,7 @@ fn describe_partition(
             ErrorCode::LeaderNotAvailable
         }
     } else if caller.version() == 0 && !offline_replicas.is_empty() {
+        // Version 0 has no `offline_replicas` field.
         ErrorCode::ReplicaNotAvailable
     } else {
         ErrorCode::None

@@ -302,6 +302,7 @@ async fn add_offsets_partition(
         verify_only: false,
         client_version: CLASSIC_CLIENT_VERSION,
     };
+    // The client needs no permission on the offsets topic. It has been authorized for the group instead.
     let codes = validate_and_add(broker, None, &params).await;
 
     codes.first().copied().unwrap_or(ErrorCode::None)

@@ -149,6 +149,7 @@ pub(crate) fn handle_list(
             }
         }
 
+        // The list lacks the transactions of the shard that failed, so return none of it.
         if response.error_code != ErrorCode::None.code() {
             response.transaction_states.clear();
         }

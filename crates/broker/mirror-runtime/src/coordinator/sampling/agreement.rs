@@ -20,6 +20,7 @@ pub(super) async fn brokers_agree(
     before: &ClusterMetadata,
     mut topics: BTreeSet<&str>,
 ) -> bool {
+    // The sample's group offsets and transactions come from coordinators, which can be deposed too.
     if !topics.is_empty() {
         topics.extend(COORDINATOR_TOPICS);
     }

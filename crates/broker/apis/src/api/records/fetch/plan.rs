@@ -150,6 +150,7 @@ impl FetchPlan {
         let mode = mode_of(request, version);
 
         let bytes_max = response_bytes_max(broker, caller, request, follower);
+        // A minimum above the maximum could never be reached, so the fetch would always wait until its deadline.
         let bytes_min = usize::try_from(request.min_bytes)
             .unwrap_or(0)
             .min(bytes_max);
@@ -163,6 +164,7 @@ impl FetchPlan {
         let session_request = build_session_request(request, version, mode, context);
 
         let mut authorization = TopicReadAuthorizer::new(broker, caller, follower.is_some());
+        // Any client can send a replica ID, so only an authorized one gets a follower's privileges.
         let is_replica = matches!(authorization.replica_result, Some(Ok(())));
 
         let client_location = match follower {
@@ -204,6 +206,7 @@ impl FetchPlan {
             mode,
             is_consumer,
             client_location,
+            // Consumers can read from a follower only since KIP-392.
             leader_only: follower.is_some() || version < RACK_ID_MIN_VERSION,
         })
     }
@@ -305,6 +308,7 @@ fn start_session_fetch(
         }
     }
 
+    // This keeps the follower in the ISR of its idle partitions, which this fetch does not read.
     if is_replica {
         let now = broker.context.clock.monotonic();
         session.signal().record_follower_fetch(now);

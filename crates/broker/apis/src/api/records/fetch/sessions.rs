@@ -233,6 +233,8 @@ pub(super) fn start_fetch(
         return Ok(start_full_fetch(sessions, context, id, client, request));
     }
 
+    // Such a name can take 32 KiB, so no session may store it. This error makes the client send a full fetch, which is
+    // served without a session.
     if request.has_overlong_name() {
         return Err(ErrorCode::FetchSessionIdNotFound);
     }

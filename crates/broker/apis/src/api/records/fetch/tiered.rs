@@ -49,6 +49,7 @@ pub(super) async fn fetch_remote(
         }
     }
 
+    // Clients retry a failed read immediately, so the delay is their only backoff.
     if has_failed && attempt.bytes == 0 {
         tiers::delay_error_response(&broker.replica_manager, timers, deadline).await;
     }

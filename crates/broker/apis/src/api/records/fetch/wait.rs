@@ -124,6 +124,8 @@ pub(super) async fn wait_for_bytes(
     let sync_deadline = now.plus_millis(COMMIT_WAIT_MS_MAX);
 
     loop {
+        // A record produced with acks=1 is acknowledged before it is readable. The fetch waits for its sync even past
+        // the client's deadline, so that the consumer receives it.
         let until = if attempt.waits_for_sync() {
             deadline.max(sync_deadline)
         } else {

@@ -82,6 +82,7 @@ impl CommitWait {
             } else if self.signal.take_needs_recheck() {
                 self.watch_open_batches();
             } else {
+                // The signal fires without a recheck only once every open batch is committed.
                 self.open.clear();
             }
         }

@@ -298,6 +298,7 @@ impl<'a> RecordAcquirer<'a> {
                 return Ok(None);
             };
 
+            // The response's first batch is returned even if it exceeds the limit, so that the member never gets stuck.
             let min_one_batch = bytes_acquired == 0;
             let read = match self.read(share_partition, from, bytes_left, min_one_batch) {
                 Ok(read) => read,
