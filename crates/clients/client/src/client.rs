@@ -203,6 +203,7 @@ impl Client {
             inner: Arc::new(inner),
         };
 
+        // An empty topic list requests only the brokers, whereas `None` would request all topics.
         client.refresh_metadata(Some(&[]), false).await?;
         Ok(client)
     }
@@ -398,6 +399,7 @@ impl Client {
                 self.remember_reachable(metadata, broker);
                 Ok(channel)
             }
+            // Blame the advertised address only if it has never worked. Otherwise this is an ordinary outage.
             Err(ChannelError::Connect { reason, .. }) if !was_reached => {
                 Err(Error::AdvertisedUnreachable(unreachable(reason)))
             }

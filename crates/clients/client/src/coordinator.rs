@@ -65,6 +65,7 @@ impl Client {
             response.node_id
         };
 
+        // Callers connect by node ID, so the cached metadata must have the coordinator's address.
         if !self.metadata().brokers.contains_key(&node) {
             self.refresh_metadata(Some(&[]), false).await?;
         }

@@ -264,6 +264,8 @@ impl GroupConsumer {
             return self.finish_step(handoff, finished);
         }
 
+        // These partitions were reported as revoked by the previous poll, so the application has had its chance to
+        // commit their offsets.
         if !self.revoked.is_empty() {
             let revoked = std::mem::take(&mut self.revoked);
             self.give_up(handoff, revoked);
@@ -375,6 +377,7 @@ impl GroupConsumer {
             positions.insert(key.clone(), position);
         }
 
+        // The consumer's position is past the buffered records, which the application has not seen yet.
         for (topic, partition, offset) in self.buffer.first_offsets() {
             if let Some(position) = positions.get_mut(&(topic.to_owned(), partition)) {
                 position.offset = offset;

@@ -199,6 +199,7 @@ impl Producer {
 
             match free_space {
                 Some(free_space) => {
+                    // While memory is short, batches do not linger, so the sender may be able to free some now.
                     shared.sender_wakeup.notify_one();
                     free_space.await;
                 }

@@ -283,6 +283,7 @@ impl ShareConsumer {
     ///
     /// Fails if the coordinator rejects the member or a partition cannot be read.
     pub async fn poll(&mut self) -> Result<Vec<ShareRecords>, Error> {
+        // Empty responses from before this call say nothing about whether a broker has records now.
         for session in self.sessions.values_mut() {
             session.is_idle = false;
         }
@@ -405,6 +406,7 @@ impl ShareConsumer {
         // Close every open session even if one fails, and keep the first error.
         let mut result = Ok(());
         for (node, session) in std::mem::take(&mut self.sessions) {
+            // The session has not been opened, so there is nothing to close.
             if session.epoch == INITIAL_EPOCH {
                 continue;
             }

@@ -155,6 +155,8 @@ impl StateTopic {
     async fn replay_until_error(&self, state: &impl ReplayState) -> Result<Infallible, Error> {
         self.create_if_missing().await?;
 
+        // If the position is out of range, the state may be from a deleted topic. Failing makes `replay_forever`
+        // clear the state before it starts over.
         let options = ConsumerOptions {
             isolation: Isolation::ReadCommitted,
             offset_reset: OffsetResetPolicy::Fail,
@@ -183,6 +185,7 @@ impl StateTopic {
                 self.remember_offsets(committed);
             }
 
+            // If the log was truncated below `end`, the position might never reach it.
             if position < end {
                 end = consumer.reachable_end(self.name, 0, end).await?;
             }
@@ -308,6 +311,7 @@ pub async fn read_to_end(
             take(&records)?;
             position = position.max(records.next_offset());
         }
+        // If the log was truncated below `end`, the position might never reach it.
         end = consumer.reachable_end(topic, partition, end).await?;
     }
 

@@ -155,11 +155,14 @@ impl ProgressTracker {
         let subtopologies = topology.subtopologies();
         let upstream = topology.upstream_subtopologies();
 
+        // Subtopologies in a cycle would wait for each other forever, so such writers are left out.
         let mut writers = topology.direct_writers();
         for (id, writers) in writers.iter_mut().enumerate() {
             writers.retain(|&writer| !upstream[writer].contains(&id));
         }
 
+        // A subtopology has everything upstream that its remaining writers have, and itself in addition. Sorting
+        // by that count therefore puts it after them.
         let mut order: Vec<usize> = (0..subtopologies.len()).collect();
         order.sort_by_key(|&id| count_including_self(&upstream[id], id));
 
@@ -317,6 +320,8 @@ impl ProgressTracker {
             }
         }
 
+        // Results such as closed windows have timestamps that trail the watermark by up to this delay. They must
+        // not be late downstream.
         let delay_ms = self.topology.watermark_delay_ms(subtopology).unwrap_or(0);
         output.watermark = Timestamp(output.watermark.0.saturating_sub(delay_ms));
         output

@@ -246,6 +246,8 @@ fn rows_of_key(
                 return Some((row.into_owned(), value.into_owned()));
             }
 
+            // The key has no more rows in this segment. If the scan has already reached a later segment, those in
+            // between are empty.
             segment = row_segment.max(segment + 1);
             rows = seek(segments.segment_start(segment));
         }

@@ -41,6 +41,7 @@ pub(crate) fn restore_changelog_record(
                 segments.observe_timestamp(clocks, row_time);
             }
 
+            // A window's row starts with its timestamp, which the changelog has as the record's timestamp.
             let prefix: &[u8] = match format {
                 WindowChangelogFormat::Windows { .. } => &timestamp.0.to_be_bytes(),
                 WindowChangelogFormat::Sessions | WindowChangelogFormat::Events { .. } => &[],

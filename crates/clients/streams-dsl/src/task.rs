@@ -226,6 +226,8 @@ impl Task {
             .expect("a task only receives records from its source topics");
 
         let previous_stream_time = self.operator_clocks[STREAM_TIME];
+        // Kafka Streams lets any timestamp advance time. A task that tracks event time ignores one in the future,
+        // which would make all later records late.
         let advances_time =
             self.operator_time == OperatorTime::Highest || !is_future(incoming.timestamp, now);
         if advances_time {

@@ -261,6 +261,7 @@ impl ActiveTask {
             let time = match extracted {
                 Ok(time) => time,
                 Err(TaskError::Record(reason)) => {
+                    // The record is queued anyway, so that the error policy applies when its turn comes.
                     waiting.timestamp_error = Some(Box::new(reason));
                     record.timestamp
                 }
@@ -332,6 +333,8 @@ impl ActiveTask {
             let position = (topic, self.id.partition, offset);
             self.last_processed = Some(position);
 
+            // A record in `records_to_skip` has failed before and was rolled back, so it must not reach the operators
+            // again.
             let failure = if let Some(reason) = records_to_skip.get(&position) {
                 Some((reason.clone(), FailureKind::Processing))
             } else {

@@ -241,6 +241,7 @@ impl App {
         let admin = Admin::new(client.clone());
         let internal =
             topics::ensure_topics(&admin, &metadata, &resolved_topology.internal, &options).await?;
+        // A state directory has only one file of topic IDs, so applications that share it cannot use that.
         if options.shared_state_dir.is_none() {
             source_topic_ids.check_and_save(state.state_dir.path(), &internal)?;
         }

@@ -101,6 +101,7 @@ impl TaskAssignor {
         let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
         for task in &member.tasks {
             for topic in &self.source_topics[&task.subtopology] {
+                // A subtopology's source topics can differ in size, so a task may have no partition in some.
                 if let Some(&count) = counts.get(&**topic)
                     && task.partition < count
                 {
@@ -112,6 +113,7 @@ impl TaskAssignor {
             }
         }
 
+        // The standby tasks reuse the subscription format. Its process ID and offsets are not read.
         let standbys = member.standby_tasks.iter().map(|&task| (task, 0));
         let user_data = encode_subscription_info(&SubscriptionInfo {
             process: Uuid::ZERO,
@@ -236,6 +238,7 @@ fn distribute_tasks<'m>(
         member.tasks.push(task);
     }
 
+    // These tasks go last, so that they do not fill up a member that has the state of another task.
     for task in unassigned {
         let least_loaded = members
             .iter_mut()

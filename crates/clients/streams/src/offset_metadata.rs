@@ -63,6 +63,7 @@ pub(crate) fn decode_clocks(text: &str, count: usize) -> Vec<i64> {
         *first = i64::from_be_bytes(*stream_time);
     }
 
+    // The other clocks are identified by index, so they are meaningless in a different topology.
     let entries = decode_named_values(rest);
     let is_same_topology = entries.get(CLOCK_COUNT_ENTRY_NAME) == Some(&(count as i64));
     if is_same_topology {

@@ -317,6 +317,7 @@ impl StreamsOptions {
             }
             "metadata.max.age.ms" => self.metadata_max_age = Duration::from_millis(number()?),
             "session.timeout.ms" => self.session_timeout = Duration::from_millis(number()?),
+            // The cache is limited by rows rather than bytes, so only 0, which disables it, has an equivalent.
             "statestore.cache.max.bytes" if number()? == 0 => self.cache_entries_max = 0,
             "statestore.cache.max.entries" => {
                 self.cache_entries_max = value.parse().map_err(|_| invalid("a number of rows"))?;

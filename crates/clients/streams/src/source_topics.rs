@@ -106,6 +106,7 @@ impl SourceTopicIds {
                 return Err(recreated);
             }
 
+            // Deleting a topic deletes the group's offsets for it, whereas a restore or a mirror keeps them.
             let offsets = Admin::new(client.clone())
                 .group_offsets(application, Isolation::ReadUncommitted)
                 .await?;

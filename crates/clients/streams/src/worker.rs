@@ -225,6 +225,7 @@ impl Worker {
     ) -> Result<(), Error> {
         loop {
             let outcome = self.join_and_process(&mut stop).await;
+            // The error may be a transaction timeout, which would recur with the same number of records.
             if outcome.is_err() {
                 self.limit_next_txn_if_slow();
             }
@@ -504,6 +505,7 @@ impl Worker {
             &self.global_stores,
             now,
         );
+        // If this output or error causes a rollback, the last input record must not be blamed for it.
         if advanced.is_err() || task.task.output().records().len() > output_count_before {
             self.failure_tracker.has_clock_results = true;
         }

@@ -53,6 +53,7 @@ pub fn plan_log_dir_move(
             .disk
             .map_or(0, |disk| -disk.bytes_below_ceiling());
 
+        // Moving an empty replica would free no space.
         if excess_bytes > 0 && (1..=room_bytes).contains(&size_bytes) {
             let remaining_excess = (excess_bytes - size_bytes).max(0);
             candidates.push((remaining_excess, size_bytes, index));

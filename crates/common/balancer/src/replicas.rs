@@ -154,6 +154,8 @@ fn best_move(
     threshold: i128,
 ) -> Option<(usize, usize)> {
     let partition = &layout.partitions[index];
+    // Only the rack and disk goals may fill the headroom below the disk limit. Otherwise a disk near the limit
+    // would gain and lose replicas in turn.
     let may_use_headroom = goal <= Reason::DiskSpace;
 
     let mut best = None;

@@ -66,6 +66,7 @@ impl Schedule {
                 break;
             };
 
+            // A broker may put all replicas of a batch on the same disk, so their sum must fit on one.
             let size = i128::from(planned.current.size_bytes);
             let fits = |broker: i32| {
                 let taken = batch_bytes.get(&broker).copied().unwrap_or(0);
@@ -87,6 +88,7 @@ impl Schedule {
                 space.add(Location::ChosenByBroker, bytes);
             }
         }
+        // A deferred copy keeps its priority. It may fit once completed reassignments have freed space.
         for planned in deferred.into_iter().rev() {
             self.copies.push_front(planned);
         }

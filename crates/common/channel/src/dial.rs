@@ -61,6 +61,7 @@ pub(crate) async fn dial(
 ) -> io::Result<TcpStream> {
     let mut untried = VecDeque::from(names.resolve(host).await?);
     let address_count = u32::try_from(untried.len()).unwrap_or(u32::MAX);
+    // With a short timeout, the attempts start closer together so that every address is tried.
     let address_delay = NEXT_ADDRESS_DELAY.min(options.timeout / address_count);
     let deadline = Instant::now() + options.timeout;
 

@@ -157,6 +157,8 @@ impl NameCache {
             return Ok(None);
         };
 
+        // Cached addresses are a usable fallback, so a slow lookup delays callers only briefly. Callers that
+        // arrive later do not wait for it at all.
         let deadline = if name.addresses.is_empty() {
             now + LOOKUP_TIMEOUT
         } else {

@@ -67,6 +67,8 @@ impl UploadMonitor {
     ) -> bool {
         let mut has_progressed = false;
 
+        // A small request fits in TCP's initial window, so it needs no timer. Once a check has found an upload
+        // incomplete, it is followed to its end.
         while self.is_uploading || end > self.acknowledged + MIN_MONITORED_BYTES {
             let timer = self
                 .next_check

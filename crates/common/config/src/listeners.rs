@@ -144,6 +144,7 @@ pub(crate) fn parse_listeners(
         .collect();
     let listeners = build_listeners(values, binds, &advertised, &controllers, errors);
 
+    // A standalone node is a single-node quorum that opens no controller port.
     let is_standalone = roles.broker && values.has_no_quorum_config();
     if roles.controller && !is_standalone {
         check_controllers(&listeners, &controllers, errors);

@@ -190,6 +190,8 @@ impl MirrorConfig {
             quotas: values.filter("quotas", "")?,
             group_configs: values.filter("group.properties", "")?,
             topic_configs: values.filter("topic.properties", LOCAL_TOPIC_CONFIGS)?,
+            // Unlike `topic_configs`, this filter leaves out only what the user has excluded, because the tiered
+            // storage configs are copied once although they do not follow the source.
             initial_topic_configs: values.filter("topic.properties", "")?,
             replication_factor: values
                 .optional_number("replication.factor", i16::MAX.into())?

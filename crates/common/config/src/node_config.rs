@@ -450,6 +450,7 @@ fn parse_node_config(
     let has_authorizer = has_authorizer(values, &mut errors);
     let rack_aware_fetch = is_rack_aware_fetch(values, &mut errors);
 
+    // The code below relies on valid values, such as a non-empty `log_dirs`.
     if !errors.is_empty() {
         return Err(errors);
     }
@@ -461,6 +462,7 @@ fn parse_node_config(
     )
     .map_err(|error| vec![error.into()])?;
 
+    // The caller fills in `set` and `tiered_storage`.
     Ok(NodeConfig {
         roles,
         node_id,

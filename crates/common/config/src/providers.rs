@@ -270,6 +270,7 @@ impl ConfigProvider {
                     .map(str::to_owned)
                     .ok_or_else(|| "the file has no such key".to_owned())
             }
+            // A key with a slash could name a file outside the directory.
             ConfigProvider::Directory(_) if key.contains('/') => {
                 Err("the key must be a file name".to_owned())
             }

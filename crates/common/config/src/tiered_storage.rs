@@ -171,6 +171,7 @@ pub fn validate_tiered_storage(
     }
 
     if !is_enabled {
+        // Disabling tiered storage deletes the remote data, which the user must confirm (KIP-950).
         let was_enabled = before
             .get("remote.storage.enable")
             .is_some_and(|value| is_true(value));

@@ -108,6 +108,7 @@ where
             .expect("the operating system should start a thread");
         let pool = lease.handle().clone();
 
+        // Unlike a `JoinHandle`, a `JoinSet` aborts its task if the caller drops this future.
         let mut task = JoinSet::new();
         task.spawn_on(run_until_retired(lease, work), &pool);
 

@@ -252,6 +252,7 @@ impl OpenConnections {
             ..
         } = self.limits;
 
+        // With so few connections neither limit can be exceeded, which saves counting the busy ones.
         if self.open.borrow().len() <= connections.min(max_connections_per_address) {
             return Ok(());
         }

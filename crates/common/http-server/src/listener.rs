@@ -186,6 +186,7 @@ impl Listener {
                 Ok((socket, client)) => (socket, client.ip().to_canonical()),
                 Err(error) => {
                     tracing::warn!(%error, listener = %self.address, "failed to accept a connection");
+                    // The process may be out of file descriptors, and closing an idle connection frees one.
                     connections.evict_idle(None);
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                     continue;

@@ -272,6 +272,8 @@ impl Request {
             }
             collected.extend_from_slice(&chunk);
 
+            // Each chunk extends the deadline by its transfer time at the minimum rate. The cap keeps a client from
+            // saving up time with a fast start and then stalling.
             let earned = Duration::from_secs(chunk.len() as u64) / MIN_BODY_BYTES_PER_SECOND;
             deadline = (deadline + earned).min(Instant::now() + BODY_TIMEOUT);
         }

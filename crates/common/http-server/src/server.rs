@@ -80,6 +80,8 @@ pub async fn serve(listener: Listener, router: Router) -> io::Error {
             .await
             .map_err(io::Error::other)?;
 
+        // Closing with unread input would reset the connection, and the client would not see why its request was
+        // rejected.
         let mut sink = tokio::io::sink();
         let discard_input = tokio::io::copy(&mut stream, &mut sink);
         tokio::time::timeout(CLOSE_LINGER_TIMEOUT, discard_input)
@@ -187,6 +189,7 @@ impl Server {
         };
         finish_headers(&mut response, origin);
 
+        // Release the request's memory first, so that it does not count against the response.
         let reservation = request.new_reservation();
         drop(request);
         let memory = BodyMemory::reserve(reservation, response.body())?;

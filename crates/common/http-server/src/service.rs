@@ -37,6 +37,7 @@ impl RunningService {
         let (probes, mut received_probes) = mpsc::channel(1);
         let run = move || {
             run_to_completion(name, async move {
+                // Dropping a probe answers it. The channel closes when the `RunningService` is dropped.
                 let stopped = async { while received_probes.recv().await.is_some() {} };
 
                 tokio::select! {

@@ -170,6 +170,8 @@ pub(crate) async fn run<S: Service>(
     })
     .await;
 
+    // Closing a socket with unread requests resets the connection, which would discard responses that the peer
+    // has not read yet.
     if is_shutting_down {
         // Box the `linger` future so that its buffer does not increase the size of every connection's future (S13 in
         // docs/internals/attacks.md).

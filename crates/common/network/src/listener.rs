@@ -77,6 +77,8 @@ impl Listener {
         }
         socket.set_reuse_address(true)?;
         socket.set_nonblocking(true)?;
+        // Accepted sockets inherit this size. Setting it on them would be too late, because the TCP window scale
+        // is fixed during the handshake.
         if let Some(bytes) = options.receive_buffer_bytes {
             socket.set_recv_buffer_size(bytes)?;
         }

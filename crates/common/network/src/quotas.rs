@@ -194,6 +194,8 @@ impl ConnectionQuotas {
 
         let is_exempt = role == ListenerRole::InterBroker;
         if counts.total >= limits.connections_max && !is_exempt {
+            // On a listener shared with other brokers, a waiting client would block the brokers behind it in the
+            // listen backlog. There, a connection is admitted or rejected immediately.
             if role != ListenerRole::Shared || limits.broker_hosts.is_empty() {
                 return AdmissionDecision::NodeAtLimit;
             }
@@ -212,6 +214,8 @@ impl ConnectionQuotas {
             counts.rate.record(now, limits.window, 1.0);
         }
 
+        // Only now does the connection count toward its address's rate, because one that has to wait passes
+        // through this function again.
         if ip_quota.is_some() {
             counts
                 .creation_rate(now, limits.window, ip)

@@ -148,6 +148,7 @@ impl RequestReservation {
             .queue_position
             .unwrap_or((is_large_frame, state.next_waiter_seq));
 
+        // Even a request that fits must not overtake a waiter that is ahead of it, or that one could starve.
         let is_first = state.first_waiter().is_none_or(|first| position <= first);
         let fits = state.used_bytes.saturating_add(extra_bytes) <= memory.limit;
         if self.may_exceed_limit || (is_first && fits) {

@@ -121,6 +121,7 @@ impl Transport {
             };
 
             match written {
+                // The failed write has cleared the socket's readiness, so the next iteration registers the waker.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 written => return Poll::Ready(written),
             }

@@ -95,6 +95,7 @@ impl<'a> LegacyMessage<'a> {
         }
 
         let compressed = Cow::Borrowed(self.value.unwrap_or_default());
+        // In format v0, Kafka computed the LZ4 header checksum over the wrong bytes (KIP-57).
         #[cfg(feature = "lz4")]
         let compressed = if codec == Codec::Lz4 && self.version == 0 {
             let mut fixed = compressed.into_owned();
@@ -180,6 +181,8 @@ impl<'a> LegacyMessage<'a> {
         }
 
         let mut batch = builder.build();
+        // The builder assumes consecutive offsets and create time, so correct the header. The checksum covers
+        // those fields, and must be computed again.
         let mut header = BatchHeader::parse(&batch)?;
         header.last_offset_delta = last_offset_delta;
         if has_append_time {

@@ -491,6 +491,7 @@ fn build_valid_batch<'a>(
     scratch: &mut CompressionScratch,
 ) -> Result<ValidBatch<'a>, BatchRejection> {
     let mut header = batch.header;
+    // The producer's max timestamp is not trusted: retention and lookups by time depend on it.
     header.max_timestamp = summary.max_timestamp;
 
     if policy.timestamp_type == TimestampType::LogAppendTime {

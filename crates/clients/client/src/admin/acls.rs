@@ -152,6 +152,7 @@ impl Admin {
     /// # Errors
     /// Fails if the broker rejects the request or has no authorizer.
     pub async fn acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, Error> {
+        // DescribeAcls has the same filter fields as DeleteAcls, so the conversion is shared.
         let deletion_filter = to_delete_acls_filter(filter);
         let request = DescribeAclsRequest {
             resource_type_filter: deletion_filter.resource_type_filter,

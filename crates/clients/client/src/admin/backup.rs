@@ -39,6 +39,7 @@ impl Admin {
                 .await?;
             let response = self.send_cluster_backup(channel, start, context).await?;
 
+            // The coordinator has moved between the two requests. This error is retriable.
             if response.coordinator_id != status.coordinator_id {
                 return Err(Error::broker(
                     context,

@@ -257,6 +257,7 @@ impl Admin {
         let context = "cannot update the features";
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
+            // Version 1 is the first with `upgrade_type` and `validate_only`.
             let version = channel.negotiate_version::<UpdateFeaturesRequest<'_>>(1..=i16::MAX)?;
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;

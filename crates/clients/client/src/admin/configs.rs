@@ -262,6 +262,7 @@ impl Admin {
     ) -> Result<(), Error> {
         let context = format!("cannot alter the configs of {resource}");
         let attempt = async || {
+            // A request for one broker's configs or loggers must go to that broker.
             let channel = match resource {
                 ConfigResource::Broker(Some(_)) | ConfigResource::BrokerLoggers(_) => {
                     self.config_channel(resource).await?
@@ -282,6 +283,7 @@ impl Admin {
             }
         };
 
+        // Kafka marks an unknown topic as retriable, but retrying would only delay the error.
         self.client
             .with_retries_unless(&context, attempt, is_unknown_topic)
             .await
@@ -314,6 +316,7 @@ impl Admin {
                 .await
         };
 
+        // Kafka marks an unknown topic as retriable, but retrying would only delay the error.
         self.client
             .with_retries_unless(&context, attempt, is_unknown_topic)
             .await

@@ -225,6 +225,8 @@ impl Admin {
     ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, Error> {
         let (channel, _) = self.connect_to_coordinator(group).await?;
 
+        // Later versions return only topic IDs, whose names are known only if they are in `topics`. Version 2 is
+        // the first that can fetch all of a group's offsets.
         let newest = match topics {
             Some(_) => i16::MAX,
             None => TOPIC_NAMES_MAX_VERSION,

@@ -100,6 +100,7 @@ impl Admin {
 
         let context = format!("cannot preview mirror {name}");
         let attempt = async || {
+            // Unlike a real change, a preview is answered by the broker that receives it, not the controller.
             let channel = self.client.any_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?.into_owned();
@@ -132,6 +133,7 @@ impl Admin {
         };
         let response = self.client.with_retries(DESCRIBE_CONTEXT, attempt).await?;
 
+        // The progress must come from the mirror coordinator. A negative ID means that there is none.
         let has_all_progress = response
             .mirrors
             .iter()

@@ -126,6 +126,7 @@ impl Admin {
             )
         };
 
+        // Kafka marks an unknown topic as retriable, but retrying would only delay the error.
         self.client
             .with_retries_unless(&context, attempt, is_unknown_topic)
             .await?;
@@ -191,6 +192,7 @@ impl Admin {
             )
         };
 
+        // Kafka marks an unknown topic as retriable, but retrying would only delay the error.
         self.client
             .with_retries_unless(&context, attempt, is_unknown_topic)
             .await

@@ -265,6 +265,8 @@ impl AssignedPartition {
         let key = self.key.clone();
         let leader_epoch = self.route.leader_epoch;
 
+        // A new leader may lack records that were already read, so it must confirm the position before the next
+        // fetch (KIP-320).
         if let Some(ReadEpoch { epoch, .. }) = self.position_epoch
             && leader_epoch > self.validated_leader_epoch
         {
@@ -408,7 +410,8 @@ impl AssignedPartition {
         }
         self.position = next_offset;
 
-        // No earlier record has a later epoch than this leader, so the end of its epoch reveals a truncation too.
+        // Until a batch is read, the leader's epoch stands in for that of the previous record. That record cannot
+        // have a later epoch, so the end of the leader's epoch still reveals a truncation.
         let follows_committed_record = (1..=ends.high_watermark).contains(&next_offset);
         if self.position_epoch.is_none() && last_epoch.is_none() && follows_committed_record {
             self.set_position_epoch(ReadEpoch {

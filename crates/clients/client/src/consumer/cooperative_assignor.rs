@@ -39,6 +39,8 @@ impl Assignor for CooperativeStickyAssignor {
         let mut assignments =
             BTreeMap::from_iter(members.keys().map(|id| (id.clone(), Assignment::default())));
         for (partition, member) in plan.assignees {
+            // A partition that moves is left out until its owner has given it up. The next rebalance assigns it
+            // (KIP-429).
             if owners.get(&partition).is_some_and(|owner| *owner != member) {
                 continue;
             }

@@ -248,6 +248,8 @@ impl Fetcher {
                     if state.pending_fetch.is_some() {
                         continue;
                     }
+                    // An incremental response omits unchanged partitions, so only a full fetch is sure to return this
+                    // partition's end offsets.
                     if partition.needs_ends() {
                         state.session.restart();
                     }
@@ -271,6 +273,7 @@ impl Fetcher {
         plan.fetches.extend(fetches.into_values());
         plan.validations.extend(validations.into_values());
 
+        // The partitions were visited by topic, so duplicates are adjacent.
         plan.topics_to_refresh.dedup();
         self.is_refreshing |= !plan.topics_to_refresh.is_empty();
 
@@ -346,6 +349,8 @@ impl Fetcher {
             .session
             .on_response(response.session_id);
 
+        // A broker fills its response in request order. If it may have run out of room, the next full fetch starts
+        // with another partition, so that the later ones do not starve (KIP-74).
         let is_nearly_full =
             frame.body().len() >= self.options.max_bytes.unsigned_abs() as usize / 2;
         let mut is_size_limited = is_nearly_full;

@@ -101,6 +101,7 @@ pub(crate) async fn run_shared_fetch(client: Client, group: SharedFetchKey) {
             .map(|target| (target.topic_id, Arc::clone(&target.key.topic)))
             .collect();
 
+        // Only the end offsets of the response are used. The consumers fetch the records themselves.
         let options = ConsumerOptions {
             isolation,
             max_wait: MAX_FETCH_WAIT,

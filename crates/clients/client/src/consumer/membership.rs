@@ -229,6 +229,8 @@ impl Membership {
     /// Fails if the coordinator rejects the member.
     pub async fn heartbeat(&mut self) -> Result<bool, Error> {
         self.plan_heartbeat();
+        // The coordinator of a classic group does not notice added partitions, so the group leader must start the
+        // rebalance by rejoining.
         if self.has_partition_count_changed().await? {
             return Ok(false);
         }
@@ -248,6 +250,7 @@ impl Membership {
                 self.member.clear();
                 Ok(false)
             }
+            // Such an error does not show that the member was removed, so it keeps its partitions.
             _ if error.is_retriable() => {
                 tracing::debug!(%error, "heartbeat failed; retrying");
                 self.coordinator = None;
@@ -457,6 +460,7 @@ impl Membership {
         };
 
         let version = channel.negotiate_version::<SyncGroupRequest<'_>>(0..=i16::MAX)?;
+        // A follower gets its response only after the group leader has sent the assignments.
         let timeout =
             self.client.options().channel.request_timeout + self.options.rebalance_timeout;
         let frame = channel

@@ -72,6 +72,7 @@ impl PartitionRecords {
 
         while let Ok((batch, after)) = BatchView::parse(rest) {
             rest = after;
+            // A batch that ends before the position must not move it backward.
             if batch.header.next_offset().0 <= next_offset {
                 continue;
             }

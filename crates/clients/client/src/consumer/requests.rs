@@ -112,6 +112,7 @@ pub(super) async fn send_fetch(
     let version =
         channel.negotiate_version::<FetchRequest<'_>>(RECORD_BATCH_MIN_VERSION..=newest)?;
 
+    // The broker may hold the request for `max_wait`, which must not count toward the timeout.
     let max_wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
     let timeout = client.options().channel.request_timeout + max_wait;
 
@@ -130,6 +131,7 @@ pub(super) async fn request_epoch_ends(
     let channel = client.channel(PoolId::SHARED, leader).await?;
 
     let versions = CONSUMER_EPOCHS_MIN_VERSION..=i16::MAX;
+    // An older broker does not let a consumer ask, which is treated like a leader that cannot tell.
     let Ok(version) = channel.negotiate_version::<OffsetForLeaderEpochRequest<'_>>(versions) else {
         return Ok(queries
             .iter()

@@ -42,6 +42,8 @@ impl FetchSession {
         let mut request = fetch_request(options, targets);
         rotate_partitions(&mut request.topics, self.size_limited_count);
 
+        // A broker has few session slots, so a small fetch does not take one. Either epoch also closes the
+        // previous session, if there is one (KIP-227).
         let wants_session = targets.len() >= SESSION_PARTITIONS_MIN;
         request.session_id = self.id;
         request.session_epoch = if wants_session {

@@ -158,6 +158,7 @@ impl StreamsMembership {
                 self.epoch = JOIN_GROUP_MEMBER_EPOCH;
                 self.assigned = StreamsAssignment::default();
             }
+            // The caller has closed all its tasks, so the latest assignment can be acknowledged right away.
             self.owned.clone_from(&self.assigned);
 
             if let Err(error) = self.send_heartbeat(Some(stored)).await {
@@ -171,6 +172,7 @@ impl StreamsMembership {
             }
         }
 
+        // Other members may still be handing tasks over, and those arrive only in heartbeat responses.
         self.fast_heartbeats_until = Instant::now() + 2 * self.interval;
         self.plan_heartbeat();
         Ok(self.assigned.clone())
@@ -288,6 +290,8 @@ impl StreamsMembership {
                     | ErrorCode::GroupIdNotFound
             )
         );
+        // In response to a join, these codes are real errors. For example, GROUP_ID_NOT_FOUND then means that the
+        // group has another type.
         if is_fenced && self.epoch != JOIN_GROUP_MEMBER_EPOCH {
             self.epoch = JOIN_GROUP_MEMBER_EPOCH;
             return Ok(());

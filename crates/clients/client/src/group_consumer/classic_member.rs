@@ -95,6 +95,8 @@ impl ClassicMember {
                 handoff.assign(assigned);
             });
 
+            // A member that loses partitions rejoins as soon as it has released them, because only another rebalance
+            // can give them to their new owners (KIP-429).
             let standing = if keeps_all {
                 self.await_rebalance().await?
             } else {

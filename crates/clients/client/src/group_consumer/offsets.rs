@@ -116,6 +116,8 @@ async fn try_fetch_offsets(
         });
     }
 
+    // With topic IDs, the coordinator omits the offsets of a deleted topic of the same name. If the broker
+    // reports no IDs, all of the group's offsets are fetched instead.
     let has_ids = topics.iter().all(|topic| topic.topic_id != Uuid::ZERO);
     let topics = has_ids.then_some(&topics[..]);
 

@@ -86,6 +86,7 @@ impl Accumulator {
         seed: u64,
     ) -> Self {
         let is_transactional = matches!(identity, Identity::Transactional(_));
+        // A transaction that has lost a record must not be committed, whatever the options say.
         let on_failure = if is_transactional {
             FailurePolicy::Stop
         } else {
@@ -324,6 +325,7 @@ impl Accumulator {
             topic.needs_refresh |= error.is_retriable();
             self.ledger.totals.failed_attempts += 1;
 
+            // The topic's size limit is unknown, so later batches are kept to half of the rejected size.
             if is_too_large(error) && sent.batch.builder.record_count() > 1 {
                 topic.batch_bytes = topic.batch_bytes.min(sent.batch.size() / 2);
             }
@@ -332,6 +334,7 @@ impl Accumulator {
         let queue = &mut topic.queues[sent.partition as usize];
         queue.on_attempt(now, sent.batch, attempt, self.identity, &mut self.ledger);
 
+        // If the topic was created again in the meantime, the hint describes its predecessor.
         if let Some((leader, epoch)) = leader_hint
             && sent.topic_id == topic.id
         {

@@ -160,6 +160,8 @@ impl PartitionQueue {
     ) -> Option<Instant> {
         let next = &self.batches[self.next_index()?];
 
+        // A leader that does not know the producer accepts any sequence number, so a batch could overtake one that
+        // fails. Pipelining therefore needs a recent acknowledgment from the current leader.
         let is_confirmed = self
             .confirmed_at
             .is_some_and(|confirmed_at| now < confirmed_at + CONFIRMATION_LIFETIME);
@@ -262,11 +264,14 @@ impl PartitionQueue {
 
         match attempt {
             Attempt::Appended { base_offset } => {
+                // An acknowledgment from a former leader does not show that the new one knows the producer.
                 if self.in_flight_broker == self.leader {
                     self.confirmed_at = Some(now);
                 }
                 self.last_error = None;
 
+                // Earlier batches that are still queued may be in the log too. New sequence numbers would duplicate
+                // them, or put them after this batch.
                 self.pin_sequences_before(&batch);
                 ledger.complete(now, batch, Ok(base_offset));
             }
@@ -294,9 +299,10 @@ impl PartitionQueue {
         let is_splittable = is_too_large(&error) && batch.builder.record_count() > 1;
 
         if is_out_of_order && batch.is_pipelined {
-            // The cause may be the fate of the batch before it.
+            // The cause may be that the batch before it failed, so this says nothing about this batch yet.
             self.requeue(batch);
         } else if is_out_of_order && has_own_epochs {
+            // A transactional producer is excluded, because only its coordinator can start a new epoch.
             batch.stage = Stage::OutOfOrder;
             self.retry(now, batch, error);
         } else if is_splittable {

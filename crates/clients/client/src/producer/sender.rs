@@ -95,6 +95,7 @@ async fn replace_producer_id(shared: Arc<Shared>) {
 pub(super) async fn request_producer_id(client: &Client) -> Result<ProducerIdAndEpoch, Error> {
     const CONTEXT: &str = "cannot get a producer ID";
 
+    // The broker ignores the timeout if there is no transactional ID.
     let request = InitProducerIdRequest {
         transactional_id: None,
         transaction_timeout_ms: i32::MAX,

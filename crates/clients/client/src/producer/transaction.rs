@@ -293,6 +293,7 @@ impl TransactionManager {
             .await?;
         let channel = self.client.channel(*self.pool, node).await?;
 
+        // The request version tells the coordinator which transaction protocol is in use (KIP-890).
         let newest = if self.is_transaction_v2 {
             TOPIC_NAMES_MAX_VERSION
         } else {
@@ -390,6 +391,7 @@ impl TransactionManager {
         } else {
             "cannot abort the transaction"
         };
+        // The request version tells the coordinator which transaction protocol is in use (KIP-890).
         let newest = if self.is_transaction_v2 {
             i16::MAX
         } else {

@@ -160,6 +160,7 @@ impl StreamsBuilder {
             keys.clone(),
         );
 
+        // A source topic is assumed to be partitioned by its keys, so no repartitioning is required.
         KStream::new(
             &self.graph,
             operator,

@@ -79,6 +79,7 @@ impl<K: Key, A: Datum> KTable<K, A> {
         join: Joiner<A, B, R>,
     ) -> KTable<K, R> {
         other.table.enable_old_values(true);
+        // A left row needs its old value to unsubscribe from its previous foreign key.
         self.table.enable_old_values(true);
 
         let mut graph = self.graph.borrow_mut();
@@ -143,6 +144,7 @@ impl<K: Key, A: Datum> KTable<K, A> {
         sources: BTreeSet<String>,
     ) -> KTable<K, R> {
         let rows = KeyValueState::new(graph, &names.result_store, self.keys.clone());
+        // The results are never queried, so they are stored only if a downstream operator needs that.
         let table = Rc::new(SourceTable::new(SourceTableStore::Rows(rows), false));
 
         let properties = OperatorProperties::unversioned();
@@ -433,6 +435,7 @@ impl<K: 'static, A: Datum, F: Datum> ChangeOperator<K, A> for SubscriptionSender
         context: &mut TaskContext<'_>,
         change: Change<'_, K, A>,
     ) -> ProcessResult {
+        // An out-of-order update of a versioned table does not change its latest row (KIP-914).
         if self.skip_out_of_order && !change.is_latest {
             context.drop_record();
             return Ok(());
@@ -748,6 +751,7 @@ fn add_change_notifier<K: Key, F: Datum, B: Datum>(
                 let store = store.clone();
                 let next = RecordForwarder::new(next);
                 change_operator(move |context, change: Change<'_, F, B>| {
+                    // An out-of-order update of a versioned table does not change its latest row (KIP-914).
                     if skip_out_of_order && !change.is_latest {
                         context.drop_record();
                         return Ok(());
@@ -857,6 +861,7 @@ impl<K: 'static, A: Datum, B: Datum, R: Datum> RecordOperator<K, Vec<u8>>
             return Ok(());
         }
 
+        // The response format has no null marker: a missing right row is encoded as no bytes.
         let right_row = if response.right_row.is_empty() {
             None
         } else {

@@ -217,6 +217,8 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
 
         let prefix = self.topic.as_deref().unwrap_or(store);
         let names = RepartitionNodes::with_generated_names(graph, prefix);
+        // A named repartition topic can exist only once, so later aggregations share it. An unnamed one takes its
+        // name from the store, so each aggregation gets its own.
         let operator = match self.repartition_node.get() {
             Some(operator) if self.topic.is_some() => {
                 graph.add_parent(stream.operator_index, operator);
@@ -376,6 +378,7 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
                     let select = select.clone();
                     let next = ChangeForwarder::<K, V>::new(next);
                     change_operator(move |context, change: Change<'_, K0, V0>| {
+                        // An out-of-order update of a versioned table does not change its latest row (KIP-914).
                         if skip_out_of_order && !change.is_latest {
                             return Ok(());
                         }
@@ -386,6 +389,7 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         );
         drop(graph);
 
+        // An aggregation must subtract a row's old value from its previous group.
         table.table.enable_old_values(true);
 
         KGroupedTable {

@@ -156,6 +156,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
         let test = Arc::new(test);
         let view_test = test.clone();
         let map_row = Arc::new(move |key: &K, value: V| view_test(key, &value).then_some(value));
+        // Old values only let the filter drop redundant tombstones, which is not worth forcing a store.
         let sends_old_values = self.table.enable_old_values(false);
         let derived = DerivedTable::new(&self.table, map_row, sends_old_values);
 
@@ -175,6 +176,8 @@ impl<K: Key, V: Datum> KTable<K, V> {
                         None => None,
                     };
 
+                    // If the old row did not pass the filter either, there is nothing to delete downstream. For a
+                    // versioned table the tombstone still matters, because it adds a version (KIP-914).
                     let is_redundant_tombstone =
                         store.sends_old_values && new.is_none() && old.is_none();
                     if is_redundant_tombstone && !is_versioned {

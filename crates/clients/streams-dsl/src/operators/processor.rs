@@ -402,6 +402,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
             });
         drop(graph);
 
+        // A processor can change the key, so its output must be repartitioned before a stateful operator.
         KStream::new(
             &self.graph,
             operator,

@@ -72,6 +72,7 @@ impl<K: Datum, V: Value> Source<'_, K, V> {
             value_serde,
             extract_time,
         } = self;
+        // State is partitioned by the `Datum` encoding of its keys, which a key serde need not match.
         let repartition_required = key_serde.is_some();
 
         let extractor =

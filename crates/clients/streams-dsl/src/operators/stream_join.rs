@@ -291,6 +291,7 @@ impl JoinStores {
         let left = JoinWindowStore::new(graph, left_node, windows);
         let right = JoinWindowStore::new(graph, right_node, windows);
 
+        // This covers outer joins too, because a join that emits unmatched right events also emits left ones.
         let buffers_unmatched = kind.emits_unmatched_left && !windows.emit_unmatched_eagerly;
         let unmatched_store = if buffers_unmatched {
             Some(OuterJoinStore::new(graph, left_node))
@@ -670,12 +671,15 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
         let timestamp = record.timestamp;
         let other_side = self.side.other();
 
+        // An earlier event of the other stream matches if it waits long enough for this one, and a later event if
+        // this one waits long enough for it.
         let from = (timestamp.0 - other_side.wait_ms(self.windows)).max(0);
         let to = timestamp.0 + self.side.wait_ms(self.windows);
         let matches = self.other_store.fetch(context, key, from, to);
 
         for (other_row, other_bytes) in &matches {
             let other_time = row_time(other_row);
+            // The other event now has a match, so it must not be emitted as unmatched when its window closes.
             if let Some(unmatched) = self.outer_join_store {
                 let unmatched_row = OuterJoinStore::row_key(other_time, other_side, key);
                 unmatched.remove(context, &unmatched_row, timestamp);
@@ -716,6 +720,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M>
 
         let (key, value) = match (record.key, record.value.as_non_null()) {
             (Some(key), Some(value)) => (key, value),
+            // A null key can never match, so there is no need to wait for the window to close (KIP-962).
             (None, Some(value)) if self.emits_unmatched => {
                 return self.forward_without_match(context, record.with_value(value));
             }
@@ -726,6 +731,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M>
             }
         };
 
+        // An event that is behind the current time has not advanced it, and so closes no window.
         if let Some(unmatched) = self.outer_join_store
             && timestamp.0 == now
         {
@@ -738,6 +744,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M>
             return Ok(());
         }
 
+        // As in Kafka Streams, an event whose window has already ended does not wait for the grace period.
         let can_match_later = timestamp.0 + self.side.wait_ms(self.windows) >= now;
         if let Some(unmatched) = self.outer_join_store
             && can_match_later

@@ -353,6 +353,8 @@ impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> RecordOperator<K, A>
         }
 
         let record = record.with_value(value);
+        // An event whose grace period has already elapsed has nothing to wait for, and neither has one without a
+        // key, which cannot match.
         if let Some(buffer) = self.grace_buffer
             && let Some(key) = record.key
             && record.timestamp.0 >= buffer.expired_until(context)
@@ -392,6 +394,8 @@ impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> StreamTableJoin<K, A,
         context.advance_clock(buffer.stream_time_clock, record.timestamp);
         let sequence_number = context.next_sequence_number(buffer.sequence_counter);
 
+        // The timestamp precedes the key, so that the buffer is sorted by time. The sequence number keeps events
+        // with the same timestamp and key apart.
         let mut row = [&[0][..], &record.timestamp.0.to_be_bytes()].concat();
         self.keys.encode(key, &mut row);
         row.extend_from_slice(&sequence_number);
@@ -405,6 +409,7 @@ impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> StreamTableJoin<K, A,
             old_value: None,
             new: Some(encode_datum(record.value)),
         };
+        // The row key already orders this buffer, so the order timestamp in the value is unused.
         let bytes = buffered.encode(context.partition, Timestamp(0));
         buffer.put(context, &row, Some(&bytes));
     }

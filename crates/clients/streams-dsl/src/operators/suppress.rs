@@ -393,6 +393,7 @@ impl<K: 'static, V: Datum> Suppressor<K, V> {
         let time_index_start = Bound::Included(&[TIME_INDEX_PREFIX][..]);
 
         while let Some((row, value)) = context.store_at(store).first_row_from(time_index_start) {
+            // The scan has passed the time index, and reached the row with the buffer's counts.
             if row[0] != TIME_INDEX_PREFIX {
                 break;
             }

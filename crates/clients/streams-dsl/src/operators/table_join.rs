@@ -84,6 +84,8 @@ impl<K: Key, A: Datum> KTable<K, A> {
         let sources = &self.source_node_names | &other.source_node_names;
         graph.copartition_groups.push(sources.clone());
 
+        // A side whose rows have a result without a match needs old values. Otherwise deleting such a row would
+        // look like an empty change, and its result would not be deleted.
         if kind != JoinKind::Inner {
             self.table.enable_old_values(true);
         }
@@ -256,6 +258,7 @@ impl<K: 'static, M, O, R: 'static> ChangeOperator<K, M> for JoinSide<K, M, O, R>
         context: &mut TaskContext<'_>,
         change: Change<'_, K, M>,
     ) -> ProcessResult {
+        // An out-of-order update of a versioned table does not change its latest row (KIP-914).
         if self.skip_out_of_order && !change.is_latest {
             context.drop_record();
             return Ok(());

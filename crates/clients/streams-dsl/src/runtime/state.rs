@@ -407,6 +407,7 @@ impl SegmentedStore {
         from: i64,
         to: i64,
     ) -> Vec<Row> {
+        // No row is newer than the clock. Expired rows may still be stored, but must not be returned.
         let to = to.min(context.operator_clocks[self.max_timestamp_clock]);
         let mut start = from.max(self.min_retained_time(context));
         let mut rows = Vec::new();

@@ -171,6 +171,7 @@ impl Task {
         on_skip: &mut dyn FnMut(usize, InputRecord<'_>, Skipped),
     ) -> Result<(), TaskError> {
         let (buffer, lowest_key) = &mut self.event_time.buffers[buffer_index];
+        // Later scans start at this key, so that they need not step over the rows that were deleted.
         lowest_key.copy_from_slice(&row_key);
         let buffer = *buffer;
         self.write_buffer(buffer, &row_key, None);

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 pub(super) fn allocate_clocks(
     graph: &mut OperatorGraph,
 ) -> Result<Option<EventTimeClocks>, Invalid> {
+    // `track_event_time` always sets the lookup topics, even if there are none.
     if graph.lookup_topics.is_none() {
         if !graph.reorder_buffers.is_empty() {
             let reason = "`repartition_in_order` needs event time; call `track_event_time`";
@@ -34,6 +35,7 @@ pub(super) fn allocate_clocks(
     let clocks = EventTimeClocks {
         first: graph.clock_count,
     };
+    // The clocks of the sources come last, one per topic, so this index is just past all clocks.
     graph.clock_count = clocks.source(graph.topics.len());
     Ok(Some(clocks))
 }

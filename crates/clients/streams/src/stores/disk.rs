@@ -85,6 +85,7 @@ impl StateDatabase {
             },
         };
 
+        // Without valid offsets, nothing shows which changelog records the existing rows reflect.
         if progress.offsets.is_empty() && !rows.is_empty()? {
             tracing::info!(
                 "state store {name} does not match its changelog; rebuilding it from the changelog"

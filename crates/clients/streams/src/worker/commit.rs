@@ -41,6 +41,7 @@ impl SharedAppState {
         };
 
         let buffer_bytes = self.options.memory_budget().producer_bytes();
+        // If records choose their topics, auto-creation would let the input decide how many there are.
         let options = ProducerOptions {
             transactional,
             buffer_bytes,
@@ -120,6 +121,7 @@ impl Worker {
             };
             let delivery = self.producer.send(topic, &to_send).await?;
 
+            // After the commit, the offset of this delivery tells the store how far its changelog reaches.
             if changelogs.contains_key(&record.topic) {
                 task.last_changelog_deliveries
                     .insert(record.topic, delivery);
@@ -313,12 +315,14 @@ impl Worker {
         for &id in &dirty {
             self.flush_task(id).await?;
         }
+        // After a disk error, results may have been computed from wrong values, and must not be committed.
         self.shared.stores.check_disk_error()?;
 
         let offsets = self.offsets_to_commit(&dirty);
         let member = self.membership.metadata(&self.shared);
         match self.shared.options.guarantee {
             ProcessingGuarantee::ExactlyOnce => {
+                // A task that has sent no output has not opened a transaction, but its offsets need one.
                 self.begin_txn_if_needed()?;
                 self.producer.commit_offsets(&member, &offsets).await?;
                 self.producer.commit().await?;
@@ -326,6 +330,7 @@ impl Worker {
                 self.txn_opened_at = None;
             }
             ProcessingGuarantee::AtLeastOnce => {
+                // The output must be acknowledged before the offsets are committed, or a crash could lose it.
                 self.producer.flush().await?;
                 Admin::new(self.client.clone())
                     .commit_member_offsets(&member, &offsets)
@@ -333,9 +338,11 @@ impl Worker {
             }
         }
 
+        // The local stores change only now, so they never contain uncommitted data.
         for task in self.tasks.values_mut().filter(|task| task.is_dirty) {
             task.commit_local_state();
         }
+        // Skips are counted only after a commit, so that a rollback does not count a record twice.
         if let Some(counters) = &self.shared.options.skip_counters {
             for task in self.tasks.values_mut() {
                 counters.merge(&task.take_skip_counts());
@@ -345,6 +352,7 @@ impl Worker {
         self.failure_tracker.on_commit(&self.tasks);
         self.shared.counters.commits.add(1);
         self.last_committed_at = Some(Instant::now());
+        // Committing the local state may have flushed a store to disk.
         self.shared.stores.check_disk_error()
     }
 

@@ -89,7 +89,11 @@ impl EventTimeProgress {
                 continue;
             };
 
+            // If the queue is full, the new barrier replaces the newest one. The older ones stay, because a lagging
+            // task reaches them first.
             barriers.pending.truncate(MAX_BARRIERS - 1);
+            // Only records that were buffered at the previous snapshot may be released, because a source partition
+            // counts as read once its task has reached the end offset of that snapshot.
             barriers.pending.push_back(Barrier {
                 ends,
                 watermark,
@@ -131,6 +135,7 @@ impl EventTimeProgress {
                 limit - released,
                 now,
             )?;
+            // More records may be due. The barrier stays, so that its watermark does not overtake them.
             if released == limit {
                 break;
             }
@@ -281,7 +286,9 @@ impl Worker {
         let topology = &self.shared.topology;
         let counts = self.input_partition_counts().await?;
 
-        // The last completed commit is a valid lower bound, so there is no need to wait for pending ones.
+        // The commits must be fetched before the end offsets, so that those cover all output that the committed
+        // clocks account for. The last completed commit is a valid lower bound, so there is no need to wait for
+        // pending ones.
         let admin = Admin::new(self.client.clone());
         let committed = admin
             .group_offsets(&self.shared.application, Isolation::ReadUncommitted)

@@ -143,6 +143,7 @@ impl FailureTracker {
             return false;
         }
 
+        // A record is blamed only if nothing else since the last commit can have caused the failure.
         if suspect_count == 1
             && !had_clock_results
             && let Some(position) = self.last_uncommitted_record

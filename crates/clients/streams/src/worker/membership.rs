@@ -121,6 +121,8 @@ impl SharedAppState {
         client: &Client,
         number: usize,
     ) -> Result<Option<Producer>, Error> {
+        // Initialize the shared transactional ID before looking for other members. One that joins too late to be
+        // seen then initializes it after this thread, and so fences this producer.
         let producer = self.new_producer(client, self.sole_member_txn_id()).await?;
         let admin = Admin::new(client.clone());
         let thread_id = self.thread_id(number);
@@ -306,6 +308,8 @@ impl Worker {
         if let Some(join) = self.membership.background_join.take() {
             let (membership, joined) = join.finish().await?;
             self.membership.membership = membership;
+            // The thread may have been using the sole member's transactional ID, which is fenced when the assigned
+            // tasks are opened.
             self.renew_producer().await?;
 
             match joined {

@@ -26,6 +26,7 @@ impl Worker {
         assignment: &ThreadAssignment,
     ) -> Result<(), Error> {
         let (tasks, standbys) = match assignment {
+            // This thread is the sole member, so `fence_sole_member` would fence its own producer.
             ThreadAssignment::All => (self.shared.resolved_topology.all_tasks(), BTreeSet::new()),
             ThreadAssignment::Tasks { active, standbys } => {
                 self.fence_sole_member().await?;
@@ -184,6 +185,7 @@ impl Worker {
             let described = self.client.refresh_topic(&name, false).await?;
             self.shared.source_topic_ids.check_id(&name, described.id)?;
 
+            // A subtopology's source topics can differ in size, so a task may have no partition in some.
             let is_partition_missing = usize::try_from(id.partition)
                 .is_ok_and(|partition| partition >= described.partitions.len());
             if is_partition_missing {
@@ -195,6 +197,7 @@ impl Worker {
                 .map(|commit| commit.offset);
             let start = match committed_offset {
                 Some(offset) => Start::Offset(offset),
+                // Skipping records of a repartition topic would lose results, so `start` does not apply to it.
                 None if self.shared.topology.is_internal(topic) => Start::Earliest,
                 None => self.shared.options.start.unwrap_or(Start::Earliest),
             };

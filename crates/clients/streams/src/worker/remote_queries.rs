@@ -93,6 +93,8 @@ async fn serve_until_error(
     let mut consumer = Consumer::new(client.clone(), options);
     let start_offset = consumer.assign(&topic, 0, Start::Latest).await?;
 
+    // The sequence number restarts at 0 with each call. The start offset keeps a late response to an earlier
+    // query from matching a new one.
     let id_prefix = [
         &shared.state_dir.process_id().to_bytes()[..],
         &start_offset.to_be_bytes(),

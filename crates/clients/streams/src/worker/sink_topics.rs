@@ -47,6 +47,7 @@ impl SinkTopics {
             _ => false,
         };
 
+        // If records choose their topics, auto-creation would let the input decide how many there are.
         let may_create = !shared.topology.has_dynamic_sink();
         let metadata = match client.refresh_topic(&topic.name, may_create).await {
             Ok(metadata) if metadata.internal => return Ok(None),

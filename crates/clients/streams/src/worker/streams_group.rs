@@ -32,6 +32,8 @@ impl Worker {
             .as_ref()
             .is_some_and(|member| member.is_assignment_delayed());
         let is_first_join = std::mem::take(&mut self.membership.is_new);
+        // The coordinator delays the first assignment of a new group. A thread that is the only member runs all
+        // tasks in the meantime.
         if is_first_join
             && is_delayed
             && let Some(producer) = self
@@ -44,6 +46,7 @@ impl Worker {
             return Ok(Some(ThreadAssignment::All));
         }
 
+        // The sole member's transactional ID is fenced when the assigned tasks are opened.
         if self.membership.is_sole_streams_member {
             self.renew_producer().await?;
         }

@@ -28,6 +28,7 @@ impl Channel {
                 user_credentials,
                 host,
             } => {
+                // A separate login verifies the user's credentials, and reveals which principal they belong to.
                 let options = ChannelOptions {
                     security: user_credentials.clone(),
                     on_behalf_of: None,
@@ -38,6 +39,7 @@ impl Channel {
 
                 self.send_identity_request(format!("{host} {principal}"))
                     .await?;
+                // This connection has the node's session, but must not outlast the user's.
                 if let Some(end) = *login.shared.session_end.lock() {
                     self.limit_session_end(end);
                 }

@@ -75,6 +75,7 @@ async fn authenticate_with_kerberos(
     let (mut exchange, mut message) = initiator.start(host).await.map_err(failed)?;
     loop {
         let response = exchange_message(channel, &message).await;
+        // The broker may have rejected the ticket because its key has changed.
         if let Err(ChannelError::AuthenticationFailed { .. }) = response {
             initiator.renew_early();
         }
@@ -133,6 +134,8 @@ async fn exchange_message(
         return Err(authentication_failed(channel, reason));
     }
 
+    // A lifetime of 0 means that the session never expires (KIP-368). Otherwise only part of it is used, so
+    // that the session does not expire during a request.
     let lifetime = match u64::try_from(response.session_lifetime_ms) {
         Ok(0) | Err(_) => None,
         Ok(millis) => Some(Duration::from_millis(millis).mul_f64(SESSION_SHARE)),

@@ -66,6 +66,8 @@ impl TokenEndpoint {
         }
         let body = form.finish();
 
+        // As in Kafka, the `ssl.*` settings for the identity provider are JAAS options. The client's own `ssl.*`
+        // configs apply only to brokers.
         let tls = Arc::new(TlsClient::new(TlsSettings::from_configs(&option)?)?);
         let defaults = HttpTimeouts::default();
         let timeouts = HttpTimeouts {
@@ -125,6 +127,7 @@ impl TokenEndpoint {
             .as_str()
             .ok_or_else(|| format!("the response from {} has no access_token", self.url))?;
 
+        // The lifetime is counted from the request, so that a slow response cannot extend it.
         let expires_at = response["expires_in"]
             .as_u64()
             .and_then(|secs| requested_at.checked_add(Duration::from_secs(secs)));

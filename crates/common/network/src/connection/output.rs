@@ -139,6 +139,7 @@ impl SendQueue {
             let Poll::Ready(bytes) = self.poll_offloaded_send(cx)? else {
                 return Ok(SendOutcome::NoProgress);
             };
+            // The offloaded send reports no errors. If it sent nothing, the send below finds out why.
             if bytes > 0 {
                 self.advance_file_bytes(bytes);
                 count_tls_key_usage(transport, bytes)?;
@@ -189,6 +190,7 @@ impl SendQueue {
                         completes_file_slice: in_file && self.resident_file_bytes == 0,
                     });
                 }
+                // The failed send has cleared the socket's readiness, so the next iteration registers the waker.
                 Err(SendError::SocketFull) => {}
                 Err(SendError::Peer) => return Err(None),
                 Err(SendError::File(reason)) => {
@@ -428,6 +430,7 @@ impl SendQueue {
             _ => &mut [IoSlice::new(&[]); MAX_IO_SLICES],
         };
         let (count, is_file_next) = self.gather_io_slices(slices);
+        // MSG_MORE lets the kernel put these bytes in the same TCP segment as the file data that follows.
         let flags = if is_file_next {
             SendFlags::MORE | SendFlags::NOSIGNAL
         } else {

@@ -174,6 +174,7 @@ fn encode_crypto_info(
         }
     };
 
+    // For AES-GCM, the kernel takes the 12-byte nonce as a 4-byte salt and an 8-byte IV. ChaCha20 has no salt.
     let (salt, iv) = nonce.as_ref().split_at(salt_bytes);
     Ok([
         &version.to_ne_bytes(),

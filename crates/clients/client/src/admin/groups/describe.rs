@@ -170,6 +170,7 @@ async fn describe_classic(query: &DescribeGroupQuery<'_>) -> Result<GroupDescrip
         ));
     }
 
+    // Other protocol types, such as Kafka Connect's, have their own assignment format.
     let has_consumers = group.protocol_type.is_empty() || group.protocol_type == "consumer";
     let members = group.members.into_iter();
     let members = sorted_by_id(members.map(|member| classic_member(member, has_consumers)));

@@ -105,6 +105,7 @@ impl Admin {
             .topics
             .iter_mut()
             .flat_map(|topic| &mut topic.partitions);
+        // The request lists the partitions in the same order as `offsets`.
         for (partition, (_, mode)) in partitions.zip(offsets.values()) {
             partition.unknown_tags = UnknownTags::single(MIRRORED_OFFSET_TAG, mode.name().into());
         }

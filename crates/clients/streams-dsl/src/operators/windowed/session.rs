@@ -102,6 +102,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate
 
         let timestamp = record.timestamp;
         let now = context.advance_window_time(self.parts.stream_time_clock, timestamp);
+        // An event up to `gap_ms` after a session's end still extends it, so the grace period starts then.
         let close_time = now - self.windows.grace_ms - self.windows.gap_ms;
 
         let event = Event {
@@ -111,6 +112,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate
         };
         let sessions = self.find_sessions(context, event.encoded_key, timestamp.0)?;
 
+        // Lateness depends on the merged session: an old event is accepted if it joins one that is open.
         let event_span = SessionSpan::at(timestamp);
         let merged_span = event_span.extend_over(&sessions);
         if merged_span.end < close_time {

@@ -69,6 +69,8 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SlidingWindowAggregate
         let time = record.timestamp.0;
         let now = context.advance_window_time(self.parts.stream_time_clock, record.timestamp);
         let close_time = now - self.windows.grace_ms;
+        // The last window that can contain the event starts at its timestamp. Unlike the end of a time window, the
+        // end of a sliding window is inclusive.
         if time + self.windows.difference_ms < close_time {
             context.drop_record();
             context.report_skip(crate::SkipReason::Late);
@@ -111,6 +113,8 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
         event: &Event<'_, K, V>,
     ) -> Result<Vec<StoredWindow<A>>, TaskError> {
         let time = event.record.timestamp.0;
+        // The event's left window starts one window size before it, and copies from a window that ends inside it.
+        // That window can start one more window size earlier.
         let from = (time - 2 * self.windows.difference_ms).max(0);
         let rows = self
             .parts
@@ -166,6 +170,7 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
             }
         }
 
+        // The preceding record's right window is not stored while it is empty. This event may be its first.
         if let Some(previous_time) = previous_record_time {
             let right_start = previous_time + 1;
             let contains_event = right_start + size_ms >= time;

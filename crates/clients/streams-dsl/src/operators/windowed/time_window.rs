@@ -36,6 +36,7 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for TimeWindowAggregate<K,
 
         for start in self.windows.window_starts(record.timestamp.0) {
             let end = start + self.windows.size_ms;
+            // The end is exclusive, so a window is closed as soon as `close_time` reaches it.
             if end <= close_time {
                 context.drop_record();
                 context.report_skip(crate::SkipReason::Late);

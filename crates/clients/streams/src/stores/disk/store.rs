@@ -219,6 +219,8 @@ impl DiskStore {
             .collect();
         changes.sort_unstable_by_key(|(key, _)| *key);
 
+        // Ingestion needs ascending keys. The deleted range sorts before the changes, and the progress row after
+        // them.
         let mut files = self.rows.start_ingestion()?;
         if self.deleted_below > self.flushed_deleted_below {
             let start = encode_row_key(&self.flushed_deleted_below)?;

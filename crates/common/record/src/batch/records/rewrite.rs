@@ -80,6 +80,8 @@ impl BatchView<'_> {
             return Ok(FilterResult::Unchanged);
         }
 
+        // An existing horizon is stored in the base timestamp (KIP-534). It is kept, or every compaction would
+        // postpone the removal of the tombstones.
         let delete_horizon = if self.header.has_delete_horizon() {
             Some(self.header.base_timestamp)
         } else if adds_horizon {
