@@ -590,3 +590,18 @@ fn follower_that_may_have_missed_tombstones_must_start_over() {
         );
     }
 }
+
+/// The follower may have lost records in the restart, so what it had before proves nothing.
+#[test]
+fn delayed_fetch_from_before_a_restart_commits_nothing() {
+    let mut replica = leader_replica(&[1, 2]);
+    let restarted = FollowerIdentity {
+        broker_epoch: BrokerEpoch(51),
+        ..follower(2)
+    };
+    replica.on_follower_fetch(at_ms(1), restarted, Offset(8));
+
+    assert!(!replica.on_follower_fetch(at_ms(2), follower(2), Offset(10)));
+    assert_eq!(replica.high_watermark(), Offset(8));
+    assert!(replica.on_follower_fetch(at_ms(3), restarted, Offset(10)));
+}
