@@ -13,14 +13,12 @@ use cli_common::sql::{
     console_row_limit_warning,
 };
 use cli_common::time::now_ms;
-use cluster_authorizer::ClusterAuthorizer;
-use schema_registry::{AuthenticatedUsers, ServicePort};
+use cluster_authorizer::{ClusterAuthorizer, console_users};
 use serde_json::{Value as Json, json};
 use sql_planner::{Catalog, StatementOutcome, Type, Value};
 use sql_server::{BuiltInRegistry, Error, QueryTimeouts, RowSink, Session, StatementResult};
 use std::sync::Arc;
 use std::time::Duration;
-use supervisor::ClusterAccess;
 
 const CONSOLE_QUERY_TIMEOUTS: QueryTimeouts = QueryTimeouts {
     stall_timeout: Duration::from_secs(30),
@@ -84,17 +82,6 @@ fn to_credentials(ConsoleCredentials { user, secret }: ConsoleCredentials) -> Cr
         },
         None => Credentials::Bearer(Secret::new(secret)),
     }
-}
-
-fn console_users(access: &ClusterAccess) -> Result<AuthenticatedUsers, Failure> {
-    // Anonymous users need no check here. If other machines can reach the web console, it has already rejected
-    // anonymous users before starting this process.
-    Ok(AuthenticatedUsers::new(
-        "thalweg-console",
-        ServicePort::Console,
-        access.auth_config()?,
-        false,
-    ))
 }
 
 /// Runs a statement. The console has checked that it changes nothing.

@@ -6,6 +6,7 @@ mod local;
 mod prompt;
 mod remote;
 mod rows;
+mod statement;
 
 use cli_common::output::{self, Failure};
 use cli_common::sql::ShellArgs;
@@ -14,44 +15,14 @@ use copy::CopyToFile;
 use local::LocalSession;
 use prompt::{Prompt, PromptInput};
 use remote::{RemoteSession, ServerDiscovery};
-use sql_planner::SqlError;
+use statement::{Statement, StatementText};
 use std::io::{self, IsTerminal, Read};
-use std::path::Path;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The session that runs statements, on a SQL server or in this process.
 enum Shell {
     Remote(Box<RemoteSession>),
     Local(Box<LocalSession>),
-}
-
-/// A statement to run.
-struct Statement<'a> {
-    text: StatementText<'a>,
-    /// The file that receives the output of a `COPY`.
-    file: Option<&'a Path>,
-}
-
-/// The text of one statement within the user's input.
-#[derive(Clone, Copy)]
-struct StatementText<'a> {
-    input: &'a str,
-    start: usize,
-    end: usize,
-}
-
-impl<'a> StatementText<'a> {
-    fn as_str(self) -> &'a str {
-        &self.input[self.start..self.end]
-    }
-
-    /// Creates an error for a byte offset in the statement. It shows the line and column in the whole input.
-    fn error_at(self, offset: usize, message: String) -> Failure {
-        Failure::msg(
-            SqlError::new(self.start.saturating_add(offset), message)
-                .with_statement_text(self.input),
-        )
-    }
 }
 
 pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {

@@ -9,6 +9,7 @@
 //! read is published.
 
 mod disk;
+mod disk_error;
 mod shared_store;
 
 use crate::assignor::TaskOffsetSums;
@@ -17,16 +18,13 @@ use crate::memory::MemoryBudget;
 use crate::task_id::TaskId;
 pub(crate) use disk::StateDatabase;
 use disk::{DiskStores, OpenStore};
+use disk_error::DiskErrorSlot;
 use parking_lot::Mutex;
 use shared_store::SharedStore;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
 use streams_dsl::{MemoryStore, StateStore};
 use types::{Offset, Uuid};
-
-/// A shared slot that holds the message of the first disk error, once one has occurred.
-type DiskErrorSlot = Arc<OnceLock<String>>;
 
 /// A task ID and a store name.
 type TaskStoreName = (TaskId, String);

@@ -21,9 +21,6 @@ const OMITTED: &str = "generate_series";
 /// A name that PostgreSQL lacks, and that has more overloads in continuous queries than in DataFusion.
 const OVERRIDDEN: &str = "instr";
 
-/// Maximum size in bytes of the results of one call, unless [`with_result_limit`] sets another.
-const MAX_RESULT_BYTES: usize = 4 << 20;
-
 /// Builds the session, and adds the functions whose names are still free.
 pub(crate) fn register(mut builder: SessionStateBuilder) -> Result<SessionState> {
     builder

@@ -27,6 +27,8 @@ mod scan;
 mod syntax;
 mod threads;
 
+pub use crate::resolve::DATABASE;
+pub use crate::scan::visible_fields;
 pub use budget::{
     columns_bytes, limit_values, shared_memory_message, widest_row_bytes, without_limit,
 };
@@ -40,8 +42,8 @@ pub use error::BatchError;
 pub use exact_rows::{EXACT_ROW_HEADER, ExactRowWriter, view_column_type};
 pub use logical::LogicalQuery;
 pub use query::{BoundedQuery, ResultColumn, RunningQuery};
-pub use resolve::{DATABASE, VERSION};
+pub use resolve::VERSION;
 pub use scan::{
     AppendError, FetchedBatches, KafkaTopicReader, MemoryTopicReader, PartitionRange, RecordFacts,
-    ScanWarnings, SourceBatchBuilder, TableRows, TopicReader, extra_table_fields, visible_fields,
+    ScanWarnings, SourceBatchBuilder, TableRows, TopicReader, extra_table_fields,
 };

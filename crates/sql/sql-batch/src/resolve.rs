@@ -5,6 +5,7 @@
 //! first, so the columns of a subquery are known when the query around it is resolved.
 
 mod calls;
+mod qualifiers;
 mod scope;
 mod template;
 mod temporal;
@@ -21,6 +22,9 @@ use datafusion::sql::sqlparser::ast::{
     SelectItem, SetExpr, Statement, TableAlias, TableAliasColumnDef, TableFactor,
     TableFunctionArgs, TableWithJoins, VisitorMut, With,
 };
+pub use qualifiers::DATABASE;
+pub(crate) use qualifiers::SCHEMA;
+use qualifiers::{check_qualifiers, last_part};
 use scope::{Relation, Scope};
 use sql_planner::{PlainView, Source, ViewInput};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,10 +33,6 @@ use std::sync::Arc;
 
 /// The value of `version()`.
 pub const VERSION: &str = concat!("PostgreSQL 15.0 (Thalweg ", env!("CARGO_PKG_VERSION"), ")");
-/// The name of the only database.
-pub const DATABASE: &str = "thalweg";
-/// The name of the schema that holds all streams and tables.
-pub(crate) const SCHEMA: &str = "public";
 
 /// A stream or table that a statement reads.
 #[derive(Clone)]
@@ -533,29 +533,6 @@ fn latest_argument(function: &ObjectName, args: Option<&TableFunctionArgs>) -> O
         }
         _ => None,
     }
-}
-
-/// Fails unless `name` is `[[thalweg.]public.]name`.
-fn check_qualifiers(name: &ObjectName) -> Result<()> {
-    let qualifiers = name.0.iter().rev().skip(1);
-    let is_known = qualifiers
-        .zip([SCHEMA, DATABASE])
-        .all(|(part, expected)| part.as_ident().is_some_and(|part| part.value == expected));
-
-    if name.0.len() > 3 || !is_known {
-        let message = format!(
-            "relation {name} does not exist; streams and tables are in the schema {SCHEMA}"
-        );
-        return Err(BatchError::new("42P01", message));
-    }
-    Ok(())
-}
-
-fn last_part(name: &ObjectName) -> Result<&Ident> {
-    name.0
-        .last()
-        .and_then(|part| part.as_ident())
-        .ok_or_else(|| BatchError::unsupported("a computed table name"))
 }
 
 /// Returns whether a key of `ORDER BY` is the name of a result column. Fails if it names different expressions.

@@ -5,6 +5,7 @@
 
 mod check;
 mod tokens;
+mod visitor;
 
 pub(crate) use check::{MAX_RELATIONS, check_call_modifiers};
 pub(crate) use tokens::{AS_OF_MARKER, MARKER_QUOTE};
@@ -14,12 +15,13 @@ use crate::error::{BatchError, Result};
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, DescribeAlias, Expr, Function, Ident, ObjectName, Query, Select, SelectItem,
     SetExpr, Statement, Subscript, TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins,
-    Value, VisitMut, VisitorMut,
+    Value, VisitorMut,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use std::collections::HashSet;
 use std::ops::ControlFlow;
+pub(crate) use visitor::{flow, visit};
 
 /// Maximum nesting of parentheses and subqueries.
 const MAX_NESTING: usize = 200;
@@ -101,19 +103,6 @@ impl From<ParserError> for BatchError {
         };
         BatchError::new("42601", message)
     }
-}
-
-/// Runs a visitor that stops with an error.
-pub(crate) fn visit(
-    node: &mut impl VisitMut,
-    visitor: &mut impl VisitorMut<Break = BatchError>,
-) -> Result<()> {
-    node.visit(visitor).break_value().map_or(Ok(()), Err)
-}
-
-/// Converts a result to the return value of a visitor's method.
-pub(crate) fn flow(result: Result<()>) -> ControlFlow<BatchError> {
-    result.map_or_else(ControlFlow::Break, ControlFlow::Continue)
 }
 
 /// Returns the spelling of a normalized identifier in the catalog.

@@ -54,6 +54,7 @@ mod value;
 mod view;
 mod view_column;
 
+pub use crate::source::{KeyWindowType, TopicSettings};
 pub use ast::QueryControl;
 pub use error::FormatError;
 pub use error::{ErrorWithStatementText, SqlError};
@@ -73,7 +74,7 @@ pub use scalar::{
 };
 pub use script::{ScriptToken, ScriptTokenKind, scan_tokens, split_statements};
 pub use skipped::count_failed_expressions;
-pub use source::{KeyWindowType, Source, TopicSettings};
+pub use source::Source;
 pub use streams_dsl::Headers;
 pub use time::MONTH_NAMES;
 pub use types::Type;

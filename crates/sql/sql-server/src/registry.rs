@@ -1,94 +1,23 @@
 //! Schema registry access for SQL: either the cluster's built-in registry or a remote one.
 
 mod remote;
+mod schema_cache;
 
 use crate::error::Error;
 use client::Client;
 use parking_lot::Mutex;
 pub use remote::RemoteRegistry;
+use schema_cache::ParsedSchemaCache;
 use schema_formats::Schema;
 use schema_formats::registry::{NewSchema, RegistryChange, RegistryState, VersionSelector};
 use schema_registry::{ClusterConnectionConfig, SchemaCache};
 use sql_planner::{FormatError, SchemaLookup, SchemaToRegister};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
-
-/// Time after which an unknown schema ID is looked up again.
-const UNKNOWN_ID_TTL: Duration = Duration::from_secs(1);
-/// Maximum number of unknown schema IDs that are looked up in the registry per `UNKNOWN_ID_TTL`. This limits the
-/// registry requests caused by schemaless records whose first bytes happen to look like a schema ID.
-const UNKNOWN_MAX: usize = 100;
-/// Capacity of the parsed schema cache. The cache is cleared when full.
-const MAX_PARSED_SCHEMAS: usize = 1000;
 
 /// The built-in registry in the `_schemas` topic, loaded when a record first refers to a schema.
 pub struct BuiltInRegistry {
     follower: SchemaCache,
     cache: Mutex<ParsedSchemaCache>,
-}
-
-#[derive(Default)]
-struct ParsedSchemaCache {
-    parsed: BTreeMap<i32, Arc<Schema>>,
-    unknown: MissingSchemaIds,
-}
-
-impl ParsedSchemaCache {
-    /// Returns the schema with this ID from the cache, or calls `fetch` to get it from the registry. A failed fetch is
-    /// not cached, so a registry error is never mistaken for an unknown ID.
-    fn get(
-        &mut self,
-        id: i32,
-        fetch: impl FnOnce() -> Result<Option<Schema>, FormatError>,
-    ) -> Result<Option<Arc<Schema>>, FormatError> {
-        if let Some(schema) = self.parsed.get(&id) {
-            return Ok(Some(Arc::clone(schema)));
-        }
-
-        if !self.unknown.should_look_up(id, Instant::now()) {
-            return Ok(None);
-        }
-        let Some(fetched) = fetch().transpose() else {
-            return Ok(None);
-        };
-
-        // `should_look_up` has marked the ID as unknown, which must not outlast a successful or failed fetch.
-        self.unknown.ids.remove(&id);
-        if self.parsed.len() == MAX_PARSED_SCHEMAS {
-            self.parsed.clear();
-        }
-
-        let schema = Arc::new(fetched?);
-        self.parsed.insert(id, Arc::clone(&schema));
-        Ok(Some(schema))
-    }
-}
-
-/// Schema IDs that were recently looked up and not found.
-#[derive(Default)]
-struct MissingSchemaIds {
-    ids: BTreeSet<i32>,
-    last_cleared_at: Option<Instant>,
-}
-
-impl MissingSchemaIds {
-    /// Returns whether the registry should be queried for the unknown schema `id`. Lookups are throttled separately for
-    /// each ID. With a single throttle for all IDs, a schema registered right after another one would not be looked up
-    /// in time, and its records would be skipped.
-    fn should_look_up(&mut self, id: i32, now: Instant) -> bool {
-        if self
-            .last_cleared_at
-            .is_none_or(|since| now - since >= UNKNOWN_ID_TTL)
-        {
-            *self = MissingSchemaIds {
-                ids: BTreeSet::new(),
-                last_cleared_at: Some(now),
-            };
-        }
-        self.ids.len() < UNKNOWN_MAX && self.ids.insert(id)
-    }
 }
 
 /// Builds the request that registers a schema or finds its existing ID.
@@ -234,7 +163,10 @@ impl SchemaLookup for BuiltInRegistry {
 
 #[cfg(test)]
 mod tests {
-    use super::{Instant, MissingSchemaIds, UNKNOWN_ID_TTL, UNKNOWN_MAX};
+    use super::schema_cache::MissingSchemaIds;
+    use super::schema_cache::UNKNOWN_ID_TTL;
+    use super::schema_cache::UNKNOWN_MAX;
+    use tokio::time::Instant;
 
     /// Regression test: lookups used to be limited to one per second across all schema IDs. When two new schemas
     /// appeared together, records that used the second schema were lost.

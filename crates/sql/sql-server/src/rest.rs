@@ -7,6 +7,7 @@ mod entities;
 mod metrics;
 mod rows;
 mod statement;
+mod wire_format;
 
 use crate::engine::SessionFactory;
 use crate::error::Error;
@@ -29,14 +30,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::oneshot;
+use wire_format::{
+    ERROR_CODE_BAD_REQUEST, ERROR_CODE_BAD_STATEMENT, ERROR_CODE_FORBIDDEN, ERROR_CODE_NOT_FOUND,
+    ERROR_CODE_SERVER_ERROR, JSON_CONTENT_TYPE,
+};
 
-const JSON_CONTENT_TYPE: &str = "application/json";
-/// The ksqlDB error codes.
-const ERROR_CODE_BAD_STATEMENT: u32 = 40001;
-const ERROR_CODE_BAD_REQUEST: u32 = 40000;
-const ERROR_CODE_NOT_FOUND: u32 = 40400;
-const ERROR_CODE_FORBIDDEN: u32 = 40300;
-const ERROR_CODE_SERVER_ERROR: u32 = 50000;
 /// The ksqlDB version whose API is implemented.
 const KSQLDB_API_VERSION: &str = "0.29.0";
 

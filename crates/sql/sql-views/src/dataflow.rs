@@ -12,6 +12,7 @@ mod delta;
 mod duplicates;
 mod expressions;
 mod join;
+mod operator;
 mod rejects;
 mod state;
 mod steps;
@@ -29,6 +30,8 @@ use crate::error::{PlanResult, RunResult, ViewError};
 use crate::functions::Functions;
 use crate::plan::{self, Encoded, Plan, data_types};
 use datafusion::arrow::datatypes::DataType;
+use operator::Operator;
+pub(crate) use operator::{Context, Emit};
 use sql_batch::SourceBatchBuilder;
 use sql_planner::Source;
 use state::NodeId;
@@ -38,39 +41,6 @@ use steps::CompiledStep;
 /// The limit on the changes of the state that one batch causes, in bytes, and also on the changes of the result. They
 /// all wait in memory until the batch is complete.
 pub(crate) const BATCH_OUTPUT_BYTES_MAX: usize = 512 << 20;
-
-/// What operators need besides their input.
-pub(crate) struct Context<'a> {
-    pub(crate) store: &'a mut dyn Store,
-    pub(crate) rejects: &'a mut Rejects,
-    /// The wall-clock time, in milliseconds since the Unix epoch.
-    pub(crate) now_ms: i64,
-}
-
-/// Passes a delta to the parent of an operator.
-pub(crate) type Emit<'a> = &'a mut dyn FnMut(Delta, &mut Context<'_>) -> RunResult<()>;
-
-/// An operator of the view's stateful task.
-trait Operator: Send + Sync {
-    /// Applies a change of the input that is the operator's child number `port`.
-    fn apply(
-        &self,
-        port: usize,
-        delta: Delta,
-        context: &mut Context<'_>,
-        emit: Emit<'_>,
-    ) -> RunResult<()>;
-
-    /// Emits the rows that exist without any input. Called once in the life of the view.
-    fn start(&self, _context: &mut Context<'_>, _emit: Emit<'_>) -> RunResult<()> {
-        Ok(())
-    }
-
-    /// Emits the changes that the passing of time has caused.
-    fn advance_time(&self, _context: &mut Context<'_>, _emit: Emit<'_>) -> RunResult<()> {
-        Ok(())
-    }
-}
 
 /// The compiled form of a [`Plan`].
 pub(crate) struct Dataflow {

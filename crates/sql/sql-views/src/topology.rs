@@ -13,24 +13,23 @@
 mod changes;
 mod result_writer;
 mod source_stage;
+mod stage_context;
 mod stateful_stage;
 
-use crate::dataflow::Rejects;
 use crate::view::View;
 use source_stage::SourceStage;
 use sql_planner::Source;
+use stage_context::Bytes;
 use stateful_stage::StatefulStage;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use streams_dsl::{KStream, Offset, ProcessorContext, RejectedRow, StreamsBuilder};
+use streams_dsl::{KStream, StreamsBuilder};
 
 /// The name of the topic between the two stages, without the application ID and the runtime's suffix.
 const CHANGES_NAME: &str = "changes";
 const STORE_NAME: &str = "state";
 
-type Bytes = Option<Vec<u8>>;
 type Records = KStream<Vec<u8>, Bytes>;
-type StageContext<'c, 't> = ProcessorContext<'c, 't, Bytes, Bytes>;
 
 /// Returns the internal topic from which the stateful task of the view that runs as `application` reads.
 #[must_use]
@@ -75,21 +74,4 @@ pub(crate) fn define(builder: &StreamsBuilder, view: &Arc<View>, result: &Arc<So
     rows.gather(CHANGES_NAME)
         .process(&[STORE_NAME], stage)
         .to(&result.topic);
-}
-
-/// Sends rejected rows to the dead-letter topic. `offset_of` returns the offset in `topic` for a row's origin.
-fn report_rejects(
-    rejects: Rejects,
-    topic: &str,
-    offset_of: impl Fn(Option<u32>) -> Offset,
-    context: &mut StageContext<'_, '_>,
-) {
-    for reject in rejects.into_added() {
-        context.reject(RejectedRow {
-            topic: topic.to_owned(),
-            offset: offset_of(reject.origin),
-            value: reject.details.into_bytes(),
-            reason: format!("the view left out a row, with SQLSTATE {}", reject.sqlstate),
-        });
-    }
 }

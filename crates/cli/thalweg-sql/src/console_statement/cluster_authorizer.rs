@@ -5,6 +5,7 @@ use authorizer::{Operation, Resource, ResourceType};
 use cli_common::output::Failure;
 use cli_common::runtime::block_on;
 use schema_formats::rest::{AclResource, RequiredPermission};
+use schema_registry::{AuthenticatedUsers, ServicePort};
 use sql_server::{Authorizer, User};
 use supervisor::ClusterAccess;
 
@@ -30,7 +31,7 @@ impl ClusterAuthorizer {
         user: &User,
         needed: &RequiredPermission,
     ) -> Result<bool, Failure> {
-        let users = super::console_users(&self.access)?;
+        let users = console_users(&self.access)?;
         let login = users
             .authenticate(self.credentials.clone(), user.host)
             .await;
@@ -78,4 +79,15 @@ impl Authorizer for ClusterAuthorizer {
     fn authorize(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool {
         self.allows_without_audit(user, operation, resource)
     }
+}
+
+pub(super) fn console_users(access: &ClusterAccess) -> Result<AuthenticatedUsers, Failure> {
+    // Anonymous users need no check here. If other machines can reach the web console, it has already rejected
+    // anonymous users before starting this process.
+    Ok(AuthenticatedUsers::new(
+        "thalweg-console",
+        ServicePort::Console,
+        access.auth_config()?,
+        false,
+    ))
 }

@@ -1,8 +1,8 @@
 //! Runs the shell's statements in its own process, with a catalog and persistent queries that end when it exits.
 
-use super::Statement;
 use super::copy::CopyOutput;
 use super::rows::{RowPrinter, print_listing, print_message, print_warnings};
+use crate::shell::statement::Statement;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use cli_common::signals::ShutdownSignals;

@@ -2,7 +2,7 @@
 
 use super::copy::CopyOutput;
 use super::rows::{RowPrinter, print_listing, print_message, print_warnings};
-use super::{Statement, StatementText};
+use crate::shell::statement::{Statement, StatementText};
 use auth::Credentials;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::Failure;

@@ -1,6 +1,7 @@
 //! `thalweg acl`.
 
 mod explain;
+mod resources;
 mod roles;
 
 use authorizer::{Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType};
@@ -10,6 +11,8 @@ use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use client::Admin;
+pub(crate) use resources::ResourceArgs;
+use resources::{AclResourcePattern, require_resources};
 use roles::PermissionArg;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,87 +99,6 @@ pub(crate) struct AclChangeArgs {
     host: String,
     #[command(flatten)]
     connection: ConnectionArgs,
-}
-
-/// Resources. A name that ends with `*` matches by prefix.
-#[derive(Args)]
-pub(crate) struct ResourceArgs {
-    /// Topic name, `orders-*` for a prefix, or `*` for all
-    #[arg(long, short, value_name = "NAME")]
-    topic: Vec<String>,
-    /// Group name, prefix or `*`
-    #[arg(long, short, value_name = "NAME")]
-    group: Vec<String>,
-    /// Transactional ID, prefix or `*`
-    #[arg(long, visible_alias = "txn", value_name = "ID")]
-    transactional_id: Vec<String>,
-    /// The cluster resource
-    #[arg(long)]
-    whole_cluster: bool,
-}
-
-/// The resources that an ACL applies to.
-#[derive(Clone)]
-struct AclResourcePattern {
-    resource_type: ResourceType,
-    name: Box<str>,
-    pattern: PatternType,
-}
-
-impl AclResourcePattern {
-    /// Parses a resource name. A trailing `*` marks a prefix, but `*` alone is the literal wildcard.
-    fn parse(resource_type: ResourceType, text: &str) -> AclResourcePattern {
-        let (name, pattern) = match text.strip_suffix('*') {
-            Some(prefix) if !prefix.is_empty() => (prefix, PatternType::Prefixed),
-            _ => (text, PatternType::Literal),
-        };
-        AclResourcePattern {
-            resource_type,
-            name: name.into(),
-            pattern,
-        }
-    }
-
-    /// Returns whether `acl list` shows `acl` for this resource.
-    fn selects(&self, acl: &Acl) -> bool {
-        // Include every ACL that applies to this name, including matching prefix and wildcard patterns.
-        let pattern = if self.pattern == PatternType::Literal {
-            PatternFilter::Match
-        } else {
-            PatternFilter::Any
-        };
-        let filter = AclFilter {
-            resource_type: Some(self.resource_type),
-            name: Some(self.name.clone()),
-            pattern,
-            ..AclFilter::MATCH_ALL
-        };
-        filter.matches(acl)
-    }
-}
-
-impl ResourceArgs {
-    fn resources(&self) -> Vec<AclResourcePattern> {
-        let names_by_type = [
-            (ResourceType::Topic, &self.topic),
-            (ResourceType::Group, &self.group),
-            (ResourceType::TransactionalId, &self.transactional_id),
-        ];
-
-        let mut resources = Vec::new();
-        for (resource_type, names) in names_by_type {
-            for name in names {
-                resources.push(AclResourcePattern::parse(resource_type, name));
-            }
-        }
-        if self.whole_cluster {
-            resources.push(AclResourcePattern::parse(
-                ResourceType::Cluster,
-                "kafka-cluster",
-            ));
-        }
-        resources
-    }
 }
 
 impl AclCommand {
@@ -297,17 +219,6 @@ fn expand_operations(
         .iter()
         .flat_map(|permission_arg| permission_arg.operations_for(resource_type))
         .collect()
-}
-
-fn require_resources(
-    resources: Vec<AclResourcePattern>,
-) -> Result<Vec<AclResourcePattern>, Failure> {
-    if resources.is_empty() {
-        return Err(Failure::msg(
-            "no resource specified: use --topic, --group, --transactional-id or --whole-cluster",
-        ));
-    }
-    Ok(resources)
 }
 
 /// Removes a principal's ACLs for the given operations and resources. An empty list selects all of them. Asks for

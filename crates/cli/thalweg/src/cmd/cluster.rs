@@ -3,6 +3,7 @@
 mod backup;
 mod controllers;
 mod describe;
+mod feature_levels;
 mod health;
 mod inspect;
 mod reassignment;
@@ -12,11 +13,11 @@ use clap::Subcommand;
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat, parse_feature_level};
 use cli_common::output::{self, Failure};
-use client::{Admin, FeatureLevel};
+use client::Admin;
 use metadata::MetadataVersion;
 use reassignment::ExecutionArgs;
 use restore::RestoreArgs;
-use serde_json::{Value, json};
+use serde_json::json;
 
 #[derive(Subcommand)]
 pub(crate) enum ClusterCommand {
@@ -325,28 +326,4 @@ async fn unregister_broker(
         }
         OutputFormat::Text => output::print_line(format_args!("unregistered broker {broker}")),
     }
-}
-
-const FEATURE_HEADINGS: [&str; 3] = ["FEATURE", "FINALIZED", "SUPPORTED"];
-
-fn feature_row(feature: &FeatureLevel) -> Vec<String> {
-    let supported = feature
-        .supported
-        .map(|(min, max)| format!("{min}-{max}"))
-        .unwrap_or_default();
-    vec![
-        feature.name.clone(),
-        feature
-            .finalized
-            .map(|level| level.to_string())
-            .unwrap_or_default(),
-        supported,
-    ]
-}
-
-fn feature_to_json(feature: &FeatureLevel) -> Value {
-    json!({
-        "name": feature.name, "finalized": feature.finalized,
-        "supported": feature.supported.map(|(min, max)| json!([min, max])),
-    })
 }

@@ -1,6 +1,7 @@
 //! `thalweg doctor`: diagnoses problems with a cluster and this machine, and suggests fixes.
 
 mod configs;
+mod finding;
 mod machine;
 mod object_store;
 mod reachability;
@@ -9,17 +10,16 @@ use admin_tools::HealthFinding;
 use clap::Args;
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
-use cli_common::output::{self, Failure, format_bytes};
+use cli_common::output::{self, Failure};
 use cli_common::progress::Progress;
 use cli_common::style::Style;
 use cli_common::time::now_ms;
 use client::{Admin, Client};
+use finding::{Finding, FindingSeverity, MIN_FREE_DISK_RATIO, nearly_full_disk_finding};
 use serde_json::json;
 use std::path::PathBuf;
 use types::ErrorCode;
 
-/// A disk is reported as a problem if the fraction of its space that is free falls below this value.
-const MIN_FREE_DISK_RATIO: f64 = 0.1;
 /// Clock skew above this (ms) is reported.
 const MAX_CLOCK_SKEW_MS: i64 = 1_000;
 
@@ -32,58 +32,6 @@ pub(crate) struct DoctorArgs {
     config: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum FindingSeverity {
-    /// A problem that already prevents something from working.
-    Error,
-    /// A problem that may cause a failure later, or behavior that the user does not expect.
-    Warning,
-}
-
-/// A diagnosed problem, with its cause and suggested fix.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Finding {
-    severity: FindingSeverity,
-    subject: String,
-    cause: String,
-    fix: String,
-}
-
-impl Finding {
-    fn error(
-        subject: impl Into<String>,
-        cause: impl Into<String>,
-        fix: impl Into<String>,
-    ) -> Finding {
-        Finding {
-            severity: FindingSeverity::Error,
-            subject: subject.into(),
-            cause: cause.into(),
-            fix: fix.into(),
-        }
-    }
-
-    fn warning(
-        subject: impl Into<String>,
-        cause: impl Into<String>,
-        fix: impl Into<String>,
-    ) -> Finding {
-        Finding {
-            severity: FindingSeverity::Warning,
-            ..Finding::error(subject, cause, fix)
-        }
-    }
-
-    fn from_health(finding: HealthFinding) -> Finding {
-        let cause = finding.text();
-        if finding.severity.is_warning() {
-            Finding::warning(finding.subject, cause, finding.fix)
-        } else {
-            Finding::error(finding.subject, cause, finding.fix)
-        }
-    }
 }
 
 /// Runs all checks. Fails if any finds an error; warnings alone do not fail the command.
@@ -224,17 +172,6 @@ fn check_broker_log_dir(broker: i32, dir: &client::LogDirDescription) -> Option<
     let free = dir.usable_bytes.unsigned_abs();
     let total = dir.total_bytes.unsigned_abs();
     Some(nearly_full_disk_finding(subject, free, total))
-}
-
-fn nearly_full_disk_finding(subject: String, free: u64, total: u64) -> Finding {
-    let cause = format!(
-        "only {} of {} is free; produce requests fail when the disk is full",
-        format_bytes(free),
-        format_bytes(total)
-    );
-    let fix = "add a disk. Otherwise find large topics with `thalweg topic describe`, and lower their retention or run \
-               `thalweg topic trim`; both destroy their oldest records";
-    Finding::warning(subject, cause, fix)
 }
 
 /// Prints the findings. Fails if one of them is an error.

@@ -3,6 +3,7 @@
 mod describe;
 mod lag;
 mod list;
+mod messages;
 mod rebalance_history;
 mod reset;
 
@@ -14,12 +15,10 @@ use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use client::Admin;
+use messages::explain_group_error;
 use serde_json::json;
 use std::collections::BTreeSet;
 use types::ErrorCode;
-
-const NO_GROUPS_MESSAGE: &str =
-    "no groups yet; create one with `thalweg consume TOPIC --group NAME`";
 
 #[derive(Subcommand)]
 pub(crate) enum GroupCommand {
@@ -331,20 +330,6 @@ async fn delete_groups(
         }
     }
     Ok(())
-}
-
-/// Converts a group coordinator error into an actionable message.
-fn explain_group_error(group: &str, error: client::Error) -> Failure {
-    let group = output::sanitize_for_terminal(group);
-    match error.code() {
-        Some(ErrorCode::GroupIdNotFound) => {
-            Failure::msg(format_args!("group {group} does not exist"))
-        }
-        Some(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId) => Failure::msg(format_args!(
-            "group {group} has active members: stop them first, or wait for their sessions to expire"
-        )),
-        _ => error.into(),
-    }
 }
 
 #[cfg(test)]

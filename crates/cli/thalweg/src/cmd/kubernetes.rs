@@ -4,14 +4,11 @@
 mod api;
 mod prepare;
 mod resize;
+mod retry;
 
 use clap::Subcommand;
 use cli_common::output::Failure;
 use cli_common::runtime::client_command;
-use std::time::Duration;
-
-/// The interval between checks while a command waits for other pods.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Subcommand)]
 pub(crate) enum KubernetesCommand {

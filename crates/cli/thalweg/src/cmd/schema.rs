@@ -8,20 +8,18 @@ mod diff;
 mod files;
 pub(crate) mod records;
 
-use backend::Backend;
+pub(crate) use backend::write_registry_change;
+use backend::{Backend, to_failure};
 use clap::Subcommand;
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, print_line};
-use client::Client;
 use files::SchemaFileArgs;
 use schema_formats::registry::{
-    ListFilter, RegistryChange, RegistryError, RegistryState, SchemaTextFormat, VersionSelector,
+    ListFilter, RegistryChange, RegistryState, SchemaTextFormat, VersionSelector,
 };
-use schema_registry::SchemaStore;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use tokio::task::LocalSet;
 
 #[derive(Subcommand)]
 pub(crate) enum SchemaCommand {
@@ -277,22 +275,6 @@ async fn import(registry: &Backend, file: &Path, format: OutputFormat) -> Result
         json!({"imported": count}),
         format_args!("imported {count} schemas"),
     )
-}
-
-/// Writes a change to the `_schemas` topic in the same way that a schema registry would.
-pub(crate) async fn write_registry_change(
-    client: &Client,
-    change: RegistryChange,
-) -> Result<Value, Failure> {
-    let client = client.clone();
-    LocalSet::new()
-        .run_until(async { SchemaStore::open(client).apply_change(change).await })
-        .await
-        .map_err(to_failure)
-}
-
-fn to_failure(error: RegistryError) -> Failure {
-    Failure::msg(error.message)
 }
 
 async fn list_subjects(

@@ -6,25 +6,24 @@ mod dump;
 mod files;
 mod format;
 mod info;
+mod node_files;
 mod recover_metadata;
 mod salvage;
 mod schema;
 mod verify;
 mod write_ahead;
 
-use crate::cmd::environment::Environment;
 use clap::Subcommand;
 use cli_common::examples;
 use cli_common::options::{OutputArgs, OutputFormat};
 use cli_common::output::Failure;
-use cli_common::properties::{load_properties, resolve_placeholders};
-use config::{NodeConfig, Properties};
 pub(crate) use format::at_startup::{DefaultClusterId, format_at_startup};
 pub(crate) use format::cluster::{format_cluster, format_joining_node};
 pub(crate) use format::{
     format_empty, format_with_cluster_id, load_meta_properties, new_cluster_id,
 };
-use std::path::{Path, PathBuf};
+pub(crate) use node_files::{check_config, load_config};
+use std::path::PathBuf;
 
 #[derive(Subcommand)]
 pub(crate) enum StorageCommand {
@@ -164,38 +163,4 @@ pub(crate) fn run(command: StorageCommand) -> Result<(), Failure> {
             cli_common::output::print_result(args.output, serde_json::json!({"uuid": uuid}), &uuid)
         }
     }
-}
-
-/// Loads a node's configuration and applies the `KAFKA_*` variables, then the `set` overrides. Warnings go to stderr.
-pub(crate) fn load_config(path: &Path, set: &[(String, String)]) -> Result<NodeConfig, Failure> {
-    let mut properties = load_properties(path)?;
-    Environment::read()?.apply(&mut properties, |warning| eprintln!("thalweg: {warning}"));
-    for (name, value) in set {
-        properties.set(name.as_str(), value.as_str());
-    }
-
-    check_config(&properties, &path.display().to_string(), |warning| {
-        eprintln!("thalweg: {warning}")
-    })
-}
-
-/// Validates `properties` and builds a node configuration. `source` names their origin in error messages.
-pub(crate) fn check_config(
-    properties: &Properties,
-    source: &str,
-    warn: impl Fn(&str),
-) -> Result<NodeConfig, Failure> {
-    let resolved = resolve_placeholders(properties, source)?;
-    let startup = NodeConfig::from_properties(&resolved)
-        .map_err(|errors| Failure::msg(format!("{source}: {}", errors.join("; "))))?;
-
-    for warning in &startup.warnings {
-        warn(&warning.0);
-    }
-    Ok(startup.config)
-}
-
-/// Returns a function that adds `path` to an I/O error.
-fn path_error(path: &Path) -> impl Fn(std::io::Error) -> Failure {
-    move |error| Failure::msg(format!("{}: {error}", path.display()))
 }

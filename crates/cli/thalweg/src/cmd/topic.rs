@@ -4,6 +4,7 @@ mod describe;
 mod list;
 mod offsets;
 mod remote;
+mod selection;
 mod trim;
 mod undelete;
 mod verify;
@@ -19,11 +20,11 @@ use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, print_result};
 use cli_common::units::parse_config;
 use client::{Admin, ConfigResource, NewTopic};
+pub(crate) use selection::select_partitions;
+use selection::{NO_TOPICS_HINT, resolve_topics};
 use serde_json::json;
 use std::collections::BTreeMap;
 use types::ErrorCode;
-
-const NO_TOPICS_HINT: &str = "no topics yet; create one with `thalweg topic create NAME`";
 
 #[derive(Subcommand)]
 pub(crate) enum TopicCommand {
@@ -317,46 +318,6 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), Failure> {
         }
         TopicCommand::Undelete { topic, id, .. } => undelete::run(&admin, &topic, id, format).await,
     }
-}
-
-/// Resolves topic arguments. With no names, returns all non-internal topics.
-async fn resolve_topics(
-    admin: &Admin,
-    names: &[String],
-) -> Result<Vec<client::TopicMetadata>, Failure> {
-    if !names.is_empty() {
-        return names::resolve_topic_args(admin, names).await;
-    }
-
-    let mut topics = admin.list_topics().await?;
-    topics.retain(|topic| !topic.internal);
-    Ok(topics)
-}
-
-/// Returns the selected partitions of a topic, or all of them if `partitions` is empty. Fails if one does not exist.
-pub(crate) fn select_partitions(
-    topic: &client::TopicMetadata,
-    partitions: &[i32],
-) -> Result<Vec<i32>, Failure> {
-    let existing: Vec<i32> = topic
-        .partitions
-        .iter()
-        .map(|partition| partition.partition)
-        .collect();
-    if partitions.is_empty() {
-        return Ok(existing);
-    }
-
-    for partition in partitions {
-        if !existing.contains(partition) {
-            return Err(Failure::msg(format!(
-                "topic {} has {} partitions; partition {partition} does not exist",
-                topic.name,
-                existing.len()
-            )));
-        }
-    }
-    Ok(partitions.to_vec())
 }
 
 async fn create_topic(

@@ -6,11 +6,11 @@
 mod memory_budget;
 mod store;
 
-use super::DiskErrorSlot;
 use super::shared_store::{SharedStore, WeakSharedStore};
 use crate::assignor::TaskOffsetSums;
 use crate::error::Error;
 use crate::memory::MemoryBudget;
+use crate::stores::disk_error::DiskErrorSlot;
 use crate::task_id::TaskId;
 use fjall::config::PartitioningPolicy;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};

@@ -1,6 +1,5 @@
 //! Calls a scalar function of continuous queries from DataFusion, one row at a time.
 
-use super::MAX_RESULT_BYTES;
 use crate::columns::{array_to_values, arrow_type, sql_type, values_to_array};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::error::{DataFusionError, Result};
@@ -136,3 +135,6 @@ pub(super) fn evaluate_rows(
     let array = values_to_array(&results, result_type)?;
     Ok(ColumnarValue::Array(array))
 }
+
+/// Maximum size in bytes of the results of one call, unless [`super::with_result_limit`] sets another.
+pub(super) const MAX_RESULT_BYTES: usize = 4 << 20;

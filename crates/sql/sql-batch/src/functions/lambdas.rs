@@ -2,9 +2,9 @@
 //!
 //! The tokenizer replaces the lambdas of a call with their text, followed by the columns that they capture.
 
-use super::MAX_RESULT_BYTES;
 use super::adapter::{argument_type, evaluate_rows};
 use crate::columns::arrow_type;
+use crate::functions::adapter::MAX_RESULT_BYTES;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{ScalarValue, internal_err, plan_err};
 use datafusion::error::{DataFusionError, Result};

@@ -1,12 +1,13 @@
 //! Rewrites the expressions of one query: ksqlDB's aggregates and constructors, system information functions such as
 //! `current_user`, and references to the columns of `USING`.
 
+use super::VERSION;
 use super::scope::Scope;
 use super::template::{expression, placeholders};
-use super::{DATABASE, SCHEMA, VERSION};
 use crate::columns::{PSEUDOCOLUMNS, quoted};
 use crate::error::{BatchError, Result};
 use crate::functions::TIME_COLUMNS;
+use crate::resolve::qualifiers::{DATABASE, SCHEMA};
 use crate::syntax::{self, column_name, function_name};
 use datafusion::sql::sqlparser::ast::{
     DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,

@@ -3,6 +3,7 @@
 use super::template;
 use crate::columns::{PSEUDOCOLUMNS, quoted};
 use crate::error::{BatchError, Result};
+use crate::resolve::qualifiers::last_part;
 use crate::syntax::{MARKER_QUOTE, accessed_field, simple_name};
 use datafusion::arrow::datatypes::{DataType, Fields, SchemaRef};
 use datafusion::sql::sqlparser::ast::{
@@ -430,7 +431,7 @@ impl Scope {
     }
 
     fn wildcard_relation(&self, qualifier: &ObjectName) -> Result<&Relation> {
-        let table = &super::last_part(qualifier)?.value;
+        let table = &last_part(qualifier)?.value;
         let relation = self
             .relations
             .iter()

@@ -4,9 +4,10 @@
 
 use super::scope::{Relation, Scope, qualified};
 use super::template::{self, wrap};
-use super::{Resolver, Table, calls, last_part};
+use super::{Resolver, Table, calls};
 use crate::columns::{DUPLICATE_SEPARATOR, quoted};
 use crate::error::{BatchError, Result};
+use crate::resolve::qualifiers::last_part;
 use crate::scan::TableRows;
 use crate::syntax::{AS_OF_MARKER, MARKER_QUOTE};
 use datafusion::sql::sqlparser::ast::{

@@ -3,9 +3,10 @@
 //! A view's query is resolved among the relations that the statement's user may see, so a view grants no access.
 
 use super::scope::Relation;
-use super::{DATABASE, Resolver, SCHEMA, check_qualifiers, last_part, template};
+use super::{Resolver, template};
 use crate::columns::{batch_name, quoted};
 use crate::error::{BatchError, Result};
+use crate::resolve::qualifiers::{DATABASE, SCHEMA, check_qualifiers, last_part};
 use crate::syntax::{self, simple_name};
 use datafusion::sql::sqlparser::ast::{
     Expr, Ident, ObjectName, Query, SetExpr, Statement, TableAlias, TableAliasColumnDef,

@@ -1,8 +1,9 @@
 //! Collects decoded records into Arrow batches, for scans and for materialized views.
 
 use super::builder::ColumnBuilder;
-use super::{Origin, ScanColumn, SourceColumns, latest, schema_of};
+use super::latest;
 use crate::exact_rows::ExactRows;
+use crate::scan::columns::{Origin, ScanColumn, SourceColumns, schema_of};
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::record_batch::{RecordBatch, RecordBatchOptions};
@@ -91,7 +92,7 @@ impl SourceBatchBuilder {
         source: &Arc<Source>,
         columns: Vec<ScanColumn>,
     ) -> Result<SourceBatchBuilder, ArrowError> {
-        let view_types = super::view_types(source)?;
+        let view_types = super::columns::view_types(source)?;
 
         Ok(SourceBatchBuilder {
             source: Arc::clone(source),

@@ -6,8 +6,9 @@
 
 use super::batch::{RecordFacts, SourceBatchBuilder};
 use super::reader::{FetchedBatches, PartitionRange};
-use super::{Origin, ScanSpec};
 use crate::exact_rows::EXACT_ROW_HEADER;
+use crate::scan::columns::Origin;
+use crate::scan::spec::ScanSpec;
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::error::{DataFusionError, Result};
 use datafusion::execution::TaskContext;

@@ -1,8 +1,8 @@
 //! The operator that scans a topic. Each output partition reads whole topic partitions.
 
-use super::ScanSpec;
 use super::decode::ScanTask;
 use super::reader::PartitionRange;
+use crate::scan::spec::ScanSpec;
 use datafusion::common::stats::Precision;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::error::Result;

@@ -4,7 +4,7 @@
 //! conditions never select partitions, because the producer's partitioner is unknown.
 
 use super::reader::PartitionRange;
-use super::{Origin, ScanColumn};
+use crate::scan::columns::{Origin, ScanColumn};
 use datafusion::logical_expr::{Expr, Operator};
 use datafusion::scalar::ScalarValue;
 use sql_planner::{Cell, RecordDecoder, Source, Type, Value};

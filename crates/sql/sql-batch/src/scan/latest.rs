@@ -8,7 +8,7 @@
 //!   of those partitions, the one with the highest record timestamp wins, and then the one in the highest partition.
 //! - If the winner is a tombstone, the key has no row.
 
-use super::{Origin, ScanColumn};
+use crate::scan::columns::{Origin, ScanColumn};
 use datafusion::arrow::array::{
     AsArray, BinaryArray, BooleanArray, Int32Array, Int64Array, UInt64Array,
 };

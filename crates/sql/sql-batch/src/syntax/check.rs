@@ -1,7 +1,7 @@
 //! Rejects statements that are too deep, that write, or that have a clause which DataFusion's planner would ignore.
 
-use super::flow;
 use crate::error::{BatchError, Result};
+use crate::syntax::visitor::flow;
 use datafusion::execution::SessionState;
 use datafusion::sql::sqlparser::ast::{
     Expr, Function, FunctionArgumentClause, FunctionArguments, GroupByExpr, JoinConstraint,

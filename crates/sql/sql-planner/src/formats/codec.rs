@@ -6,9 +6,9 @@
 
 mod scalar;
 
-use super::shape::{Field, SchemaShape};
 use crate::cast::format_value;
 use crate::error::FormatError;
+use crate::formats::shape::{Field, SchemaShape};
 use crate::json::{self, TimeFormat};
 use crate::types::Type;
 use crate::value::Value;

@@ -1,7 +1,8 @@
 //! PostgreSQL's `DATE_TRUNC`, `EXTRACT` and interval arithmetic, in UTC.
 
-use super::{Function, i64_arg, str_arg};
 use crate::decimal::Decimal;
+use crate::functions::arguments::{i64_arg, str_arg};
+use crate::functions::definition::Function;
 use crate::time::{MS_PER_DAY, date_from_epoch_days, to_epoch_days};
 use crate::types::Type;
 use crate::value::Value;

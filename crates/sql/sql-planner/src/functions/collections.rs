@@ -1,6 +1,7 @@
 //! Array, map and `NULL`-handling functions.
 
-use super::{Function, i64_arg, str_arg};
+use crate::functions::arguments::{i64_arg, str_arg};
+use crate::functions::definition::Function;
 use crate::types::Type;
 use crate::value::Value;
 use std::collections::BTreeSet;

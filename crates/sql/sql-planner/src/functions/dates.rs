@@ -1,7 +1,8 @@
 //! Date and time functions.
 
 use super::pattern_cache::PatternCache;
-use super::{Function, i64_arg, str_arg};
+use crate::functions::arguments::{i64_arg, str_arg};
+use crate::functions::definition::Function;
 use crate::parser::time_unit_ms;
 use crate::time::{
     DateTimePattern, MS_PER_DAY, convert_zone, date_from_epoch_days, lookup_zone, to_epoch_days,

@@ -1,6 +1,7 @@
 //! Functions on JSON strings.
 
-use super::{Function, str_arg, total_len};
+use crate::functions::arguments::{str_arg, total_len};
+use crate::functions::definition::Function;
 use crate::json::{Reader, TimeFormat, strip_whitespace, write_string, write_value};
 use crate::types::Type;
 use crate::value::Value;

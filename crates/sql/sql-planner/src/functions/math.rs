@@ -1,8 +1,9 @@
 //! Numeric functions.
 
-use super::{Function, f64_arg, i64_arg, str_arg};
 use crate::cast::to_decimal;
 use crate::decimal::{Decimal, Rounding, power_of_ten};
+use crate::functions::arguments::{f64_arg, i64_arg, str_arg};
+use crate::functions::definition::Function;
 use crate::types::Type;
 use crate::value::Value;
 

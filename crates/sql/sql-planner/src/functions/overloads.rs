@@ -4,7 +4,6 @@
 //! argument, and a trailing `..` allows any number of the last argument. A single letter is a type variable, bound to
 //! the same type wherever it appears; `N` matches only numbers and `D` only decimals. `UNIT` is an unquoted time unit.
 
-use super::Signature;
 use crate::cast::is_implicit_cast;
 use crate::types::Type;
 
@@ -192,6 +191,12 @@ fn substitute_bindings(pattern: &TypePattern, bindings: &TypeVarBindings) -> Typ
                 .collect(),
         ),
     }
+}
+
+/// The argument and result types of a call.
+pub(crate) struct Signature {
+    pub(crate) arguments: Vec<Type>,
+    pub(crate) result: Type,
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! String and bytes functions.
 
 use super::pattern_cache::PatternCache;
-use super::{Function, arg_len, i64_arg, str_arg, total_len};
 use crate::cast::format_value;
 use crate::encoding::{decode_hex, encode_base64, encode_hex, md5, read_base64};
+use crate::functions::arguments::{arg_len, i64_arg, str_arg, total_len};
+use crate::functions::definition::Function;
 use crate::types::Type;
 use crate::value::Value;
 use regex::Regex;

@@ -1,6 +1,7 @@
 //! URL functions.
 
-use super::{Function, str_arg};
+use crate::functions::arguments::str_arg;
+use crate::functions::definition::Function;
 use crate::value::Value;
 
 pub(super) const URL_FUNCTIONS: &[Function] = &[

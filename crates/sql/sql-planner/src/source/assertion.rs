@@ -1,7 +1,8 @@
 //! Compares the `WITH` clause of `ASSERT STREAM` and `ASSERT TABLE` with a source's definition.
 
-use super::{Source, WithClauseOptions};
+use super::Source;
 use crate::error::{Result, error_at};
+use crate::source::with_clause::WithClauseOptions;
 
 impl Source {
     /// Checks that this source has every option in `expected`. Options that `expected` leaves out are not compared.

@@ -1,8 +1,8 @@
 //! Parses the options that say what happens to a value that does not fit the type of its column.
 
-use super::WithClauseOptions;
 use crate::error::{Result, error_at};
 use crate::formats::Format;
+use crate::source::with_clause::WithClauseOptions;
 
 impl WithClauseOptions {
     /// Parses the `TRUNCATE_FRACTIONS` option, which is true by default.

@@ -1,12 +1,13 @@
 //! Infers columns from registered schemas, and parses the options that select a schema.
 
-use super::{DeclaredColumn, PSEUDO_COLUMNS, WithClauseOptions};
 use crate::ast::DeclaredColumnRole;
 use crate::error::{Result, SqlError, error_at};
 use crate::formats::{
     Field, Format, KeyOrValue, NameCase, PROTOBUF, PROTOBUF_NOSR, Registry, SchemaCodec,
     SchemaOptions, SchemaShape, SerdeLayout, field_index, is_name,
 };
+use crate::source::columns::{DeclaredColumn, PSEUDO_COLUMNS};
+use crate::source::with_clause::WithClauseOptions;
 use crate::types::Type;
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Blocking access to a remote schema registry, for clusters that do not store schemas in their own `_schemas` topic.
 
-use super::ParsedSchemaCache;
+use crate::registry::schema_cache::ParsedSchemaCache;
 use parking_lot::Mutex;
 use schema_formats::Schema;
 use schema_formats::registry::VersionSelector;

@@ -1,8 +1,8 @@
 //! Writes query results in the three formats that ksqlDB clients read, and in the format of `/statement`.
 
-use super::{ERROR_CODE_SERVER_ERROR, JSON_CONTENT_TYPE};
 use crate::error::Error;
 use crate::query_feed::RowSink;
+use crate::rest::wire_format::{ERROR_CODE_SERVER_ERROR, JSON_CONTENT_TYPE};
 use http_server::{Body, BodySender, Response};
 use serde_json::{Value as Json, json};
 use sql_planner::{Type, Value};

@@ -4,7 +4,8 @@ mod call;
 
 use super::accumulators::Accumulator;
 use super::state::{NodeId, Transition, reject_long_sort_keys};
-use super::{Context, Delta, DeltaBuilder, Emit, Groups, Operator};
+use super::{Delta, DeltaBuilder, Groups};
+use crate::dataflow::operator::{Context, Emit, Operator};
 use crate::error::{PlanResult, RunResult, ViewError};
 use crate::functions::Functions;
 use crate::plan::{self, Encoded};

@@ -1,8 +1,9 @@
 //! Gives a result without a key one: the whole row, with a number from 1 that tells its copies apart.
 
+use super::Delta;
 use super::delta::EMIT_ROWS;
 use super::state::{NodeId, add_copies};
-use super::{Context, Delta, Emit, Operator};
+use crate::dataflow::operator::{Context, Emit, Operator};
 use crate::error::RunResult;
 use datafusion::arrow::array::Int64Array;
 use std::sync::Arc;

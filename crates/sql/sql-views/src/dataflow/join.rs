@@ -7,7 +7,8 @@
 use super::delta::{EMIT_ROWS, rows_to_emit, take_rows};
 use super::expressions::{Expressions, InputSchema};
 use super::state::{Counts, Entry, Multiset, NodeId, Transition, counts_of, put_entry};
-use super::{Context, Delta, DeltaBuilder, Emit, EncodedRows, Groups, Operator};
+use super::{Delta, DeltaBuilder, EncodedRows, Groups};
+use crate::dataflow::operator::{Context, Emit, Operator};
 use crate::error::{PlanResult, RunResult, ViewError};
 use crate::functions::Functions;
 use crate::plan::{self, JoinKind};

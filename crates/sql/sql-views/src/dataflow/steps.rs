@@ -3,7 +3,8 @@
 use super::delta::{rows_to_emit, take_rows};
 use super::expressions::{Expressions, InputSchema};
 use super::state::reject_long_rows;
-use super::{Context, Delta, Emit, Operator, Rejects};
+use super::{Delta, Rejects};
+use crate::dataflow::operator::{Context, Emit, Operator};
 use crate::error::{PlanResult, RunResult};
 use crate::functions::Functions;
 use crate::plan::{Step, data_types};

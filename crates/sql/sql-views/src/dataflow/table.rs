@@ -5,7 +5,8 @@
 //! has a version for each partition, even if that is a tombstone.
 
 use super::state::NodeId;
-use super::{Context, Delta, DeltaBuilder, Emit, EncodedRows, Groups, Operator, Store};
+use super::{Delta, DeltaBuilder, EncodedRows, Groups, Store};
+use crate::dataflow::operator::{Context, Emit, Operator};
 use crate::error::{RunResult, ViewError};
 use datafusion::arrow::array::AsArray;
 use datafusion::arrow::datatypes::{DataType, Int32Type, Int64Type};

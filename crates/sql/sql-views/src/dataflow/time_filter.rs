@@ -6,7 +6,8 @@
 use super::delta::EMIT_ROWS;
 use super::expressions::{Expressions, InputSchema};
 use super::state::{Multiset, NodeId, add_copies, reject_long_sort_keys};
-use super::{Context, Delta, DeltaBuilder, Emit, Operator, Store};
+use super::{Delta, DeltaBuilder, Store};
+use crate::dataflow::operator::{Context, Emit, Operator};
 use crate::error::{PlanResult, RunResult, unsupported};
 use crate::functions::Functions;
 use crate::plan::{self, Comparison, Scalar, SortKey};

@@ -6,7 +6,8 @@
 use super::state::{
     Counts, Entry, ExpandedSize, Multiset, NodeId, add_copies, put_entry, reject_long_sort_keys,
 };
-use super::{Context, Delta, DeltaBuilder, Emit, Groups, Operator, Store};
+use super::{Delta, DeltaBuilder, Groups, Store};
+use crate::dataflow::operator::{Context, Emit, Operator};
 use crate::error::RunResult;
 use crate::plan;
 use datafusion::arrow::datatypes::DataType;

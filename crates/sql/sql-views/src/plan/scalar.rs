@@ -1,6 +1,6 @@
 //! The stored form of an expression.
 
-use super::{ColumnType, Literal};
+use crate::plan::literal::{ColumnType, Literal};
 use datafusion::logical_expr::Operator;
 use serde::{Deserialize, Serialize};
 

@@ -1,9 +1,9 @@
 //! Writes the rows of a view to its topic.
 
-use super::StageContext;
 use crate::dataflow::{Delta, EncodedRows, Groups, Rejects, append_digest};
 use crate::error::{RunResult, ViewError};
 use crate::plan::{Plan, ResultKey};
+use crate::topology::stage_context::StageContext;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use datafusion::arrow::array::ArrayRef;

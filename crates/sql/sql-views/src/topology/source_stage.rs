@@ -1,9 +1,10 @@
 //! The first stage of a view: decodes the records of one partition into Arrow, and runs the steps that need no state.
 
+use super::changes;
 use super::result_writer::ResultWriter;
-use super::{Bytes, StageContext, changes, report_rejects};
 use crate::dataflow::{Delta, Rejects};
 use crate::error::{RunResult, ViewError};
+use crate::topology::stage_context::{Bytes, StageContext, report_rejects};
 use crate::view::View;
 use datafusion::arrow::array::BooleanArray;
 use sql_batch::{AppendError, EXACT_ROW_HEADER, RecordFacts, SourceBatchBuilder};

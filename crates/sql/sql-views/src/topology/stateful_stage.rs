@@ -2,11 +2,11 @@
 
 use super::changes::Changes;
 use super::result_writer::ResultWriter;
-use super::{Bytes, StageContext, report_rejects};
 use crate::dataflow::{
     BATCH_OUTPUT_BYTES_MAX, Context, Dataflow, Delta, DeltaBuilder, Emit, Rejects, Store,
 };
 use crate::error::{RunResult, ViewError};
+use crate::topology::stage_context::{Bytes, StageContext, report_rejects};
 use crate::view::View;
 use sql_planner::Source;
 use std::borrow::Cow;

@@ -1,7 +1,7 @@
 //! `thalweg acl why`: evaluates the cluster's ACLs locally to reproduce a broker's authorization decision.
 
 use super::roles::PermissionArg;
-use super::{AclResourcePattern, require_resources};
+use crate::cmd::acl::resources::{AclResourcePattern, require_resources};
 use authorizer::{Action, AuthorizationReason, AuthorizationResult, Principal, Resource};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};

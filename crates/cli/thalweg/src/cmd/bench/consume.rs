@@ -1,6 +1,7 @@
 //! `thalweg bench consume`: the equivalent of `kafka-consumer-perf-test`.
 
-use super::{BenchResult, LatencyHistogram};
+use super::latencies::LatencyHistogram;
+use crate::cmd::bench::report::BenchResult;
 use cli_common::output::{Failure, ProgressReporter};
 use client::{
     Client, Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start,

@@ -1,6 +1,7 @@
 //! `thalweg bench produce`: the equivalent of `kafka-producer-perf-test`.
 
-use super::{BenchResult, LatencyHistogram};
+use super::latencies::LatencyHistogram;
+use crate::cmd::bench::report::BenchResult;
 use cli_common::output::{Failure, ProgressReporter};
 use cli_common::time::now_ms;
 use client::{Client, Delivery, Producer, ProducerOptions, ProducerRecord};

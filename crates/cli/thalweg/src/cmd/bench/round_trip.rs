@@ -1,7 +1,8 @@
 //! `thalweg bench latency`: the equivalent of `kafka-e2e-latency`.
 
+use super::latencies::LatencyHistogram;
 use super::produce::random_letters;
-use super::{BenchResult, LatencyHistogram};
+use crate::cmd::bench::report::BenchResult;
 use cli_common::output::Failure;
 use cli_common::progress::Progress;
 use cli_common::time::now_ms;

@@ -2,7 +2,8 @@
 //!
 //! Sections that the cluster does not support, or that the user is not authorized to see, are omitted.
 
-use super::{FEATURE_HEADINGS, feature_row, feature_to_json, inspect};
+use super::inspect;
+use crate::cmd::cluster::feature_levels::{FEATURE_HEADINGS, feature_row, feature_to_json};
 use admin_tools::{ClusterHealth, HealthProblem};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};

@@ -1,5 +1,6 @@
 //! Commands that inspect a cluster: log directories, the metadata quorum, API versions and features.
 
+use crate::cmd::cluster::feature_levels::{FEATURE_HEADINGS, feature_row, feature_to_json};
 use crate::names;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes};
@@ -320,11 +321,11 @@ fn print_features(features: &[FeatureLevel], format: OutputFormat) -> Result<(),
     if format == OutputFormat::Json {
         return features
             .iter()
-            .try_for_each(|feature| output::print_json_line(&super::feature_to_json(feature)));
+            .try_for_each(|feature| output::print_json_line(&feature_to_json(feature)));
     }
 
-    let rows: Vec<_> = features.iter().map(super::feature_row).collect();
-    output::print_table(&super::FEATURE_HEADINGS, &rows)
+    let rows: Vec<_> = features.iter().map(feature_row).collect();
+    output::print_table(&FEATURE_HEADINGS, &rows)
 }
 
 /// Returns the levels that `change` requests, given the cluster's `features`. `--set` overrides `--release`.

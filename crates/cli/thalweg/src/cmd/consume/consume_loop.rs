@@ -3,7 +3,7 @@
 
 use super::print::{RecordPrinter, key_and_value_bytes};
 use super::until::StopPosition;
-use super::{ConsumeArgs, OUTPUT_BUFFER_BYTES};
+use crate::cmd::consume::args::ConsumeArgs;
 use crate::cmd::topic::select_partitions;
 use crate::names;
 use crate::position::OffsetPosition;
@@ -586,6 +586,9 @@ fn offset_reset_policy(from: OffsetPosition, follow: bool) -> OffsetResetPolicy 
         _ => OffsetResetPolicy::Earliest,
     }
 }
+
+/// Number of output bytes buffered before writing.
+pub(super) const OUTPUT_BUFFER_BYTES: usize = 256 * 1024;
 
 #[cfg(test)]
 mod tests {

@@ -2,7 +2,8 @@
 
 use super::consume_loop::{flush_to_stdout, shutdown_signal, wait_if, wait_until_stdout_closed};
 use super::print::{RecordPrinter, key_and_value_bytes};
-use super::{ConsumeArgs, OUTPUT_BUFFER_BYTES};
+use crate::cmd::consume::args::ConsumeArgs;
+use crate::cmd::consume::consume_loop::OUTPUT_BUFFER_BYTES;
 use crate::names;
 use cli_common::output::{self, Failure, ProgressReporter};
 use client::{AcknowledgeType, Admin, Client, ShareConsumer, ShareConsumerOptions, ShareRecords};

@@ -1,6 +1,6 @@
 //! Detects configs that are valid individually but conflict with each other.
 
-use super::{Finding, FindingSeverity};
+use crate::cmd::doctor::finding::{Finding, FindingSeverity};
 use cli_common::output::{Failure, format_count};
 use client::{Admin, ConfigResource};
 use std::collections::BTreeMap;
@@ -286,8 +286,8 @@ fn check_broker_defaults(configs: &ConfigValues, brokers: usize, topics: &[&str]
 
 #[cfg(test)]
 mod tests {
-    use super::super::FindingSeverity;
     use super::{ConfigValues, check_broker_defaults, check_topic};
+    use crate::cmd::doctor::finding::FindingSeverity;
 
     fn config_values(set: &[(&str, &str)]) -> ConfigValues {
         set.iter()

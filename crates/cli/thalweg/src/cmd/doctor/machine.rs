@@ -1,6 +1,6 @@
 //! Checks of the local machine: resource limits, and the node that a `server.properties` describes.
 
-use super::{Finding, MIN_FREE_DISK_RATIO, nearly_full_disk_finding};
+use crate::cmd::doctor::finding::{Finding, MIN_FREE_DISK_RATIO, nearly_full_disk_finding};
 use cli_common::output::Failure;
 use cli_common::properties::load_properties;
 use cli_common::time::now_ms;

@@ -1,6 +1,6 @@
 //! Checks the object store of tiered storage: from each broker, and from this machine with a `server.properties`.
 
-use super::Finding;
+use crate::cmd::doctor::finding::Finding;
 use cli_common::output::Failure;
 use cli_common::properties::load_properties;
 use cli_common::time::now_ms;

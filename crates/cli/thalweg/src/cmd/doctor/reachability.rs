@@ -1,6 +1,6 @@
 //! Checks that brokers are reachable at the bootstrap and advertised addresses.
 
-use super::Finding;
+use crate::cmd::doctor::finding::Finding;
 use cli_common::output::Failure;
 use client::Admin;
 use network::{Channel, ChannelError, ChannelOptions, ClientSecurity};

@@ -1,6 +1,7 @@
 //! `thalweg group describe`.
 
-use super::{explain_group_error, lag, rebalance_history};
+use super::{lag, rebalance_history};
+use crate::cmd::group::messages::{NO_GROUPS_MESSAGE, explain_group_error};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use cli_common::time::now_ms;
@@ -43,7 +44,7 @@ pub(super) async fn run(
         group_ids.to_vec()
     };
     if group_ids.is_empty() {
-        output::print_empty_notice(format, super::NO_GROUPS_MESSAGE);
+        output::print_empty_notice(format, NO_GROUPS_MESSAGE);
     }
 
     let extras = DescribeGroupOptions {

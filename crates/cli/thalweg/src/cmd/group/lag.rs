@@ -1,6 +1,6 @@
 //! `thalweg group lag`: shows the lag history and trend that the group coordinator keeps.
 
-use super::explain_group_error;
+use crate::cmd::group::messages::explain_group_error;
 use clap::Args;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};

@@ -4,6 +4,7 @@
 //! adds each group's lag to the description. For other brokers, the lag is computed from the committed offsets.
 
 use crate::broker_queries::{BrokerQueries, PartialSum, check_code};
+use crate::cmd::group::messages::NO_GROUPS_MESSAGE;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_thousands};
 use client::{Channel, Error, ListedGroup, TopicPartition};
@@ -85,7 +86,7 @@ pub(super) async fn run(
         let notice = if is_filtered {
             "no matching groups"
         } else {
-            super::NO_GROUPS_MESSAGE
+            NO_GROUPS_MESSAGE
         };
         output::print_empty_notice(format, notice);
     }

@@ -1,6 +1,7 @@
 //! `thalweg group reset-offsets`.
 
-use super::{explain_group_error, lag};
+use super::lag;
+use crate::cmd::group::messages::explain_group_error;
 use crate::cmd::topic::select_partitions;
 use crate::names;
 use crate::position::{OffsetPosition, parse_position};

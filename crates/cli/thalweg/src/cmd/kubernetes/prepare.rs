@@ -12,8 +12,8 @@
 //!
 //! A formatted node recreates a missing ConfigMap from its own cluster ID.
 
-use super::RETRY_INTERVAL;
 use super::api::KubernetesApi;
+use crate::cmd::kubernetes::retry::RETRY_INTERVAL;
 use crate::cmd::storage::{load_config, load_meta_properties, new_cluster_id};
 use clap::Args;
 use cli_common::options::parse_name_value;

@@ -8,7 +8,7 @@
 //! broker accepts config changes, so the cordon remains until a later `finish` finds the broker back. The hooks cordon
 //! a broker by listing its directories, and leave any other value, such as an operator's `*`, alone.
 
-use super::RETRY_INTERVAL;
+use crate::cmd::kubernetes::retry::RETRY_INTERVAL;
 use admin_tools::HealthFinding;
 use admin_tools::plan::{ClusterLoad, ExecutionOptions, Schedule, plan_drain};
 use clap::Args;

@@ -1,11 +1,10 @@
 //! The registry that `thalweg schema` works on: the one at `schema.registry.url`, or else the `_schemas` topic.
 
-use super::{to_failure, write_registry_change};
 use cli_common::options::ConnectionArgs;
 use cli_common::output::Failure;
 use client::Client;
 use schema_formats::registry::{
-    NewSchema, Reference, RegistryChange, RegistryState, VersionSelector,
+    NewSchema, Reference, RegistryChange, RegistryError, RegistryState, VersionSelector,
 };
 use schema_formats::rest::percent_encode;
 use schema_registry::{RegistryClient, SchemaStore};
@@ -322,4 +321,20 @@ fn schema_json(schema: &NewSchema) -> Value {
         .into_iter()
         .filter(|(_, value)| !value.is_null())
         .collect()
+}
+
+/// Writes a change to the `_schemas` topic in the same way that a schema registry would.
+pub(crate) async fn write_registry_change(
+    client: &Client,
+    change: RegistryChange,
+) -> Result<Value, Failure> {
+    let client = client.clone();
+    LocalSet::new()
+        .run_until(async { SchemaStore::open(client).apply_change(change).await })
+        .await
+        .map_err(to_failure)
+}
+
+pub(super) fn to_failure(error: RegistryError) -> Failure {
+    Failure::msg(error.message)
 }

@@ -1,7 +1,7 @@
 //! Compares two schema versions. Shows the changed lines, and whether each version can read data written with the
 //! other.
 
-use super::to_failure;
+use crate::cmd::schema::backend::to_failure;
 use cli_common::output::{Failure, OutputFormat, print_line};
 use cli_common::style::Style;
 use schema_formats::registry::{RegistryState, VersionDiff, VersionSelector};

@@ -1,6 +1,6 @@
 //! Schema files: a single schema to register, or a registry export with one schema per line.
 
-use super::to_failure;
+use crate::cmd::schema::backend::to_failure;
 use clap::Args;
 use cli_common::output::{Failure, print_json_line};
 use schema_formats::SchemaType;

@@ -3,8 +3,8 @@
 //! Each segment is replaced atomically, so an interrupted conversion can be repeated. Everything that is not an intact
 //! legacy message is copied unchanged.
 
-use super::path_error;
 use super::write_ahead::{lock_log_dir, warn_if_not_replayed};
+use crate::cmd::storage::node_files::path_error;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_thousands};
 use partition_log::{RealDisk, forget_segment_size, parse_file_name, parse_partition_dir};

@@ -1,8 +1,9 @@
 //! `thalweg storage dump`.
 
+use super::batch_scan;
 use super::files::{FileKind, RecordKind, base_offset, file_kind, infer_content};
 use super::schema::MessageSchemas;
-use super::{batch_scan, path_error};
+use crate::cmd::storage::node_files::path_error;
 use cli_common::options::OutputFormat;
 use cli_common::output::{Failure, bytes_to_json, print_line, sanitize_for_terminal};
 use cli_common::time::format_millis;

@@ -4,7 +4,7 @@ pub(super) mod at_startup;
 pub(super) mod cluster;
 mod scram;
 
-use super::load_config;
+use crate::cmd::storage::node_files::{load_config, path_error};
 use clap::Args;
 use cli_common::options::{OutputFormat, parse_feature_level};
 use cli_common::output::{Failure, print_json_line, print_line};
@@ -213,7 +213,7 @@ impl LogDirFormatSpec<'_> {
                 _ => Uuid::random(rng),
             };
 
-            std::fs::create_dir_all(dir).map_err(super::path_error(dir))?;
+            std::fs::create_dir_all(dir).map_err(path_error(dir))?;
             if self.config.roles.controller && is_metadata_dir {
                 write_bootstrap(disk, dir, self.feature_levels, self.voters, self.users)?;
             }
@@ -568,7 +568,7 @@ pub(crate) fn os_seeded_rng() -> Result<SeededRng, Failure> {
     let source = Path::new("/dev/urandom");
     std::fs::File::open(source)
         .and_then(|mut file| file.read_exact(&mut seed))
-        .map_err(super::path_error(source))?;
+        .map_err(path_error(source))?;
     Ok(SeededRng::new(u64::from_le_bytes(seed)))
 }
 

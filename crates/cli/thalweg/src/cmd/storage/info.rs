@@ -1,6 +1,6 @@
 //! `thalweg storage info`.
 
-use super::{load_config, path_error};
+use crate::cmd::storage::node_files::{load_config, path_error};
 use cli_common::options::OutputFormat;
 use cli_common::output::{
     Failure, format_bytes, format_thousands, print_json_line, print_line, print_table,

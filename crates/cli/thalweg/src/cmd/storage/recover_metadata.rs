@@ -1,7 +1,7 @@
 //! `thalweg storage recover-metadata`: restarts the metadata quorum from one stopped controller (RFC 0007).
 
-use super::load_config;
 use super::write_ahead::lock_log_dir;
+use crate::cmd::storage::node_files::load_config;
 use cli_common::confirm::ConfirmArgs;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_count};

@@ -4,8 +4,9 @@
 
 mod segment;
 
+use super::format;
 use super::write_ahead::{lock_log_dir, warn_if_not_replayed};
-use super::{format, load_config, path_error};
+use crate::cmd::storage::node_files::{load_config, path_error};
 use cli_common::confirm::ConfirmArgs;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};

@@ -1,7 +1,8 @@
 //! `thalweg storage verify`: checks every batch, record and index entry in a log directory. Read-only.
 
+use super::batch_scan;
 use super::files::{RecordKind, base_offset, infer_content};
-use super::{batch_scan, path_error};
+use crate::cmd::storage::node_files::path_error;
 use cli_common::options::OutputFormat;
 use cli_common::output::{Failure, format_bytes, format_thousands, print_line};
 use cli_common::progress::Progress;

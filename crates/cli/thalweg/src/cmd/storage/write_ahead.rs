@@ -3,7 +3,7 @@
 //! After an unclean shutdown, the segments can lack acknowledged records that only `thalweg.wal` has. A node replays
 //! that file when it starts. Apache Kafka ignores it.
 
-use super::path_error;
+use crate::cmd::storage::node_files::path_error;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes, format_thousands};
 use partition_log::{LogDir, LogDirState, RealDisk, WRITE_AHEAD_FILE, WalReplayStats};

@@ -1,6 +1,6 @@
 //! `thalweg topic describe`.
 
-use super::resolve_topics;
+use crate::cmd::topic::selection::{NO_TOPICS_HINT, resolve_topics};
 use clap::Args;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes, format_thousands};
@@ -286,7 +286,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let topics = resolve_topics(admin, names).await?;
     if topics.is_empty() {
-        output::print_empty_notice(format, super::NO_TOPICS_HINT);
+        output::print_empty_notice(format, NO_TOPICS_HINT);
     }
 
     let mut stats = TopicStatistics::collect(admin, &topics).await?;

@@ -1,6 +1,6 @@
 //! `thalweg topic offsets`: the equivalent of `kafka-get-offsets`.
 
-use super::{resolve_topics, select_partitions};
+use crate::cmd::topic::selection::{resolve_topics, select_partitions};
 use crate::position::{OffsetPosition, POSITION_FORMATS, parse_position};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};

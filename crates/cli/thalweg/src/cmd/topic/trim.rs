@@ -1,6 +1,6 @@
 //! `thalweg topic trim`: the equivalent of `kafka-delete-records`.
 
-use super::select_partitions;
+use crate::cmd::topic::selection::select_partitions;
 use crate::names;
 use crate::position::OffsetPosition;
 use cli_common::confirm::ConfirmArgs;

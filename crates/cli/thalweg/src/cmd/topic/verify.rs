@@ -1,7 +1,7 @@
 //! `thalweg topic verify`: the equivalent of `kafka-replica-verification`. It compares the replicas in full once and
 //! then exits.
 
-use super::resolve_topics;
+use crate::cmd::topic::selection::resolve_topics;
 use admin_tools::ReplicaComparison;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};

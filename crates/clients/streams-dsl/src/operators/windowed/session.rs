@@ -2,7 +2,7 @@
 //! timestamp. Those sessions are deleted and replaced by one merged session.
 
 use crate::datum::{Datum, Key, Value, encode_datum};
-use crate::operators::windowed::WindowAggregateCommon;
+use crate::operators::windowed::aggregate::WindowAggregateCommon;
 use crate::record::{Change, Headers, Record};
 use crate::runtime::context::{
     ChangeForwarder, ProcessResult, Punctuation, RecordOperator, TaskContext,

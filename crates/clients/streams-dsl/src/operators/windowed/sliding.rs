@@ -8,7 +8,7 @@
 
 use crate::datum::{Datum, Key, Value};
 use crate::error::TaskError;
-use crate::operators::windowed::{WindowAggregateCommon, WindowUpdate, window_key};
+use crate::operators::windowed::aggregate::{WindowAggregateCommon, WindowUpdate, window_key};
 use crate::record::{Change, Record};
 use crate::runtime::context::{
     ChangeForwarder, ProcessResult, Punctuation, RecordOperator, TaskContext,

@@ -1,7 +1,9 @@
 //! Tumbling and hopping windows, which start at fixed times.
 
 use crate::datum::{Datum, Key, Value};
-use crate::operators::windowed::{WindowAggregateCommon, WindowUpdate, ZERO_SEQUENCE_SUFFIX};
+use crate::operators::windowed::aggregate::{
+    WindowAggregateCommon, WindowUpdate, ZERO_SEQUENCE_SUFFIX,
+};
 use crate::record::Record;
 use crate::runtime::context::{
     ChangeForwarder, ProcessResult, Punctuation, RecordOperator, TaskContext,

@@ -5,7 +5,7 @@
 //! records the changelog offsets of the flushed data.
 
 use super::memory_budget::StoreMemoryBudget;
-use crate::stores::DiskErrorSlot;
+use crate::stores::disk_error::DiskErrorSlot;
 use fjall::{Keyspace, Slice};
 use std::borrow::Cow;
 use std::ops::Bound;

@@ -1,6 +1,7 @@
 //! Converts an Avro schema to a `SchemaShape`, which describes its structure in SQL types.
 
-use super::{Field, SchemaShape, SchemaTraversal, decimal_shape, numeric_attribute};
+use crate::formats::shape::traversal::{SchemaTraversal, numeric_attribute};
+use crate::formats::shape::tree::{Field, SchemaShape, decimal_shape};
 use crate::types::Type;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;

@@ -1,7 +1,8 @@
 //! Converts a JSON Schema to a `SchemaShape`, which describes its structure in SQL types. Honors the type and field
 //! order hints that Kafka Connect adds.
 
-use super::{Field, SchemaShape, SchemaTraversal, decimal_shape, numeric_attribute};
+use crate::formats::shape::traversal::{SchemaTraversal, numeric_attribute};
+use crate::formats::shape::tree::{Field, SchemaShape, decimal_shape};
 use crate::types::Type;
 use schema_formats::json::Schema;
 use serde_json::{Map, Value as Json};

@@ -1,7 +1,8 @@
 //! Converts a Protobuf message type to a `SchemaShape`, which describes its structure in SQL types. Decimals, dates and
 //! times use the same message types as Kafka Connect.
 
-use super::{Field, SchemaShape, SchemaTraversal, decimal_shape};
+use crate::formats::shape::traversal::SchemaTraversal;
+use crate::formats::shape::tree::{Field, SchemaShape, decimal_shape};
 use crate::types::Type;
 use prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor};
 

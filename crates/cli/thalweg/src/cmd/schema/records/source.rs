@@ -1,7 +1,7 @@
 //! Where `produce` and `consume` find schemas: a registry's HTTP API, or the cluster's `_schemas` topic.
 
 use super::SchemaId;
-use crate::cmd::schema::write_registry_change;
+use crate::cmd::schema::backend::write_registry_change;
 use clap::Args;
 use cli_common::options::ConnectionArgs;
 use cli_common::output::Failure;

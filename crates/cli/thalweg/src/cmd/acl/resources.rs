@@ -1,0 +1,97 @@
+//! The resources that an ACL command names.
+
+use authorizer::{Acl, AclFilter, PatternFilter, PatternType, ResourceType};
+use clap::Args;
+use cli_common::output::Failure;
+
+/// Resources. A name that ends with `*` matches by prefix.
+#[derive(Args)]
+pub(crate) struct ResourceArgs {
+    /// Topic name, `orders-*` for a prefix, or `*` for all
+    #[arg(long, short, value_name = "NAME")]
+    pub(super) topic: Vec<String>,
+    /// Group name, prefix or `*`
+    #[arg(long, short, value_name = "NAME")]
+    pub(super) group: Vec<String>,
+    /// Transactional ID, prefix or `*`
+    #[arg(long, visible_alias = "txn", value_name = "ID")]
+    pub(super) transactional_id: Vec<String>,
+    /// The cluster resource
+    #[arg(long)]
+    pub(super) whole_cluster: bool,
+}
+
+/// The resources that an ACL applies to.
+#[derive(Clone)]
+pub(super) struct AclResourcePattern {
+    pub(super) resource_type: ResourceType,
+    pub(super) name: Box<str>,
+    pub(super) pattern: PatternType,
+}
+
+impl AclResourcePattern {
+    /// Parses a resource name. A trailing `*` marks a prefix, but `*` alone is the literal wildcard.
+    pub(super) fn parse(resource_type: ResourceType, text: &str) -> AclResourcePattern {
+        let (name, pattern) = match text.strip_suffix('*') {
+            Some(prefix) if !prefix.is_empty() => (prefix, PatternType::Prefixed),
+            _ => (text, PatternType::Literal),
+        };
+        AclResourcePattern {
+            resource_type,
+            name: name.into(),
+            pattern,
+        }
+    }
+
+    /// Returns whether `acl list` shows `acl` for this resource.
+    pub(super) fn selects(&self, acl: &Acl) -> bool {
+        // Include every ACL that applies to this name, including matching prefix and wildcard patterns.
+        let pattern = if self.pattern == PatternType::Literal {
+            PatternFilter::Match
+        } else {
+            PatternFilter::Any
+        };
+        let filter = AclFilter {
+            resource_type: Some(self.resource_type),
+            name: Some(self.name.clone()),
+            pattern,
+            ..AclFilter::MATCH_ALL
+        };
+        filter.matches(acl)
+    }
+}
+
+impl ResourceArgs {
+    pub(super) fn resources(&self) -> Vec<AclResourcePattern> {
+        let names_by_type = [
+            (ResourceType::Topic, &self.topic),
+            (ResourceType::Group, &self.group),
+            (ResourceType::TransactionalId, &self.transactional_id),
+        ];
+
+        let mut resources = Vec::new();
+        for (resource_type, names) in names_by_type {
+            for name in names {
+                resources.push(AclResourcePattern::parse(resource_type, name));
+            }
+        }
+        if self.whole_cluster {
+            resources.push(AclResourcePattern::parse(
+                ResourceType::Cluster,
+                "kafka-cluster",
+            ));
+        }
+        resources
+    }
+}
+
+pub(super) fn require_resources(
+    resources: Vec<AclResourcePattern>,
+) -> Result<Vec<AclResourcePattern>, Failure> {
+    if resources.is_empty() {
+        return Err(Failure::msg(
+            "no resource specified: use --topic, --group, --transactional-id or --whole-cluster",
+        ));
+    }
+    Ok(resources)
+}
