@@ -8,7 +8,7 @@ use crate::ConsoleService;
 use crate::caller::Caller;
 use crate::query::{JsonBody, Query};
 use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE, to_json_line};
-use crate::sql_executor::{SqlExecutor, SqlRequest, StatementFuture};
+use crate::sql_executor::{SqlRequest, StatementFuture};
 use axum::http::Method;
 use catalog::Catalog;
 use comments::blank_leading_comments;

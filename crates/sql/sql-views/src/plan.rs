@@ -12,7 +12,6 @@ mod scalar;
 pub(crate) use scalar::{FunctionName, Scalar, Term, Unary, binary_operator};
 
 use crate::error::PlanResult;
-use base64::Engine;
 use datafusion::arrow::compute::SortOptions;
 pub(crate) use literal::{ColumnType, Encoded, Literal, column_types, data_types};
 use serde::{Deserialize, Serialize};

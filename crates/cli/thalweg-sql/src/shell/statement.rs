@@ -2,7 +2,6 @@
 
 use cli_common::output::Failure;
 use sql_planner::SqlError;
-use std::io::{IsTerminal, Read};
 use std::path::Path;
 
 /// A statement to run.
