@@ -789,3 +789,16 @@ fn init_producer_id_is_repeatable_only_until_another_producer_starts() {
         );
     }
 }
+
+#[test]
+fn new_transaction_version_applies_to_the_next_record() {
+    let mut world = TxnFixture::new(0);
+    world.init_producer_id("tx", None).unwrap();
+    assert_eq!(world.log.last().unwrap().version, 0);
+
+    world
+        .shard
+        .run_operation(|machine, _| machine.set_version(2));
+    world.init_producer_id("tx", None).unwrap();
+    assert_eq!(world.log.last().unwrap().version, 1);
+}
