@@ -46,6 +46,7 @@ impl ConnectWorkers {
         user_info: Option<&str>,
         tls: Option<TlsClient>,
     ) -> Result<ConnectWorkers, &'static str> {
+        // Error messages quote the URLs, so they would reveal such credentials to the console's users.
         if urls.iter().any(|url| url.contains('@')) {
             return Err("a URL must not contain credentials; use --console-connect-credentials");
         }

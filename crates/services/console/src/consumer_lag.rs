@@ -356,6 +356,7 @@ fn lag_report<'a>(partitions: &'a [PartitionLag<'a>]) -> LagReport<'a> {
 
     LagReport {
         records,
+        // A difference of offsets also counts transaction markers and compacted records.
         is_upper_bound: records > 0,
         seconds,
         lost,
@@ -376,6 +377,8 @@ fn partition_lag<'a>(
 ) -> PartitionLag<'a> {
     let lag = offset_lag(entry);
     let records = lag.map(|lag| lag.records);
+    // Without a committed offset, `offset_lag` counts from offset 0, so every deleted record would
+    // appear to be lost.
     let lost = match entry.committed {
         Some(_) => lag.map(|lag| lag.deleted_unread_records),
         None => None,
@@ -400,6 +403,7 @@ fn partition_lag<'a>(
         log_start: (entry.log_start >= 0).then_some(entry.log_start),
         log_end: (entry.log_end >= 0).then_some(entry.log_end),
         records,
+        // A difference of offsets also counts transaction markers and compacted records.
         is_upper_bound: records.is_some_and(|records| records > 0),
         seconds,
         lost,

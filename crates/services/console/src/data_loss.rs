@@ -222,6 +222,7 @@ async fn partition_logs(
             continue;
         };
 
+        // A broker reports the size of the local segments only, so it is divided by the local offsets.
         let record_bytes = if end > local_start {
             let leader_bytes = sizes.get(&(index, partition.leader));
             leader_bytes.map(|bytes| *bytes as f64 / (end - local_start) as f64)

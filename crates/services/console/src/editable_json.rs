@@ -64,6 +64,7 @@ pub(crate) fn encode_edited_json(
     let (schema, data) =
         named.ok_or("the original record does not reference a registered schema")?;
 
+    // Only Protobuf data starts with message indexes, which select the message type to encode.
     let message = wire_format::read_message_indexes(&data)
         .map(|(indexes, _)| indexes)
         .unwrap_or_default();

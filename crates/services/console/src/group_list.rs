@@ -155,6 +155,7 @@ pub(crate) async fn list_groups(Caller { ctx, .. }: Caller, query: Query) -> Han
         .filter(|row| request.matches(&row.lowercase_id))
         .collect();
 
+    // Sorting by members needs the count of every matching group. Otherwise, only the page needs it.
     let mut failure = None;
     if request.sort == Column::Members {
         failure = load_members(&ctx, &matching).await.err();

@@ -126,6 +126,7 @@ async fn finish_login(
         .await?;
 
     let credentials = Credentials::Bearer(token.token);
+    // Create a session only if the brokers accept the token too.
     service
         .users
         .authenticate(Some(credentials.clone()), request.client_ip())

@@ -81,6 +81,7 @@ impl MaskingRules {
         let is_sql_dead_letters =
             !self.is_empty() && has_sql_application_id(topic) && topic.ends_with("-dead");
         if is_sql_dead_letters {
+            // An empty path masks the whole key or value.
             topic_masks.key.push(Vec::new());
             topic_masks.value.push(Vec::new());
         }
@@ -189,6 +190,7 @@ fn mask_paths<'a>(paths: &[Vec<PathStep>], bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]
     let mut ranges = Vec::new();
     for path in paths {
         json::visit_at_path(&bytes, path, &mut |field| {
+            // `field` is a slice of `bytes`, so the difference of the addresses is its position.
             let start = field.as_ptr() as usize - bytes.as_ptr() as usize;
             ranges.push((start, start + field.len()));
         });

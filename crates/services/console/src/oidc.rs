@@ -143,6 +143,7 @@ impl PendingLogins {
 
         let state = random_hex();
         let nonce = random_hex();
+        // PKCE (RFC 7636) requires a verifier of at least 43 characters.
         let code_verifier = random_hex() + &random_hex();
         let challenge = BASE64_URL_SAFE_NO_PAD.encode(digest(&SHA256, code_verifier.as_bytes()));
 
@@ -199,6 +200,7 @@ impl PendingLogins {
         state: &str,
         code: &str,
     ) -> Result<(OidcTokens, String), HttpError> {
+        // Removing the login ensures that its `state` is used only once.
         let pending = self.pending.lock().remove(state);
         let pending = match pending {
             Some(login) if login.started_at.elapsed() < LOGIN_TIMEOUT => login,

@@ -292,6 +292,7 @@ async fn redrive_dead_letter(
     let masks = &service.settings.masks;
     let destination_masks = masks.for_topic(&origin.topic);
     let headers = dead_letters::original_headers(&dead_letter.headers);
+    // Sending the record must not reveal a field that is masked in the dead-letter topic.
     if !destination_masks.covers(&masks.for_topic(topic), &headers) {
         let reason = format!(
             "{topic} has masked fields that would be visible in {}",

@@ -75,6 +75,8 @@ struct MovesAccepted {
 
 /// Returns the reassignments in progress, the user's latest plan, and the configs of the automatic balancer.
 pub(crate) async fn get_reassignments(Caller { ctx, .. }: Caller) -> HandlerResult {
+    // Read this before querying the cluster. The progress is final only if it was measured after the
+    // plan ended.
     let had_ended = ctx
         .plan_execution
         .lock()
@@ -145,6 +147,7 @@ async fn moving_replica_sizes(
     for broker in brokers {
         let dirs = ctx.admin.describe_topic_log_dirs(broker, &topics).await?;
         for replica in dirs.into_iter().flat_map(|dir| dir.replicas) {
+            // A future replica is a second copy, made while a replica moves between a broker's log dirs.
             if !replica.is_future {
                 sizes.insert(
                     (replica.topic, replica.partition, broker),
@@ -236,6 +239,7 @@ fn broker_loads(cluster: &ClusterLoad, moves: &[PlannedReassignment]) -> BTreeMa
             let load = loads.entry(*broker).or_default();
             load.replicas += 1;
             load.bytes += assignment.size_bytes;
+            // The first replica is the preferred leader.
             if position == 0 {
                 load.leaders += 1;
             }

@@ -142,6 +142,8 @@ async fn visit_records(
                 ControlFlow::Continue(())
             })?;
 
+            // An offset that the fetch has passed without finding it has no record, for example because of
+            // compaction. Seek to the next requested offset instead of reading the records in between.
             offsets.retain(|offset| *offset >= records.next_offset());
             match offsets.first() {
                 Some(next) if consumer.position(topic, partition) == Some(*next) => {}
@@ -270,6 +272,7 @@ fn render_full_record(
     let value = renderer.value(record);
     let headers = renderer.headers(record);
 
+    // The raw bytes would reveal the masked fields.
     let masks = &renderer.masks;
     let raw_key = if masks.masks_key() { None } else { record.key };
     let raw_value = if masks.masks_value() {

@@ -410,6 +410,7 @@ impl<'a> RecordRenderer<'a> {
         record: &RecordView<'_>,
         visit: impl FnOnce(&DecodedRecord<'_>) -> T,
     ) -> T {
+        // A schema is referenced either by an ID prefix or by a header.
         let is_framed = |part: Option<&[u8]>| part.and_then(wire_format::split_schema_id).is_some();
         let may_name_schema =
             is_framed(record.key) || is_framed(record.value) || record.headers().next().is_some();

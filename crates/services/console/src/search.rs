@@ -274,6 +274,7 @@ impl Search<'_> {
         partition: i32,
         range: Range<i64>,
     ) -> Result<(), SearchAbortReason> {
+        // If every record matches, the newest `limit` offsets are enough to fill the page.
         let first_window_offsets = i64::try_from(self.criteria.limit).unwrap_or(i64::MAX);
         let mut scan = PartitionScan::new_backward(range, first_window_offsets);
         let Some(window) = scan.next_window() else {
@@ -419,6 +420,7 @@ impl PartitionSearchState {
         let read = records.for_each(&mut |record| {
             let offset = record.offset.0;
             let timestamp = record.timestamp.0;
+            // The scan moves backward, so later offsets were already searched or are outside the range.
             if offset >= self.window.end {
                 return ControlFlow::Break(());
             }

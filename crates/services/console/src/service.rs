@@ -192,6 +192,7 @@ impl ConsoleService {
         let has_changed = refreshed.map_err(timed_out)?.map_err(failed)?;
 
         if has_changed {
+            // Each context has its own IDs, and `highest_id(None)` covers only the default context.
             let state = &snapshot.state;
             let has_contexts = state
                 .contexts_json()

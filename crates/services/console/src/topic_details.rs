@@ -175,6 +175,7 @@ pub(crate) async fn replica_sizes(
             dirs => dirs?,
         };
 
+        // A future replica is a second copy, made while a replica moves between a broker's log dirs.
         let replicas = dirs
             .into_iter()
             .flat_map(|dir| dir.replicas)
@@ -284,6 +285,7 @@ impl TieredLogs {
         let last_uploaded = offset_in(&self.last_uploaded);
         let end = offset_in(&self.ends);
 
+        // `None` is less than any `Some`, so all local records are pending if nothing has been uploaded.
         let first_pending = last_uploaded.map(|offset| offset + 1).max(local_start);
         let upload_lag = match (first_pending, end) {
             (Some(first_pending), Some(end)) => Some((end - first_pending).max(0)),

@@ -199,6 +199,8 @@ pub(crate) async fn list_topics(Caller { ctx, .. }: Caller, query: Query) -> Han
         .filter(|topic| request.matches(&topic.lowercase_name))
         .collect();
 
+    // Sorting by policy needs the policy of every matching topic, so a failure is an error here. For
+    // the page alone, it is only a warning.
     if request.sort == Column::CleanupPolicy {
         load_cleanup_policies(&ctx, &matching).await?;
     }
@@ -346,6 +348,7 @@ async fn sum_end_offsets(ctx: &UserContext) -> Result<BTreeMap<String, i64>, Htt
     let metadata = ctx.client.metadata();
     let mut partitions = Vec::new();
     for topic in metadata.topics.values() {
+        // A sum that lacks a partition would distort the record rate that is computed from it.
         let is_online = topic
             .partitions
             .iter()

@@ -182,6 +182,7 @@ pub(crate) async fn list_hanging(Caller { ctx, .. }: Caller, query: Query) -> Ha
     let mut skipped = 0;
     for ((name, topic), allowed) in metadata.topics.iter().zip(allowed) {
         for partition in &topic.partitions {
+            // DescribeProducers is sent to the partition's leader, and requires READ on the topic.
             if allowed.allow(Operation::Read) && partition.leader >= 0 {
                 partitions.push((name.clone(), partition.partition));
             } else {
@@ -247,6 +248,7 @@ pub(crate) async fn abort_hanging(
         return Err(missing());
     }
 
+    // `i64::MAX` disables the filter on idle time, because the user has already chosen the transaction.
     let candidates = find_hanging(&ctx, &[(topic.to_owned(), partition)], i64::MAX).await?;
     let hanging = candidates.iter().find(|candidate| {
         json_integer(candidate.producer.transaction_start_offset) == *first_offset

@@ -118,6 +118,7 @@ fn walk<'a>(
                 walk(element, rest, visit, depth);
             }
         }),
+        // A field name applies to every element of an array, so the step is not consumed.
         (b'[', PathStep::Field(_)) => cursor.visit_elements(&mut |_, element| {
             walk(element, path, visit, depth);
         }),

@@ -85,6 +85,7 @@ impl ConsumerInstance {
             consumer.assign(topic, *partition, start).await?;
         }
 
+        // Stop the old consumer only now, so that a failed request leaves its assignment in place.
         self.stop().await?;
         if !partitions.is_empty() {
             self.reader = ConsumerState::Assigned(Box::new(consumer));
@@ -135,6 +136,8 @@ impl ConsumerInstance {
             None => BYTES_MAX,
         };
 
+        // Commit before polling. Only the records of earlier responses have reached the client, and a
+        // rebalance during the poll clears their offsets.
         self.maybe_auto_commit(proxy).await?;
         self.fill_buffer(wait.min(WAIT_MAX)).await?;
 
@@ -226,6 +229,7 @@ impl ConsumerInstance {
 
         while let Some(record) = self.buffered.pop_front() {
             let record_bytes = record.key.data_bytes() + record.value.data_bytes();
+            // The first record is returned even if it is too large, or the consumer could never get past it.
             if !response.is_empty() && response_bytes + record_bytes > bytes_max {
                 self.buffered.push_front(record);
                 break;
@@ -311,6 +315,8 @@ impl ConsumerInstance {
             return Ok(());
         }
 
+        // The coordinator accepts a commit from outside a group only while the group is empty, so a member
+        // must commit with its own identity.
         if let ConsumerState::Subscribed(member, _) = &self.reader
             && (member.metadata().is_some() || !self.partitions.is_empty())
         {

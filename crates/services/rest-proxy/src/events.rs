@@ -98,6 +98,7 @@ impl TopicTailer {
 
         let mut positions = BTreeMap::new();
         for partition in partitions {
+            // A client that reconnects repeats its original URL, so `Last-Event-ID` overrides `from`.
             let start = match resume_offsets.get(&partition) {
                 Some(offset) => Start::Offset(*offset),
                 None => default_start,
@@ -144,6 +145,7 @@ impl TopicTailer {
         });
 
         for record in buffered {
+            // The positions become the event's ID, so a client that reconnects resumes after this record.
             self.positions.insert(record.partition, record.offset + 1);
 
             let key = proxy

@@ -284,6 +284,7 @@ impl Page {
 
         let mut bytes = 0;
         records.for_each(&mut |record| {
+            // Each header is copied into an entry of its own, which can be far larger than its encoded form.
             bytes +=
                 record.size() + record.headers().count() * size_of::<(String, Option<Vec<u8>>)>();
 

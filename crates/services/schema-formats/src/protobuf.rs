@@ -276,6 +276,7 @@ fn add_file_to_pool(
         }
     }
 
+    // These lists hold indexes into the original list of imports, which has just been rebuilt.
     file.public_dependency.clear();
     file.weak_dependency.clear();
     pool.add_file_descriptor_proto(file)

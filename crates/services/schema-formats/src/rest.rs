@@ -413,6 +413,7 @@ impl Router<'_> {
                 let uses = state.subject_versions_with_id(id, subject, deleted_too)?;
                 let mut subjects: Vec<String> =
                     uses.into_iter().map(|(subject, _)| subject).collect();
+                // `uses` is sorted by subject, so duplicates are adjacent.
                 subjects.dedup();
                 Ok(Reply::Json(json!(subjects)))
             }

@@ -163,6 +163,7 @@ async fn handle_rest_request(
     topic.wait_until_loaded().await?;
 
     let mut outcome = authorize_and_route(topic, user, from, rest_request).await?;
+    // A 404 without a content type means an unknown path, for which newer schemas make no difference.
     if let RouteOutcome::Respond(response) = &outcome
         && response.status == 404
         && response.content_type.is_some()

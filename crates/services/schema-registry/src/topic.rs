@@ -80,6 +80,8 @@ impl SchemaSnapshot {
         read_state(client, SCHEMAS_TOPIC, &mut |records| {
             apply_committed_records(records, &mut next.state)?;
 
+            // Thalweg writes in transactions, except for the ID range that a mirror's cutover sets. Confluent
+            // Schema Registry uses none.
             let batches = record::Batches::new(records.bytes()).map_while(Result::ok);
             if let Some(last) = batches.last() {
                 next.has_foreign_writer =

@@ -118,6 +118,7 @@ impl AuthenticatedUsers {
         };
         let key = self.cache_key(login, host);
 
+        // A cached login is verified again at intervals. An anonymous user has no credentials to verify.
         if let Some((user, verified_at)) = self.cached_user(&key, login)
             && (login.is_none() || verified_at.elapsed() < LOGIN_CHECK_INTERVAL)
         {
@@ -128,6 +129,7 @@ impl AuthenticatedUsers {
             Some(login) => Some(self.verify_login(login, host, &key).await?),
             None => self.anonymous_cluster()?,
         };
+        // After a repeated verification, keep the cached user, and with it the user's client and state.
         let user = match self.cached_user(&key, login) {
             Some((user, _)) => user,
             None => self.create_user(cluster, login, host, &key).await?,
@@ -392,6 +394,7 @@ impl AuthenticatedUsers {
                             format!("the cluster rejected the login with {credential_kind}");
                         last_error =
                             RegistryError::new(401, format!("authentication failed: {cause}"));
+                        // Try the next mechanism, because the user may have credentials for only some of them.
                         break;
                     }
                     Err(error) => last_error = unavailable(error.to_string()),
@@ -542,6 +545,7 @@ impl User {
         client_ip: IpAddr,
         needed: &RequiredPermission,
     ) -> Result<(), RegistryError> {
+        // A user without a client has the same permissions as the service itself.
         if self.client.is_none() {
             return Ok(());
         }

@@ -229,6 +229,7 @@ impl SupervisorShared {
     /// Spawns the child, and handles its calls until it closes the socket.
     fn run_child(&self, spec: &ProcessSpec) -> io::Result<()> {
         let (socket, childs_socket) = UnixStream::pair()?;
+        // The read timeout lets `handle_calls` run its periodic checks while the child is silent.
         socket.set_read_timeout(Some(POLL_INTERVAL))?;
         socket.set_write_timeout(Some(STOP_TIMEOUT))?;
 
@@ -241,6 +242,7 @@ impl SupervisorShared {
         // affect only the node. The node must stop its children itself, while it can still serve their requests.
         command.process_group(0).env_remove("NOTIFY_SOCKET");
 
+        // Check and spawn under one lock, so that a shutdown either prevents the child or can signal it.
         {
             let mut state = self.state.lock();
             if state.is_stopping {
@@ -288,6 +290,7 @@ impl SupervisorShared {
                     let call = serde_json::from_slice(&line)?;
                     line.clear();
 
+                    // The child repeats `Ready` as a heartbeat.
                     if matches!(call, NodeCall::Ready) {
                         silent_polls = Some(0);
                     }
@@ -298,6 +301,7 @@ impl SupervisorShared {
                         "a message from the service process is too large",
                     ));
                 }
+                // End of file: the child has closed its socket.
                 Ok(_) => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error),
@@ -400,6 +404,7 @@ impl SupervisorShared {
         let status = child.map(|mut child| child.wait());
         self.state_changed.notify_all();
 
+        // A disconnect only shows that the child has exited. Its exit status gives the reason.
         let is_disconnect = |kind| {
             matches!(
                 kind,
@@ -446,6 +451,7 @@ fn send_hello(
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(message);
 
+    // A stream socket passes file descriptors only together with at least one byte of data.
     sendmsg(
         socket,
         &[IoSlice::new(&[0])],

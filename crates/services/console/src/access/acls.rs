@@ -111,6 +111,7 @@ pub(crate) async fn change_acls(
     }
 
     let mut removed = 0;
+    // An ACL in both lists is unchanged by the edit, so it must not be deleted.
     for acl in remove.iter().filter(|acl| !add.contains(acl)) {
         match ctx.admin.delete_acls(&exact_filter(acl)).await {
             Ok(deleted) => removed += deleted.len(),

@@ -72,6 +72,7 @@ async fn set_password(
     body: &Value,
     previous: &[ScramHash],
 ) -> HandlerResult {
+    // Without `mechanism`, a new user gets all mechanisms, and an existing user keeps the current ones.
     let hashes = match &body["mechanism"] {
         Value::Null if previous.is_empty() => ALL_HASHES.to_vec(),
         Value::Null => previous.to_vec(),

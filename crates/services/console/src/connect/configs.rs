@@ -102,6 +102,7 @@ impl ConnectorConfig {
                 Some(definitions) => rules
                     .passwords
                     .extend(password_names(&prefix, &definitions)),
+                // Any config of an unknown plugin could be a password, so all of them are hidden.
                 None => rules.unknown_prefixes.push(prefix),
             }
         }

@@ -97,6 +97,8 @@ pub(super) async fn describe_connector(
     let topics = active_topics(workers, name).await;
     let mut summary = summarize(name, &status, &json!(config.values), topics);
 
+    // A task keeps its earlier config until the changed connector has started, so its trace can contain
+    // secrets that are no longer in `config`.
     let has_task_trace = array_items(&status["tasks"]).any(|task| task["trace"].is_string());
     let task_configs = if has_task_trace {
         workers.get(&format!("{path}/tasks")).await?
@@ -197,6 +199,7 @@ fn summarize(
     let is_sink = status["type"] == "sink";
     let group = match config["consumer.override.group.id"].as_str() {
         Some(group) => group.to_owned(),
+        // This is the group that Kafka Connect uses for a sink connector by default.
         None => format!("connect-{name}"),
     };
 

@@ -184,6 +184,7 @@ pub(super) async fn notices_and_summary(
         .iter()
         .filter(|group| group.problem().is_some())
         .collect();
+    // The sort is stable, so groups with the same problem stay in the order of their lag.
     with_problem.sort_by_cached_key(|group| group.problem());
 
     let notices = with_problem

@@ -156,6 +156,7 @@ fn steps_in_period(
 
     let oldest = first_samples.map(step_of).min().unwrap_or(0);
     let max_points = (period_ms / step_ms).min(MAX_POINTS);
+    // A point is computed from a sample and the one before it, so the oldest sample's step has none.
     let first = oldest.max(last - max_points) + 1;
     first..=last
 }

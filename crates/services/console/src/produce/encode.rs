@@ -184,6 +184,8 @@ impl<'a> TopicEncoder<'a> {
 
         let json = input["json"].as_str();
         let names_message_type = !input["message"].is_null();
+        // An edited copy keeps the schema version and message type of its original, if the topic accepts
+        // that schema.
         if let (Some(json), Some(original)) = (json, original)
             && let Some(schema_id) = original.schema_id
             && self.accepts_schema(field, Some(schema_id))

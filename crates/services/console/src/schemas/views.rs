@@ -114,6 +114,7 @@ impl SchemaRequest {
     pub(crate) async fn list_subjects(self) -> HandlerResult {
         let state = &self.state;
         let is_complete = self.is_allowed("GET", &["subjects"]).await?;
+        // The permission is already known. This call is for the audit log, which `is_allowed` skips.
         if is_complete {
             self.authorize(&RestCall::new("GET", &["subjects"], &Value::Null))
                 .await?;
@@ -210,6 +211,7 @@ impl SchemaRequest {
         self.authorize_listing_versions(&subject).await?;
 
         let find = |which, deleted_too| self.state.find_version(&subject, which, deleted_too);
+        // Soft-deleted versions can be shown too, but by default only if the subject has no live version.
         let shown = match query.get_parsed("version")? {
             Some(number) => find(VersionSelector::Number(number), true),
             None => find(VersionSelector::Latest, false)
@@ -334,6 +336,7 @@ pub(crate) async fn describe_record_schema(
 
     let topic_subject = state.subject_for_topic(topic, field);
     let mut uses = state.subject_versions_with_id(id, None, true)?;
+    // `false` sorts first: try the topic's own subject before the others, and newer versions first.
     uses.sort_by_key(|(subject, version)| (*subject != topic_subject, std::cmp::Reverse(*version)));
 
     for (subject, version) in uses.into_iter().take(MAX_SUBJECTS_PER_ID) {

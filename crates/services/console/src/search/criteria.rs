@@ -112,6 +112,7 @@ impl SearchCriteria {
         client: &Client,
         topic: &str,
     ) -> Result<Vec<i32>, HttpError> {
+        // `false`: a search must not auto-create the topic.
         let described = client.refresh_topic(topic, false).await?;
         let mut partitions: Vec<i32> = described
             .partitions

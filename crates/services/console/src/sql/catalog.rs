@@ -113,6 +113,7 @@ impl Catalog {
             }
         }
 
+        // A source that was not declared is a topic. Only such a source needs the list of topics.
         let are_all_declared = self
             .queries()
             .flat_map(|query| array_items(&query["sources"]))

@@ -103,6 +103,7 @@ fn read_token(characters: &[char], start: usize) -> Result<(Token, usize), Synta
         return Ok((Token::Word(word.iter().collect()), start + word.len()));
     }
 
+    // `SYMBOLS` lists the longer symbols first, so `<=` is not read as `<`.
     for symbol in SYMBOLS {
         if rest.iter().copied().take(symbol.len()).eq(symbol.chars()) {
             return Ok((Token::Symbol(symbol), start + symbol.len()));
@@ -266,6 +267,7 @@ impl Parser {
             return Ok(Expression::Test(operand, predicate));
         }
 
+        // `parse_literal` returned `None`, so the literal is `null`.
         let is_null = Expression::Test(operand, Predicate::IsNull);
         match op {
             CompareOp::Equal => Ok(is_null),
@@ -333,6 +335,7 @@ impl Parser {
             "timestamp" => Ok(Operand::Timestamp),
             "size" => Ok(Operand::Size),
             other => {
+                // Step back, so that the error points at the unknown word.
                 self.position -= 1;
                 Err(self.syntax_error(format!(
                     "unknown record attribute `{other}`: to refer to a field of the record value, use value.{other}"

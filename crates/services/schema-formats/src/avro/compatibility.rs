@@ -74,6 +74,7 @@ impl CompatibilityChecker<'_> {
             return;
         };
 
+        // One branch that adds no difference is enough. Discard the differences of the branches that fail.
         let before = self.differences.len();
         for branch in branches {
             self.check_nodes(branch, writer, path);
@@ -118,6 +119,7 @@ impl CompatibilityChecker<'_> {
             );
         }
 
+        // Assume that the pair is compatible while it is being compared, so that recursive types terminate.
         self.cache.insert((reader, writer), Vec::new());
         let before = self.differences.len();
         self.depth += 1;

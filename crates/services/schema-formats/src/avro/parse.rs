@@ -153,6 +153,7 @@ impl Parser {
         space: Option<&str>,
     ) -> Result<TypeNode, ValidationError> {
         let name = parse_type_name(kind, object, space)?;
+        // Declare the name before parsing the body, because a record's fields may refer to the record.
         let index = self.declare(&name)?;
 
         let body = match kind {
@@ -169,6 +170,7 @@ impl Parser {
             .map(|alias| Name::new(alias, name.namespace.as_deref()))
             .collect();
         let mut attributes = custom_attributes(object, &RESERVED_TYPE_ATTRIBUTES);
+        // An enum's default is stored in `body`, so it is not a custom attribute.
         if kind == "enum" {
             attributes.shift_remove("default");
         }

@@ -285,6 +285,7 @@ fn match_writer_fields(
         let Some(index) = field_index(written, &field.name) else {
             continue;
         };
+        // An alias renames the writer's field, so the field no longer matches by its original name.
         if claimed_by_alias.contains(&index) {
             continue;
         }

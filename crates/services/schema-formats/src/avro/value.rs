@@ -71,6 +71,7 @@ pub(super) fn to_json(schema: &Schema, node: &TypeNode, value: &Value, form: Jso
         (Value::Boolean(value), _) => Json::Bool(*value),
         (Value::Int(value), _) => Json::from(*value),
         (Value::Long(value), _) => Json::from(*value),
+        // Convert through decimal text, because widening would print 0.1 as 0.10000000149011612.
         (Value::Float(value), _) => float_to_json(f64::from(*value), || {
             value.to_string().parse().unwrap_or_default()
         }),

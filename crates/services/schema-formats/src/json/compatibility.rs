@@ -65,6 +65,8 @@ impl<'a> CompatibilityChecker<'a> {
             return;
         }
 
+        // Assume that the pair is compatible while it is being compared, so that a recursive `$ref`
+        // terminates.
         self.result_cache.insert(key, Vec::new());
         let before = self.incompatibilities.len();
 
@@ -175,6 +177,7 @@ impl<'a> CompatibilityChecker<'a> {
         old: &SchemaShape<'a>,
         path: &str,
     ) {
+        // An `allOf` accepts a value only if every part does. Otherwise, one part that can read is enough.
         let needs_all_parts = combination == Combination::AllOf;
         let before = self.incompatibilities.len();
 
@@ -264,6 +267,8 @@ impl<'a> CompatibilityChecker<'a> {
             return self.add_incompatibility("SUM_TYPE_NARROWED", path, "has fewer branches");
         }
 
+        // A value of an old `allOf` satisfies all old parts, so each new `allOf` part needs a partner, but
+        // one branch of a new `anyOf` is enough. Otherwise, the value may come from any old branch.
         let required_pairs = match (writer, reader) {
             (Combination::AllOf, Combination::AllOf) => new.len(),
             (Combination::AllOf, _) => 1,

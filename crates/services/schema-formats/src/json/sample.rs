@@ -14,6 +14,7 @@ fn sample_node(
     (document, node): (usize, &Json),
     budget: &mut SampleBudget,
 ) -> Option<Json> {
+    // The node's address identifies it, so that the budget detects a schema that contains itself.
     budget.generate(format!("{node:p}"), |budget| {
         if let Some(reference) = node["$ref"].as_str() {
             return sample_node(

@@ -190,6 +190,7 @@ impl<'a> Validator<'a> {
         if keyword == "anyOf" && match_count > 0 {
             return Ok(());
         }
+        // An undecided part might match, so the number of matches is unknown.
         if let Some(reason) = undecided {
             return Err(Rejection::Undecided(reason));
         }
@@ -269,6 +270,7 @@ impl<'a> Validator<'a> {
         }
 
         for dependency in triggered_dependencies(schema, object) {
+            // A dependency is either a list of required properties or a schema for the whole object.
             if dependency.is_array() {
                 check_required(Some(dependency), object, at)?;
             } else {

@@ -131,6 +131,7 @@ impl CompatibilityChecker {
             }
         }
 
+        // A synthetic oneof only represents a proto3 `optional` field.
         for oneof in reader.oneofs().filter(|oneof| !is_synthetic(oneof)) {
             self.check_oneof(&oneof, writer, path);
         }
@@ -179,6 +180,7 @@ impl CompatibilityChecker {
             );
         }
 
+        // Fields that all come from one oneof were already mutually exclusive, so no value can be lost.
         let origins: BTreeSet<Option<String>> = old_fields.iter().map(oneof_name).collect();
         let is_renamed = origins.len() == 1 && !origins.contains(&None);
         if moved.len() > 1 && !is_renamed {

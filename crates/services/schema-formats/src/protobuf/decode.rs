@@ -161,6 +161,7 @@ impl Decoder {
                     object.insert("value".to_owned(), json);
                     return Ok(Json::Object(object));
                 }
+                // Exceeding the memory budget fails the whole record. Any other error falls back to base64.
                 Err(error) if self.memory.is_exceeded() => return Err(error),
                 Err(_) => {}
             }
@@ -210,6 +211,7 @@ impl Decoder {
             Value::Map(entries) => {
                 let value_kind = map_value_kind(kind);
                 let mut entries: Vec<(&MapKey, &Value)> = entries.iter().collect();
+                // The entries come from a hash map, so sort them to make the output deterministic.
                 entries.sort_unstable_by_key(|(key, _)| *key);
 
                 let mut object = Map::new();

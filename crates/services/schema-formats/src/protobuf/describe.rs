@@ -54,6 +54,7 @@ fn described_message(message: &DescriptorProto, resolved: &DescriptorProto) -> D
     {
         rename_map_entry(entry, &mut fields);
     }
+    // Confluent Schema Registry lists oneof fields first. The sort is stable, and `false` sorts first.
     fields.sort_by_key(|field| !is_in_oneof(field));
 
     DescriptorProto {

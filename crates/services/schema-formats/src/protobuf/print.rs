@@ -123,6 +123,7 @@ impl<'a> Printer<'a> {
     ) -> String {
         let mut types = Vec::new();
         for (index, message) in messages.iter().enumerate() {
+            // The compiler generates an entry message for each map field. It is not part of the source text.
             if is_map_entry(message) {
                 continue;
             }

@@ -161,6 +161,7 @@ impl RegistryState {
             let old = self.parse_version_schema(version)?;
             let differences = find_differences(schema, &old, level);
 
+            // `None` means that the schema types differ, which is never compatible.
             let is_compatible = differences.as_ref().is_some_and(Vec::is_empty);
             if !is_compatible {
                 return Ok(Some(IncompatibleVersion {

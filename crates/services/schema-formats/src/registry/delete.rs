@@ -19,6 +19,8 @@ impl RegistryState {
         let name = self.resolve_alias(name);
         self.check_deletion(&name)?;
 
+        // A soft delete of `latest` means the latest live version. A version that is given by number is
+        // found even if it is soft-deleted, so that the error below can say so.
         let deleted_too = permanent || which != VersionSelector::Latest;
         let version = self.find_version(&name, which, deleted_too)?;
         let number = version.version;

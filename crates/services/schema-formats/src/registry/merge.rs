@@ -105,6 +105,7 @@ impl RegistryState {
                 merge.import_subject(subject, owner_of(subject)) == Import::WaitsForReference
             });
 
+            // If a pass writes nothing, the remaining references can never be resolved.
             if waiting.is_empty() || merge.records.len() == written {
                 return merge.records;
             }
@@ -280,6 +281,7 @@ impl Merge<'_> {
 
         self.write(version_record(&SchemaVersion {
             version: number,
+            // The version must decode mirrored records, but must not become the latest for local producers.
             is_deleted: version.is_deleted || owner == SubjectOwner::Local,
             references,
             ..version.clone()

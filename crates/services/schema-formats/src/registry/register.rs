@@ -225,6 +225,7 @@ impl RegistryState {
                 .insert(VERSION_PROPERTY.to_owned(), version.to_string());
         }
 
+        // An import must keep its ID, even if the subject already has the schema under another one.
         let imports_id = is_import && new.id.is_some();
         if !imports_id {
             if let Some(version) = self.find_identical_version(&name, &schema, false) {
@@ -235,8 +236,10 @@ impl RegistryState {
             }
         }
 
+        // The mode is checked only now, so that registering an existing schema succeeds in read-only mode.
         check_mode_allows_registration(&name, mode, new.id)?;
 
+        // Soft-deleted versions count too, because they keep their numbers.
         let highest = self
             .versions(&name)
             .next_back()
@@ -291,6 +294,7 @@ impl RegistryState {
             };
             records.push(key.to_record(&json!({"tenant": DEFAULT_TENANT, "context": context})));
         }
+        // If the number is the same, the new record has the same key and replaces the old version anyway.
         if let Some(old) = self.find_identical_version(name, &schema, true)
             && old.is_deleted
             && old.version != version
@@ -312,6 +316,7 @@ impl RegistryState {
             text: schema.text,
             is_deleted: false,
             guid,
+            // Not part of the record's value. A version gets its record's timestamp when the record is applied.
             timestamp: Timestamp(0),
         };
         records.push(version_record(&version));

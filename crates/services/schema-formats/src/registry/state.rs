@@ -257,6 +257,7 @@ impl RegistryState {
         uses.insert((Arc::clone(&subject), version.version));
 
         let ids = self.ids_by_guid.entry((context, version.guid)).or_default();
+        // Move the ID to the end, because an identical schema that is registered later gets the last one.
         ids.retain(|id| *id != version.id);
         ids.push(version.id);
 

@@ -42,6 +42,7 @@ impl RegistryState {
             .next_back()
             .map_or(1, |last| last.version + 1);
         let mut metadata = version.metadata.clone().unwrap_or_default();
+        // This property holds the old version's number. `register` sets it for the new version.
         metadata.properties.remove(VERSION_PROPERTY);
 
         let new = NewSchema {

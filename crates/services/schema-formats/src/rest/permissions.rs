@@ -185,6 +185,7 @@ impl AuthorizationTarget<'_> {
             ("GET", ["config" | "mode", subject] | ["associations", "subjects", subject]) => {
                 vec![RequiredPermission::for_subject_topic(Describe, subject)]
             }
+            // A context's settings affect all of its subjects, so changing them falls to the last rule.
             (_, ["config" | "mode", subject]) if !is_context(subject) => {
                 vec![RequiredPermission::for_subject_topic(AlterConfigs, subject)]
             }
@@ -254,6 +255,8 @@ impl AuthorizationTarget<'_> {
     fn permissions_for_body(&self, path: &[&str]) -> Vec<RequiredPermission> {
         let body = self.request.body_as_json("").unwrap_or_default();
 
+        // An alias redirects requests to another subject, and imports choose IDs that all subjects of a
+        // context share. Both reach beyond one subject, so the ACLs of its topic are not enough.
         let needs_admin = match (self.request.method, path) {
             ("PUT", ["config", _]) => !body["alias"].is_null(),
             ("DELETE", ["config", subject]) => {

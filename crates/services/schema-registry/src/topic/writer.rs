@@ -90,6 +90,7 @@ impl Writer {
                 Err(reason) => reason,
             };
 
+            // Another instance may have fenced the producer. A new one reacquires the transactional ID.
             self.producer = None;
             if Instant::now() >= deadline {
                 self.in_doubt_commit = None;
@@ -101,6 +102,7 @@ impl Writer {
             }
 
             tracing::debug!(reason, "retrying schema registry changes");
+            // The backoff is random, so that competing instances do not keep fencing each other.
             let pause_ms = self.rng.next_u64() % longest_pause_ms;
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
             longest_pause_ms = MAX_BACKOFF_MS.min(2 * longest_pause_ms);
@@ -109,6 +111,7 @@ impl Writer {
 
     /// Validates and writes changes once. Returns the response to each, or the reason why a retry is needed.
     async fn try_write(&mut self, changes: &[RegistryChange]) -> Result<Vec<ChangeResult>, String> {
+        // Fence the other instances before catching up, so that none can commit after the state is read.
         if self.producer.is_none() {
             let producer = create_producer(self.topic.client().clone()).await;
             self.producer = Some(producer.map_err(|error| error.to_string())?);
@@ -145,6 +148,7 @@ impl Writer {
             written => written.map_err(|error| error.to_string())?,
         };
 
+        // Respond only when this instance has read the records, so that the client can read its own write.
         self.topic
             .wait_for_offset(last_offset + 1)
             .await

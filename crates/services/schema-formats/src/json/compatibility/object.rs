@@ -87,6 +87,8 @@ impl<'a> CompatibilityChecker<'a> {
         old: &TypedSchema<'a>,
         path: &str,
     ) {
+        // Old data may already have a property of this name, with any value that the old schema allows for
+        // undeclared properties.
         match content_model(old, name) {
             ContentModel::Open => {
                 let restricts_values = !matches!(self.reader.shape(property), SchemaShape::Any);
