@@ -264,6 +264,7 @@ impl Connection {
             parameter_type_oids,
         };
         self.statements.insert(name, statement);
+        // ParseComplete.
         Writer::write_message(&mut self.output, b'1', |_| {});
         Ok(())
     }

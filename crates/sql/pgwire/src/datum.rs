@@ -666,6 +666,7 @@ fn array_bytes(items: &[Datum], ty: PgType) -> Vec<u8> {
 
     for item in items {
         if item.is_null() {
+            // A length of -1 marks NULL.
             bytes.extend((-1_i32).to_be_bytes());
         } else {
             let item = item.to_binary(ty);
@@ -846,6 +847,7 @@ fn binary_array_to_text(value: &[u8], element_type: PgType) -> Option<String> {
     for _ in 0..count {
         let length = read_i32_at(value, offset)?;
         offset += 4;
+        // A negative length marks NULL.
         let Ok(length) = usize::try_from(length) else {
             items.push("NULL".to_owned());
             continue;
@@ -954,6 +956,7 @@ fn scalar_to_literal(text: &str, ty: PgType, is_typed: bool) -> Option<String> {
         PgType::NUMERIC if is_number && (!is_typed || text.contains(['.', 'e', 'E'])) => {
             number_literal(text)
         }
+        // The added fraction keeps a whole number from being read as an integer.
         PgType::NUMERIC if is_number => number_literal(&format!("{text}.0")),
         PgType::BYTEA => {
             let bytes = parse_datum(text, ty)?.to_text();

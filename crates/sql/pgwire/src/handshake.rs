@@ -124,6 +124,7 @@ impl<'a> Handshake<'a> {
     ) -> Result<HandshakeStep<'a>, ProtocolError> {
         self.input.extend_from_slice(bytes);
 
+        // Messages have a type byte only after the startup message, which starts the login.
         while let Some((kind, body)) =
             take_message(&mut self.input, self.login.is_some(), MESSAGE_BYTES_MAX)?
         {
@@ -152,6 +153,7 @@ impl<'a> Handshake<'a> {
         match body.read_i32()? {
             SSL_REQUEST_CODE if self.offers_tls => self.start_tls(output),
             SSL_REQUEST_CODE | GSS_REQUEST_CODE => {
+                // `N` declines the encryption. The client may then continue on the same connection.
                 output.push(b'N');
                 Ok(HandshakeStep::Pending(self))
             }
@@ -165,6 +167,7 @@ impl<'a> Handshake<'a> {
                 write_error(output, "28000", message, None);
                 Ok(HandshakeStep::TlsRequired)
             }
+            // The high 16 bits hold the major version.
             version if version >> 16 == 3 => {
                 self.read_startup_parameters(body)?;
                 Ok(self.start_login(output))
@@ -206,6 +209,7 @@ impl<'a> Handshake<'a> {
             .iter()
             .rfind(|(name, _)| name == "user");
         let user = user.map_or("", |(_, value)| value.as_str());
+        // Postgres takes the user from the startup message, and ignores the name in the SCRAM messages.
         let sasl_server = SaslServer::scram_for_user(ScramHash::Sha256, user);
         self.login = Some(Box::new(Login {
             store,
@@ -217,6 +221,7 @@ impl<'a> Handshake<'a> {
         write_authentication(
             output,
             AUTHENTICATION_SASL,
+            // Each mechanism name ends with a zero byte, and another one ends the list.
             format!("{SCRAM_MECHANISM}\0\0").as_bytes(),
         );
         HandshakeStep::Pending(self)
@@ -246,6 +251,7 @@ impl<'a> Handshake<'a> {
                 write_authentication(output, AUTHENTICATION_SASL_FINAL, &server_final);
                 self.accept(Some(authenticated.user))
             }
+            // Every failure gets the same message, which does not reveal whether the user exists.
             Err(_) => {
                 let message = format!("password authentication failed for user \"{}\"", login.user);
                 write_error(output, "28P01", &message, None);

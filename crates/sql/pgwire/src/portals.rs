@@ -58,6 +58,7 @@ impl Connection {
             tag: None,
         };
         self.portals.insert(portal_name.to_owned(), portal);
+        // BindComplete.
         Writer::write_message(&mut self.output, b'2', |_| {});
         Ok(())
     }
@@ -96,6 +97,7 @@ impl Connection {
             return None;
         };
 
+        // A client may declare the types of fewer or more parameters than the text refers to.
         let referenced_count = StatementTemplate::new(&statement.text).parameter_count();
         let count = referenced_count.max(statement.parameter_type_oids.len());
         if count > MAX_PARAMETERS {
@@ -148,6 +150,7 @@ impl Connection {
         body: &mut Reader<'_>,
     ) -> Result<Option<FrontendRequest>, ProtocolError> {
         let name = body.read_cstring()?.to_owned();
+        // In the protocol, a count of zero or less means no limit.
         let rows_max = match usize::try_from(body.read_i32()?) {
             Ok(0) | Err(_) => usize::MAX,
             Ok(rows_max) => rows_max,
@@ -246,6 +249,8 @@ fn bind_parameters(
         literals.push(literal);
     }
 
+    // OID 0 means that the client did not declare a type. The elements of such an array become untyped
+    // literals, which take the type of the value that they are compared with.
     let untyped_list = |index: usize, is_negated: bool| match values.get(index) {
         Some(Some(array)) if statement.parameter_type(index) == PgType(0) => {
             datum::array_to_comparison(std::str::from_utf8(array).ok()?, is_negated)
@@ -369,6 +374,7 @@ impl<'a> StatementTemplate<'a> {
             .filter_map(|index| parameter_reference(text, &located, index))
             .collect();
 
+        // `INSERT`, `CREATE` and continuous queries get plain literals, which ksqlDB's dialect requires.
         let is_change = matches!(
             located.first(),
             Some((Token::Word(word), _)) if matches!(word.keyword, Keyword::INSERT | Keyword::CREATE)

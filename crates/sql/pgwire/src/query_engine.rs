@@ -188,6 +188,7 @@ impl Query {
             data.budget.charge_memory(value.memory_bytes())?;
         }
 
+        // The query works on a copy of the settings, so that `set_config` has no effect if it fails.
         *settings = data.settings.take();
         drop(data);
         Ok(Rc::try_unwrap(rows).unwrap_or_else(|rows| rows.to_vec()))

@@ -746,6 +746,7 @@ impl AggregateCall {
         match (self.kind, state) {
             (AggregateKind::Average, _) => match read_average_state(state) {
                 [count, sum] if count > 0.0 => Value::Double(sum / count),
+                // As in ksqlDB, the average of only NULL values is 0.
                 _ => Value::Double(0.0),
             },
             (AggregateKind::CommonValue, Value::Map(pairs)) => match &pairs[..] {

@@ -85,6 +85,7 @@ pub(crate) fn cast(value: &Value, from: &Type, to: &Type) -> Option<Value> {
         (Value::Text(text), to) => return parse_value(text, to),
         (Value::Int(number), Type::BigInt) => Value::BigInt(i64::from(*number)),
         (_, Type::Double) => Value::Double(value.as_f64()?),
+        // As in ksqlDB, a cast to an integer truncates the fraction instead of rounding it.
         (Value::Decimal(number), Type::Int) => Value::Int(number.integer_part() as i32),
         (Value::Decimal(number), Type::BigInt) => Value::BigInt(number.integer_part() as i64),
         (Value::Double(number), Type::Int) => Value::Int(*number as i32),

@@ -447,6 +447,7 @@ impl<'a> Compiler<'a> {
         a: &Expression,
         b: &Expression,
     ) -> Result<Expr> {
+        // Such a comparison would be false for every row.
         if matches!(a.kind, Written::Null) || matches!(b.kind, Written::Null) {
             return error_at(at, "cannot compare with NULL; write IS NULL or IS NOT NULL");
         }
@@ -616,6 +617,7 @@ impl<'a> Compiler<'a> {
         let mut groups = vec![(tested.ty.clone(), Vec::new())];
 
         for written in list {
+            // A comparison with NULL is false, as in ksqlDB, so this item can never affect the result.
             if matches!(written.kind, Written::Null) {
                 continue;
             }
@@ -893,6 +895,7 @@ fn bind_to_overload(
 
     let mut cast_arguments = Vec::with_capacity(arguments.len());
     for (argument, parameter_type) in arguments.into_iter().zip(signature.arguments) {
+        // `Type::Null` stands for a type variable that no argument has bound, so there is no type to cast to.
         if parameter_type == Type::Null {
             cast_arguments.push(argument);
         } else {

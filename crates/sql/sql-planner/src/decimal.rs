@@ -193,6 +193,7 @@ impl Decimal {
                 remainder %= divisor;
             }
 
+            // This is `2 * remainder >= divisor`, written so that it cannot overflow.
             let is_half_or_more = remainder >= divisor - remainder;
             if is_half_or_more {
                 quotient += 1;

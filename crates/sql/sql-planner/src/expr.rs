@@ -328,6 +328,7 @@ impl Expr {
                     (Value::Text(text), Value::Text(pattern)) => {
                         Value::Boolean(matches_like(text, pattern, *escape))
                     }
+                    // As in ksqlDB, a comparison with NULL is false rather than NULL.
                     _ => Value::Boolean(false),
                 }
             }
@@ -590,6 +591,7 @@ pub(crate) fn compare(comparison: ComparisonOp, a: &Value, b: &Value) -> bool {
 
 /// Evaluates an arithmetic operator. Returns `None` on division by zero, or if the result does not fit its type.
 fn eval_arithmetic(operator: ArithmeticOp, a: &Value, b: &Value, ty: &Type) -> Option<Value> {
+    // As in ksqlDB, integers wrap around on overflow, and a float divided by zero is infinity or NaN.
     let result = match (a, b) {
         (Value::Int(a), Value::Int(b)) => Value::Int(match operator {
             ArithmeticOp::Add => a.wrapping_add(*b),

@@ -56,6 +56,8 @@ impl Parser {
     /// Parses an expression whose operators have a higher precedence than `min_precedence`.
     fn parse_with_precedence(&mut self, min_precedence: u8) -> Result<Expression> {
         self.enter_nested()?;
+        // A chain such as `a + b + c` is parsed in a loop but still forms a deep tree, so the height is
+        // limited separately from the recursion. It is counted from zero here, because siblings do not add up.
         let outer_height = std::mem::take(&mut self.expr_tree_height);
 
         let mut left = self.parse_prefix()?;
@@ -71,6 +73,7 @@ impl Parser {
             let Some((operator, precedence)) = binary_operator(self.peek()) else {
                 break;
             };
+            // Stopping at equal precedence makes the operators left-associative.
             if precedence <= min_precedence {
                 break;
             }
@@ -136,6 +139,7 @@ impl Parser {
         }
 
         if self.eat_symbol("-") {
+            // The sign is parsed with the digits, because the lowest BIGINT has no positive counterpart.
             if self.next_is_number() {
                 let kind = self.parse_number("-")?;
                 return self.parse_postfix(Expression { pos, kind });
@@ -563,6 +567,7 @@ impl Parser {
             parser.parse_expression()
         })?;
 
+        // The distinct form is a separate aggregate, such as `COUNT_DISTINCT`.
         let name = if is_distinct {
             format!("{name}_DISTINCT")
         } else {

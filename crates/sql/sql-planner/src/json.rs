@@ -742,6 +742,7 @@ pub(crate) fn write_value(value: &Value, ty: &Type, times: TimeFormat, to: &mut 
             to.push_str(itoa::Buffer::new().format(*number))
         }
         (Value::Double(number), _) if number.is_finite() => to.push_str(&format_double(*number)),
+        // JSON has no number for NaN or infinity.
         (Value::Double(number), _) => write_string(&format_double(*number), to),
         (Value::Decimal(number), _) => number.write_to(to),
         (Value::Text(text), _) => write_string(text, to),

@@ -216,6 +216,7 @@ pub(crate) fn substitute_variables(
         substituted.push_str(&text[at..start]);
         substituted.push_str(value);
         at = end + 1;
+        // `at` bytes of the input have been read, so any length beyond that was added by variables.
         if substituted.len() > at + MAX_SUBSTITUTED_BYTES {
             return error_at(
                 start,

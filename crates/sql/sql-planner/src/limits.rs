@@ -106,6 +106,7 @@ impl EvalBudget {
     /// the budget is exceeded, or if the statement is interrupted.
     pub(crate) fn create_value(&self, ty: &Type, create: impl FnOnce() -> Value) -> Value {
         if crate::interrupt::is_interrupted() {
+            // Exhausting the budget makes the rest of the evaluation return early too.
             self.total_allocated_bytes.set(u64::MAX);
         }
         if self.is_exceeded() {

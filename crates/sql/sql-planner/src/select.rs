@@ -91,6 +91,7 @@ impl Parser {
 
         let has_no_from = *self.peek() == TokenType::End || self.next_is_symbol(";");
         if has_no_from {
+            // An empty name marks the missing clause. Looking it up reports the error.
             let from = FromClause::from_source(Identifier {
                 text: String::new(),
                 position: self.token_pos(),
@@ -161,6 +162,7 @@ impl Parser {
     fn parse_clauses(&mut self, select: &mut Select) -> Result<()> {
         while let TokenType::Word(keyword) = self.peek().clone() {
             let pos = self.token_pos();
+            // Checked first, because parsing the clause stores it in `select`.
             let is_duplicate = has_clause(select, &keyword);
 
             match keyword.as_str() {

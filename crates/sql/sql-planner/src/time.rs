@@ -526,6 +526,7 @@ fn parse_pattern_parts(
                 }
             }
             PatternPart::Field(ch, count) => {
+                // No separator ends this field if another number follows, as in `yyyyMMdd`.
                 let is_fixed_width = match parts.get(index + 1) {
                     Some(PatternPart::Field(next, _)) => ADJACENT_NUMBER_LETTERS.contains(*next),
                     _ => false,

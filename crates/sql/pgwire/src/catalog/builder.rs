@@ -367,6 +367,7 @@ impl SystemTableBuilder<'_> {
         self.add_row(
             "pg_constraint",
             &[
+                // The constraint has the same name as its index, so the name alone would give it the same OID.
                 ("oid", int_datum(index_oid + 1)),
                 ("conname", text_datum(index)),
                 ("connamespace", int_datum(PUBLIC_SCHEMA_OID)),

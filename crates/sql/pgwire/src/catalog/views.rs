@@ -43,6 +43,7 @@ impl SystemTableBuilder<'_> {
             ("oid", int_datum(rule_oid)),
             ("rulename", text_datum("_RETURN")),
             ("ev_class", int_datum(relation.oid())),
+            // `1` marks a rule for SELECT.
             ("ev_type", text_datum("1")),
         ];
         self.add_row("pg_rewrite", &rule);
@@ -56,6 +57,7 @@ impl SystemTableBuilder<'_> {
                 ("deptype", text_datum(kind)),
             ]
         };
+        // The rule is an internal part (`i`) of its view, and has a normal dependency (`n`) on each input.
         self.add_row("pg_depend", &dependency(&relation.name, "i"));
         for input in &view.inputs {
             self.add_row("pg_depend", &dependency(input, "n"));

@@ -39,6 +39,7 @@ fn operator_symbol(operator: &BinaryOperator) -> String {
 impl CompiledExpr {
     /// Casts the expression to another type.
     pub(super) fn cast(self, to: PgType) -> CompiledExpr {
+        // A parameter of unknown type takes the first type to which it is cast.
         if let Some(parameter) = &self.inferred_parameter_type
             && parameter.get() == PgType::UNKNOWN
         {
@@ -512,6 +513,7 @@ impl Compiler<'_> {
         let innermost_first = std::iter::successors(Some(scope), |scope| scope.outer);
         for (depth, scope) in innermost_first.enumerate() {
             if let Some(index) = scope.columns.iter().position(is_match) {
+                // A join uses this flag to detect a lateral reference to its left side.
                 scope.is_referenced.set(true);
                 return Ok(column_reference(scope.columns[index].ty, depth, index));
             }

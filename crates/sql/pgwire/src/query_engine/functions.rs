@@ -401,6 +401,7 @@ impl Compiler<'_> {
         }
 
         if AGGREGATES.contains(&name.as_str()) {
+            // `compile_select_list` catches this error code and compiles the list again as grouped.
             if !scope.is_grouped {
                 return query_error(
                     GROUPING_ERROR_SQLSTATE,
@@ -537,6 +538,7 @@ impl Aggregate {
 
     /// Evaluates the input for each row of the group that passes the filter, and applies `DISTINCT` and `ORDER BY`.
     fn sorted_inputs(&self, env: &EvalContext<'_>) -> Result<Vec<Datum>> {
+        // `count(*)` has no input, so it counts one NULL for each row.
         let keeps_nulls = self.name == "array_agg" || self.input.is_none();
 
         let mut keyed_values = Vec::new();
@@ -561,6 +563,7 @@ impl Aggregate {
             keyed_values.push((keys.collect::<Result<Vec<Datum>>>()?, value));
         }
 
+        // Deduplication sorts by value, so it must come before `ORDER BY`.
         if self.is_distinct {
             keyed_values.sort_by(|(_, left), (_, right)| cmp_nulls_last(left, right));
             keyed_values.dedup_by(|(_, left), (_, right)| left == right);
@@ -792,6 +795,7 @@ fn compute_aggregate(name: &str, values: Vec<Datum>, delimiter: &Datum) -> Resul
             .into_iter()
             .max_by(cmp_nulls_last)
             .unwrap_or_default(),
+        // Without input, every aggregate other than `count` is NULL, as in Postgres.
         _ if values.is_empty() => Datum::Null,
         "array_agg" => Datum::Array(values.into()),
         "bool_and" => Datum::Bool(values.iter().all(|value| *value == Datum::Bool(true))),

@@ -134,6 +134,8 @@ impl Compiler<'_> {
             match self.compile_expr(test, &Scope::new(&node.columns, None)) {
                 Ok(filter) => filters.push(filter),
                 Err(_) => {
+                    // The condition may need a later source or an outer query. If it is invalid, it fails again when
+                    // the caller compiles it. Window functions from this attempt must not stay registered.
                     self.windows.truncate(window_count);
                     tests.push(test);
                 }
@@ -299,6 +301,7 @@ impl Compiler<'_> {
             } => {
                 let tables = std::slice::from_ref(&**table_with_joins);
                 let mut node = self.compile_from(tables, &mut Vec::new(), Some(around))?;
+                // Without an alias, the joined tables keep their own names.
                 if alias.is_some() {
                     node.columns = apply_alias(node.columns, alias.as_ref(), "");
                 }
@@ -377,6 +380,7 @@ impl Compiler<'_> {
     pub(super) fn register_cte(&mut self, table: &Cte, may_recur: bool) -> Result<()> {
         let name = normalize_ident(&table.alias.name);
         let column_names = aliased_column_names(&table.alias);
+        // `WITH RECURSIVE` applies to the whole list, but only a CTE that mentions its own name is recursive.
         let may_read_itself = may_recur && table.query.to_string().to_lowercase().contains(&name);
 
         let cte = match &*table.query.body {
@@ -408,6 +412,7 @@ impl Compiler<'_> {
         recursive: &SetExpr,
         quantifier: &SetQuantifier,
     ) -> Result<NamedCte> {
+        // Measure how deep this CTE nests, because that depth counts again wherever it is read.
         let outer_max_depth = std::mem::replace(&mut self.max_depth, self.depth);
 
         let mut initial = self.compile_set_expr(initial, None)?;

@@ -117,6 +117,7 @@ fn decimal_arithmetic(operator: &str, operands: &AlignedDecimals) -> Result<Datu
         "*" if 2 * scale > MAX_SCALE => return out_of_range_error(),
         "*" => (left.checked_mul(right), 2 * scale),
         "%" => (left.checked_rem(right), scale),
+        // Both operands have the same scale, which cancels out in the quotient.
         "/" => {
             let dividend = left.checked_mul(10_i128.pow(QUOTIENT_SCALE));
             let quotient = dividend.and_then(|dividend| dividend.checked_div(right));

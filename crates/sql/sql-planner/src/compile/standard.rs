@@ -85,6 +85,7 @@ impl Compiler<'_> {
             ("DATE_TRUNC", _) => TRUNCATION_UNITS.to_vec(),
             (_, Type::Time) => TIME_FIELDS.to_vec(),
             ("EXTRACT", Type::Date) => DATE_FIELDS.to_vec(),
+            // Both lists start with `EPOCH`, which the error message must name only once.
             _ => [TIME_FIELDS, &DATE_FIELDS[1..]].concat(),
         };
         if !supported.contains(&unit) {

@@ -248,6 +248,7 @@ impl SchemaCodec {
                 continue;
             }
 
+            // A default applies only if no value was given for the field. An explicit NULL is written as null.
             let takes_default = cell.is_none() && field.has_default;
             if field.is_nullable && !takes_default {
                 start_entry(&field.name, to);

@@ -36,6 +36,7 @@ pub(super) fn derive_from_layout(
     let full_name = options.full_name.as_deref();
     let (kind, text) = match format {
         "JSON_SR" => (SchemaType::Json, derive_json_schema(&ty)?),
+        // Unlike JSON Schema, Avro and Protobuf restrict the characters of field names.
         _ if !has_valid_names(&ty) => return None,
         "AVRO" => (SchemaType::Avro, avro_root_schema(&ty, full_name)?),
         _ => {

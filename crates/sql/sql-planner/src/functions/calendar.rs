@@ -132,11 +132,13 @@ fn extract(arguments: &[Value], result: &Type) -> Option<Value> {
     // A scale of 3 turns milliseconds into seconds.
     let (number, scale) = match str_arg(arguments, 0) {
         "EPOCH" => (millis, 3),
+        // As in PostgreSQL, the milliseconds include the whole seconds.
         "MILLISECOND" => (millis.rem_euclid(60_000), 0),
         "SECOND" => (millis.rem_euclid(60_000), 3),
         "MINUTE" => (millis.rem_euclid(3_600_000) / 60_000, 0),
         "HOUR" => (millis.rem_euclid(MS_PER_DAY) / 3_600_000, 0),
         "DAY" => (i64::from(date_of(millis)?.day()), 0),
+        // `DOW` runs from Sunday (0) to Saturday (6), and `ISODOW` from Monday (1) to Sunday (7).
         "DOW" => ((days_since_monday(millis) + 1) % 7, 0),
         "ISODOW" => (days_since_monday(millis) + 1, 0),
         "DOY" => (i64::from(date_of(millis)?.day_of_year()), 0),

@@ -195,6 +195,7 @@ fn generate_series(arguments: &[Value], ty: &Type) -> Option<Value> {
     if steps_away_from_end {
         return None;
     }
+    // Also rejects a step of zero.
     let step_count = distance.checked_div(step)?;
     if step_count > MAX_SERIES_STEPS {
         return None;

@@ -31,6 +31,7 @@ fn match_overload(form: &str, arguments: &[Type]) -> Option<(u32, Signature)> {
     let (parameters, result) = form.split_once("->")?;
     let parameters = split_top_level(parameters);
 
+    // An optional parameter ends with `?`, and a variadic one with `..`.
     let required_count = parameters
         .iter()
         .filter(|parameter| !parameter.ends_with(['?', '.']))

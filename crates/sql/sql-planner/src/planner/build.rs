@@ -121,7 +121,9 @@ pub(crate) fn add_plan_to_topology(
     partitioning: Partitioning,
     end: impl ResultSink,
 ) {
+    // Queries from earlier versions keep closing windows by the highest timestamp seen.
     if partitioning != Partitioning::Assumed {
+        // A topic that is only looked up, such as the table of a join, must not hold back the watermark.
         let mut lookup_topics = plan.relation.topics();
         lookup_topics.retain(|topic| !plan.relation.is_triggered_by_topic(topic));
         topology.track_event_time(lookup_topics);
@@ -158,6 +160,7 @@ fn apply_table_functions(events: &RowStream, calls: Vec<Expr>, width: usize) -> 
         let row_count = arrays.iter().map(Vec::len).max().unwrap_or(0);
         (0..row_count).map(move |index| {
             let mut output = input.clone();
+            // The row is empty if the query uses none of its columns, but the results must follow all of them.
             output.resize(width, Value::Null);
             output.extend(
                 arrays
@@ -366,6 +369,7 @@ impl PlanTopologyBuilder<'_> {
             .map(move |key, row| remove_window(&key_decoder, key, row.as_ref()).unzip());
 
         let keep_newest = move |_: &SerializedKey, row: &Option<Row>, newest: Row| {
+            // The aggregate's initial value is an empty row. An equal start is an update of the newest window.
             let is_first = newest.0.is_empty();
             match row {
                 Some(row) if is_first || row.0[start_column] >= newest.0[start_column] => {
@@ -889,6 +893,7 @@ fn join_streams(
         .after(after);
     let windows = match within.grace {
         Some(grace) => windows.grace(grace),
+        // As in ksqlDB, an outer join without GRACE PERIOD does not wait for a match to arrive.
         None => windows
             .grace(DEFAULT_SIZE_PLUS_GRACE.saturating_sub(before + after))
             .emit_unmatched_eagerly(),

@@ -501,6 +501,7 @@ impl Catalog {
         written: &TypeName,
     ) -> Result<StatementOutcome> {
         let Identifier { text, position } = name;
+        // A statement that is being restored was accepted earlier, so its name is not checked again.
         if Type::is_built_in(name) && !self.is_restoring {
             return error_at(
                 *position,
@@ -515,6 +516,7 @@ impl Catalog {
         let ty = Type::resolve(written, &self.types)?;
         crate::limits::check_type(*position, &ty)?;
 
+        // With `IF NOT EXISTS`, an existing type keeps its definition.
         self.types.entry(text.clone()).or_insert(ty);
         Ok(StatementOutcome::Done(format!("type {text} is defined")))
     }

@@ -111,6 +111,7 @@ impl LocalQueryRunner {
         event: &SourceRecord<'_>,
         found: &mut impl FnMut(ResultUpdate),
     ) -> Result<(), TaskError> {
+        // One task reads all partitions as if they were one, so the partition travels in the offset.
         let packed_partition = i64::from(event.partition) << PACKED_OFFSET_BITS;
         let incoming = InputRecord {
             offset: Offset(event.offset | packed_partition),
@@ -157,6 +158,7 @@ impl LocalQueryRunner {
             outcome => outcome?,
         }
         if let Some(skipped) = task.output().take_skipped() {
+            // Several windows or operators may have skipped this record, but it counts only once.
             counters.merge(&skipped.counts.once_each());
         }
 

@@ -838,11 +838,13 @@ impl Plan {
         exprs.extend(self.partition.iter().flatten());
 
         if let Some(group) = &self.group {
+            // Records that already have the grouping key keep it, so its expressions are never evaluated.
             if !group.is_keyed_by_group {
                 exprs.extend(&group.group_exprs);
             }
             exprs.extend(group.aggregates.iter().flat_map(|call| &call.arguments));
         } else {
+            // In a grouped query, `evaluated` refers to the results of the grouping instead of to the input.
             exprs.extend(&evaluated);
         }
 

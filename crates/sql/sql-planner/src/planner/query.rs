@@ -479,6 +479,7 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
             new_key.as_ref()
         };
 
+        // A record without a value is forwarded as a tombstone.
         let Some(Row(row)) = record.value else {
             return context.forward_borrowed(key, &None, record.timestamp, record.headers);
         };

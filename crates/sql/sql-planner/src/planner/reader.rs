@@ -124,6 +124,7 @@ impl SourceReader {
 
         let mut key = LayoutDecoder::new(&source.key, target);
         let mut value = LayoutDecoder::new(&source.value, target);
+        // A mismatch must fail only the queries that use the column.
         if source.value.fails_on_type_mismatch {
             key.ignore_unused_columns();
             value.ignore_unused_columns();
@@ -196,6 +197,7 @@ impl SourceReader {
         self.read_headers(raw.headers, &mut row);
         let timestamp = self.event_time(raw, &row)?;
 
+        // Checked last, because a tombstone also needs its key and its event time.
         if raw.value.is_none() {
             return Some((key, None, timestamp));
         }

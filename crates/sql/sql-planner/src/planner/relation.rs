@@ -539,7 +539,8 @@ impl JoinKey {
         let can_keep_key = [LEFT, RIGHT]
             .map(|side| is_keyed[side] && (keeps_windows || sides[side].window.is_none()));
 
-        // The lead side provides the format of the key.
+        // The lead side provides the format of the key. A table on the right is preferred, because it is
+        // looked up by its own key.
         let right_leads = can_keep_key[RIGHT] && (right.is_table || !can_keep_key[LEFT]);
         let lead = if right_leads { RIGHT } else { LEFT };
         let mut layout = sides[lead].key.clone();

@@ -139,6 +139,7 @@ fn capture_columns(
             }
         }
         ExpressionKind::Lambda { names, .. } => parameters.extend(names.iter().cloned()),
+        // A function without arguments may read the clock, which these lambdas do not have. `PI` is a constant.
         ExpressionKind::Call {
             name, arguments, ..
         } if arguments.is_empty() && name.as_str() != "PI" => {

@@ -110,6 +110,7 @@ impl<'a> NamedTypes<'a> {
                         .collect(),
                 )
             }
+            // The object wraps another type, as in `{"type": "long"}`. Any other logical type is ignored.
             _ => self.node_shape(&node["type"], namespace, walk),
         }
     }

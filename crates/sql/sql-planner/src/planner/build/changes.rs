@@ -304,6 +304,8 @@ pub(super) fn write_sortable(value: &Value, order: SortKey, bytes: &mut Vec<u8>)
     }
 
     if order.is_descending {
+        // Inverting the bytes reverses their order. The first byte is excluded, because the position of
+        // NULL does not depend on the direction.
         for byte in &mut bytes[start..] {
             *byte = !*byte;
         }

@@ -57,6 +57,7 @@ impl PlanTopologyBuilder<'_> {
             .named(&name)
             .repartition()
             .process(&[&name], move || indexer.clone());
+        // The indexer keeps the keys, so its output is still partitioned by group.
         let groups = deltas.mark_as_partitioned().group_by_key();
 
         let initial = Row(calls
@@ -205,6 +206,7 @@ impl ValueIndexer {
             return Ok(());
         }
 
+        // The order makes the result of `MIN` or `MAX` the first entry under the prefix.
         let order = SortKey {
             is_descending: index == ValueIndex::Max,
             ..ASCENDING
@@ -218,6 +220,7 @@ impl ValueIndexer {
 
         // A stream never removes a value, so only the first occurrence is written.
         if self.is_table || before == 0 {
+            // Only `MIN` and `MAX` read the value back from the entry.
             let kept = if index == ValueIndex::Distinct {
                 Value::Null
             } else {
@@ -280,6 +283,7 @@ impl Processor<SerializedKey, RowChange> for ValueIndexer {
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, SerializedKey, RowChange>,
     ) -> Result<(), TaskError> {
+        // An event without a group is passed on, so that the aggregation drops and counts it.
         let Some(group) = record.key else {
             return context.forward_borrowed(None, &None, record.timestamp, record.headers);
         };

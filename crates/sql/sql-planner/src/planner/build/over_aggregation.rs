@@ -255,9 +255,11 @@ impl Processor<SerializedKey, RowChange> for SlidingFrames {
             layout.put(context, partition, &position, Some(&stored));
             layout.emit_from(context, partition, &position, Some(stored))?;
         } else {
+            // The row was deleted, so its result is deleted too.
             context.forward(&Some([partition, &id[..]].concat()), &None)?;
         }
 
+        // The frames of the rows that followed the old position have lost this row.
         if let Some(position) = &vacated {
             layout.emit_from(context, partition, position, None)?;
         }

@@ -39,6 +39,7 @@ impl PlanTopologyBuilder<'_> {
         let lookup = VersionLookup {
             versions: versions.clone(),
             widths,
+            // The table's `ROWTIME` follows its declared columns.
             time_column: join.left.columns.len() + table.columns.len(),
             is_outer: join.kind == JoinKind::Left,
             condition: join.extra_condition.clone(),
@@ -49,6 +50,7 @@ impl PlanTopologyBuilder<'_> {
             .mark_as_partitioned();
         let newest = newest.to_table(self.next_store_name("rows"));
 
+        // This is a left join even for an inner join: an event without a current row may match an older version.
         let joined = events.left_join_table(&newest, move |event: &Row, version: Option<&Row>| {
             combine(
                 widths,
@@ -172,6 +174,7 @@ impl Processor<SerializedKey, Row> for VersionLookup {
         let event = &record.value.0[..self.widths[0]];
         let newest_time = record.value.0[self.time_column].as_i64();
         let is_newest_valid = newest_time.is_some_and(|time| time <= record.timestamp.0);
+        // If the newest version is missing or later than the event, an older one may have been valid then.
         let row = match record.key {
             Some(key) if !is_newest_valid => {
                 let Row(version) = self.versions.as_of(context, key, record.timestamp)?;

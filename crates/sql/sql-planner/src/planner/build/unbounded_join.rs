@@ -199,6 +199,7 @@ impl JoinLayout {
                     // The other row was emitted as unmatched, so withdraw that result.
                     let unmatched_ids = by_side(other_side, Some(other_id), None);
                     context.forward(&self.result_key(join_key, unmatched_ids), &None)?;
+                    // The count is only compared with zero, so later matches do not update it.
                     context.put(&self.rows, key, Some(&stored_row(other, *other_time, 1)));
                 }
 
@@ -247,6 +248,7 @@ impl Processor<SerializedKey, RowChange> for JoinRows {
         let Row(row) = change.new.as_ref().expect("an event should have a row");
 
         let mut match_count = 0;
+        // A key that contains NULL equals no other key, so its row is neither joined nor stored.
         if join_key[0] == MATCHABLE {
             match_count = layout.join_row(context, join_key, side, (&id, row), record.headers)?;
 

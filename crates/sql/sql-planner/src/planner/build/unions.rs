@@ -27,6 +27,8 @@ impl PlanTopologyBuilder<'_> {
         let is_table = flows
             .iter()
             .any(|flow| matches!(flow, StreamOrTable::Rows(_)));
+        // Rows of different queries must not overwrite each other in the table, so each key gets the
+        // number of its query.
         let numbered = (0_u16..).map(u16::to_be_bytes).zip(flows);
         let streams = numbered.map(|(number, flow)| match flow {
             StreamOrTable::Events(events) if is_table => assign_unique_keys(number, &events),

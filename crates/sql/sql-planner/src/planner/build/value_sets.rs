@@ -129,6 +129,7 @@ impl ValueSets {
         segments: WindowSegments,
     ) -> Result<(), TaskError> {
         let first_segment = self.expire(context, segments.oldest_retained)?;
+        // A set in a segment that has already been deleted would never expire.
         let segment = first_segment.max(segments.current);
 
         for (index, argument) in &self.arguments {

@@ -157,6 +157,7 @@ impl Catalog {
             Some(topic) => topic.to_owned(),
             None => self.unused_view_topic(&format!("{prefix}{}", name.text)),
         };
+        // A default topic differs from the view's name if it got a number because that name was taken.
         let has_default_topic = chosen_topic.is_none() && prefix.is_empty();
         let owns_topic = topic == name.text || has_default_topic;
 

@@ -105,6 +105,7 @@ impl Catalog {
         let mut topic_settings = options.topic_settings(is_compacted)?;
         match result_retention_ms(plan, is_compacted, topic_settings.retention_ms) {
             Ok(retention_ms) => topic_settings.retention_ms = retention_ms,
+            // Earlier versions ignored RETENTION, and their stored queries must keep running.
             Err(_) if self.is_restoring => {}
             Err(error) => return Err(error),
         }

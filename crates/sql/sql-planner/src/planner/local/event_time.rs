@@ -45,6 +45,7 @@ impl LocalQueryRunner {
             task.track_event_time(is_single_partition);
         }
 
+        // With one partition, the records themselves close the windows, so no task waits for a watermark.
         let windowed_tasks = if is_single_partition {
             Vec::new()
         } else {
@@ -114,9 +115,11 @@ impl LocalQueryRunner {
         let watermark = watermarks.into_values().min().unwrap_or(NO_EVENT_TIME);
 
         for (id, delay_ms) in time.windowed_tasks.clone() {
+            // Windows upstream of this task hold records back, so its watermark must trail by as much.
             let watermark = Timestamp(watermark.saturating_sub(delay_ms));
             self.tasks[id].advance_watermark(&self.global_stores, watermark, now)?;
             self.drain_task_output(id, found);
+            // The tasks are ordered upstream first. Deliver these results before later windows close.
             self.process_in_transit(found)?;
         }
 

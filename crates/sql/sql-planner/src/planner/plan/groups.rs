@@ -286,6 +286,7 @@ impl CallResolver for GroupCompiler<'_> {
             if let Some(index) = self.group_exprs.iter().position(|expr| *expr == compiled) {
                 return Ok(Some(Expr::column(index, compiled.ty)));
             }
+            // A lambda's parameter is written like a column, but it does not have to be grouped.
             if let ExprKind::Local(_) = compiled.kind {
                 return Ok(Some(compiled));
             }
@@ -431,6 +432,8 @@ fn plan_group_step(
     let counts_distinct = aggregates.iter().any(AggregateCall::is_count_distinct);
     let has_value_sets = !can_index && counts_distinct && sources.has_value_sets();
 
+    // As in ksqlDB, `GROUP BY` drops a row with a NULL key. `DISTINCT` keeps it, which needs a key
+    // format that can represent NULL.
     let keeps_null_groups = select.distinct && select.group_by.is_empty();
     let format = if keeps_null_groups {
         Format::Json

@@ -26,6 +26,8 @@ impl LayoutDecoder {
             .map(|(name, _)| target(name))
             .collect();
 
+        // JSON fields match in any case, so the expected column is the right one only if no other name
+        // differs from it just in case.
         let folded_names: BTreeSet<String> = layout
             .columns
             .iter()
@@ -133,6 +135,7 @@ impl LayoutDecoder {
         }
 
         let format_name = format.name();
+        // If the bytes are invalid even when no column is checked, no column is to blame.
         if !first_are_valid(0) {
             let detail = match (format, &columns[..]) {
                 (Format::SchemaBased(_), _) if format.needs_registry() => {

@@ -218,6 +218,7 @@ fn unranked_query(
 
     let order_by = over.order_by.iter().map(|(value, _)| value);
     for (index, value) in over.partition_by.iter().chain(order_by).enumerate() {
+        // The space keeps the alias apart from the unquoted names in the select list.
         let alias = Identifier {
             text: format!("over {}", index + 1),
             position: value.pos,
@@ -243,6 +244,7 @@ fn ranking_key(
         let ty = &partition.value.ty;
         let mut equal_columns = Vec::new();
         for (index, column) in result_columns.iter().enumerate() {
+            // The rank column still holds the placeholder 0, which could equal a constant in `PARTITION BY`.
             if index != rank_column && column.value == partition.value {
                 equal_columns.push(Expr::column(index, ty.clone()));
             }

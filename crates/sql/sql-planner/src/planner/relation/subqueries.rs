@@ -222,6 +222,8 @@ fn plan_scalar_lookup(pos: usize, inner: &Relation) -> Result<SubqueryLookup> {
     if is_single_group {
         let empty_input_row = plan.empty_input_row().unwrap_or_default();
         let default = empty_input_row.into_iter().next().unwrap_or_default();
+        // A grouping without columns has one row, whose key is empty. That row is missing until the first
+        // input arrives, so the default is the result for empty input, such as 0 for `COUNT(*)`.
         return Ok(SubqueryLookup::Scalar {
             key: SerializedKey::new(),
             default,

@@ -84,6 +84,7 @@ impl Relation {
                 let time_column = source.time.as_ref();
                 time_column.is_some_and(|time| time.name == self.columns[index].name)
             }
+            // The result of a table lookup keeps the time of the event on its left side.
             RelationNode::Join(join)
                 if matches!(
                     join.strategy,
