@@ -100,6 +100,7 @@ impl HttpOptions {
         }
 
         let tls = access.tls_server().map_err(|error| {
+            // `cluster_access` passed `--tls-key` as this config. Name the option that the user has typed.
             let message = error.to_string();
             Failure::msg(message.replace("ssl.keystore.location", "--tls-key"))
         })?;
@@ -309,6 +310,7 @@ impl ConnectionArgs {
         if self.profile.is_none() {
             let from_config = configured_bootstrap(&self.load_client_config()?);
             let from_env = non_empty_env_var("THALWEG_BOOTSTRAP");
+            // `THALWEG_BOOTSTRAP` overrides a file from `THALWEG_COMMAND_CONFIG`, but not one from the command line.
             let addresses = if self.command_config.is_some() {
                 from_config.or(from_env)
             } else {
@@ -353,6 +355,7 @@ impl ConnectionArgs {
         };
 
         connected.map_err(|error| match &error {
+            // A listener that expects a TLS or SASL handshake closes the connection without giving a reason.
             client::Error::Unreachable { last_error, .. } if is_plaintext && last_error.contains("was closed") => {
                 Failure::msg(format!(
                     "{error}. If the listener requires TLS or a login, pass a client config with --command-config or \

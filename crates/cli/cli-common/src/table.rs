@@ -115,6 +115,7 @@ impl Layout {
 
             let mut line_index = first_line;
             for (piece_index, piece) in pieces.into_iter().enumerate() {
+                // A piece that would run past the end of the line starts to the left of its column.
                 let last_start_that_fits = self.line_width.saturating_sub(piece.width());
                 let start = column_start.min(last_start_that_fits);
 

@@ -175,6 +175,7 @@ impl Shell {
                 Err(Failure::Message(sentence)) => eprintln!("{sentence}"),
                 outcome => outcome?,
             }
+            // The statement may have added or removed names that the prompt completes.
             if has_change(&text) {
                 prompt.set_names(self.names().await);
             }

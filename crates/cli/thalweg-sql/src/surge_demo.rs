@@ -157,6 +157,7 @@ async fn verify_ride_counts(client: &Client) -> Result<(), Failure> {
     let mut city = City::new(1, DRIVER_COUNT);
     let mut expected = ExpectedCounts::default();
 
+    // Spread the timestamps over one calendar minute, so that all events fall into the same window.
     let minute_start_ms = now_ms() / MINUTE_MS * MINUTE_MS;
     for number in 0..ONE_SHOT_EVENT_COUNT {
         let event = city.next_event();

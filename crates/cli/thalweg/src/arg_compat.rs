@@ -163,6 +163,7 @@ pub(crate) fn usage_hint(
     words: &[OsString],
     error: &clap::Error,
 ) -> Option<String> {
+    // The first word is the program's name. The next `count` words name the subcommand.
     let (command, count) = leaf_subcommand(root, words.get(1..)?);
     let path: Vec<&str> = words[1..=count]
         .iter()

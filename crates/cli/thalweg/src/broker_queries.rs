@@ -51,6 +51,7 @@ impl<'c> BrokerQueries<'c> {
         brokers: impl Iterator<Item = i32>,
         query: impl AsyncFn(i32, &Channel) -> Result<T, Error>,
     ) -> BTreeMap<i32, T> {
+        // Skip brokers that did not respond to an earlier query, so that each costs at most one timeout.
         let brokers: Vec<i32> = brokers
             .filter(|broker| !self.unreachable.borrow().contains(broker))
             .collect();

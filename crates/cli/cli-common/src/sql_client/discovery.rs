@@ -97,6 +97,7 @@ pub async fn find_server(
             "the topic {CATALOG_TOPIC} exists, but no running broker was started with --sql"
         ));
     }
+    // The attempts finish in any order. Sorting gives the same message every time.
     reasons.sort();
     Err(Failure::msg(format!(
         "cannot use the cluster's SQL server: {}",
@@ -215,6 +216,7 @@ fn usable_url(
     let scheme = uri.scheme_str().unwrap_or_default();
     let host = uri.host().unwrap_or_default();
 
+    // A wildcard address does not identify a machine. The server runs on the broker's, so use that host.
     let listens_on_all_interfaces = parse_ip(host).is_some_and(|ip| ip.is_unspecified());
     let url = match uri.port_u16() {
         Some(_) if !listens_on_all_interfaces => reported.to_owned(),

@@ -29,6 +29,7 @@ impl DiskReserveGuard {
             return Ok(None);
         }
 
+        // Stop at twice the node's reserve, so that SQL is never the reason why producers are rejected.
         let budget = DiskSpaceBudget::new(
             i64::try_from(reserve_bytes.saturating_mul(2)).unwrap_or(i64::MAX),
         );
@@ -50,6 +51,7 @@ impl DiskReserveGuard {
                     }
                 }
 
+                // Nothing is ever sent. The channel disconnects when the guard is dropped.
                 if stopped.recv_timeout(MEASUREMENT_INTERVAL) != Err(RecvTimeoutError::Timeout) {
                     return;
                 }

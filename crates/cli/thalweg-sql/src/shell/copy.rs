@@ -150,11 +150,13 @@ impl PartialFile {
             ));
         }
 
+        // The final rename would replace the link itself, so resolve it first.
         let target = if target.is_symlink() {
             target.canonicalize()?
         } else {
             target.to_owned()
         };
+        // A rename works only within one file system, so write next to the target.
         let path = target.with_file_name(format!(".thalweg-copy-{}", network::random_hex()));
         let partial = PartialFile {
             file: File::create_new(&path)?,

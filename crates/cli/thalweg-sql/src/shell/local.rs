@@ -297,6 +297,7 @@ impl LocalSession {
         );
 
         if let Some(queries) = &mut self.queries {
+            // The query starts unpaused.
             queries.start(&id, &application, query, false).await;
         }
         output::print_empty_notice(self.format, &message);

@@ -85,6 +85,7 @@ impl RemoteSession {
             _ => {
                 let (_, end) = read_listing(&mut response).await?;
                 print_message(self.format, end["message"].as_str().unwrap_or_default());
+                // The server keeps no session between requests, so these are sent again with the next statement.
                 self.properties = end["properties"].clone();
                 self.variables = end["sessionVariables"].clone();
                 end
@@ -166,6 +167,7 @@ impl RemoteSession {
         let mut rows = RowPrinter::new(columns, self.format, is_continuous);
 
         let end = loop {
+            // The next row may take a long time, so show those that have arrived.
             if !response.has_buffered_part() {
                 rows.pause()?;
             }
@@ -173,6 +175,7 @@ impl RemoteSession {
             let part = match idle_timeout {
                 Some(timeout) => match tokio::time::timeout(timeout, response.next_part()).await {
                     Ok(part) => part,
+                    // The idle timeout ends a continuous query normally, but without a last line from the server.
                     Err(_) => break Json::Null,
                 },
                 None => response.next_part().await,

@@ -24,6 +24,7 @@ pub(super) fn translate_consume(words: Vec<OsString>) -> Vec<OsString> {
                 }
             },
             Some("-J") => translated.push("--output=json".into()),
+            // In kcat, `-e` exits at the end of the partitions. An explicit stop position takes precedence.
             Some("-e") if has_until => {}
             Some("-e") => translated.push("--until=end".into()),
             Some("--read-committed") => translated.push("--isolation=read_committed".into()),

@@ -154,6 +154,7 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), Failure> {
             explain::explain_authorization(&admin, &principal, operation, &resources, host, format)
                 .await
         }
+        // Handled above, because it needs no connection.
         AclCommand::Roles { .. } => Ok(()),
     }
 }

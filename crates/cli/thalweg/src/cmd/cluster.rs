@@ -229,6 +229,7 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), Failure> {
     let connection = command.connection();
     let format = connection.output;
 
+    // This comes before `connect`, because the cluster may not accept connections yet.
     if let ClusterCommand::Health { wait: true, .. } = command {
         return health::report(health::await_healthy(connection).await?, format);
     }
@@ -264,6 +265,7 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), Failure> {
             ..
         } => {
             let partitions = reassignment::select_partitions(&admin, topic, partition).await?;
+            // The argument parser accepts `--dry-run` only together with `--unclean`.
             if dry_run {
                 reassignment::print_unclean_elections(&admin, partitions.as_deref(), format).await
             } else {

@@ -82,6 +82,7 @@ fn markdown_reference() -> String {
 /// Appends a section for `command` and for each of its subcommands.
 fn append_help(page: &mut String, command: &clap::Command) {
     let name = command.get_bin_name().unwrap_or(command.get_name());
+    // `thalweg` and its direct subcommands get a section, and deeper subcommands a subsection.
     let heading = if name.split(' ').count() > 2 {
         "###"
     } else {

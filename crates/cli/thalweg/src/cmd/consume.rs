@@ -21,6 +21,7 @@ pub(crate) async fn run(mut command: ConsumeArgs) -> Result<(), Failure> {
         ));
     }
 
+    // Without following, the command would stop at the current end offsets, before that time has come.
     if matches!(command.until, Some(Until::MillisFromNow(_))) {
         command.follow = true;
     }
@@ -33,6 +34,7 @@ pub(crate) async fn run(mut command: ConsumeArgs) -> Result<(), Failure> {
             .decoding
             .build_decoder(&command.connection, &client)?,
         filter: command.filter.clone(),
+        // A group commits the records that do not match, so it would skip those that could not be decoded.
         requires_registry: command.filter.is_some() && command.group.is_some(),
     };
 

@@ -124,6 +124,7 @@ async fn collect_files(
     secrets: &[String],
     archive: &mut Archive<'_>,
 ) -> Result<(), Failure> {
+    // Cap each file, so that a single large one cannot use up the archive.
     let file_limit = args.max_size / 4;
     let commands = plan_commands(args, archive).await?;
     let progress = Progress::bar(
@@ -280,11 +281,13 @@ async fn run_child(
     let stdout_pipe = child.stdout.take().expect("standard output is piped");
     let mut stderr_pipe = child.stderr.take().expect("standard error is piped");
 
-    // Closing the pipe at the limit ends the command, as `head` would.
+    // Closing the pipe at the limit ends the command, as `head` would. The extra byte lets the caller detect
+    // that the output was truncated.
     let read_stdout = async { stdout_pipe.take(limit as u64 + 1).read_to_end(stdout).await };
     let read_stderr = async {
         let mut head = (&mut stderr_pipe).take(MAX_STDERR_BYTES);
         head.read_to_end(stderr).await?;
+        // Keep reading, because the command would block on a full pipe.
         tokio::io::copy(&mut stderr_pipe, &mut tokio::io::sink()).await
     };
     tokio::try_join!(read_stdout, read_stderr)?;

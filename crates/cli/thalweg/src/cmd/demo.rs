@@ -367,6 +367,7 @@ fn start_node_with(
     if let Some(listen) = &command.listen {
         super::server::set_listen(&mut properties, listen)?;
     } else if command.once {
+        // With `--once`, nobody connects afterward, so any free port will do.
         super::server::set_listen(&mut properties, "127.0.0.1:0")?;
     }
     super::server::set_data(&mut properties, data);

@@ -89,6 +89,7 @@ async fn check_cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>,
     let health_findings = HealthFinding::group(&health.problems);
     findings.extend(health_findings.into_iter().map(Finding::from_health));
 
+    // The clock check needs DescribeQuorum, so skip it if the health check could not describe the quorum.
     if health.quorum.is_some() {
         findings.extend(check_clock_skew(&admin).await?);
     }

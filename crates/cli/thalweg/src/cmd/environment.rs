@@ -83,6 +83,7 @@ impl Environment {
             by_key.insert(key, Variable { name, value });
         }
 
+        // These two are inputs for formatting the storage, and must not be applied as configs.
         let cluster_id = by_key.remove(CLUSTER_ID);
         let initial_controllers = by_key.remove(INITIAL_CONTROLLERS);
         Ok(Environment {
@@ -104,6 +105,7 @@ impl Environment {
         properties: &mut Properties,
         mut warn: impl FnMut(&str),
     ) -> Vec<&str> {
+        // A plugin's configs have arbitrary names under a prefix, which a variable can itself change.
         let plugin_prefixes = PLUGIN_PREFIXES.map(|(name, default)| {
             let prefix = match self.variables.get(name) {
                 Some(variable) => variable.value.as_str(),

@@ -95,6 +95,7 @@ impl LocalCluster {
             .map(|_| ReservedPort::any())
             .collect::<Result<_, _>>()?;
 
+        // Validate all configs first, so that an invalid one leaves `data` untouched.
         let mut checked = Vec::new();
         for (id, spec) in (1..).zip(specs) {
             let node = NodeProcess {

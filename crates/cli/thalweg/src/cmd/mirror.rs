@@ -516,6 +516,7 @@ async fn create(
     let first_sync = wait_for_progress(admin, name, has_started);
     let mirror = match tokio::time::timeout(FIRST_SYNC_TIMEOUT, first_sync).await {
         Ok(mirror) => mirror?,
+        // The mirror exists already, so a slow start is not an error. It is reported as still starting.
         Err(_) => find_mirror(admin, name).await?,
     };
 

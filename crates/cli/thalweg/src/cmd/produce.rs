@@ -184,6 +184,7 @@ pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
     let client = command.connection.connect().await?;
     let options = ProducerOptions {
         transactional: command.transaction.then(unique_transaction_options),
+        // A failed batch must not leave a gap, so no later line is sent after it.
         on_failure: FailurePolicy::Stop,
         ..options
     };
@@ -193,6 +194,7 @@ pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
         .await?;
     let producer = Producer::new(client, options).await?;
 
+    // Progress output would mix with the lines that the user is typing.
     let is_interactive = command.file.as_os_str() == "-" && io::stdin().is_terminal();
     let mut progress = ProgressReporter::new("sent", !is_interactive);
     let separator = command.key_separator.as_deref().map(unescape);
@@ -286,6 +288,7 @@ impl LineSender<'_> {
             let block = block.map_err(|error| {
                 Failure::msg(format!("cannot read {}: {error}", file.display()))
             })?;
+            // Without its final newline, the block does not split into an extra empty line.
             let lines = block
                 .strip_suffix(b"\n")
                 .unwrap_or(&block)
@@ -337,6 +340,7 @@ impl LineSender<'_> {
         let mut records = 0;
         for line in lines {
             self.line_number += 1;
+            // An empty line has no separator to split at. Without `--key-separator`, it is sent like any other.
             if line.is_empty() && self.separator.is_some() {
                 continue;
             }

@@ -388,6 +388,7 @@ async fn get_or_set_compatibility(
             .await?;
     }
 
+    // Read the level back even after a change, so that the output is the level in effect.
     let mut state = registry.load_subjects(Vec::new()).await?;
     registry.load_config(&mut state, subject.as_deref()).await?;
     let level = state.compatibility_level(subject.as_deref()).name();

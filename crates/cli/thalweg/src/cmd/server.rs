@@ -408,6 +408,7 @@ fn serve_with_hook(
     if let Some(reason) = node.failure_reason()
         && node.has_halted()
     {
+        // A special exit status keeps systemd from restarting the node, which could take the broker ID back.
         if node.was_replaced() {
             telemetry::flush_logs();
             eprintln!("thalweg: {reason}");
@@ -422,6 +423,7 @@ fn serve_with_hook(
 
     tracing::info!("stopping");
     notify(STOPPING);
+    // The services depend on the node, so they stop first.
     stop();
     let stopped = node.shutdown();
 

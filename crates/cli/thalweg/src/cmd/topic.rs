@@ -310,6 +310,7 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), Failure> {
             ..
         } => {
             let resolved = names::topics_to_delete(&admin, &topic, if_exists).await?;
+            // A pattern can match more topics than the user expects, so it needs confirmation.
             let has_pattern = topic.iter().any(|word| !names::is_name(word));
             if has_pattern {
                 confirm.ask("delete", "topic", &resolved)?;
@@ -358,6 +359,7 @@ async fn create_topic(
         "created"
     };
     let mut text = format!("{verb} topic {}", new.name);
+    // The count is -1 if the broker does not report it.
     if created.partitions >= 0 {
         text += &format!(
             " with {}, replication factor {}",

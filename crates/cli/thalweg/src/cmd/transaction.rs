@@ -213,6 +213,7 @@ fn print_transaction_text(id: &str, transaction: &TransactionDescription) -> Res
         "timeout           {} ms",
         transaction.timeout_ms
     ))?;
+    // The start time is -1 if no transaction is in progress.
     if transaction.started_ms >= 0 {
         let started = format_millis(transaction.started_ms);
         output::print_line(format_args!("started           {started}"))?;

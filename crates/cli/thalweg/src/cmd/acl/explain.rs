@@ -35,6 +35,7 @@ pub(super) async fn explain_authorization(
             resource_type,
             name: &pattern.name,
         };
+        // Using a derived topic also requires READ on the topics that it was derived from.
         let authorizer = admin.with_topic_origins(&authorizer, resource).await?;
 
         for operation in permission.operations_for(resource_type) {
@@ -78,6 +79,7 @@ fn print_decision(
         decision.reason
     ))?;
 
+    // An ACL that rejects a request is a deny ACL, and no allow ACL can override it.
     let is_decided_by_acl = matches!(decision.reason, AuthorizationReason::Acl(_));
     if !decision.is_allowed && !is_decided_by_acl {
         output::print_line("  use `thalweg acl allow` to grant access")?;

@@ -46,6 +46,7 @@ pub(super) async fn run(
     let mut latencies = LatencyHistogram::new();
     let mut progress = ProgressReporter::new("read", true).with_total(limit.min(available_records));
     let started = Instant::now();
+    // The consumer becomes idle when every partition has reached its end offset and is unassigned.
     while progress.records < limit && !consumer.is_idle() {
         let poll_start = Instant::now();
         let polled = consumer.poll_with_timeout(timeout).await;

@@ -57,6 +57,7 @@ pub(super) async fn run(
         }
 
         let send_time = Instant::now();
+        // Each value is another window into the same text, so records differ without being generated here.
         let value_start = number as usize % RANDOM_TEXT_BYTES;
         let record = ProducerRecord {
             value: Some(&text[value_start..value_start + load.size]),

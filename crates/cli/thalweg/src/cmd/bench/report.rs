@@ -30,6 +30,7 @@ pub(super) fn print_result(result: &BenchResult, format: OutputFormat) -> Result
         latency_label,
     } = result;
 
+    // The lower bound avoids a division by zero.
     let seconds = elapsed.as_secs_f64().max(1e-9);
     let records_per_second = *records as f64 / seconds;
     let bytes_per_second = *bytes as f64 / seconds;

@@ -25,6 +25,7 @@ pub(super) async fn run(
     };
     let timeout = client.options().api_timeout;
     let producer = Producer::new(client.clone(), options).await?;
+    // Create the topic if it is missing, because the consumer is assigned before the first record is sent.
     client.refresh_topic(topic, true).await?;
 
     let mut consumer = Consumer::new(client, ConsumerOptions::default());
@@ -56,6 +57,7 @@ pub(super) async fn run(
         })??;
         latencies.add(send_time.elapsed());
 
+        // The latency ends when the record is consumed, so wait for the acknowledgement only now.
         next_offset = delivery.wait().await?.offset + 1;
         progress.add(1);
     }

@@ -132,6 +132,7 @@ fn summarize(problems: &[HealthProblem], partitions: usize) -> String {
     };
     let offline = count(HealthSeverity::Outage);
     let under_min_isr = count(HealthSeverity::UnderMinIsr);
+    // This includes the partitions that are below `min.insync.replicas`.
     let degraded = partition_problems.len() - offline;
 
     format!(

@@ -202,6 +202,7 @@ fn quorum_replica_row(
     let last_fetch = if replica.last_fetch_ms < 0 {
         "-".to_owned()
     } else {
+        // The timestamp is from the controller's clock, which may be ahead of this machine's.
         format!("{} ms ago", (now_ms - replica.last_fetch_ms).max(0))
     };
     let last_caught_up = if replica.last_caught_up_ms < 0 {

@@ -206,6 +206,7 @@ fn plan_assignment(
         return Err(Failure::msg(format!("{subject} does not exist")));
     }
 
+    // The order counts as a change too, because the first replica is the preferred leader.
     let changed = selected
         .into_iter()
         .filter(|assignment| assignment.replicas != to);

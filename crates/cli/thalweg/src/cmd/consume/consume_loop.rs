@@ -86,6 +86,7 @@ impl<'a> ConsumeLoop<'a> {
             output_buffer: Vec::with_capacity(2 * OUTPUT_BUFFER_BYTES),
         };
 
+        // A group member gets its partitions from the coordinator, in the poll loop.
         if command.group.is_none() {
             consume_loop.assign(&topics).await?;
         }
@@ -124,6 +125,7 @@ impl<'a> ConsumeLoop<'a> {
             }
         }
 
+        // Partitions differ in length, so an offset is only a mistake if it is beyond the end of all of them.
         if beyond_end_count > 0 && beyond_end_count == partition_count {
             return Err(Failure::msg(format!(
                 "the offset is beyond the end of {}: use an earlier offset, or --from latest with --follow",
@@ -225,6 +227,7 @@ impl<'a> ConsumeLoop<'a> {
         let follow = self.command.follow;
         let is_member = self.command.group.is_some();
         let mut stdout_closed = pin!(wait_if(follow, wait_until_stdout_closed()));
+        // Only a group member handles signals, because it must commit and leave before it exits.
         let mut shutdown = pin!(wait_if(is_member, shutdown_signal()));
 
         let mut last_activity = Instant::now();
@@ -245,6 +248,7 @@ impl<'a> ConsumeLoop<'a> {
                     continue;
                 }
                 () = sleep_until_or_forever(idle_deadline) => {
+                    // With `--follow`, the timeout is the requested way to stop. Otherwise records are still unread.
                     if follow {
                         break;
                     }
@@ -396,6 +400,7 @@ impl<'a> ConsumeLoop<'a> {
             return Ok(None);
         }
         let topic_partition = (records.topic.to_string(), records.partition);
+        // Only partitions that still have records to read have a range.
         let Some(range) = self.ranges.get_mut(&topic_partition) else {
             return Ok(None);
         };
@@ -407,10 +412,12 @@ impl<'a> ConsumeLoop<'a> {
         let mut flushed = Ok(());
         records.for_each(&mut |record| {
             let offset = record.offset.0;
+            // The first pass has handled the records before `resume_at`.
             if resume_at.is_some_and(|first| offset < first) {
                 return ControlFlow::Continue(());
             }
 
+            // A stop time becomes an end offset at the first record that reaches it.
             if self.stop.is_reached_by(record.timestamp.0) {
                 range.end = range.end.min(offset);
             }
@@ -432,6 +439,7 @@ impl<'a> ConsumeLoop<'a> {
             bytes += key_and_value_bytes(record);
             let out = &mut self.output_buffer;
             let is_printed = printer.print((&records.topic, records.partition), record, out);
+            // `--count` counts only the records that match the filter.
             if is_printed {
                 self.remaining_records -= 1;
             }

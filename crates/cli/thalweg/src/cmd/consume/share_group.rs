@@ -66,6 +66,7 @@ async fn poll_and_print(
     let mut out = Vec::with_capacity(2 * OUTPUT_BUFFER_BYTES);
     let mut last_activity = Instant::now();
     while remaining > 0 {
+        // Request no more than will be printed, because other members cannot read an acquired record.
         member.set_max_records(
             i32::try_from(remaining)
                 .unwrap_or(RECORDS_MAX)
@@ -78,6 +79,7 @@ async fn poll_and_print(
         };
         let fetched = match polled {
             Ok(fetched) => fetched?,
+            // With `--follow`, the timeout is the requested way to stop.
             Err(_) if follow => return Ok(()),
             Err(_) => {
                 let seconds = command.connection.timeout().as_secs();

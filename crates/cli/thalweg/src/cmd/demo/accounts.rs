@@ -46,6 +46,7 @@ pub(super) fn run(plan: &DemoPlan) -> Result<TransferReport, Failure> {
         let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
         let topic = accounts_topic(&plan);
         ensure_topic(&client, &topic, 1, plan.replicas).await?;
+        // The topic may have records from an earlier run, so read only from its current end.
         let (_, start) = client
             .offset_range(&topic, 0, Isolation::ReadCommitted)
             .await?;
@@ -84,6 +85,7 @@ async fn run_transfers(client: &Client, topic: &str) -> Result<u64, Failure> {
     let mut aborted = 0;
     for number in 1..=TRANSFER_COUNT {
         let from = rng.below(ACCOUNT_COUNT);
+        // Pick any account other than `from`.
         let to = (from + 1 + rng.below(ACCOUNT_COUNT - 1)) % ACCOUNT_COUNT;
         let amount = 1 + i64::try_from(rng.below(500)).unwrap_or(0);
 
@@ -138,6 +140,7 @@ async fn verify_committed_balances(
     let mut consumer = Consumer::new(client.clone(), options);
     consumer.assign(topic, 0, Start::Offset(start)).await?;
 
+    // Each committed transfer has two records: a debit and a credit.
     let expected = 2 * (TRANSFER_COUNT - TRANSFER_COUNT / ABORT_EVERY_NTH);
     let mut records = 0;
     let mut check_count = 0;

@@ -202,6 +202,7 @@ impl DemoGroup {
         }
 
         member.epoch = response.member_epoch;
+        // The coordinator omits the assignment if it has not changed (KIP-848).
         if let Some(assignment) = response.assignment {
             member.partitions = assignment
                 .topic_partitions

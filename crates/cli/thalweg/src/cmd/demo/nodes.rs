@@ -92,6 +92,7 @@ pub(super) async fn run_with_node_kill(
     };
     let (node, events_before_kill) = match killed {
         Some(killed) => killed,
+        // The events finished before a tick saw the halfway point. The probe can still measure the outage.
         None => kill_a_leader(cluster, plan, &timing).await?,
     };
 

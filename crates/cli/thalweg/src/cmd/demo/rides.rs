@@ -283,6 +283,7 @@ async fn run_producer(plan: &DemoPlan, index: usize) -> Result<u64, Failure> {
     let keys = event_keys();
     let mut value = String::new();
     let mut bytes = 0;
+    // No key has more events than key 0, so its count bounds the loop.
     for number in 0..event_count_for_key(plan.records, keys.len(), 0) {
         for (key, name) in keys.iter().enumerate() {
             let is_assigned = key % plan.producers == index;

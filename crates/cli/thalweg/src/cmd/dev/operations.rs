@@ -76,6 +76,7 @@ pub(super) async fn move_leader(
     })?;
 
     let mut replicas = state.replicas;
+    // The preferred replica is the first one in the list.
     let position = replicas.iter().position(|id| *id == target).unwrap_or(0);
     replicas.rotate_left(position);
     let reassignment = (topic.to_owned(), partition, Some(replicas));

@@ -49,6 +49,7 @@ pub(super) async fn run(
 
     let extras = DescribeGroupOptions {
         rebalance_history: with_history,
+        // The empty options string requests the current lag of each partition.
         lag: Some(String::new()),
     };
     for (index, id) in group_ids.iter().enumerate() {

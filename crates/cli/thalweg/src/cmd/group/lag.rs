@@ -295,6 +295,7 @@ fn sum_topic_histories(report: &Value) -> LagHistory {
     let mut step_ms = DEFAULT_STEP_MS;
 
     for series in report["history"].as_array().into_iter().flatten() {
+        // A partition's series is already part of its topic's total, and would be counted twice.
         let is_topic_total = series["partition"].is_null();
         if !is_topic_total {
             continue;

@@ -156,6 +156,7 @@ async fn list_groups(
         types_filter: types.iter().cloned().map(Cow::Owned).collect(),
         ..Default::default()
     };
+    // An older version has no field for the filter, and would list all groups.
     let min_version = if !types.is_empty() {
         TYPE_FILTER_MIN_VERSION
     } else if !states.is_empty() {
@@ -200,6 +201,7 @@ async fn describe_groups(
 
             if !request.$ids.is_empty() {
                 let version = channel.negotiate_version::<$request<'_>>(0..=i16::MAX)?;
+                // The empty tag asks a Thalweg coordinator to add each group's lag. Other brokers ignore it.
                 if version >= $first_tagged_version {
                     request.unknown_tags = UnknownTags::single(GROUP_LAG, Vec::new());
                 }
@@ -215,6 +217,7 @@ async fn describe_groups(
         };
     }
 
+    // Brokers from before KIP-848 report no group type, and have only classic groups.
     describe!(
         DescribeGroupsRequest,
         groups,
@@ -313,6 +316,7 @@ async fn consumer_lags(
     for (group, offsets) in offsets_by_group {
         let partition_lags = offsets.iter().map(|(topic_partition, committed)| {
             let (start, end) = ranges.get(topic_partition)?;
+            // Records before the log start offset were deleted and can no longer be read, so they are not lag.
             Some(end - committed.max(start))
         });
         lags.push((group, PartialSum::of(partition_lags)));
@@ -328,6 +332,7 @@ async fn committed_offsets(
 ) -> Result<Vec<(String, BTreeMap<TopicPartition, i64>)>, Error> {
     let groups = groups.iter().map(|id| OffsetFetchRequestGroup {
         group_id: Cow::from(*id),
+        // `None` requests the offsets of all topics.
         topics: None,
         ..Default::default()
     });
@@ -350,6 +355,7 @@ async fn committed_offsets(
         let mut offsets = BTreeMap::new();
         for topic in &group.topics {
             for partition in &topic.partitions {
+                // An offset of -1 means that nothing is committed.
                 if partition.committed_offset >= 0 {
                     let topic_partition = (topic.name.to_string(), partition.partition_index);
                     offsets.insert(topic_partition, partition.committed_offset);
@@ -371,6 +377,7 @@ async fn share_lags(
         .iter()
         .map(|id| DescribeShareGroupOffsetsRequestGroup {
             group_id: Cow::from(*id),
+            // `None` requests the offsets of all topics.
             topics: None,
             ..Default::default()
         });

@@ -190,6 +190,7 @@ pub(super) async fn run(
 
 /// Fails unless the group is empty or does not exist. Prints a note if some of its topics are hidden from the user.
 async fn require_empty_group(admin: &Admin, group: &str) -> Result<(), Failure> {
+    // The lag report is requested only because it shows whether topics are hidden from the user.
     let extras = DescribeGroupOptions {
         rebalance_history: false,
         lag: Some(String::new()),

@@ -148,6 +148,7 @@ async fn execute_in_process(
     let mut input = child.stdin.take().expect("stdin is piped");
     let output = child.stdout.take().expect("stdout is piped");
 
+    // Closing standard input marks the end of the request.
     input.write_all(&serde_json::to_vec(&statement)?).await?;
     drop(input);
     forward_results(output, &request.masks, lines).await?;

@@ -71,16 +71,21 @@ pub(super) async fn run(args: &PrepareArgs) -> Result<(), Failure> {
         record.check_or_restore(&cluster_id).await?;
         print_line(format_args!("the volume belongs to cluster {cluster_id}"))?;
     } else {
+        // Store the proposal on the volume before creating the ConfigMap, so that a retry after a crash still
+        // recognizes the ID as its own.
         if config.node_id == 0 && record.read().await?.is_none() {
             let proposed_id = propose_cluster_id(&proposal_file)?;
             record.create_if_absent(&proposed_id).await?;
         }
 
         let cluster_id = record.wait().await?;
+        // Only the volume that proposed the cluster's ID may start the quorum. Any other, even a later one of
+        // node 0, must join it (KIP-853).
         let is_first_voter = read_proposal(&proposal_file)?.as_ref() == Some(&cluster_id);
         format(&args.config, &cluster_id, is_first_voter)?;
     }
 
+    // Remove the proposal only now that the volume is formatted: until then, a retry needs it.
     match std::fs::remove_file(&proposal_file) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(file_error(&proposal_file)(error)),
         _ => Ok(()),

@@ -78,6 +78,7 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), Failure> {
         plan_drain(&cluster, *broker).map_err(|reason| cannot_remove(*broker, &reason))?;
     }
 
+    // Only a running broker accepts the config change that cordons it.
     let running = running_brokers(&admin).await?;
     let running_and_leaving: Vec<i32> = running.intersection(&leaving).copied().collect();
     if let Err(failure) = cordon_and_move(&admin, args, &running_and_leaving, &leaving).await {
@@ -119,6 +120,7 @@ pub(super) async fn finish(args: &FinishArgs) -> Result<(), Failure> {
     })
     .await?;
 
+    // Wait until the leaving brokers have stopped, and only then unregister them.
     retry(FINISH_TIMEOUT, async || {
         check_nodes(&admin, *brokers, *controllers).await
     })
@@ -128,6 +130,7 @@ pub(super) async fn finish(args: &FinishArgs) -> Result<(), Failure> {
     })
     .await?;
 
+    // A broker that an earlier `drain` removed is still cordoned when it comes back.
     for broker in 0..*brokers {
         retry(FINISH_TIMEOUT, async || uncordon(&admin, broker).await).await?;
     }

@@ -164,6 +164,7 @@ async fn collect_topics(admin: &Admin) -> Result<Vec<TopicReplication>, Error> {
             .and_then(|entry| entry.value.as_deref()?.parse().ok())
             .unwrap_or(1);
 
+        // A partition has extra replicas while it is being reassigned, so take the minimum.
         let replicas = topic
             .partitions
             .iter()

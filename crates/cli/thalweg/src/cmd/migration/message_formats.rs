@@ -39,6 +39,7 @@ async fn check_topic(
         let index = partition.partition;
 
         for &node in &partition.replicas {
+            // One example per node is enough, because the fix converts all of the node's log directories.
             let runs_kafka = inventory.node_runs(node, NodeImplementation::Kafka);
             if !runs_kafka || failures.contains_key(&node) {
                 continue;

@@ -50,6 +50,7 @@ pub(super) fn run_checks(
     }
 
     for member in &inventory.members {
+        // This node is already migrated, and will not be replaced.
         if member.implementation == Some(target) {
             continue;
         }
@@ -136,6 +137,7 @@ fn check_topic(topic: &TopicReplication, brokers: &[i32]) -> Option<PreflightFai
     } = topic;
     let subject = format!("topic {name}");
 
+    // A single broker has nowhere to put a second replica. Its topics fail the next check instead.
     if *replicas < 2 && brokers.len() > 1 {
         let to: Vec<String> = brokers.iter().take(3).map(ToString::to_string).collect();
         let fix = format!(

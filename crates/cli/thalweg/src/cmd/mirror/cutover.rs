@@ -90,6 +90,7 @@ pub(super) async fn promote(
     let mut signals = ShutdownSignals::new()?;
     let subject = selection.describe(name);
 
+    // In a later stage, the cutover can no longer be changed, and a repeated command only reports its result.
     if matches!(stage, Stage::NotStarted | Stage::Waiting) {
         selection.check(
             before.progress.get_or_insert_default(),
@@ -118,7 +119,8 @@ pub(super) async fn promote(
         Err(error) => error.into_message(),
     };
 
-    // Otherwise the mirror would promote itself in the source's next idle moment.
+    // Cancel the promotion by restoring the earlier state. Otherwise the mirror would promote itself in the
+    // source's next idle moment.
     let undo = if before.state == MirrorState::Paused.name() {
         MirrorChange::Pause
     } else {
@@ -180,6 +182,7 @@ pub(super) async fn fail_over(
     let (mut preview, stage) = describe(admin, name, selection, connection).await?;
     let subject = selection.describe(name);
 
+    // In a later stage, the cutover can no longer be changed, and a repeated command only reports its result.
     if matches!(stage, Stage::NotStarted | Stage::Waiting) {
         let progress = preview.progress.get_or_insert_default();
         selection.check(progress, policy.kind())?;
@@ -324,6 +327,8 @@ async fn wait_for_cutover(
             reported_at = Instant::now();
         }
 
+        // A return to `NotStarted` means that the cutover was canceled. Before any other stage was seen, it
+        // may only mean that the progress does not show the request yet.
         let had_started = stage != Stage::NotStarted;
         stage = selection.stage(progress);
         stage == Stage::Finished || (had_started && stage == Stage::NotStarted)
@@ -370,6 +375,7 @@ fn print_result(
         let topics = format_count(progress.topics.len(), "writable topic");
         let missing = format_count(missing, "record");
         let headline = format!("{verb} {subject}: {topics}, {missing} known to be missing");
+        // After a partial cutover, the mirror's last contact and recovery point advance with its other topics.
         let times = match selection {
             Selection::All => Times::Current,
             Selection::Topics(_) => Times::MovedOn,

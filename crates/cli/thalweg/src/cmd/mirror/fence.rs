@@ -26,6 +26,7 @@ pub(super) async fn raise(
         AclFence::Topics(_) | AclFence::All => AclFence::All,
     };
 
+    // Catch signals before the request, so that Ctrl-C cannot leave the fence pending.
     let mut signals = ShutdownSignals::new()?;
     request_fence(admin, name, &fence).await?;
     if let Err(failure) = wait_for_fence(admin, name, &fence, connection, &mut signals).await {

@@ -192,6 +192,7 @@ fn print_definition(mirror: &DescribedMirror<'_>) -> Result<(), Failure> {
     print_field("source", source)?;
 
     for setting in &mirror.settings {
+        // The `source` line above shows this setting.
         if setting.name == "bootstrap.servers" {
             continue;
         }

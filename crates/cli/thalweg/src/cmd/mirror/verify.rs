@@ -76,6 +76,7 @@ async fn add_checksums(
             total.warnings += counts.warnings;
         }
         report.findings.extend(response.findings);
+        // The response returns the ranges that the broker has not compared yet.
         remaining.extend(response.ranges);
 
         if reported_at.elapsed() >= REPORT_INTERVAL {
@@ -115,6 +116,7 @@ fn print_text(report: &VerifyMirrorResponse<'_>) -> Result<(), Failure> {
     output::print_line("")?;
 
     let mut findings = Vec::from_iter(&report.findings);
+    // List the differences before the warnings.
     findings.sort_by_key(|finding| !finding.is_difference);
     for finding in findings {
         let line = format!(

@@ -14,6 +14,7 @@ pub(super) fn run(
     new: VersionSelector,
     format: OutputFormat,
 ) -> Result<(), Failure> {
+    // Soft-deleted versions can be compared too.
     let new = state.find_version(subject, new, true).map_err(to_failure)?;
     let old = match old {
         Some(old) => old,

@@ -169,6 +169,7 @@ pub(super) fn read_exported_schemas(file: &Path) -> Result<Vec<RegistryChange>, 
 
         let is_new_subject = subjects.insert(subject.clone());
         if is_new_subject {
+            // Only IMPORT mode lets a schema keep its ID and version.
             changes.push(RegistryChange::SetMode {
                 subject: Some(subject.clone()),
                 mode: "IMPORT".to_owned(),

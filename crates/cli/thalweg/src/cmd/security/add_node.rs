@@ -56,6 +56,7 @@ pub(super) fn run(args: &AddNodeArgs) -> Result<(), Failure> {
     let config = write_node_dir(dir, node, &state, &authority)?;
     format_joining_node(&config, &state.cluster_id)?;
 
+    // Write the state file last, so that it never lists a node whose directory is incomplete.
     let mut replacement = Replacement::new(dir);
     replacement.write(STATE_FILE, &state.to_json());
     replacement.apply()?;

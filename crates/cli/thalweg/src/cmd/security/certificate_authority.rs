@@ -85,6 +85,7 @@ impl CertificateAuthority {
             )));
         }
 
+        // The parameters follow from the generation and the constraints, so the certificate need not be parsed.
         let parameters = ca_params(certificate.generation, &certificate.constraints)?;
         Ok(CertificateAuthority {
             issuer: Issuer::new(parameters, key),

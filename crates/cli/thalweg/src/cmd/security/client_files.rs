@@ -54,6 +54,7 @@ impl ClientSettings {
             Some(pem) if uses_tls => Some(certificates_only(&pem)),
             _ => None,
         };
+        // As in Kafka, hostname verification is on by default, and an empty value disables it.
         let verifies_hostname = config
             .get("ssl.endpoint.identification.algorithm")
             .is_none_or(|name| !name.trim().is_empty());
@@ -111,6 +112,7 @@ impl ClientSettings {
         )?;
         write_secret(&dir.join("curlrc"), &curl(&login))?;
 
+        // PLAIN sends the password itself, so this file is written only for TLS.
         if self.uses_tls {
             let note = "# Uses PLAIN, because librdkafka before 2.6.1 cannot use SCRAM with Kafka 4 or Thalweg.\n\
                         # The nodes need thalweg.sasl.plain.scram.enable=true.\n";

@@ -163,6 +163,7 @@ impl Plan<'_> {
 
         for name in names {
             let path = self.dir.join(name);
+            // Unlike `exists`, this also finds a dangling symbolic link.
             if path.symlink_metadata().is_ok() {
                 return Err(Failure::msg(format!(
                     "{} already exists, and keys are never overwritten: specify another directory with --dir",

@@ -153,6 +153,7 @@ pub(super) fn append_node(
         role,
     };
 
+    // Nodes on the same machine need distinct ports, so continue from the last node on this host.
     let previous = nodes
         .iter()
         .rfind(|other| other.canonical_host() == node.canonical_host());
@@ -183,6 +184,7 @@ fn check_ports(nodes: &[Node], ports: &[Port]) -> Result<(), ConfigError> {
     for node in nodes {
         for number in ports.iter().map(|port| node.port(*port)) {
             let id = node.id;
+            // Binding a port below 1024 requires privileges.
             if !(1024..=65535).contains(&number) {
                 return Err(format!(
                     "node {id} would need port {number}: choose a client port closer to 9092"

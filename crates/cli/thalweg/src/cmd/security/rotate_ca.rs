@@ -105,9 +105,11 @@ fn reissue_all(args: &CheckedStepArgs) -> Result<(), Failure> {
         return Err(out_of_order(&state.rotation));
     };
 
+    // Advance the state first, so that `signing_ca` returns the new CA. It is saved only after the probe.
     state.rotation = Rotation::Reissued(next.clone());
     let authority = state.signing_ca(dir)?;
 
+    // The probe's certificate is from the new CA, so a node accepts it only if it trusts that CA.
     let probe = Probe {
         identity_pem: authority.issue_for_user(PROBE_USER)?,
         trusted_pem: state.trusted_pem(),
@@ -134,6 +136,7 @@ fn finish(args: &CheckedStepArgs) -> Result<(), Failure> {
     let authority = state.signing_ca(dir)?;
     let probe = Probe {
         identity_pem: authority.issue_for_user(PROBE_USER)?,
+        // Trusting only the new CA makes the handshake fail while a node still presents its old certificate.
         trusted_pem: authority.certificate.pem.clone(),
         expectation: "has a certificate from the new CA",
         node_file: super::files::NODE_KEY_FILE,
@@ -145,6 +148,7 @@ fn finish(args: &CheckedStepArgs) -> Result<(), Failure> {
 
     let mut replacement = Replacement::new(dir);
     let next_steps = replace_truststores(&state, &mut replacement)?;
+    // The order matters: until the state file is replaced, a repeated command needs the next CA's key file.
     replacement.write(CA_KEY_FILE, &authority.private_key_pem());
     replacement.write(STATE_FILE, &state.to_json());
     replacement.remove(NEXT_CA_KEY_FILE);

@@ -116,6 +116,7 @@ pub(super) fn start_service_processes(
         node.internal_client_config().map_err(Failure::msg)?;
     }
 
+    // Prepare the SQL server first, because the HTTP services' settings include its URL and secret.
     let mut http_settings = BTreeMap::new();
     let sql_spec = if has_sql {
         Some(prepare_sql_server(
@@ -131,6 +132,7 @@ pub(super) fn start_service_processes(
 
     let mut specs = Vec::new();
     if has_http {
+        // Only validate the settings here, so that an invalid one fails the node's start and not the child's.
         read_console_settings(&|name| config.value(name), &cluster_access(&host))?;
         http_settings.extend(console_settings(&config));
         specs.push(HTTP_SERVICES.process_spec(current_executable()?, &host, log, http_settings)?);
@@ -362,6 +364,8 @@ impl ChildProcessKind {
             program: executable,
             args,
             listeners,
+            // Each restart reads the node's current access settings. The salt seed must stay the same, or changed
+            // fake SCRAM salts would reveal which users exist.
             launch_config: Box::new(move || LaunchConfig {
                 access: cluster_access(&host),
                 ..launch.clone()
@@ -384,6 +388,7 @@ impl ChildProcessKind {
                  `thalweg security init` writes a complete configuration",
             ));
         }
+        // Fail now if the child could not load its connection settings, such as a key store.
         access.cluster()?;
 
         let http = ListenerOptions {
@@ -534,6 +539,7 @@ fn login_settings(
         bootstrap: host.listener_address(&listener.name),
         properties: config.security_properties(&listener.name, None),
     };
+    // The services name an OAuth user by this claim, so they must use the same one as the listener.
     let oauth = Mechanism::OauthBearer.name();
     if let Some(claim) = config.mechanism_value(&listener.name, oauth, SUBJECT_CLAIM_CONFIG) {
         endpoint

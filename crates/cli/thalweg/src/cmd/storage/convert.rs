@@ -169,6 +169,7 @@ fn replace_segment(segment: &Path) -> io::Result<()> {
     let dir = File::open(dir_path)?;
     dir.sync_all()?;
 
+    // The converted file may be shorter than the segment's recorded size, which would count as damage.
     let name = segment.file_name().and_then(|name| name.to_str());
     if let Some((base, _)) = name.and_then(parse_file_name) {
         forget_segment_size(&RealDisk::default(), dir_path, base).map_err(io::Error::other)?;
@@ -188,6 +189,7 @@ fn convert(segment: &Path, out: &mut dyn Write) -> io::Result<SegmentSummary> {
     let mut position = 0;
     while position < size {
         let Some(entry) = read_entry(&mut reader, size - position)? else {
+            // Keep the unreadable rest of the file unchanged. `read_entry` has consumed part of it, so seek back.
             reader.seek(SeekFrom::Start(position))?;
             summary.converted_bytes += io::copy(&mut reader, out)?;
             summary.unreadable_from = Some(position);
@@ -196,6 +198,7 @@ fn convert(segment: &Path, out: &mut dyn Write) -> io::Result<SegmentSummary> {
 
         let entry_len = entry.len() as u64;
         let batch = match LegacyMessage::parse(&entry) {
+            // The entry is a v2 batch already.
             None => entry,
             Some(message) => {
                 let invalid =

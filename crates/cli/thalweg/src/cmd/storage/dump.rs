@@ -330,6 +330,7 @@ impl RecordFormatter<'_> {
                 Ok(Some((Value::Null, decoded)))
             }
             topic @ (RecordKind::Offsets | RecordKind::Transactions | RecordKind::ShareState) => {
+                // Pass the optional value, because coordinator topics have tombstones.
                 let decoded = self.schemas.coordinator_record(topic, key, record.value)?;
                 Ok(Some(decoded))
             }

@@ -128,6 +128,7 @@ pub(crate) fn format_with_cluster_id(
     }
 
     let mut rng = os_seeded_rng()?;
+    // A static quorum takes its voters from the configuration, and not from the bootstrap snapshot.
     let voters = if config.quorum_voters.is_empty() {
         Some(standalone_voters(config, &mut rng)?)
     } else {
@@ -208,6 +209,8 @@ impl LogDirFormatSpec<'_> {
 
         for dir in dirs {
             let is_metadata_dir = *dir == self.config.metadata_log_dir;
+            // A voter is identified by its node ID and directory ID (KIP-853), so the metadata directory must get
+            // the ID that the voter set lists.
             let directory_id = match local_voter {
                 Some(voter) if is_metadata_dir => voter.directory_id,
                 _ => Uuid::random(rng),
@@ -551,7 +554,8 @@ fn write_bootstrap(
     let mut records = vec![raft_runtime::feature_level(METADATA_VERSION, version)];
 
     for (name, level) in levels {
-        // Leave out `kraft.version`, because it is stored in a control record instead of a feature level record.
+        // Level 0 means disabled, and needs no record. `metadata.version` is the first record already, and
+        // `kraft.version` is stored in a control record instead of a feature level record.
         if *level > 0 && name != METADATA_VERSION && name != KRAFT_VERSION {
             records.push(raft_runtime::feature_level(name, *level));
         }

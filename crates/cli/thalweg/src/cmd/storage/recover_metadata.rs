@@ -50,6 +50,7 @@ pub(super) fn run(args: &RecoverMetadataArgs) -> Result<(), Failure> {
     let description = describe(&copy);
     let mut result = copy_to_json(&copy, args.dry_run);
 
+    // A dry run describes the copy even if it cannot be recovered, and fails only afterward.
     let recoverable = check_recoverable(&config, &copy);
     if args.dry_run {
         output::print_result(args.output, result, &description)?;

@@ -72,6 +72,7 @@ pub(super) fn run(args: &SalvageArgs) -> Result<(), Failure> {
     }
 
     let plan = log.plan()?;
+    // Report the first and the last lost offset, whereas the end of a range is exclusive.
     let lost: Vec<[i64; 2]> = plan
         .lost
         .iter()
@@ -219,6 +220,7 @@ impl DamagedLog {
         let mut bases = segment_bases(&disk, &dir, tp)?;
 
         let log_start = entry(&load(checkpoint_name::LOG_START)?);
+        // With every segment lost, the log still needs one to hold the empty batches for the lost offsets.
         if bases.is_empty() {
             bases.insert(log_start);
         }

@@ -165,6 +165,7 @@ impl MessageDecoder<'_> {
         if self.message.flexible.contains(version) {
             reader.tagged(&mut UnknownTags::default(), |reader, tag| {
                 let Some(field) = fields.iter().find(|field| field.tag(version) == Some(tag))
+                // `false` tells the reader that the tag is unknown.
                 else {
                     return Ok(false);
                 };

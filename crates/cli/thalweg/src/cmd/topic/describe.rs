@@ -223,6 +223,7 @@ impl<'t> TopicStatistics<'t> {
         let last_minute_records = match (last_minute_start, end) {
             // No record was written in the last minute.
             (Some(..0), Some(_)) => Some(0),
+            // The start was listed after the end, so a new record can put it beyond the end.
             (Some(start), Some(end)) => Some((end - start).max(0)),
             _ => None,
         };

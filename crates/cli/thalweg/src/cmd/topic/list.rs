@@ -140,6 +140,7 @@ async fn replica_sizes(
     channel: &Channel,
 ) -> Result<Vec<(TopicPartition, i64)>, Error> {
     let request = DescribeLogDirsRequest {
+        // `None` requests all topics.
         topics: None,
         ..Default::default()
     };

@@ -42,6 +42,7 @@ pub(super) async fn run(
             .filter(|deletion| deletion.deletes_records())
             .map(|deletion| deletion.topic.clone())
             .collect();
+        // The partitions of a topic are adjacent in `deletions`, so no sort is needed.
         topics.dedup();
         confirm.ask("delete records of", "topic", &topics)?;
     }

@@ -78,6 +78,7 @@ async fn find_restorable_topics(admin: &Admin) -> Result<Vec<DeletedTopic>, Fail
             .logs
             .values()
             .filter_map(|log| log.topic_deleted_at());
+        // If no broker has noticed the deletion yet, the retention period has not started.
         let deleted_at_ms = deletion_times.map(|time| time.0).min().unwrap_or(now);
         let topic = DeletedTopic {
             id,
@@ -169,6 +170,7 @@ pub(super) async fn run(
     }
     wait_until_online(admin, name).await?;
 
+    // Remove the config only now, because a repeated command recognizes an unfinished restore by it.
     let resource = ConfigResource::Topic(name.to_owned());
     let unset_restore_source = BTreeMap::from([(RestoreSource::CONFIG_NAME.to_owned(), None)]);
     admin

@@ -254,6 +254,7 @@ impl RecordEncoder {
         let (text, stored) = match input {
             FieldInput::Null => return Ok(None),
             FieldInput::Bytes(bytes) => return Ok(Some(bytes)),
+            // Keep the schema that the record was decoded with, unless an option has requested another one.
             FieldInput::Decoded {
                 json,
                 id: Some(id),
@@ -279,6 +280,7 @@ impl RecordEncoder {
                 id: None,
                 stored,
             } => (json, stored),
+            // The requested schema replaces the record's own, so the stored bytes no longer apply.
             FieldInput::Decoded { json, .. } => (json, None),
             FieldInput::Json(json) => (json, None),
         };
@@ -322,6 +324,7 @@ impl RecordEncoder {
         match stored {
             None => encode_json(&schema, id, json, header)
                 .map_err(|ValidationError(reason)| format!("schema {id}: {reason}")),
+            // Use the stored bytes only if they still match the JSON. Otherwise an edit would be silently lost.
             Some(stored) => match decode_to_json(&schema, &stored, header) {
                 Ok(decoded) if is_same_json(&decoded, json) => Ok(stored),
                 _ => Err(edited_error(field)),

@@ -193,6 +193,7 @@ impl SchemaSource {
             normalize: false,
         };
         let reply = write_registry_change(client, change).await?;
+        // The caller looks the new schema up next, so the snapshot of the topic must include it.
         self.refresh().await?;
 
         let id = reply["id"].as_i64().and_then(|id| i32::try_from(id).ok());

@@ -192,6 +192,7 @@ fn first_voters(
     if is_only_controller(config) {
         return standalone_voters(config, rng).map(Some);
     }
+    // A controller without voters discovers the running quorum and adds itself to it (KIP-853).
     if config.get(keys::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE) {
         return Ok(None);
     }
@@ -220,6 +221,8 @@ fn listed_voters(config: &NodeConfig, text: &str) -> Result<Option<Voters>, Fail
         return Ok(None);
     }
 
+    // A listed voter with an empty disk may have lost its log and its vote. If the quorum has run before,
+    // the node must not take the listed directory ID again.
     let mut addresses: BTreeSet<&str> = text.split(',').filter_map(voter_address).collect();
     addresses.extend(bootstrap_servers(config));
     if let Some(epoch) = find_started_epoch(config, &listener, addresses)? {

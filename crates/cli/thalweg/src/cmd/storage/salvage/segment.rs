@@ -62,6 +62,8 @@ pub(super) fn salvage(
     let mut rest = bytes;
     while !rest.is_empty() {
         let Some(batch) = intact_batch(rest, next_offset, bounds) else {
+            // A v0 or v1 message is not damage, and must not be replaced. Inside damage, `rest` does not start at
+            // a batch boundary, so it is not checked.
             if !is_in_damage && starts_with_legacy_message(rest) {
                 return Err(LegacyFormatError);
             }
@@ -72,6 +74,7 @@ pub(super) fn salvage(
             continue;
         };
 
+        // A gap between two intact batches is not a loss, because compaction leaves such gaps.
         if is_in_damage {
             salvaged.fill(
                 next_offset..batch.header.base_offset,
@@ -80,6 +83,7 @@ pub(super) fn salvage(
             );
         }
 
+        // The CRC does not cover the leader epoch, so it can be corrupt in an intact batch.
         let header = BatchHeader {
             leader_epoch: leader_epoch_of(&batch.header, bounds),
             ..batch.header
@@ -94,6 +98,7 @@ pub(super) fn salvage(
     }
 
     let end = match bounds.end {
+        // The file ends cleanly, and compaction may have removed the records after its last batch.
         SegmentEnd::AtMost(_) if !is_in_damage => next_offset,
         SegmentEnd::Exactly(end) | SegmentEnd::AtMost(end) | SegmentEnd::AtLeast(end) => end,
     };
@@ -113,6 +118,7 @@ fn intact_batch<'b>(
 
     let max_end = match bounds.end {
         SegmentEnd::Exactly(end) | SegmentEnd::AtMost(end) => end,
+        // The active segment has no known end, but its offsets relative to the base must fit in 32 bits.
         SegmentEnd::AtLeast(_) => bounds.base.plus(i32::MAX.into()),
     };
     let is_in_bounds = (next_offset..max_end).contains(&header.base_offset)
