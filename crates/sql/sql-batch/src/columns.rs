@@ -354,6 +354,7 @@ fn to_maps(
     ];
     let entries = StructArray::try_new(pair.clone(), columns, None)?;
 
+    // The last argument says that the keys of a map are not sorted.
     let maps = MapArray::try_new(
         entries_field(pair),
         offsets(&rows)?,

@@ -239,6 +239,7 @@ fn csv_fields(field: &FieldRef, column: &ArrayRef) -> Result<Vec<Option<Vec<u8>>
         return Ok(rows.map(|row| row.map(&mut to_json)).collect());
     }
 
+    // PostgreSQL writes `bytea` as `\x` and hex digits. Arrow's formatter writes only the digits.
     let prefix = if sql_type(column.data_type()) == Type::Bytes {
         "\\x"
     } else {

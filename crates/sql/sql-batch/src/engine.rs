@@ -107,6 +107,7 @@ impl BatchEngine {
         let text = text.to_owned();
         let handle = threads.handle().clone();
         let interrupt = Interrupt::new(deadline);
+        // Dropping this future cannot stop the blocking planner, so the guard interrupts it.
         let statement = InterruptOnDrop(interrupt.clone());
 
         // Planning never yields, so it must not occupy a thread that executes queries.

@@ -39,6 +39,7 @@ use std::sync::Arc;
 /// Removes the scalar functions that are not known to behave as PostgreSQL's do, so add other functions afterward.
 pub(crate) fn configure(mut builder: SessionStateBuilder) -> SessionStateBuilder {
     let options = builder.config().get_or_insert_default().options_mut();
+    // In PostgreSQL, a literal such as `0.1` is an exact `numeric`.
     options.sql_parser.parse_float_as_decimal = true;
     options.execution.time_zone = Some(
         datetime::UTC
@@ -56,6 +57,7 @@ pub(crate) fn configure(mut builder: SessionStateBuilder) -> SessionStateBuilder
             .map(kernel::declare),
     );
 
+    // The first planner that accepts an expression decides, so this one precedes DataFusion's own.
     builder
         .expr_planners()
         .get_or_insert_default()

@@ -126,6 +126,9 @@ impl PlannedQuery {
                 return Err(error);
             };
             options = next_options;
+
+            // The next attempt uses the same memory pool and reads the same records, so the failed one must
+            // leave neither reservations nor warnings behind.
             drop(attempt);
             budget::await_release(&self.state).await;
             self.warnings.clear();
@@ -150,6 +153,7 @@ impl PlannedQuery {
 
             while let Some(batch) = receiver.recv().await {
                 row_count += batch.num_rows();
+                // Returning drops the receiver, which ends `run` without an error.
                 if row_count > max_rows {
                     return None;
                 }
@@ -182,6 +186,7 @@ impl PlannedQuery {
 
         while let Some(batch) = stream.next().await {
             let batch = batch?;
+            // An empty batch must not count as output, which would rule out another attempt.
             if batch.num_rows() == 0 {
                 continue;
             }

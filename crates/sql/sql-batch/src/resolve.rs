@@ -376,6 +376,7 @@ impl Resolver<'_> {
         name: &mut ObjectName,
         alias: &mut Option<TableAlias>,
     ) -> Result<Relation> {
+        // Search from the end, because an inner definition hides an outer one with the same name.
         let cte =
             simple_name(name).and_then(|name| self.ctes.iter().rfind(|cte| cte.name == name.value));
         let (columns, table_schema) = match cte.map(|cte| (cte.columns.clone(), cte.relations)) {
@@ -389,6 +390,7 @@ impl Resolver<'_> {
 
                 let mut columns = table.visible_columns()?;
                 self.record_input(last_part(name)?, &table.source.name, columns.len());
+                // In a view, `*` must not include the columns that were added after the view was created.
                 columns.truncate(bound_column_count.unwrap_or(usize::MAX));
                 (Some(columns), Some(table.provider.schema()))
             }
@@ -467,6 +469,7 @@ impl Resolver<'_> {
         }
 
         let opened = self.names.tables[&table.value].clone();
+        // The tables are registered by their names in DataFusion, which two sources can share.
         if opened.source.name != source.name {
             let feature = format!(
                 "reading both {} and {}, whose names differ only in case,",

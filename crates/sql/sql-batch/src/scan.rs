@@ -91,6 +91,7 @@ impl TopicTable {
         let topic = self.source.topic.as_str();
         let snapshot = self
             .snapshot
+            // All scans of this table in a statement, such as those of a self-join, use the same end offsets.
             .get_or_try_init(|| self.reader.offsets(topic))
             .await?;
 
@@ -106,6 +107,7 @@ impl TopicTable {
             .offsets_for_time(topic, partitions, timestamp_ms)
             .await?;
         for (range, first) in ranges.iter_mut().zip(firsts) {
+            // A partition without such a record gets an empty range, which is removed below.
             range.offsets.start = range.offsets.start.max(first.unwrap_or(i64::MAX));
         }
 

@@ -278,6 +278,7 @@ fn subquery_columns(body: &SetExpr) -> Option<Vec<&str>> {
 
 /// Renames the first of several columns with the same name too, so that the query around `query` cannot refer to it.
 fn hide_ambiguous_columns(query: &Query, alias: &mut TableAlias) {
+    // A column list in the alias already replaces the names.
     if !alias.columns.is_empty() {
         return;
     }

@@ -273,6 +273,7 @@ impl PostgresClient {
         cancelled: Arc<Cancellation>,
     ) -> io::Result<()> {
         if let Err(error) = self.apply_startup_parameters() {
+            // Discard the buffered end of the handshake, so that the client sees a failed connection attempt.
             self.wire.connection.output_buffer().clear();
             self.report_error(&error, "");
             return self.wire.flush().await;
@@ -307,6 +308,7 @@ impl PostgresClient {
                         None,
                     );
                 }
+                // In the extended protocol, ReadyForQuery answers the client's Sync instead.
                 if is_script {
                     self.wire.connection.send_ready_for_query();
                 }

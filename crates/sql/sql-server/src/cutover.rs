@@ -72,6 +72,7 @@ impl TopicOrigins {
         names.retain(|name| *name == COMMAND_TOPIC || generation_of(&metadata, name) > 0);
         let mirrors = find_mirrors(client, &names).await?;
 
+        // The topics above were chosen for the earlier generation, so they may be the wrong ones now.
         let described = metadata.topics.get(COMMAND_TOPIC);
         if described.is_none_or(|now| now.generation() != catalog.generation()) {
             let reason = format!("topic {COMMAND_TOPIC} is changing; try again");

@@ -269,6 +269,7 @@ async fn run_engine_loop(
         loop {
             tokio::select! {
                 () = tokio::time::sleep_until(reconcile_at) => {
+                    // The position is negative until the command topic has been loaded.
                     if *positions.borrow() >= 0 {
                         reconciler.reconcile().await;
                     }
@@ -293,6 +294,7 @@ async fn run_engine_loop(
                 }
                 Some(applied) = applying.join_next() => match applied {
                     Ok((request, outcome)) => {
+                        // Reconcile first, so that the response can wait for a replaced query to stop.
                         if outcome.is_ok() {
                             reconciler.reconcile().await;
                         }

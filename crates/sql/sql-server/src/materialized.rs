@@ -215,6 +215,7 @@ impl CopyTask {
         loop {
             let Err(error) = copy.replicate(client).await;
 
+            // Retrying cannot repair the copy. The next lookup creates a new one.
             let is_outdated = matches!(
                 error,
                 streams::Error::SourceRecreated { .. } | streams::Error::RecordsLost(_)
@@ -228,6 +229,7 @@ impl CopyTask {
             }
 
             let error = Error::from(error);
+            // The principal may no longer read the table, so its copy must be deleted.
             if matches!(error, Error::Forbidden(_)) {
                 return;
             }

@@ -88,6 +88,8 @@ pub(crate) fn visibility_of_new_name(
         return Ok(Visibility::Shared);
     }
 
+    // A declaration hides the topics of its name, including one that is created later. It is therefore
+    // shared only if its creator could replace each of them.
     let lowercase = name_in(key).to_lowercase();
     let other_spellings = topics
         .iter()

@@ -173,6 +173,7 @@ impl<'a> TransientQueryFeed<'a> {
 
         for name in query.topics() {
             let topic = client.refresh_topic(&name, false).await?;
+            // A table that is used only for lookups needs all its rows, even if the query starts at the end.
             let starts_at_end = starts_late && !query.is_lookup_only(&name);
             feed.assign_new_partitions(&topic, starts_at_end).await?;
         }
@@ -272,6 +273,7 @@ impl<'a> TransientQueryFeed<'a> {
             }
 
             self.advance_watermark()?;
+            // Pause a partition that is ahead, because its records could only be buffered until the others catch up.
             for ((topic, partition), &index) in &self.partition_indexes {
                 self.consumer
                     .set_paused(topic, *partition, self.processor.is_ahead(index));

@@ -267,6 +267,7 @@ impl QueryRunner {
         let mut options = self.options_for(&query, &skipped);
         options.dead_letters.copies_records = copies_dead_letters;
         options.original_topic_ids = original_topic_ids;
+        // With ACLs, the internal topics must be hidden from users who may not read the sources or the result.
         if permissions.is_some() {
             options
                 .enforced_topic_configs
@@ -294,6 +295,8 @@ impl QueryRunner {
             skipped: Arc::clone(&skipped),
         };
 
+        // The previous version must commit its offsets first. That can take long, so the new task waits for
+        // it instead of the engine.
         let predecessor = self.wait_for_predecessor(&identity.id);
         let run = move |clients| async move {
             predecessor.await;
@@ -317,6 +320,7 @@ impl QueryRunner {
 
         let mut topic_configs = self.options.topic_configs.clone();
         let mut request_bytes_max = self.options.request_bytes_max;
+        // The rows in a view's internal topics can be larger than those of its result.
         if query.into.is_view {
             request_bytes_max = request_bytes_max.max(VIEW_INTERNAL_RECORD_BYTES_MAX);
             topic_configs.insert(
@@ -591,6 +595,7 @@ impl PersistentQueryTask {
                 return;
             }
 
+            // A run that lasted this long is not part of a series of failures.
             if started.elapsed() > MAX_BACKOFF {
                 backoff = INITIAL_BACKOFF;
             }

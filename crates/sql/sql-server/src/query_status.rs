@@ -288,6 +288,7 @@ fn next_record(
         QueryState::Failed(error) => Some(error.chars().take(ERROR_CHARS_MAX).collect()),
         QueryState::Running | QueryState::Paused | QueryState::ReadOnly(_) => None,
     };
+    // Errors expire, because an engine that is gone cannot withdraw them. A current one is written again.
     let is_refresh_due = error.is_some() && own.written.age_ms(now_ms) >= ERROR_REFRESH_MS;
     let has_changed = error != own.written.error || counts != own.written.counts();
     if !has_changed && !is_refresh_due {

@@ -260,6 +260,7 @@ impl Session {
         let stored = engine.shared.stored_state().await;
 
         if let Some((cached, loaded_at)) = &engine.cached_state {
+            // ACLs can change what the user may see without any change in the command topic.
             let is_recheck_due =
                 self.permissions.is_some() && loaded_at.elapsed() >= RECHECK_INTERVAL;
             if Arc::ptr_eq(cached, &stored) && !is_recheck_due {
@@ -499,6 +500,7 @@ pub(crate) async fn infer_stream(
         return Ok(false);
     };
     if let Some(permissions) = permissions {
+        // A topic that the user may not describe must look like one that does not exist.
         if !permissions.allows(Operation::Describe, Resource::topic(&topic.name)) {
             return Ok(false);
         }

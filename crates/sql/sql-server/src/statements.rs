@@ -121,6 +121,7 @@ impl CommandTopic {
         } = &self.shared.catch_up_requests;
         loop {
             requested.notified().await;
+            // Read the count before the end offset, so that the offset is recent enough for all those requests.
             let count = request_count.load(Ordering::SeqCst);
 
             // The topic may not exist before it has been loaded.
@@ -222,6 +223,7 @@ impl CommandTopic {
         let end = self.log.end().await.map_err(ApplyChangeError::retriable)?;
         self.wait_for_offset(end).await?;
 
+        // An earlier attempt may have committed despite its error, and must not be applied twice.
         if let Some(write) = unconfirmed.take()
             && self.log.has(write.last_offset)
         {
@@ -229,6 +231,7 @@ impl CommandTopic {
         }
 
         let change = match draft {
+            // The draft is current only if nothing has been written since it was planned.
             Some(draft) if draft.result.sequence_number == end => draft,
             _ => {
                 self.plan(request, end, Instant::now() + REPLAN_TIMEOUT)
@@ -248,6 +251,7 @@ impl CommandTopic {
         let written = write_in_transaction(&producer, &change.records, remember).await;
         let last_offset = written.map_err(ApplyChangeError::retriable)?;
 
+        // Wait until this engine has applied the change, so that the user's next statement sees it.
         self.wait_for_offset(last_offset + 1).await?;
         Ok(change)
     }
@@ -273,6 +277,7 @@ impl CommandTopic {
                 .get(&request.user)
                 .await
                 .map_err(ApplyChangeError::retriable)?;
+            // The names decide whether a new declaration is private, which it can be only with ACLs.
             let topic_names = match permissions {
                 Some(_) => self.all_topic_names().await?,
                 None => Vec::new(),
@@ -375,6 +380,7 @@ async fn write_in_transaction(
     producer.flush().await?;
     let last_delivery = last_delivery.expect("there should be at least one record");
     let last_offset = last_delivery.wait().await?.offset;
+    // A commit can fail and still take effect. With this offset, the caller can find out whether it did.
     sent(last_offset);
 
     producer.commit().await?;

@@ -86,6 +86,8 @@ impl TopicPreparer<'_> {
             crate::partitioning::check_result_is_writable(self.client, query).await?;
         }
 
+        // The target of an INSERT INTO belongs to an earlier statement, so its existing topic and schemas are
+        // used as they are.
         let is_insert = query.kind == "INSERTQUERY";
         if !is_insert || !result_topic_exists {
             self.ensure_topic(&metadata, &query.into, Some(query))
@@ -416,6 +418,7 @@ pub(crate) async fn has_records_in(
         for records in polled {
             records.for_each(&mut |record| {
                 has_records |= offsets.contains(&record.offset.0);
+                // Offsets only increase, so the first record decides.
                 ControlFlow::Break(())
             })?;
             position = records.next_offset();

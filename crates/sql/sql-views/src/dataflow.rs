@@ -217,6 +217,7 @@ impl CompiledInput {
         rejects: &mut Rejects,
         emit: &mut dyn FnMut(Delta, &mut Rejects) -> RunResult<()>,
     ) -> RunResult<()> {
+        // A stack of the next step and its rows. A remainder is pushed first, so the rows stay in order.
         let mut pending = vec![(0, rows)];
 
         while let Some((next_step, mut rows)) = pending.pop() {

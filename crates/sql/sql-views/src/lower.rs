@@ -48,6 +48,7 @@ pub(crate) fn lower(query: &LogicalQuery) -> PlanResult<Plan> {
         );
     }
 
+    // This rule would move `now()` out of its comparisons, where alone it can become a time filter.
     let has_clock = any_expression(&analyzed, is_clock)?;
     let skipped_rules: &[&str] = if has_clock {
         &[COMMON_SUBEXPRESSION_RULE]

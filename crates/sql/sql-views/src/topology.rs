@@ -71,6 +71,7 @@ pub(crate) fn define(builder: &StreamsBuilder, view: &Arc<View>, result: &Arc<So
         let result = Arc::clone(result);
         move || StatefulStage::new(Arc::clone(&view), Arc::clone(&result), store.clone())
     };
+    // One task runs all operators with state, so the partitioning of the sources does not matter.
     rows.gather(CHANGES_NAME)
         .process(&[STORE_NAME], stage)
         .to(&result.topic);

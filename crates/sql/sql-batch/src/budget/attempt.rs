@@ -170,12 +170,14 @@ impl Attempt {
     pub(crate) fn next_options(&self, error: &BatchError) -> Option<PlanOptions> {
         let progress = self.progress.lock();
         let plan = self.plan;
+        // Another attempt would repeat the rows that the client has already received.
         if error.sqlstate != OUT_OF_MEMORY || progress.has_output {
             return None;
         }
 
         if let Some(join_rows) = progress.requested_join_rows {
             let plan = PlanOptions { join_rows, ..plan };
+            // Sort-merge joins need smaller batches, whose size is derived from the new `join_rows`.
             return Some(if plan.uses_sort_merge_joins {
                 plan.with_sort_merge_joins()
             } else {

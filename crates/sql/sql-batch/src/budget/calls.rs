@@ -168,6 +168,7 @@ pub(super) fn limit_expression(
 
         Ok(match expr {
             Expr::ScalarFunction(ScalarFunction { func, args }) => {
+                // A call that was limited at an earlier stage gets a new wrapper instead of a second one.
                 match func.inner().downcast_ref::<LimitedCall>() {
                     Some(call) => limited(Arc::clone(&call.function), args),
                     None => limited(func, args),

@@ -67,6 +67,7 @@ fn add_checkpoint(
         return Ok(checkpoint(join, Role::RunBlocking));
     }
 
+    // This operator buffers its whole input without reserving memory, so its input reserves it.
     if operator.is::<WindowAggExec>() {
         let buffered = checkpoint(Arc::clone(operator.children()[0]), Role::ReserveOutput);
         operator = replace_children_if_necessary(operator, vec![buffered])?;

@@ -52,6 +52,7 @@ impl Growth {
     /// Returns the growth of the input of `plan` that has the index `input`.
     pub(super) fn of(plan: &Arc<dyn ExecutionPlan>, input: usize) -> Result<Option<Growth>> {
         if is_join(plan) {
+            // These two joins can pair one left row with a whole right batch, whatever their batch size.
             let sets_output_rows =
                 input == 1 && (plan.is::<CrossJoinExec>() || plan.is::<NestedLoopJoinExec>());
             return Ok(Some(Growth::Join { sets_output_rows }));

@@ -86,6 +86,8 @@ impl MemoryPool for StatementPool {
         let consumer = reservation.consumer();
         let mut usage = self.usage.lock();
 
+        // A quarter of the limit stays free for memory that cannot be spilled, such as the buffers that
+        // the spilling itself needs.
         let spillable_limit = self
             .limit_bytes
             .saturating_sub(usage.unspillable_bytes.max(self.limit_bytes / 4));

@@ -47,6 +47,8 @@ pub(crate) fn limit_planning(
     let mut builder = SessionStateBuilder::new_from_existing(template.clone());
     *builder.optimizer() = Some(Optimizer::with_rules(rules));
 
+    // These planners only check limits. They come first, because a planner that accepts an expression
+    // or a relation hides it from the later ones.
     builder
         .expr_planners()
         .get_or_insert_default()

@@ -40,9 +40,11 @@ pub(super) fn plan(call: Expr, name: &str, args: &[Expr], schema: &DFSchema) -> 
                 return Ok(call);
             }
 
+            // Arrow orders intervals field by field. The encoded numbers order by length, as in PostgreSQL.
             let encoded_result = with_input(&call, None, intervals::encode(input.expr));
             return Ok(intervals::decode(encoded_result));
         }
+        // PostgreSQL's `ntile` returns `integer`.
         ("ntile", _) => Typed {
             expr: call,
             ty: DataType::UInt64,
@@ -117,6 +119,7 @@ fn sum(call: &Expr, input: Typed) -> Result<Typed> {
     let exact = decimal_type(digits + SUM_DIGITS, scale);
 
     Ok(match input.kind() {
+        // In PostgreSQL, the sum of smaller integers is a `bigint`, and that of bigints is a `numeric`.
         Kind::Integer if input.ty != DataType::Int64 => total(input, DataType::Int64),
         Kind::Integer | Kind::Numeric if digits + scale + SUM_DIGITS <= MAX_DIGITS => {
             total(input.arrow_cast(&decimal_type(digits, scale)), exact)

@@ -269,6 +269,7 @@ fn compare_column(
         }
     };
 
+    // A NULL of the element type stands in for the elements, to convert `value` to the common type.
     let null_element = Typed::literal(ScalarValue::try_from(&element)?);
     let [value, _] = exactly(unify(vec![value, null_element])?)?;
     if matches!(value.kind(), Kind::Interval | Kind::Other) {

@@ -33,6 +33,8 @@ pub(super) fn cast_array(args: &[ArrayRef], to: &DataType) -> Result<ArrayRef> {
         (Utf8 | Utf8View, _) => from_text(&[checked_cast(&args[0], &Utf8View)?], to)?,
         (_, Utf8View) => to_text(args)?,
         (Decimal128(..), Float32 | Float64) => decimals_to_floats(args)?,
+        // PostgreSQL rounds to an integer where Arrow's cast would truncate. A tie goes away from zero for
+        // a decimal, and to the even integer for a float.
         (Decimal128(..), Int16 | Int32 | Int64) => to_decimal(args, &decimal_type(38, 0))?,
         (_, Decimal128(..)) => to_decimal(args, to)?,
         (Float32 | Float64, Int16 | Int32 | Int64) => {
@@ -43,6 +45,7 @@ pub(super) fn cast_array(args: &[ArrayRef], to: &DataType) -> Result<ArrayRef> {
         (Date32, Timestamp(..)) => map_integers(args, |days| days.checked_mul(DAY_US))?,
         (Timestamp(..), Date32) => map_integers(args, |micros| Some(micros.div_euclid(DAY_US)))?,
         (Timestamp(..), Time64(_)) => map_integers(args, |micros| Some(micros.rem_euclid(DAY_US)))?,
+        // The session time zone is UTC, so adding or removing the zone keeps the microseconds.
         (Timestamp(..), Timestamp(..)) => checked_cast(&args[0], &Int64)?,
         _ => Arc::clone(&args[0]),
     };
@@ -117,6 +120,7 @@ fn from_text(args: &[ArrayRef], to: &DataType) -> Result<ArrayRef> {
         }),
         DataType::Timestamp(_, zone) => map_rows::<Int64Array, i64>(args, |row| {
             let (local_us, offset_us) = parse_timestamp(texts.value(row))?;
+            // As in PostgreSQL, a timestamp without a time zone ignores an offset in the text.
             match zone {
                 Some(_) => Ok(local_us - offset_us),
                 None => Ok(local_us),
@@ -258,6 +262,7 @@ fn float_text(scientific: &str, max_exponent: i32) -> String {
     let parts = scientific
         .split_once('e')
         .and_then(|(mantissa, rest)| Some((mantissa, rest.parse::<i32>().ok()?)));
+    // Only NaN and the infinities have no exponent.
     let Some((mantissa, exponent)) = parts else {
         return scientific.replace("inf", "Infinity");
     };

@@ -315,10 +315,11 @@ pub(super) fn extract_from_interval(field: &str, value: Typed) -> Result<Typed> 
         "day" => interval_number(&name, value, 0, |_, days, _| days),
         "hour" => interval_number(&name, value, 0, |_, _, micros| micros / 3_600_000_000),
         "minute" => interval_number(&name, value, 0, |_, _, micros| micros / 60_000_000 % 60),
+        // The next three fields have the same unscaled value. Only their scale differs.
         "second" => interval_number(&name, value, 6, |_, _, micros| micros % 60_000_000),
         "millisecond" => interval_number(&name, value, 3, |_, _, micros| micros % 60_000_000),
         "microsecond" => interval_number(&name, value, 0, |_, _, micros| micros % 60_000_000),
-        // A year counts as 365.25 days.
+        // A year counts as 365.25 days, which are 8766 hours. Each remaining month counts as 30 days.
         "epoch" => interval_number(&name, value, 6, |months, days, micros| {
             (months / 12 * 8766 + (months % 12 * 30 + days) * 24) * i128::from(HOUR_US) + micros
         }),
@@ -356,6 +357,7 @@ pub(super) fn extract(field: &str, value: Typed) -> Result<Typed> {
 fn field_reader(field: &str, ty: &DataType) -> Result<fn(i64, Date) -> i64> {
     let reader: fn(i64, Date) -> i64 = match field {
         "epoch" => |micros, _| micros,
+        // These fields differ only in the scale that the caller gives the value.
         "second" | "millisecond" | "microsecond" => |micros, _| micros.rem_euclid(MINUTE_US),
         "minute" => |micros, _| micros.rem_euclid(HOUR_US) / MINUTE_US,
         "hour" => |micros, _| micros.rem_euclid(DAY_US) / HOUR_US,

@@ -180,6 +180,7 @@ fn resolve_case(case: Case, schema: &DFSchema) -> Result<Expr> {
     }
 
     let (operand, tests) = match case.expr {
+        // The operand is converted together with the tests, as the last of them, and is then taken out.
         Some(operand) => {
             tests.push(Typed::of(*operand, schema)?);
             let mut tests = comparable(tests)?;
@@ -205,6 +206,7 @@ fn resolve_case(case: Case, schema: &DFSchema) -> Result<Expr> {
         .map(Box::new)
         .zip(results.by_ref())
         .collect();
+    // One result is left over only if the `CASE` has an `ELSE`.
     let otherwise = results.next();
     Ok(Expr::Case(Case::new(operand, branches, otherwise)))
 }

@@ -105,6 +105,7 @@ fn adapted(function: &ScalarUDF, args: &[Typed], schema: &DFSchema) -> Result<Op
         ("array_length", [_, _]) => {
             let length = Typed::of(function.call(exprs(args.to_vec())), schema)?
                 .arrow_cast(&DataType::Int32);
+            // PostgreSQL returns NULL for an empty array, where DataFusion returns 0.
             nullif(length.expr, lit(0_i32))
         }
         ("nullif", [left, right]) if left.kind() == Kind::Float || right.kind() == Kind::Float => {
@@ -202,6 +203,7 @@ fn text(name: &str, args: &[Typed]) -> Result<Option<Expr>> {
     use DataType::Int64;
 
     Ok(Some(match (name, args) {
+        // With a text as its second argument, `substring` extracts the match of a regular expression.
         ("substring", [value, pattern])
             if pattern.kind() == Kind::Text || pattern.ty == DataType::Utf8 =>
         {
@@ -265,11 +267,13 @@ fn math(name: &str, args: &[Typed]) -> Result<Option<Typed>> {
 /// Returns the function `name` for floats. A function of one argument ignores its second parameter.
 fn float_implementation(name: &str, args: &[Typed]) -> Option<fn(f64, f64) -> f64> {
     let function: fn(f64, f64) -> f64 = match (name, args) {
+        // PostgreSQL rounds a float's tie to the even integer, unlike that of a `numeric`.
         ("round", [_]) => |x, _| x.round_ties_even(),
         ("trunc", [_]) => |x, _| x.trunc(),
         ("ceil" | "ceiling", [_]) => |x, _| x.ceil(),
         ("floor", [_]) => |x, _| x.floor(),
         ("sign", [_]) => |x, _| {
+            // `signum` returns 1 or -1 for a zero and NaN for NaN. PostgreSQL returns 0 for both.
             if x == 0.0 || x.is_nan() {
                 0.0
             } else {

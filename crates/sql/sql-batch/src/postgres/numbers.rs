@@ -404,6 +404,7 @@ fn divide(dividend: i256, divisor: i256, rounding: Rounding) -> Option<i256> {
     let away_from_zero = match rounding {
         Rounding::Nearest => {
             let remainder = remainder.wrapping_abs();
+            // This is `2 * remainder >= |divisor|` without the multiplication, which could overflow.
             remainder >= divisor.wrapping_abs().wrapping_sub(remainder)
         }
         Rounding::TowardZero => false,

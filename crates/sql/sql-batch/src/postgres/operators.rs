@@ -132,6 +132,7 @@ pub(super) fn arithmetic(op: Arithmetic, left: Typed, right: Typed) -> Result<Ty
             right.into_numeric()?,
         )),
         Kind::Float => {
+            // In PostgreSQL, the result is a `real` only if both operands are.
             let is_real = left.ty == DataType::Float32 && right.ty == DataType::Float32;
             let left = left.cast(&DataType::Float64)?;
             let right = right.cast(&DataType::Float64)?;

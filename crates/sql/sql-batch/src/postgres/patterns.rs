@@ -197,6 +197,7 @@ fn format_field(pattern: &str, padded: bool, micros: i64, zone: &str) -> Result<
     };
     let name = |name: &str| {
         if padded {
+            // PostgreSQL pads the names of months and days to the longest one, which has 9 letters.
             format!("{name:9}")
         } else {
             name.to_owned()

@@ -208,6 +208,7 @@ fn correct_keys(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
                 use_length(right, join.right.schema())?;
             }
 
+            // `INTERSECT ALL` and `EXCEPT ALL` must count duplicates, which DataFusion's join does not.
             if ignores_duplicates(&join) {
                 Ok(Transformed::yes(match_occurrences(join)?))
             } else {

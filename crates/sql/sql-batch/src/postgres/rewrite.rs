@@ -61,6 +61,7 @@ impl VisitorMut for Rewriter {
     }
 
     fn post_visit_query(&mut self, query: &mut Query) -> Flow {
+        // DataFusion reads `ORDER BY 1` as a position only if the number is bare.
         for key in order_keys(&mut query.order_by) {
             unmark_number(&mut key.expr);
         }
@@ -300,6 +301,7 @@ fn rewrite_expr(expr: Expr) -> Result<Expr> {
             op: UnaryOperator::Minus,
             expr,
         } => rewrite_negation(expr),
+        // The collation "C" orders text by its bytes, as Arrow does anyway.
         Expr::Collate { expr, collation }
             if collation.to_string().eq_ignore_ascii_case("\"C\"") =>
         {
@@ -502,6 +504,7 @@ fn fetch_to_limit(query: &mut Query) -> Result<()> {
         Some(_) => return unsupported("LIMIT together with FETCH", "Remove one of them."),
     };
 
+    // `FETCH FIRST ROW ONLY`, without a count, means one row.
     let limit = Some(fetch.quantity.unwrap_or_else(|| number(1)));
     query.limit_clause = Some(LimitClause::LimitOffset {
         limit,
@@ -552,6 +555,7 @@ fn rename_shadowing_columns(query: &mut Query) -> Result<()> {
         while let Expr::Nested(inner) = key {
             **key = take(inner);
         }
+        // A key that is a bare name means the result column in PostgreSQL too.
         if !matches!(key, Expr::Identifier(_)) {
             collect_names(key, &mut inputs);
         }

@@ -36,6 +36,7 @@ pub(super) fn plan_comparison(
         .map(Expr::Column)
         .collect();
     for (position, (value, field)) in values.iter_mut().zip(fields).enumerate() {
+        // A NULL of the column's type stands in for the column, to convert `value` to the common type.
         let null = ScalarValue::try_from(field.data_type())?;
         let item = Typed::of(Expr::Literal(null, None), schema)?;
         let [converted, _] = exactly(unify(vec![Typed::of(value.clone(), schema)?, item])?)?;

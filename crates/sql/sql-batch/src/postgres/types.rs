@@ -339,6 +339,7 @@ impl TypePlanner for PostgresTypes {
                 fields: None,
                 precision: None,
             } => INTERVAL,
+            // The precision is in bits, and a `real` has 24 of them.
             SqlType::Float(ExactNumberInfo::Precision(..=24)) => DataType::Float32,
             SqlType::Float(_) => DataType::Float64,
             // Only the elements of an array reach this arm, because other casts to `numeric` are rewritten.

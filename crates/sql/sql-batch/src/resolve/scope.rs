@@ -227,6 +227,7 @@ impl Scope {
 
         match equalities.into_iter().reduce(and) {
             Some(condition) => Ok(condition),
+            // A `NATURAL` join without shared columns is a cross join.
             None => template::expression("true", &[]),
         }
     }

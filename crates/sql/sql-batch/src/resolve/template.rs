@@ -86,6 +86,7 @@ fn fill(template: &mut impl VisitMut, arguments: &[&Expr]) -> Result<()> {
             .expect("a template should have numbered placeholders");
         let index = number - 1;
 
+        // Templates can be nested, so repeating an argument could grow the statement exponentially.
         if is_used[index] && is_large(arguments[index]) {
             return ControlFlow::Break(BatchError::too_complex(
                 "operators in one argument",

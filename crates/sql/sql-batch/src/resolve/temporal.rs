@@ -75,6 +75,8 @@ impl Resolver<'_> {
         let Some(condition) = scope.join(Scope::of(versions), &mut join.join_operator)? else {
             return Err(misplaced_clause());
         };
+        // A version is valid from its own time up to, but not including, that of the next. The last version
+        // has no end.
         let text = "$1 AND $2 <= $4 AND ($3 IS NULL OR $3 > $4)";
         *condition = template::expression(text, &[&*condition, &valid_from, &valid_until, time])?;
 
@@ -110,6 +112,7 @@ impl Resolver<'_> {
         }
 
         *name = ObjectName::from(vec![quoted(&history_name)]);
+        // A tombstone ends the version before it, so it is removed only after the ends are computed.
         wrap(factor, &relation.name, ADD_END_OF_VALIDITY, &[])?;
         wrap(factor, &relation.name, OMIT_TOMBSTONES, &[])?;
         Ok(relation)

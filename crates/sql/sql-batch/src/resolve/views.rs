@@ -187,6 +187,7 @@ impl<'a> Resolver<'a> {
             .take()
             .unwrap_or_else(|| template::alias(&written.value));
         let mut columns = self.name_view_columns(view, &mut alias);
+        // In an outer view, `*` must not include the columns that were added after that view was created.
         columns.truncate(bound_column_count.unwrap_or(usize::MAX));
 
         let relation = Relation {
@@ -226,6 +227,8 @@ impl<'a> Resolver<'a> {
             ));
         }
 
+        // The view's query must not see the statement's common table expressions, and its aliases must not
+        // change how the statement's columns are spelled.
         let outer_ctes = std::mem::take(&mut self.ctes);
         let outer_view = self.expansion.current.replace(view);
         let outer_spellings = self.names.spellings.clone();

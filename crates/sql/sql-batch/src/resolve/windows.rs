@@ -95,6 +95,8 @@ pub(super) fn apply_window(window: Window, select: &mut Select, scope: &Scope) -
     let GroupByExpr::Expressions(groups, _) = &mut select.group_by else {
         return Err(BatchError::unsupported("WINDOW with GROUP BY ALL"));
     };
+    // Replace positions such as `GROUP BY 1` with their expressions. The bounds are removed here, because
+    // they cannot be keys of the sessions that define them, and are added back at the end.
     for group in groups.iter_mut() {
         if let Some(expr) = selected_at(group, &select.projection) {
             *group = expr.clone();
@@ -234,6 +236,7 @@ pub(super) fn apply_within(condition: &mut Expr, scope: &mut Scope) -> Result<()
         scope.joined_times.push(row_time(first, "WITHIN")?);
     }
 
+    // The time of a joined row is the latest time of the records that it consists of.
     let times: Vec<&Expr> = scope.joined_times.iter().collect();
     let text = if times.len() == 1 {
         "$1".to_owned()

@@ -165,6 +165,7 @@ impl SourceBatchBuilder {
             };
 
             if appended.is_none() {
+                // All columns must have the same length, so the row is completed despite the error.
                 builder.append_value(&Value::Null);
                 outcome = Err(AppendError::OutOfRange {
                     column: column.name.clone(),

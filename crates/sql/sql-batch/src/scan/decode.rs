@@ -53,6 +53,7 @@ impl ScanTask {
         output: Sender<Result<RecordBatch>>,
     ) -> Result<ScanTask> {
         let builder = SourceBatchBuilder::with_columns(&spec.source, spec.columns.clone())?;
+        // The filter needs its key columns decoded even if the query does not select them.
         let is_selected =
             |field: usize| spec.filter.uses(Origin::Key(field)) || builder.reads(field);
         let decoder = RecordDecoder::new(Arc::clone(&spec.source), is_selected);
@@ -106,6 +107,7 @@ impl ScanTask {
             let (batch, after) = BatchView::parse(rest)
                 .map_err(|error| self.error(range.partition, range.offsets.start, &error))?;
             rest = after;
+            // A fetch can return batches beyond the end of the range.
             if batch.header.base_offset.0 < range.offsets.end {
                 self.read_batch(batch, range, scratch).await?;
             }
@@ -294,6 +296,7 @@ impl ScanTask {
             return Err(self.error(partition, record.offset.0, &error));
         }
 
+        // A nested value can take more memory than its encoding, so each one is counted in addition.
         self.buffered_bytes +=
             record.size() + self.decoder.nested_value_count() * size_of::<Value>();
         self.rows_left -= 1;

@@ -41,6 +41,7 @@ impl Condition {
 
         let is_supported = match column.origin {
             Origin::Key(_) => {
+                // The scan compares the decoded key, so a view's column must have exactly the key's type.
                 let is_recorded_exactly = column.data_type == crate::arrow_type(&column.ty);
                 is_recorded_exactly && matches!(column.ty, Type::Int | Type::BigInt | Type::String)
             }

@@ -50,10 +50,12 @@ impl ScanWarnings {
         let mut by_source = self.by_source.lock();
         let records = by_source.entry(source.name.clone()).or_default();
         let position = (partition, offset);
+        // A self-join reads the same record twice.
         if records.remembered.contains(&position) {
             return;
         }
 
+        // Tasks read in any order. Reporting the lowest position gives the same warning each time.
         let is_first = records
             .remembered
             .first()

@@ -437,12 +437,14 @@ fn within(input: &mut Parser<'_>) -> Result<Vec<Token>> {
         [duration_ms(input)?; 2]
     };
 
+    // A bounded query treats no record as late, so the grace period has no effect.
     if is_word(&input.peek_token().token, &["GRACE"]) {
         expect_words(input, &["GRACE", "PERIOD"])?;
         duration_ms(input)?;
     }
 
     expect_words(input, &["ON"])?;
+    // `OR` binds least, so the marker leaves the grouping of the condition unchanged. `resolve` removes it.
     Ok([
         vec![Token::make_keyword("ON")],
         marker("within", &bounds),

@@ -617,6 +617,8 @@ impl PostgresClient {
         self.set(&name, value.as_deref())?;
 
         if let Some(transaction) = &mut self.transaction {
+            // The end of the transaction restores the value from before the first `SET LOCAL`. As in
+            // PostgreSQL, a later plain `SET` outlasts the transaction instead.
             if is_local {
                 transaction.before_local.entry(name).or_insert(before);
             } else {

@@ -66,10 +66,12 @@ pub(super) fn reads_system_table(tokens: &Tokens<'_>) -> bool {
 
         if token.is("(") {
             enclosing_is_in_from.push(is_in_from);
+            // In place of a table, a parenthesis can start a nested join, which continues the clause.
             is_in_from = expects_table;
         } else if token.is(")") {
             is_in_from = enclosing_is_in_from.pop().unwrap_or(false);
         } else if token.is("FROM") {
+            // `IS DISTINCT FROM` is an operator.
             is_in_from = at == 0 || !all[at - 1].is("DISTINCT");
         } else if is_any(token, &OUTSIDE_FROM) {
             is_in_from = false;
@@ -118,6 +120,7 @@ fn is_system_call(tokens: &[ScriptToken<'_>], at: usize) -> bool {
     if OID_TYPES.contains(&name) {
         return follows(&[":"]) || follows(&["AS"]) && precedes(&[")", "["]);
     }
+    // A name after AS is an alias or a type, even if a parenthesis follows.
     if follows(&["AS"]) {
         return false;
     }

@@ -125,6 +125,7 @@ impl RowResponseWriter {
             output_format,
             types: header.columns.iter().map(|(_, ty)| ty.clone()).collect(),
             header: Some(header.to_json(output_format, id)),
+            // A ksqlDB client takes an object after the rows for an error, so warnings must go in the header.
             holds_rows: is_query_stream && !is_continuous,
             is_continuous,
             buffer: String::new(),
@@ -263,6 +264,8 @@ impl RowResponseWriter {
             }
             // The server logs what a push query skipped.
             _ if !has_warnings || self.is_continuous => None,
+            // A ksqlDB client takes an object after the rows for an error, so the warnings go in the header
+            // unless that has been sent.
             RowOutputFormat::Lines | RowOutputFormat::Array => match &mut self.header {
                 Some(header) => {
                     header["warnings"] = summary["warnings"].take();

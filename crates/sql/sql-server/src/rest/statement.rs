@@ -128,6 +128,7 @@ async fn run_until_stopped<T: Send + 'static>(
             if !interrupt.is_raised() {
                 return result;
             }
+            // `work` may have ended only because it was interrupted, so the watcher's result applies.
             watcher.join_next().await
         }
     };

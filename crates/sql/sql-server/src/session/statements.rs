@@ -275,6 +275,7 @@ impl Session {
             };
 
             let name = match &error.missing_table {
+                // Infer each name only once, so that the loop ends.
                 Some(name) if catalog.source(name).is_none() => name,
                 _ => return Err(error.into()),
             };

@@ -117,6 +117,7 @@ impl ChangePlanner<'_> {
             outcome => outcome,
         };
 
+        // The catalog lacks the names that are hidden from this user, so it has not rejected them as taken.
         let records = catalog_diff_records(&before, &catalog);
         if let Some((key, _)) = records.iter().find(|(key, _)| hidden.contains(key)) {
             return Err(names::name_is_taken(key));
@@ -145,6 +146,7 @@ impl ChangePlanner<'_> {
             check_quota(self.stored, &next, permissions)?;
         }
 
+        // Topics are created last, so that a statement that fails a check above leaves none behind.
         self.prepare_topics(&outcome).await?;
         if let StatementOutcome::StartPersistentQuery(query) = &outcome {
             self.record_topic_ids(query, &next, &mut change).await?;
@@ -437,6 +439,7 @@ impl ChangePlanner<'_> {
         outcome: &StatementOutcome,
         change: &mut PlannedChange,
     ) -> Result<(), Error> {
+        // A rename keeps the owner, even if an administrator runs it.
         let previous_owner = match outcome {
             StatementOutcome::Renamed { from, .. } => {
                 self.stored.owners.get(&format!("source/{from}"))

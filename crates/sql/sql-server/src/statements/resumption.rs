@@ -57,6 +57,7 @@ impl ApplicationChooser<'_> {
         let sources = self.query.topics();
         let names: Vec<&str> = sources.iter().chain([result]).map(String::as_str).collect();
         let metadata = self.client.refresh_topics(&names).await?;
+        // Generation 0 means that a topic was never mirrored or restored, so there is nothing to resume.
         if names.iter().all(|name| generation_of(&metadata, name) == 0) {
             return Ok(default);
         }
@@ -77,6 +78,7 @@ impl ApplicationChooser<'_> {
         }
 
         match self.find_predecessors(&groups).await?.as_slice() {
+            // The target of an INSERT INTO has other writers, so its records say nothing about this query.
             [] if self.query.kind == "INSERTQUERY" => self.unused_id(&default, &groups).await,
             [] => Err(self.repeated_results("use another KAFKA_TOPIC")),
             [group] if choice == ResumeChoice::Resume => {

@@ -165,6 +165,7 @@ impl Accumulator {
     ) -> Option<()> {
         match self {
             Accumulator::Count(count) => write_integer(*count, bytes),
+            // In SQL, the sum of no values is NULL, not 0.
             Accumulator::ExactSum { count: 0, .. }
             | Accumulator::IntervalSum { count: 0, .. }
             | Accumulator::FloatSum { count: 0, .. }

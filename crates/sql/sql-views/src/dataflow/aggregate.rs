@@ -116,6 +116,7 @@ impl Aggregate {
         }
         context.store.put(&group.store_key, state.as_deref());
 
+        // A group whose aggregate fails has no row. Its state is still stored, so a later change can fix it.
         let new_result = if exists { self.result_of(group) } else { None };
         if exists && new_result.is_none() {
             self.reject(group, context)?;

@@ -43,6 +43,7 @@ impl Operator for NumberDuplicates {
             let key = self.id.key(COUNTS_TABLE, rows.get(row));
             let count = add_copies(context.store, &key, &[], *weight)?;
 
+            // The copies of a row are numbered from 1, so only the highest numbers are added or removed.
             for number in count.before.min(count.after) + 1..=count.before.max(count.after) {
                 copies.rows.push(row as u32);
                 copies.numbers.push(number);

@@ -228,6 +228,7 @@ impl Expressions {
         while let Some(range) = pending.pop() {
             match self.evaluate_batch(&batch.slice(range.start, range.len())) {
                 Ok(columns) => parts.push(columns),
+                // Bisect to find the failing rows. The first half is popped first, which keeps the row order.
                 Err(_) if range.len() > 1 => {
                     let middle = range.start + range.len() / 2;
                     pending.extend([middle..range.end, range.start..middle]);
@@ -235,6 +236,7 @@ impl Expressions {
                 Err(error) => {
                     rejects.add(rows, range.start, error.into())?;
                     failed_rows.push(range.start);
+                    // A row of NULLs keeps the results aligned with `rows`.
                     parts.push(
                         self.compiled
                             .iter()

@@ -168,6 +168,7 @@ impl Join {
                 return Ok(());
             }
 
+            // The store cannot change during a scan, so match what has been read, and resume after it.
             last_key = candidates.entries.last().map(|entry| entry.key.clone());
             self.match_candidates(change, std::mem::take(candidates), context, emit)?;
         }
@@ -210,6 +211,7 @@ impl Join {
                 (0..pairs.len()).filter(|pair| is_match.is_valid(*pair) && is_match.value(*pair))
             {
                 let changed_row = changed_rows[pair] as usize;
+                // Match counts are numbers of different rows, so they ignore how many copies a row has.
                 change.matches[changed_row] += 1;
                 match_changes[stored_rows[pair] as usize] += change.presence_changes[changed_row];
             }
@@ -322,6 +324,7 @@ impl Join {
         }
         self.match_candidates(change, candidates, context, emit)?;
 
+        // The match counts are complete only now that all candidates have been matched.
         for entry in pending {
             let counts = Counts {
                 copies: entry.copies,

@@ -80,7 +80,7 @@ impl Table {
         for (expiry_key, key) in expired {
             store.put(&expiry_key, None);
 
-            // The key may have been written again since.
+            // The key may have been written again since. Its expiry is then later, or 0 if it has a row.
             let stored = store.get(&key).unwrap_or_default().into_owned();
             if (1..now_ms).contains(&KeyState::decode(&stored)?.expires_at_ms) {
                 store.put(&key, None);
@@ -129,6 +129,7 @@ impl Operator for Table {
                 });
             }
 
+            // A deleted key is kept for a while, so that an older record from another partition cannot revive it.
             state.expires_at_ms = 0;
             if state.versions.iter().all(|version| version.row.is_none()) {
                 state.expires_at_ms = context.now_ms + TOMBSTONE_RETENTION_MS;

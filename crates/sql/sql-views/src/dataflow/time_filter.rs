@@ -141,6 +141,7 @@ impl TimeFilter {
             return Ok(target);
         };
 
+        // A rising boundary takes rows from above it to below it.
         let weight_of_rising = if self.keeps_rows_above() { -1 } else { 1 };
         let new;
         let crossed_rows = if target >= old {
@@ -179,11 +180,13 @@ impl TimeFilter {
                         count += 1;
                         *entry.key < *keys.end && count < EMIT_ROWS
                     })?;
+            // The scan also returns the entry at which it stopped, which can be beyond the range.
             entries.retain(|entry| *entry.key < *keys.end);
 
             let mut changes = DeltaBuilder::new(&self.types)?;
             for entry in &entries {
                 changes.push(&entry.row, weight * entry.counts.copies)?;
+                // The boundary never moves back, so a row that is now below it cannot cross again.
                 if self.plan.is_monotonic {
                     context.store.put(&entry.key, None);
                 }
@@ -263,10 +266,12 @@ impl Operator for TimeFilter {
 
         let stored = self.rows();
         let mut is_in_result = vec![false; delta.len()];
+        // A comparison with NULL is never true, so such a row is neither stored nor emitted.
         for row in (0..delta.len()).filter(|row| !values.has_null(*row)) {
             let key = stored.key(sort_keys.get(row), rows.get(row));
             let is_above = key >= boundary;
 
+            // A row below a boundary that only rises can never cross it, so it need not be stored.
             if is_above || !self.plan.is_monotonic {
                 add_copies(context.store, &key, rows.get(row), delta.weights[row])?;
             }

@@ -162,6 +162,7 @@ impl Operator for TopN {
             });
 
             let old = self.read_slice(&partition, context.store)?;
+            // If no row is ever removed, a row beyond the limit cannot return, and need not be stored.
             let new = if self.plan.is_append_only {
                 self.keep_best(&old, changed_rows.collect(), context.store)?
             } else {

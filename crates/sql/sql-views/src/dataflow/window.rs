@@ -65,6 +65,7 @@ impl Window {
             before.unwrap_or(0) + after.unwrap_or(0)
         });
 
+        // The rows are stored last row first, so that a scan can stop shortly before the changed rows.
         let reverse = |key: &SortKey| SortKey {
             column: key.column,
             is_descending: !key.is_descending,
@@ -151,6 +152,7 @@ impl Window {
         let results: Vec<&[ArrayRef]> = results.iter().map(Vec::as_slice).collect();
         rows.columns.extend(concat_rows(&results)?);
 
+        // The old rows have weight -1 and the new ones 1, so those whose results are unchanged cancel.
         let (changes, _) = rows.filter(&BooleanArray::from(is_kept))?.consolidate()?;
         emit(changes, context)
     }
@@ -179,6 +181,7 @@ impl Operator for Window {
                 .iter()
                 .map(|row| partition.key(sort_keys.get(*row), rows.get(*row)))
                 .collect();
+            // The stored order is reversed, so the highest key is the earliest row.
             let earliest_change = keys.iter().max().expect("a group should have a row");
 
             versions.add(

@@ -44,6 +44,7 @@ impl Lowering<'_> {
 
         let mut rows = self.project(input, columns.0);
         let mut operator = Aggregate {
+            // Without GROUP BY, the result has one row even if the input has none.
             permanent_groups: Vec::from_iter(keys.is_empty().then(Encoded::default)),
             keys,
             calls,
@@ -56,6 +57,7 @@ impl Lowering<'_> {
             rows = self.copy_for_sets(rows, &sets, &types[key_exprs.len()], &mut operator);
         }
 
+        // A group without aggregates never changes its row.
         let only_adds_groups = operator.is_append_only && operator.calls.is_empty();
         let key = (0..operator.keys.len()).collect();
         Ok(self
@@ -86,6 +88,7 @@ impl Lowering<'_> {
             write_integer(id, &mut row);
             rows.push(Encoded(row));
 
+            // The empty grouping set has a row even if the input has none.
             if !set.contains(&true) {
                 let mut group = Vec::new();
                 set.iter().for_each(|_| write_null(&mut group));
@@ -137,6 +140,7 @@ impl Lowering<'_> {
         let method = match incremental_method(call, scope)? {
             Some(Method::Count) => {
                 for argument in &params.args {
+                    // A count reads its arguments only to skip NULLs, so `count(1)` needs no column.
                     if !matches!(argument, Expr::Literal(value, _) if !value.is_null()) {
                         add(argument)?;
                     }
@@ -171,6 +175,7 @@ impl Lowering<'_> {
     ) -> PlanResult<Method> {
         let name = call.func.name();
         let takes_one_row = matches!(name, "first_value" | "last_value") && !call.params.distinct;
+        // The last value is the first one in the opposite order.
         let is_reversed = takes_one_row && name == "last_value";
 
         let mut arguments = Vec::new();
@@ -236,6 +241,7 @@ fn incremental_method(call: &AggregateFunction, scope: &Scope) -> PlanResult<Opt
                 is_standard_deviation: name.starts_with("stddev"),
             })
         }
+        // False sorts before true, so `bool_and` is the minimum and `bool_or` the maximum.
         "min" | "max" | "bool_and" | "bool_or" => Some(Method::First {
             order: vec![SortKey {
                 column: 0,

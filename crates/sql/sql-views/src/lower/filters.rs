@@ -123,6 +123,7 @@ impl Lowering<'_> {
                 threshold: threshold.clone(),
                 is_monotonic,
             };
+            // The rows keep their key, but are not append-only, because time can remove them.
             let types = rows.types.clone();
             let key = rows.key.clone();
             rows = self

@@ -97,6 +97,7 @@ impl Lowering<'_> {
             }
         }
 
+        // A join reacts only to changed rows, so conditions on the current time become filters above it.
         let (on_time, others): (Vec<&Expr>, Vec<&Expr>) = conditions
             .iter()
             .partition(|condition| contains(condition, is_clock));
@@ -147,6 +148,7 @@ impl Lowering<'_> {
             self.attach_subqueries(left_rows.rows, conditions.iter().copied(), &mut scope)?;
         let right_rows = self.keyed_side(right)?;
 
+        // Computed keys and subqueries can add columns to the left side, which shift those of the right.
         let right_start = left_rows.rows.width();
         let left_columns = 0..left.width();
         let right_columns = right_start..right_start + right.width();

@@ -118,6 +118,7 @@ impl Lowering<'_> {
         // The input's key is preferred, because it does not change when a row moves to another position.
         let position = input.width();
         let key = match (slice.limit, &input.key) {
+            // With a limit of 1, each partition has at most one row.
             (Some(1), _) => ordering.partition.clone(),
             (_, Some(key)) => key.clone(),
             (_, None) => [&ordering.partition[..], &[position]].concat(),

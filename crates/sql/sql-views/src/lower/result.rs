@@ -45,6 +45,7 @@ impl Lowering<'_> {
     /// Lowers `plan`. If its last projection would drop a column of the key, that is appended to the result.
     fn lower_with_key(&mut self, plan: &LogicalPlan) -> PlanResult<Relation> {
         let projection = match plan {
+            // The rows of a view have no order, so a sort without a limit has no effect.
             LogicalPlan::Sort(sort) if sort.fetch.is_none() => {
                 return self.lower_with_key(&sort.input);
             }
@@ -60,6 +61,7 @@ impl Lowering<'_> {
         for (expr, ty) in projection.expr.iter().zip(types_of(&projection.schema)) {
             columns.0.push((self.scalar(expr, &scope)?, ty));
         }
+        // An append-only result is written without keys.
         if !input.is_append_only {
             for column in input.key.iter().flatten() {
                 columns.add(Scalar::column(*column), input.types[*column].clone());

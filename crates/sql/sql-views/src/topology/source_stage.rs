@@ -222,6 +222,7 @@ impl SourceReader {
             context.report_unreadable("the record has no key, which a table requires".to_owned());
             return Ok(());
         }
+        // Only a table needs its tombstones.
         if !self.source.is_table && value.is_none() {
             return Ok(());
         }
@@ -244,6 +245,7 @@ impl SourceReader {
 
         let is_readable = match self.builder.append(&self.decoder, &facts) {
             Ok(()) => true,
+            // The builder has appended the row regardless. `take_rows` removes it, by this flag.
             Err(error @ AppendError::OutOfRange { .. }) => {
                 context.report_unreadable(error.to_string());
                 false

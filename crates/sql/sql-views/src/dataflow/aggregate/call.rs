@@ -93,6 +93,7 @@ impl Call {
 
         Ok(Call {
             id,
+            // Table 0 holds the accumulators of the groups.
             table: u16::try_from(index + 1)
                 .map_err(|_| BatchError::new("54001", "too many aggregates"))?,
             plan,

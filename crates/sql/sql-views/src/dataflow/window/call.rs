@@ -60,6 +60,7 @@ impl Call {
     ) -> PlanResult<Call> {
         let uses_frame = call.is_aggregate
             || matches!(&call.name[..], "first_value" | "last_value" | "nth_value");
+        // With IGNORE NULLS, the row that `lag` or `lead` reads can be any distance away.
         let is_offset = matches!(&call.name[..], "lag" | "lead") && !call.skips_nulls;
 
         let frame = if uses_frame && call.filter.is_none() {
@@ -72,6 +73,7 @@ impl Call {
                 before: frame.start.min(0).unsigned_abs(),
                 after: frame.end.max(0).unsigned_abs(),
             }),
+            // The offset can be on either side, so the reach covers both `lag` and `lead`.
             None if is_offset => offset_of(call)?.map(|offset| Reach {
                 before: offset,
                 after: offset,
