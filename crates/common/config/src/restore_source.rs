@@ -81,8 +81,8 @@ impl FromStr for RestoreSource {
                  `thalweg topic undelete`",
                 RestoreSource::CONFIG_NAME
             );
-reason.into()
-})
+            reason.into()
+        })
     }
 }
 

@@ -61,7 +61,7 @@ impl LoadedMetadata {
              that lacks this node's metadata: {remedy}. Then add one voter at a time with `thalweg cluster \
              add-controller`"
         )
-.into())
+        .into())
     }
 
     fn is_static_quorum(&self) -> bool {

@@ -101,7 +101,7 @@ impl RestorePlan {
             };
 
             self.warnings.push(format!(
-"the old cluster's {name}={old} becomes {scope}, because broker {} has another value",
+                "the old cluster's {name}={old} becomes {scope}, because broker {} has another value",
                 broker.id
             ));
         }

@@ -132,8 +132,8 @@ impl V3Request {
         let synonyms: Vec<Value> = entry
             .synonyms
             .iter()
-.map(|synonym| json!({"name": synonym.name, "value": synonym.value, "source": synonym.source.name()}))
-.collect();
+            .map(|synonym| json!({"name": synonym.name, "value": synonym.value, "source": synonym.source.name()}))
+            .collect();
         let (resource_field, resource_id) = &resource.field;
         let fields = json!({
             "name": entry.name,
