@@ -134,8 +134,9 @@ fn parse_acl_filter(attributes: &[(&'static str, String)]) -> Result<AclFilter, 
     let mut filter = AclFilter::MATCH_ALL;
 
     for (name, value) in attributes {
-        // `ANY` is Kafka's wildcard filter value.
-        if value == "ANY" {
+        // `ANY` is the wildcard of Kafka's enums. In free text it is a name like any other, such as that of a topic.
+        let is_free_text = matches!(*name, "resource_name" | "principal" | "host");
+        if value == "ANY" && !is_free_text {
             continue;
         }
 
@@ -177,4 +178,24 @@ fn find_by_name<T: Copy>(
     let names: Vec<&str> = all.iter().copied().map(name).collect();
     let message = format!("invalid value {text}: expected one of {}", names.join(", "));
     Err(ProxyError::new(400, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse_acl_filter;
+
+    #[test]
+    fn resource_named_any_is_not_a_wildcard() {
+        let attributes = [
+            ("resource_name", "ANY".to_owned()),
+            ("operation", "ANY".to_owned()),
+        ];
+
+        let Ok(filter) = parse_acl_filter(&attributes) else {
+            panic!("the filter should be valid");
+        };
+
+        assert_eq!(filter.name.as_deref(), Some("ANY"));
+        assert!(filter.operation.is_none());
+    }
 }
