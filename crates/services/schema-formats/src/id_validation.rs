@@ -65,11 +65,6 @@ impl SubjectValidator {
         data: &[u8],
         record: &RecordView<'_>,
     ) -> Option<String> {
-        let schema_id = wire_format::split_schema_id(data).map(|(id, _)| id);
-        if schema_id.is_some() && schema_id == self.last_valid_id {
-            return None;
-        }
-
         let key_or_value = self.key_or_value;
         let subject = &self.subject;
 
@@ -82,7 +77,9 @@ impl SubjectValidator {
             ));
         }
 
+        let schema_id = wire_format::split_schema_id(data).map(|(id, _)| id);
         match schema_id {
+            Some(_) if schema_id == self.last_valid_id => None,
             Some(id) if state.subject_has_id(subject, id) => {
                 self.last_valid_id = Some(id);
                 None
@@ -214,12 +211,13 @@ mod tests {
                 (None, None, &[]),
                 (None, Some(b"plain"), &header(&in_header)),
                 (None, Some(b"plain"), &header(&unknown)),
+                (None, Some(&valid), &header(&unknown)),
             ],
         );
         let is_rejected: Vec<bool> = found.iter().map(|reason| !reason.is_empty()).collect();
         assert_eq!(
             is_rejected,
-            [false, true, false, true, false, false, true],
+            [false, true, false, true, false, false, true, true],
             "{found:#?}"
         );
         assert_eq!(
