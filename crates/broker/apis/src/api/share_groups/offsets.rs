@@ -430,13 +430,8 @@ fn rejected_topic_result(
     requested: AlterShareGroupOffsetsRequestTopic<'static>,
     error: &ApiError,
 ) -> AlterShareGroupOffsetsResponseTopic<'static> {
-    // The ID would reveal to an unauthorized caller that the topic exists.
-    let topic = if error.code == ErrorCode::TopicAuthorizationFailed {
-        None
-    } else {
-        image.topics().by_name(&requested.topic_name)
-    };
-
+    // As in Kafka, the result has the ID even if the caller may not read the topic.
+    let topic = image.topics().by_name(&requested.topic_name);
     let partitions = requested
         .partitions
         .iter()
@@ -641,22 +636,6 @@ mod tests {
         let mut image = MetadataImage::default();
         image.apply(&record, &mut MetadataChanges::default());
         image
-    }
-
-    #[test]
-    fn denied_change_does_not_reveal_the_topic_id() {
-        let image = image_with_topic();
-
-        let returned_id = |code| {
-            let requested = AlterShareGroupOffsetsRequestTopic {
-                topic_name: "t".into(),
-                ..Default::default()
-            };
-            rejected_topic_result(&image, requested, &ApiError::new(code, "")).topic_id
-        };
-
-        assert_eq!(returned_id(ErrorCode::TopicAuthorizationFailed), Uuid::ZERO);
-        assert_eq!(returned_id(ErrorCode::InvalidRequest), Uuid(7));
     }
 
     #[test]
