@@ -802,3 +802,31 @@ fn new_transaction_version_applies_to_the_next_record() {
     world.init_producer_id("tx", None).unwrap();
     assert_eq!(world.log.last().unwrap().version, 1);
 }
+
+#[test]
+fn transaction_is_incomplete_until_its_markers_are_written() {
+    let incomplete_since = |world: &mut TxnFixture| {
+        let mut start = None;
+        world.shard.run_operation(|machine, _| {
+            let (_, entry) = machine.entries().next().unwrap();
+            start = entry.incomplete_since();
+        });
+        start
+    };
+
+    let mut world = TxnFixture::new(2);
+    let producer = world.init_producer_id("tx", None).unwrap();
+    assert_eq!(incomplete_since(&mut world), None);
+
+    let start = world.now.wall;
+    world.add_partitions(producer, &[("t", 0)]).unwrap();
+    assert_eq!(incomplete_since(&mut world), Some(start));
+
+    world
+        .end_txn(producer, TransactionOutcome::Commit, 2)
+        .unwrap();
+    assert_eq!(incomplete_since(&mut world), Some(start));
+
+    world.ack_all_markers();
+    assert_eq!(incomplete_since(&mut world), None);
+}
