@@ -118,6 +118,7 @@ impl ShareGroupDefaults {
         let limits = &mut settings.limits;
         for (name, value) in image.configs(GROUP_CONFIGS, group) {
             let value = value.trim();
+            let is_true = value.eq_ignore_ascii_case("true");
             match name {
                 "share.record.lock.duration.ms" => {
                     limits.lock_ms = self.lock_ms.parse_clamped(value)
@@ -129,14 +130,14 @@ impl ShareGroupDefaults {
                     let limit = self.delivery_count_limit.parse_clamped(value);
                     limits.max_deliveries = i16::try_from(limit).unwrap_or(i16::MAX);
                 }
-                "share.renew.acknowledge.enable" => limits.renew_enabled = value != "false",
+                "share.renew.acknowledge.enable" => limits.renew_enabled = is_true,
                 "share.isolation.level" if value == "read_committed" => {
                     settings.isolation = Isolation::ReadCommitted;
                 }
-                "share.key.order.enable" => settings.preserves_key_order = value == "true",
+                "share.key.order.enable" => settings.preserves_key_order = is_true,
                 "share.auto.offset.reset" => settings.reset = ShareAutoOffsetReset::parse(value),
                 "errors.deadletterqueue.topic.name" => dead_letter_topic = value,
-                "errors.deadletterqueue.copy.record.enable" => copies_payload = value == "true",
+                "errors.deadletterqueue.copy.record.enable" => copies_payload = is_true,
                 _ => {}
             }
         }
