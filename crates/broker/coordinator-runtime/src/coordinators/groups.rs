@@ -123,8 +123,8 @@ impl GroupCoordinator {
     }
 }
 
-/// Extracts the group coordinator settings from the node config. The coordinator itself applies the dynamic overrides of
-/// the assignment intervals.
+/// Extracts the group coordinator settings from the node config. The coordinator itself applies the dynamic overrides
+/// of the assignment intervals.
 pub fn group_settings(config: &NodeConfig) -> Settings {
     let retention_minutes = config.get(keys::OFFSETS_RETENTION_MINUTES);
 
