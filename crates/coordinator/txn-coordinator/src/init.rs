@@ -116,11 +116,17 @@ impl TransactionShardState {
             (ProducerIdAction::Id, None) => return TxnReply::NeedsProducerId,
         };
 
+        // The response to a retry can be lost too, so the ID that the client still uses must stay on record.
+        let previous_id = match action {
+            ProducerIdAction::KeepCurrent => entry.previous_id,
+            ProducerIdAction::Epoch | ProducerIdAction::Id => id,
+        };
+
         let entry = TransactionMetadata {
             producer,
             last_epoch,
             client_version: entry.client_version,
-            previous_id: id,
+            previous_id,
             started_at: Timestamp::NONE,
             waiting_requests: entry.waiting_requests.clone(),
             ..TransactionMetadata::new(id, init.timeout_ms, now.wall)

@@ -773,6 +773,15 @@ fn only_the_previous_producer_may_retry_after_its_id_was_replaced() {
 }
 
 #[test]
+fn init_producer_id_can_be_retried_twice_after_the_id_was_replaced() {
+    let (mut world, last) = committing_at_last_epoch();
+    world.ack_all_markers();
+
+    assert_eq!(world.init_producer_id("tx", Some(last)), Ok(producer(2, 0)));
+    assert_eq!(world.init_producer_id("tx", Some(last)), Ok(producer(2, 0)));
+}
+
+#[test]
 fn init_producer_id_is_repeatable_only_until_another_producer_starts() {
     let mut world = TxnFixture::new(2);
     let first = world.init_producer_id("tx", None).unwrap();
