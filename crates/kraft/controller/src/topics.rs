@@ -681,10 +681,9 @@ impl Controller {
         let added_count = requested.count - current_count;
         charge_partition_budget(budget, added_count)?;
 
-        // `factor` includes the extra replicas of an ongoing reassignment, which the new partitions would keep.
-        let first_partition = topic.partition(0);
-        let factor = first_partition.map_or(1, |partition| partition.replicas.len());
-        let target_factor = first_partition.map(target_replication_factor);
+        // The replicas that an ongoing reassignment removes do not count, because new partitions would keep them.
+        let target_factor = topic.partition(0).map(target_replication_factor);
+        let factor = target_factor.unwrap_or(1);
 
         let assignments = match &requested.assignments {
             Some(manual) => self.check_added_assignments(manual, added_count)?,

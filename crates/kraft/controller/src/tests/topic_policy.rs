@@ -305,12 +305,15 @@ fn extra_replicas_of_a_reassignment_do_not_raise_the_limit_for_new_partitions() 
         ..creatable_topic("t", -1, -1)
     }));
     assert_accepted(rig.reassign_first_partition(&[2, 3, 4]));
-    assert_violates(rig.grow(2, None), "the replication factor would be 4");
     assert_violates(
         rig.grow(2, Some(&[1, 2, 3, 4])),
         "the replication factor would be 4",
     );
     assert_accepted(rig.grow(2, Some(&[1, 2, 3])));
+
+    assert_accepted(rig.grow(3, None));
+    let topic = rig.controller.image().topics().by_name("t").unwrap();
+    assert_eq!(topic.partition(2).unwrap().replicas.len(), 3);
 }
 
 #[test]
