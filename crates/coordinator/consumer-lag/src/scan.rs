@@ -104,12 +104,7 @@ impl ReadableRecordScanner {
 
         // As in a `read_committed` consumer, a producer's batches count as aborted from the first offset
         // of its aborted transaction until its next marker.
-        while let Some(&(first_offset, producer_id)) = self.aborted.first()
-            && first_offset <= last_offset
-        {
-            self.aborted.pop_first();
-            self.aborted_producers.insert(producer_id);
-        }
+        self.start_aborted_transactions(last_offset);
 
         if header.is_control() {
             self.aborted_producers.remove(&header.producer_id.0);
@@ -121,7 +116,9 @@ impl ReadableRecordScanner {
         self.has_gaps |= !has_record_at_every_offset(header) || header.is_transactional();
         let is_aborted =
             header.is_transactional() && self.aborted_producers.contains(&header.producer_id.0);
-        if last_offset < self.start_offset || header.record_count <= 0 || is_aborted {
+        let is_consumed = last_offset < self.start_offset;
+        let is_empty = header.record_count <= 0;
+        if is_consumed || is_empty || is_aborted {
             return;
         }
 
@@ -129,6 +126,16 @@ impl ReadableRecordScanner {
         self.records += u64::try_from(records).unwrap_or(0);
         if records > 0 && self.oldest_timestamp.is_none() {
             self.oldest_timestamp = oldest_timestamp;
+        }
+    }
+
+    /// Marks the producers of the aborted transactions that start at or before `last_offset`.
+    fn start_aborted_transactions(&mut self, last_offset: i64) {
+        while let Some(&(first_offset, producer_id)) = self.aborted.first()
+            && first_offset <= last_offset
+        {
+            self.aborted.pop_first();
+            self.aborted_producers.insert(producer_id);
         }
     }
 

@@ -83,6 +83,13 @@ pub struct Shard<M: StateMachine> {
     high_watermark: Offset,
 }
 
+/// The staged changes that go into the next batch.
+struct NextBatch {
+    count: usize,
+    /// Whether the size limit has been reached.
+    is_full: bool,
+}
+
 impl<M: StateMachine> Shard<M> {
     /// Creates a shard that has not replayed any records.
     pub fn new(state_machine: M) -> Self {
@@ -137,7 +144,7 @@ impl<M: StateMachine> Shard<M> {
     }
 
     fn apply_effects(&mut self, effects: Effects<M>) {
-        self.stage_changes(effects.log_changes, effects.batch_split_points);
+        self.stage_changes(effects.log_changes, &effects.batch_split_points);
 
         for (timer, deadline) in effects.timers {
             self.timers.schedule(timer, deadline);
@@ -153,16 +160,15 @@ impl<M: StateMachine> Shard<M> {
 
     /// Applies an operation's changes and queues them for appending. `split_points` holds the ascending indexes of the
     /// changes with which a new batch may begin.
-    fn stage_changes(&mut self, changes: Vec<LogChange<M::Record>>, split_points: Vec<usize>) {
+    fn stage_changes(&mut self, changes: Vec<LogChange<M::Record>>, split_points: &[usize]) {
         let change_count = changes.len();
-        let mut split_points = split_points.into_iter().chain([change_count]).peekable();
 
         for (index, change) in changes.into_iter().enumerate() {
             let (record, kind) = self.apply_change(change);
 
-            // Skip the split points that precede this change.
-            while split_points.next_if(|point| *point <= index).is_some() {}
-            let allows_split_after = split_points.peek() == Some(&(index + 1));
+            let next_index = index + 1;
+            let allows_split_after =
+                next_index == change_count || split_points.binary_search(&next_index).is_ok();
             self.staged_changes.push_back(StagedChange {
                 record,
                 kind,
@@ -253,8 +259,9 @@ impl<M: StateMachine> Shard<M> {
             return None;
         }
         let kind = self.staged_changes.front()?.kind;
-        let (count, is_full) = self.measure_next_batch(kind);
+        let NextBatch { count, is_full } = self.measure_next_batch(kind);
 
+        // With no batch awaiting its commit, nothing that is staged has a reason to wait.
         if self.log_end <= self.high_watermark {
             self.immediate_append_limit = self.staged_count;
         }
@@ -272,35 +279,40 @@ impl<M: StateMachine> Shard<M> {
         Some(StagedBatch { records, kind })
     }
 
-    /// Returns how many staged changes go into the next batch, whose kind is `kind`, and whether that batch is full.
-    fn measure_next_batch(&self, kind: BatchKind) -> (usize, bool) {
+    /// Measures the next batch, whose changes are of this `kind`. It ends before the first change that cannot share it,
+    /// or else at the last split point within the size limit. Records that must be written atomically and exceed the
+    /// limit by themselves get a batch of their own.
+    fn measure_next_batch(&self, kind: BatchKind) -> NextBatch {
         let mut bytes = 0;
-        let mut count = 0;
+        // `count` is the number of changes before the latest split point.
+        let mut batch = NextBatch {
+            count: 0,
+            is_full: false,
+        };
 
         for (index, staged) in self.staged_changes.iter().enumerate() {
             // A batch holds changes of only one kind, and a transaction marker needs a control batch of its own.
             let is_marker = staged.record.is_none();
             if index > 0 && (staged.kind != kind || is_marker) {
-                count = index;
+                batch.count = index;
                 break;
             }
 
             if let Some(record) = &staged.record {
                 bytes += M::record_bytes(record);
             }
-            // Records that must be written atomically cannot be split, so end the batch before the group of such
-            // records that would exceed the size limit. A group that exceeds the limit by itself gets a batch of its
-            // own.
-            if bytes > BATCH_BYTES_MAX && count > 0 {
+            batch.is_full = bytes > BATCH_BYTES_MAX;
+            let has_split_point = batch.count > 0;
+            if batch.is_full && has_split_point {
                 break;
             }
 
             if staged.allows_split_after {
-                count = index + 1;
+                batch.count = index + 1;
             }
         }
 
-        (count, bytes > BATCH_BYTES_MAX)
+        batch
     }
 
     /// Reports that the last taken batch was appended and the log now ends at `log_end`.

@@ -59,13 +59,16 @@ impl TransactionShardState {
             )),
         };
 
-        let reply = checked.map(|validation| match validation {
-            EndTxnValidation::EndsTransaction => self.prepare_end(now, end, effects),
-            EndTxnValidation::Retry => self.respond_to_retry(end, effects),
-        });
+        let reply = match checked {
+            Ok(EndTxnValidation::EndsTransaction) => Ok(self.prepare_end(now, end, effects)),
+            Ok(EndTxnValidation::Retry) => Ok(self.respond_to_retry(end, effects)),
+            Err(error) => Err(error),
+        };
         effects.reply(ticket, reply);
     }
 
+    /// Starts to end the transaction, and returns the producer ID and epoch for the next one. Changes nothing if the
+    /// epochs are exhausted and the request has no spare producer ID.
     fn prepare_end(
         &mut self,
         now: CurrentTime,
@@ -139,6 +142,7 @@ impl TransactionShardState {
         self.start_end_txn(now, id, entry, TransactionOutcome::Abort, effects);
     }
 
+    /// Stores the `outcome` of a transaction, and then has its markers written. Without partitions, it completes now.
     fn start_end_txn(
         &mut self,
         now: CurrentTime,
@@ -287,26 +291,27 @@ fn check_end_with_epoch_bump(
         return Err(ApiError::new(ErrorCode::InvalidProducerIdMapping, reason));
     }
 
-    let is_current = producer == entry.producer;
-    let is_retry = epoch == entry.last_epoch;
-    match entry.state {
-        State::Ongoing if is_current => Ok(EndTxnValidation::EndsTransaction),
-        // Aborting a transaction that never started is allowed. Clients do so to bump the epoch, which fences their own
-        // requests that may still be in flight.
-        State::Empty | State::CompleteCommit | State::CompleteAbort if is_current => {
-            match outcome {
-                TransactionOutcome::Abort => Ok(EndTxnValidation::EndsTransaction),
-                TransactionOutcome::Commit => Err(invalid_state(entry, outcome)),
-            }
-        }
-        _ if !is_retry => Err(producer_fenced_error(entry, producer)),
-        state => match state.outcome() {
-            Some(ended) if ended == outcome => Ok(EndTxnValidation::Retry),
-            // The transaction timed out and was aborted before the commit arrived. Return PRODUCER_FENCED rather than a
-            // fatal error such as INVALID_TXN_STATE, so that the application can recover.
-            Some(TransactionOutcome::Abort) | None => Err(producer_fenced_error(entry, producer)),
-            Some(TransactionOutcome::Commit) => Err(invalid_state(entry, outcome)),
-        },
+    // The current producer may end its open transaction. It may also abort a transaction that never started. Clients do
+    // so to bump the epoch, which fences their own requests that may still be in flight.
+    if producer == entry.producer && !entry.state.is_prepared() {
+        let may_end = entry.state == State::Ongoing || outcome == TransactionOutcome::Abort;
+        return if may_end {
+            Ok(EndTxnValidation::EndsTransaction)
+        } else {
+            Err(invalid_state(entry, outcome))
+        };
+    }
+
+    // Any other request must be a retry of the last EndTxn.
+    if epoch != entry.last_epoch {
+        return Err(producer_fenced_error(entry, producer));
+    }
+    match entry.state.outcome() {
+        Some(ended) if ended == outcome => Ok(EndTxnValidation::Retry),
+        // The transaction timed out and was aborted before the commit arrived. Return PRODUCER_FENCED rather than a
+        // fatal error such as INVALID_TXN_STATE, so that the application can recover.
+        Some(TransactionOutcome::Abort) | None => Err(producer_fenced_error(entry, producer)),
+        Some(TransactionOutcome::Commit) => Err(invalid_state(entry, outcome)),
     }
 }
 

@@ -208,7 +208,7 @@ impl TransactionShardState {
         // was bumped.
         let needs_tagged_fields =
             self.version >= 1 || entry.bumps_epoch_on_end() || entry.next_id != ProducerId::NONE;
-        let version = i16::from(needs_tagged_fields);
+        let version = if needs_tagged_fields { 1 } else { 0 };
         let record = Record {
             id: TransactionalId::clone(id),
             value: Some(entry.to_record(version)),
@@ -259,14 +259,12 @@ impl TransactionShardState {
         if let Some(times_out_at) = entry.times_out_at()
             && times_out_at <= now.wall
         {
-            self.counters.timeouts += 1;
-            if self.timed_out.len() < MAX_UNREPORTED_TIMEOUTS {
-                self.timed_out.push(TimedOutTransaction {
-                    id: Arc::clone(id),
-                    producer: entry.producer,
-                    timeout_ms: entry.timeout_ms,
-                });
-            }
+            let timed_out = TimedOutTransaction {
+                id: Arc::clone(id),
+                producer: entry.producer,
+                timeout_ms: entry.timeout_ms,
+            };
+            self.report_timeout(timed_out);
             self.fence_producer(now, id, effects);
             return;
         }
@@ -290,6 +288,14 @@ impl TransactionShardState {
             effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), deadline);
         }
         self.schedule_timeout(now, id, effects);
+    }
+
+    /// Counts a transaction that has timed out, and keeps it to be reported unless too many are waiting for that.
+    fn report_timeout(&mut self, transaction: TimedOutTransaction) {
+        self.counters.timeouts += 1;
+        if self.timed_out.len() < MAX_UNREPORTED_TIMEOUTS {
+            self.timed_out.push(transaction);
+        }
     }
 }
 

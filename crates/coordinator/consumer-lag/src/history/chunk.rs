@@ -179,8 +179,8 @@ impl LagHistoryChunk {
         self.put_sample(minute, topic, self.partition_row(partition), measure);
     }
 
-    /// Stores a lag sample. If several samples fall into the same sampling interval (a minute or an hour), the maximum
-    /// is kept.
+    /// Stores a lag sample in `row` of the topic. If several samples fall into the same sampling interval (a minute or
+    /// an hour), the maximum is kept. Does nothing if there is no such row, or `minute` is outside the chunk's period.
     fn put_sample(
         &mut self,
         minute: i64,
@@ -189,12 +189,8 @@ impl LagHistoryChunk {
         measure: LagMeasurement,
     ) {
         let Some(row) = row else { return };
-
-        let row_length = self.kind.samples_per_row();
-        let interval = minute.div_euclid(self.kind.step_minutes());
-        let column = match usize::try_from(interval - self.first_sample_interval()) {
-            Ok(column) if column < row_length => column,
-            _ => return,
+        let Some(column) = self.column_of(minute) else {
+            return;
         };
 
         if !self.topics.contains_key(topic) {
@@ -206,18 +202,19 @@ impl LagHistoryChunk {
             .get_mut(topic)
             .expect("the topic was just inserted");
 
-        let time_lag = measure.time_lag_ms.map(|ms| ms / TIME_LAG_UNIT_MS);
-        let row_end = (row + 1) * row_length;
-        for (levels, value) in [
-            (&mut samples.records, measure.records),
-            (&mut samples.time_lags, time_lag),
-        ] {
-            if levels.len() < row_end {
-                levels.resize(row_end, 0);
-            }
-            let stored = &mut levels[row * row_length + column];
-            *stored = level::quantize(value).max(*stored);
-        }
+        // The rows are stored one after another.
+        let row_length = self.kind.samples_per_row();
+        let row_start = row * row_length;
+        samples.grow_to(row_start + row_length);
+        samples.keep_maximum(row_start + column, measure);
+    }
+
+    /// Returns the position of `minute`'s sample within a row, or `None` if it is outside the chunk's period.
+    fn column_of(&self, minute: i64) -> Option<usize> {
+        let interval = minute.div_euclid(self.kind.step_minutes());
+        let column = usize::try_from(interval - self.first_sample_interval()).ok()?;
+
+        (column < self.kind.samples_per_row()).then_some(column)
     }
 
     /// Merges the samples of another chunk for the same period.
@@ -372,6 +369,23 @@ fn merge_levels(levels: &mut Vec<u16>, other: &[u16]) {
 }
 
 impl TopicSamples {
+    /// Appends empty samples until there are at least `sample_count`.
+    fn grow_to(&mut self, sample_count: usize) {
+        for levels in [&mut self.records, &mut self.time_lags] {
+            if levels.len() < sample_count {
+                levels.resize(sample_count, 0);
+            }
+        }
+    }
+
+    /// Raises the record lag and the time lag of the sample at `index` to those of `measure`.
+    fn keep_maximum(&mut self, index: usize, measure: LagMeasurement) {
+        let time_lag = measure.time_lag_ms.map(|ms| ms / TIME_LAG_UNIT_MS);
+
+        self.records[index] = self.records[index].max(level::quantize(measure.records));
+        self.time_lags[index] = self.time_lags[index].max(level::quantize(time_lag));
+    }
+
     /// Decodes `sample_count` record lags, followed by as many time lags.
     fn decode(bytes: &mut &[u8], sample_count: usize) -> Option<TopicSamples> {
         let mut records = vec![0; 2 * sample_count];

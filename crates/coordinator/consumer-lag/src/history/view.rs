@@ -3,6 +3,7 @@
 use super::{ChunkKind, LagHistoryChunk, MINUTE_MS};
 use crate::trend::LagMeasurement;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 const HOUR_MS: i64 = 60 * MINUTE_MS;
@@ -43,8 +44,7 @@ pub fn build_series(
 
     for chunk in chunks {
         let kind = chunk.kind();
-        let first_step = (now_ms - since_ms).div_euclid(kind.step_ms()) + 1;
-        let last_step = now_ms.div_euclid(kind.step_ms());
+        let requested_steps = steps_since(kind, now_ms, since_ms);
 
         for (row_topic, partition, measures) in chunk.rows() {
             let is_requested = partition.is_none() || topic == Some(row_topic);
@@ -52,14 +52,14 @@ pub fn build_series(
                 continue;
             }
 
-            for (step, measure) in measures {
-                let has_value = measure != LagMeasurement::default();
-                if has_value && (first_step..=last_step).contains(&step) {
-                    let row_series = series
-                        .entry((row_topic, partition))
-                        .or_insert_with(|| SparseSeries::new(kind));
-                    row_series.add_sample(step, measure);
-                }
+            let samples = measures.filter(|(step, measure)| {
+                requested_steps.contains(step) && *measure != LagMeasurement::default()
+            });
+            for (step, measure) in samples {
+                let row_series = series
+                    .entry((row_topic, partition))
+                    .or_insert_with(|| SparseSeries::new(kind));
+                row_series.add_sample(step, measure);
             }
         }
     }
@@ -68,6 +68,14 @@ pub fn build_series(
         .into_iter()
         .filter_map(|(key, sparse)| sparse.fill_gaps(key))
         .collect()
+}
+
+/// Returns the sampling intervals that start within the past `since_ms` milliseconds, counted from the Unix epoch.
+fn steps_since(kind: ChunkKind, now_ms: i64, since_ms: i64) -> RangeInclusive<i64> {
+    let first_step = (now_ms - since_ms).div_euclid(kind.step_ms()) + 1;
+    let last_step = now_ms.div_euclid(kind.step_ms());
+
+    first_step..=last_step
 }
 
 /// Returns the finest kind of chunk that retains `since_ms` of history for a partition, or for a topic's total.
