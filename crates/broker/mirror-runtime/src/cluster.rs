@@ -253,11 +253,7 @@ impl Cluster {
         // Try each broker at most once, in round-robin order of their IDs.
         let mut result = Err("the cluster lists no brokers".into());
         for _ in 0..brokers.len() {
-            let previous = self.refreshed_from.get();
-            let next = brokers.iter().copied().find(|node| *node > previous);
-            let node = next.unwrap_or(brokers[0]);
-            self.refreshed_from.set(node);
-
+            let node = self.next_refresh_node(&brokers);
             result = self
                 .client
                 .refresh_from_broker(node, topics)
@@ -271,6 +267,16 @@ impl Cluster {
         // The address may lead to another cluster by now.
         self.check_id()?;
         result
+    }
+
+    /// Returns the first of `brokers`, which is sorted and not empty, after the one that this returned last.
+    fn next_refresh_node(&self, brokers: &[i32]) -> i32 {
+        let previous = self.refreshed_from.get();
+        let next = brokers.iter().copied().find(|node| *node > previous);
+        let node = next.unwrap_or(brokers[0]);
+
+        self.refreshed_from.set(node);
+        node
     }
 
     /// Returns a connection to the broker that returned the current metadata, and so knows all its topics.

@@ -223,6 +223,7 @@ impl MirrorTask {
         })
     }
 
+    /// Runs cycles and publishes their progress until the mirror is finished. A change to it ends a pause early.
     async fn run(mut self) {
         // Publish the stored progress first, because the source may take long to time out.
         if !self.mirror.state.is_finished() {
@@ -419,20 +420,26 @@ impl MirrorTask {
         self.sync_topics(&source, image, are_configs_due, &mut sample)
             .await?;
 
-        // A paused mirror still serves its records, so revocations must reach them.
-        let are_paused_acls_due =
-            state == MirrorState::Paused && Instant::now() >= self.configs_due_at;
-        if are_paused_acls_due {
-            self.sync_acls(&source, &mut Vec::new()).await;
-        }
         if are_configs_due {
             self.sync_settings(&source).await;
-        }
-        if are_configs_due || are_paused_acls_due {
-            self.configs_due_at =
-                Instant::now() + self.config.sync_interval * CONFIG_SYNC_INTERVALS;
+            self.schedule_config_sync();
+        } else if state == MirrorState::Paused && Instant::now() >= self.configs_due_at {
+            // A paused mirror still serves its records, so revocations must reach them.
+            let mut no_topic_changes = Vec::new();
+            self.sync_acls(&source, &mut no_topic_changes).await;
+            self.schedule_config_sync();
         }
 
+        self.repeat_config_messages();
+        Ok(sample)
+    }
+
+    fn schedule_config_sync(&mut self) {
+        self.configs_due_at = Instant::now() + self.config.sync_interval * CONFIG_SYNC_INTERVALS;
+    }
+
+    /// Adds the messages from the last copy of the ACLs and settings, which may have been in an earlier cycle.
+    fn repeat_config_messages(&mut self) {
         self.messages
             .problems
             .extend_from_slice(&self.acls.problems);
@@ -441,7 +448,6 @@ impl MirrorTask {
             .extend_from_slice(&self.settings.problems);
         self.messages.notes.extend_from_slice(&self.acls.notes);
         self.messages.notes.extend_from_slice(&self.settings.notes);
-        Ok(sample)
     }
 
     /// Returns the connection to the source, and opens it first if there is none.
@@ -567,14 +573,9 @@ impl MirrorTask {
         image: &MetadataImage,
         has_synced_groups: bool,
     ) -> Result<(), MirrorError> {
-        // A topic becomes writable only after its groups' offsets are committed, because applications start from them.
-        let stopping_blockers = if !self.has_stopping_topics() {
-            Vec::new()
-        } else if has_synced_groups {
-            self.release_topics(image).await?
-        } else {
-            self.messages.problems.clone()
-        };
+        let stopping_blockers = self
+            .release_stopping_topics(image, has_synced_groups)
+            .await?;
 
         let blockers = match self.mirror.state {
             MirrorState::Promoting => {
@@ -592,11 +593,34 @@ impl MirrorTask {
                 return Ok(());
             }
         };
-        if !blockers.is_empty() {
+
+        if blockers.is_empty() {
+            self.enter_next_state().await
+        } else {
             self.messages.waiting_for = blockers;
-            return Ok(());
+            Ok(())
+        }
+    }
+
+    /// Makes the stopping topics writable that are ready, and returns what the others are waiting for.
+    async fn release_stopping_topics(
+        &self,
+        image: &MetadataImage,
+        has_synced_groups: bool,
+    ) -> Result<Vec<String>, MirrorError> {
+        if !self.has_stopping_topics() {
+            return Ok(Vec::new());
+        }
+        // A topic becomes writable only after its groups' offsets are committed, because applications start from them.
+        if !has_synced_groups {
+            return Ok(self.messages.problems.clone());
         }
 
+        self.release_topics(image).await
+    }
+
+    /// Asks the controller to advance the cutover, and waits briefly until the metadata shows that.
+    async fn enter_next_state(&mut self) -> Result<(), MirrorError> {
         // Store where each partition ends before the state advances, so that a new coordinator uses the same offsets.
         if self.mirror.state != MirrorState::Stopping {
             self.core.plan_cutover(&self.mirror);
@@ -681,17 +705,7 @@ impl MirrorTask {
             return;
         }
 
-        let read_only = image
-            .mirrored_topics(&self.mirror.name)
-            .map(|(topic, _)| &**topic.name())
-            .collect();
-        let mut progress = self.core.progress(now, &self.mirror, &read_only);
-        // The operator revokes access at the source on seeing a fence, so report only one that has been stored.
-        if let Some((stored, _)) = &self.last_stored {
-            progress.acl_fence = stored.acl_fence.clone().into();
-        }
-        progress.has_synced_topics =
-            self.source.is_some() && !self.topics.has_changed && !self.topics.awaits_schemas;
+        let mut progress = self.current_progress(now, &image);
         self.move_messages_to(&mut progress);
         self.log_new_problems(&progress.problems);
 
@@ -708,6 +722,23 @@ impl MirrorTask {
             .progress
             .lock()
             .insert(self.mirror.id, published);
+    }
+
+    /// Returns the progress of the topics and partitions, without the messages of this cycle.
+    fn current_progress(&self, now: i64, image: &MetadataImage) -> MirrorProgress<'static> {
+        let read_only = image
+            .mirrored_topics(&self.mirror.name)
+            .map(|(topic, _)| &**topic.name())
+            .collect();
+        let mut progress = self.core.progress(now, &self.mirror, &read_only);
+
+        // The operator revokes access at the source on seeing a fence, so report only one that has been stored.
+        if let Some((stored, _)) = &self.last_stored {
+            progress.acl_fence = stored.acl_fence.clone().into();
+        }
+        progress.has_synced_topics =
+            self.source.is_some() && !self.topics.has_changed && !self.topics.awaits_schemas;
+        progress
     }
 
     /// Moves the messages of this cycle into `progress`.

@@ -18,7 +18,9 @@ use node_context::NodeContext;
 use protocol::messages::alter_mirror_topics_request::{
     AlterMirrorTopicsRequest, MirrorPartitionEpoch, MirrorTopicChange,
 };
-use protocol::messages::sync_mirror_replicas_request::SyncMirrorReplicasRequest;
+use protocol::messages::sync_mirror_replicas_request::{
+    MirrorReplicaDirective, SyncMirrorReplicasRequest,
+};
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
 use protocol::mirror::MirrorTopicAction;
 use std::collections::BTreeMap;
@@ -151,12 +153,9 @@ impl LocalMirror {
 
                 let key = (topic.id(), index);
                 let epoch = registration.leader_epoch;
-                let leader = match previous_leaders.remove(&key) {
-                    Some(leader)
-                        if leader.epoch == epoch && Arc::ptr_eq(&leader.partition, &partition) =>
-                    {
-                        leader
-                    }
+                let previous = previous_leaders.remove(&key);
+                let leader = match previous {
+                    Some(leader) if leader.is_for(&partition, epoch) => leader,
                     previous => Rc::new(MirrorLeader::new(
                         partition,
                         epoch,
@@ -164,6 +163,7 @@ impl LocalMirror {
                         previous.as_deref(),
                     )),
                 };
+
                 leader.set_mirror_state(definition.state_of(topic.name()));
                 self.leaders.borrow_mut().insert(key, leader);
             }
@@ -189,18 +189,7 @@ impl LocalMirror {
     ) -> Vec<MirrorLeaderStatus<'static>> {
         let mut led = Vec::new();
         for directive in &request.replicas {
-            // In a cutover, the offset is above records that may be aborted, so compaction keeps its earlier limit.
-            if directive.cutover.is_none()
-                && let Some(partition) = manager
-                    .replicas
-                    .partitions
-                    .get(directive.topic_id, directive.partition_index)
-            {
-                partition.set_rollback_offset(
-                    Offset(directive.rollback_offset),
-                    directive.has_transactions,
-                );
-            }
+            apply_rollback_offset(manager, directive);
 
             let key = (directive.topic_id, directive.partition_index);
             if let Some(leader) = self.leaders.borrow().get(&key) {
@@ -274,6 +263,22 @@ impl LocalMirror {
             }
         }
         topics.into_values().collect()
+    }
+}
+
+/// Tells the local replica of a partition, if there is one, from which offset a failover may roll it back.
+fn apply_rollback_offset(manager: &MirrorManager, directive: &MirrorReplicaDirective) {
+    // In a cutover, the offset is above records that may be aborted, so compaction keeps its earlier limit.
+    if directive.cutover.is_some() {
+        return;
+    }
+
+    let partitions = &manager.replicas.partitions;
+    if let Some(partition) = partitions.get(directive.topic_id, directive.partition_index) {
+        partition.set_rollback_offset(
+            Offset(directive.rollback_offset),
+            directive.has_transactions,
+        );
     }
 }
 

@@ -71,6 +71,7 @@ impl SchemaLog {
         read
     }
 
+    /// Applies the committed records from the current position until it reaches `end`.
     async fn read_until(&mut self, client: &Client, end: i64) -> Result<(), Error> {
         let options = ConsumerOptions {
             isolation: Isolation::ReadCommitted,
@@ -98,6 +99,7 @@ impl SchemaLog {
         Ok(())
     }
 
+    /// Applies fetched records and advances the position. Fails once more than `MAX_TOPIC_BYTES` have been read.
     fn apply(&mut self, records: &PartitionRecords) -> Result<(), Error> {
         records.for_each(&mut |record| {
             let Some(key) = record.key else {

@@ -88,6 +88,7 @@ pub(crate) fn unknown_mirror() -> ApiError {
     ApiError::new(ErrorCode::ResourceNotFound, "the mirror does not exist")
 }
 
+/// Handles one VerifyMirror request: compares the checksums of its ranges, or runs the quick checks if it has none.
 async fn handle(
     manager: &Arc<MirrorManager>,
     access: &LocalAccess,
@@ -191,19 +192,12 @@ impl Verification {
         }
     }
 
+    /// Reads the source's state for the topics in `selection`, or for the whole mirror if that is empty.
     async fn read_source(&self, selection: &BTreeSet<String>) -> Result<SourceState, MirrorError> {
         let errors = self.source.refresh(None).await?;
         let metadata = self.source.client.metadata();
 
-        let mut names = self.topics_of_mirror();
-        if let Some(unknown) = selection.difference(&names).next() {
-            let mirror = &self.mirror.name;
-            return Err(format!("mirror {mirror} does not copy a topic named {unknown}").into());
-        }
-        if !selection.is_empty() {
-            names.clone_from(selection);
-        }
-
+        let names = self.select_topics(selection)?;
         for (name, code) in errors {
             let is_new = selection.is_empty() && self.config.topics.matches(&name);
             if is_new || names.contains(&name) {
@@ -217,7 +211,8 @@ impl Verification {
         for topic in names.iter().filter_map(|name| metadata.topics.get(name)) {
             topics.insert(topic.name.clone(), source_topic(topic, None));
         }
-        read_source_configs(&self.source, &mut topics, true).await?;
+        let rereads_all = true;
+        read_source_configs(&self.source, &mut topics, rereads_all).await?;
 
         // Groups go first, so that their offsets are not past the ends, and schemas last, so that they cover the ends.
         let groups = self.read_source_groups(&topics).await;
@@ -234,6 +229,21 @@ impl Verification {
             acls,
             schemas,
         })
+    }
+
+    /// Returns the topics to verify. Fails if `selection` names one that the mirror does not copy.
+    fn select_topics(&self, selection: &BTreeSet<String>) -> Result<BTreeSet<String>, MirrorError> {
+        let names = self.topics_of_mirror();
+        if let Some(unknown) = selection.difference(&names).next() {
+            let mirror = &self.mirror.name;
+            return Err(format!("mirror {mirror} does not copy a topic named {unknown}").into());
+        }
+
+        if selection.is_empty() {
+            Ok(names)
+        } else {
+            Ok(selection.clone())
+        }
     }
 
     /// Returns the topics that the mirror copies, has copied or should copy.
@@ -268,6 +278,7 @@ impl Verification {
         Ok(log)
     }
 
+    /// Reads this cluster once, and runs all quick checks against the `source` state.
     async fn compare(
         &self,
         source: &SourceState,
@@ -416,6 +427,7 @@ impl Verification {
         }
     }
 
+    /// Compares the schema registries of both clusters, or reports why one cannot be read.
     async fn check_schemas(
         &self,
         source: &SourceState,
@@ -450,6 +462,19 @@ impl Verification {
             return report.add(MirrorCheck::Schemas, SCHEMAS_TOPIC, severity, message);
         }
 
+        self.check_subjects(source, source_log, local, is_copied, report);
+    }
+
+    /// Compares the subjects that the verified topics may use. Unless the mirror copies the registry (`is_copied`), a
+    /// subject that belongs to no topic is expected to differ, and is reported only for a conflict.
+    fn check_subjects(
+        &self,
+        source: &SourceState,
+        source_log: &SchemaLog,
+        local: &SchemaLog,
+        is_copied: bool,
+        report: &mut Report,
+    ) {
         // A subject that is not named after a topic can be used by any.
         let source_metadata = self.source.client.metadata();
         let is_shared = |subject: &str| !source_metadata.topics.contains_key(topic_of(subject));

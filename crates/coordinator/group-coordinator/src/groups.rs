@@ -49,19 +49,17 @@ impl GroupShardState {
         topics: &[Uuid],
         effects: &mut Effects<GroupShardState>,
     ) {
-        let mut changes = MetadataChanges {
-            topics: BTreeSet::new(),
+        let streams_configs = streams::StreamsGroupConfigs::from_metadata(&image, &self.settings);
+        let changes = MetadataChanges {
+            topics: topic_names(topics, [&self.image, &image]),
             racks_changed: !broker_racks(&self.image).eq(broker_racks(&image)),
-            streams_configs_changed: false,
+            streams_configs_changed: streams_configs != self.streams_configs,
         };
+
         let mut deleted_topics = Vec::new();
         for topic_id in topics {
             let old_topic = self.image.topics().by_id(*topic_id);
             let new_topic = image.topics().by_id(*topic_id);
-            for topic in [old_topic, new_topic].into_iter().flatten() {
-                changes.topics.insert(topic.name().to_string());
-            }
-
             match (old_topic, new_topic) {
                 (Some(deleted), None) => {
                     deleted_topics.push((*topic_id, Arc::clone(deleted.name())))
@@ -75,9 +73,6 @@ impl GroupShardState {
                 (Some(_), Some(_)) | (None, None) => {}
             }
         }
-
-        let streams_configs = streams::StreamsGroupConfigs::from_metadata(&image, &self.settings);
-        changes.streams_configs_changed = streams_configs != self.streams_configs;
 
         self.streams_configs = streams_configs;
         self.config_overrides = GroupConfigOverrides::from_image(&image, self.settings.node_id);
@@ -209,6 +204,16 @@ impl GroupShardState {
                 .insert(Arc::from(id), Group::Classic(ClassicGroup::new_simple()));
         }
     }
+}
+
+/// Returns the names that the topics with these IDs have in any of the `images`.
+fn topic_names(ids: &[Uuid], images: [&MetadataImage; 2]) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for image in images {
+        let topics = ids.iter().filter_map(|id| image.topics().by_id(*id));
+        names.extend(topics.map(|topic| topic.name().to_string()));
+    }
+    names
 }
 
 /// What a metadata update changed.

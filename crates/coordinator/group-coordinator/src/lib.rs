@@ -27,7 +27,7 @@ mod text;
 
 pub use group_id::GroupId;
 pub use groups::classic::ClassicGroup;
-pub use groups::consumer::regex::compile_anchored;
+pub use groups::consumer::regex::{Re2SyntaxError, RegexError, compile_anchored};
 pub use groups::consumer::{ConsumerGroup, TopicAuthorizer};
 pub use groups::stats::GroupCounts;
 pub use groups::{EventCounters, Group, GroupShardState, Reply, RequestContext, Timer};

@@ -166,20 +166,11 @@ impl RebalanceHistories {
             description.shrink_to_fit();
         }
 
-        let history = self.groups.entry(GroupId::clone(group)).or_default();
-        if history.in_progress_mut().is_none() {
-            if history.rebalances.len() == MAX_REBALANCES {
-                self.bytes -= history.evict_oldest(&mut self.groups_by_sequence);
-            }
-
-            history
-                .rebalances
-                .push_back(Rebalance::start(now, self.next_sequence));
-            self.groups_by_sequence
-                .insert(self.next_sequence, GroupId::clone(group));
-            self.next_sequence += 1;
-            self.bytes += REBALANCE_BYTES;
-        }
+        self.ensure_rebalance_in_progress(group, now);
+        let history = self
+            .groups
+            .get_mut(group)
+            .expect("the group has a rebalance in progress");
 
         if let Some(last) = history.rebalances.back_mut() {
             if last.events.len() < EVENTS_MAX {
@@ -194,6 +185,26 @@ impl RebalanceHistories {
         }
 
         self.evict_to_limit();
+    }
+
+    /// Starts a rebalance entry unless one is in progress. It replaces the oldest one if the group's history is full.
+    fn ensure_rebalance_in_progress(&mut self, group: &GroupId, now: CurrentTime) {
+        let history = self.groups.entry(GroupId::clone(group)).or_default();
+        if history.in_progress_mut().is_some() {
+            return;
+        }
+
+        if history.rebalances.len() == MAX_REBALANCES {
+            self.bytes -= history.evict_oldest(&mut self.groups_by_sequence);
+        }
+
+        history
+            .rebalances
+            .push_back(Rebalance::start(now, self.next_sequence));
+        self.groups_by_sequence
+            .insert(self.next_sequence, GroupId::clone(group));
+        self.next_sequence += 1;
+        self.bytes += REBALANCE_BYTES;
     }
 
     /// Records an event that needs no rebalance. An example is a static member that returns and fences the previous

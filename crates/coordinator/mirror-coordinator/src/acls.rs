@@ -98,20 +98,10 @@ impl AclPlanner<'_> {
         self.release_promoted(copied);
 
         let mut create: BTreeSet<Acl> = wanted.difference(self.local).cloned().collect();
-        for acl in &copied.acls {
-            if at_source.contains(acl) || wanted.contains(acl) {
-                continue;
-            }
-
-            // The source no longer has this ACL, but access to a frozen topic must not change. If the ACL also covers
-            // topics that follow the source, replace it with one literal ACL for each frozen topic.
-            if !self.local.contains(acl) || !self.is_frozen(acl, &moved) {
-                plan.delete.push(acl.clone());
-            } else if self.covers(acl, TopicRole::Following) {
-                let replacements = self.split(acl, TopicRole::is_frozen);
-                create.extend(replacements.filter(|literal| !self.local.contains(literal)));
-                plan.delete_after_creation.push(acl.clone());
-            }
+        let is_outdated = |acl: &&Acl| !at_source.contains(*acl) && !wanted.contains(*acl);
+        for acl in copied.acls.iter().filter(is_outdated) {
+            let replacements = self.plan_deletion(acl, &moved, &mut plan);
+            create.extend(replacements);
         }
 
         copied.acls.extend(create.iter().cloned());
@@ -123,6 +113,32 @@ impl AclPlanner<'_> {
         self.record_revocations(&plan, copied);
         copied.unselected_denials = self.unselected_denials(at_source);
         plan
+    }
+
+    /// Plans the deletion of a copy that the source no longer has, and returns the ACLs to create in its place.
+    ///
+    /// Access to a frozen topic must not change, so an ACL that covers one stays. If that ACL also covers topics that
+    /// follow the source, it is replaced with one literal ACL for each frozen topic.
+    fn plan_deletion(
+        &self,
+        acl: &Acl,
+        moved: &MovedPrincipals<'_>,
+        plan: &mut AclPlan,
+    ) -> Vec<Acl> {
+        let protects_frozen_topic = self.local.contains(acl) && self.is_frozen(acl, moved);
+        if !protects_frozen_topic {
+            plan.delete.push(acl.clone());
+            return Vec::new();
+        }
+        if !self.covers(acl, TopicRole::Following) {
+            return Vec::new();
+        }
+
+        plan.delete_after_creation.push(acl.clone());
+        let replacements = self.split(acl, TopicRole::is_frozen);
+        replacements
+            .filter(|literal| !self.local.contains(literal))
+            .collect()
     }
 
     /// Returns the copied ACLs that allow access to one topic, if a topic that is not mirrored now has that name.
@@ -246,18 +262,10 @@ impl AclPlanner<'_> {
 
     /// Remembers the changes in `plan` that take access away, and forgets the old ones.
     fn record_revocations(&self, plan: &AclPlan, copied: &mut CopiedState) {
-        let deleted = plan.delete.iter().chain(&plan.delete_after_creation);
-        let grants =
-            deleted.filter(|acl| acl.permission == Permission::Allow && self.local.contains(acl));
-
-        // A denial takes nothing away if the source had it before the mirror began to copy its resource.
-        let is_first_copy = !copied.has_compared_acls;
+        let revoked = self.revoking_changes(plan, copied);
         copied.has_compared_acls = true;
-        let is_new = |acl: &Acl| !is_first_copy && !copied.unselected_denials.contains(acl);
-        let created = plan.create.iter();
-        let denials = created.filter(|acl| acl.permission == Permission::Deny && is_new(acl));
 
-        for acl in grants.chain(denials).map(StoredAcl::new) {
+        for acl in revoked {
             if !copied.revocations.iter().any(|known| known.acl == acl) {
                 let time = self.now;
                 copied.revocations.push(Revocation { time, acl });
@@ -269,6 +277,21 @@ impl AclPlanner<'_> {
         copied
             .revocations
             .retain(|revocation| self.now - revocation.time < RECENT_REVOCATION_MS);
+    }
+
+    /// Returns the ACLs in `plan` whose change takes access away: deleted grants, and then new denials.
+    fn revoking_changes(&self, plan: &AclPlan, copied: &CopiedState) -> Vec<StoredAcl> {
+        let deleted = plan.delete.iter().chain(&plan.delete_after_creation);
+        let grants =
+            deleted.filter(|acl| acl.permission == Permission::Allow && self.local.contains(acl));
+
+        // A denial takes nothing away if the source had it before the mirror began to copy its resource.
+        let denials = plan.create.iter().filter(|acl| {
+            let is_new = copied.has_compared_acls && !copied.unselected_denials.contains(*acl);
+            acl.permission == Permission::Deny && is_new
+        });
+
+        grants.chain(denials).map(StoredAcl::new).collect()
     }
 
     fn unselected_denials(&self, at_source: &BTreeSet<Acl>) -> BTreeSet<Acl> {

@@ -79,26 +79,42 @@ pub(crate) fn find_cut(
     let producers = ProducerHistory::of_all(partitions, timeline);
     let mut included: Vec<Vec<Unit<'_>>> = producers.iter().map(ProducerHistory::units).collect();
 
-    // Excluding a unit removes its markers, and with them later records that other units need.
-    let mut has_changed = true;
-    while has_changed {
-        has_changed = false;
-
-        for units in &mut included {
-            // Units are oldest first. Excluding one also excludes the producer's later transactions.
-            let complete = units
-                .iter()
-                .take_while(|unit| is_complete(unit, &cut))
-                .count();
-
-            for unit in units.drain(complete..) {
-                exclude(&unit, &mut cut)?;
-                has_changed = true;
-            }
+    // Excluding a unit removes its markers, and with them later records that other units need. Each pass only lowers
+    // the cut and removes units, so the passes end, with every remaining unit complete.
+    loop {
+        let excluded_count = exclude_incomplete_units(&mut included, &mut cut)?;
+        if excluded_count == 0 {
+            break;
         }
     }
 
-    // An included transaction may have a marker beyond the cut. The cutover must then commit it again.
+    add_lost_commits(&included, &mut cut);
+    Ok(cut)
+}
+
+/// Removes each producer's first incomplete unit and all its later ones from `included`, which lists them oldest first.
+/// Lowers the cut below their markers, and returns their number.
+fn exclude_incomplete_units(
+    included: &mut [Vec<Unit<'_>>],
+    cut: &mut [PartitionCut],
+) -> Result<usize, Undecided> {
+    let mut excluded_count = 0;
+
+    for units in included {
+        let complete_count = units
+            .iter()
+            .take_while(|unit| is_complete(unit, cut))
+            .count();
+        for unit in units.drain(complete_count..) {
+            exclude(&unit, cut)?;
+            excluded_count += 1;
+        }
+    }
+    Ok(excluded_count)
+}
+
+/// Records the included fragments whose marker is beyond the cut. The cutover must commit them again.
+fn add_lost_commits(included: &[Vec<Unit<'_>>], cut: &mut [PartitionCut]) {
     for fragment in included.iter().flatten().flat_map(|unit| &unit.fragments) {
         let partition = &mut cut[fragment.partition];
         let loses_marker = fragment.offsets.marker_offset >= partition.offset;
@@ -107,8 +123,6 @@ pub(crate) fn find_cut(
             partition.commits.push(fragment.offsets.first_offset);
         }
     }
-
-    Ok(cut)
 }
 
 /// Returns whether a unit has committed, and all its records are below the cut.

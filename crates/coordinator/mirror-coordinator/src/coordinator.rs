@@ -24,6 +24,8 @@ use source_activity::SourceActivity;
 use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
 
+pub use cutover::LeaderNotReady;
+
 /// The leaders' reports, by topic ID and partition index.
 type LeaderReports = BTreeMap<(u128, i32), MirrorLeaderStatus<'static>>;
 
@@ -272,21 +274,7 @@ impl MirrorCoordinator {
         self.activity.record(previous.as_ref(), &sample);
         self.sample_interval_ms = previous.map_or(0, |previous| sample.time - previous.time);
 
-        for (name, sampled) in &sample.partitions {
-            let Some(partition) = self.stored.partitions.get_mut(name) else {
-                continue;
-            };
-            let Some(end) = sampled.end() else { continue };
-
-            partition.source_start = sampled.start;
-            partition.source_end = Some(end);
-            // Keep an older target that is still unreached. A partition with a steady lag would never reach a
-            // target that moves with each sample.
-            self.lag_targets
-                .entry(name.clone())
-                .or_insert((sample.time, end));
-        }
-
+        self.record_source_offsets(&sample);
         self.stored.source_contact_time = Some(sample.time);
         self.stored.missing_input_note = None;
         self.set_source_groups(&sample);
@@ -303,6 +291,24 @@ impl MirrorCoordinator {
         }
 
         self.latest = Some(sample);
+    }
+
+    /// Stores the sampled start and end offset of each partition that was available.
+    fn record_source_offsets(&mut self, sample: &SourceSample) {
+        for (name, sampled) in &sample.partitions {
+            let Some(partition) = self.stored.partitions.get_mut(name) else {
+                continue;
+            };
+            let Some(end) = sampled.end() else { continue };
+
+            partition.source_start = sampled.start;
+            partition.source_end = Some(end);
+            // Keep an older target that is still unreached. A partition with a steady lag would never reach a
+            // target that moves with each sample.
+            self.lag_targets
+                .entry(name.clone())
+                .or_insert((sample.time, end));
+        }
     }
 
     /// Completes a sample with the last known offsets of the groups that it lacks.
@@ -322,6 +328,7 @@ impl MirrorCoordinator {
         }
     }
 
+    /// Replaces the stored groups with those of `sample`, except for their offsets in departing topics.
     fn set_source_groups(&mut self, sample: &SourceSample) {
         self.record_moved_groups();
         let before = std::mem::replace(&mut self.stored.groups, sample.groups.clone());
@@ -337,7 +344,9 @@ impl MirrorCoordinator {
 
             match self.stored.groups.get_mut(&id) {
                 Some(sampled) => sampled.offsets.append(&mut group.offsets),
-                None => drop(self.stored.groups.insert(id, group)),
+                None => {
+                    self.stored.groups.insert(id, group);
+                }
             }
         }
 
@@ -364,6 +373,7 @@ impl MirrorCoordinator {
             .map(move |(name, partition)| self.directive(mirror, name, partition, has_transactions))
     }
 
+    /// Returns what the replicas of a partition must know: its rollback offset, and its cutover once it is stopping.
     fn directive(
         &self,
         mirror: &Mirror,
@@ -466,55 +476,72 @@ impl MirrorCoordinator {
         self.has_new_transactional_records = false;
         let mut has_lost_recovery_point = false;
 
-        for (name, partition) in &mut self.stored.partitions {
+        // The partitions are taken out so that the rest of the state can change while they are updated.
+        let mut partitions = std::mem::take(&mut self.stored.partitions);
+        for (name, partition) in &mut partitions {
             let (_, index) = name;
             let Some(leader) = reports.remove(&(partition.topic_id, *index)) else {
                 continue;
             };
 
-            let sampled_end = end_in_sample(self.latest.as_ref(), name);
-            // Without a current sample, the source may have deleted the missing records too.
-            if let Some(source_start) = partition.source_start
-                && sampled_end.is_some()
-                && state != MirrorState::Stopping
-            {
-                partition.missing_oldest = (leader.log_start_offset - source_start).max(0);
-            }
+            // These two compare the report with the partition's state before it.
+            self.update_lag(state, name, partition, &leader);
+            self.observe_transactions(name, partition, &leader);
 
-            let lag_target = self.lag_targets.get(name).copied();
-            if let Some(time) =
-                reached_sample_time(state, partition, &leader, [sampled_end, lag_target])
-            {
-                partition.caught_up_time = Some(time);
-                self.lag_targets.remove(name);
-            }
-
-            let has_grown = leader.mirrored_end_offset > partition.mirrored_end;
-            self.has_new_transactional_records |= has_grown && partition.can_roll_back(name);
-
-            if leader.has_transactions && !partition.has_transactions {
-                self.first_transaction_time = self.stored.source_contact_time;
-            }
-
-            let mut lowest_end = leader.log_end_offset.max(leader.mirrored_end_offset);
-            if let Some(offset) = apply_report(partition, &leader) {
-                lowest_end = lowest_end.min(offset);
+            let truncation = apply_report(partition, &leader);
+            if let Some(offset) = truncation {
                 self.stored.truncations.insert(name.clone(), offset);
                 // The pending samples may cover records that the truncation has removed.
                 self.pending.clear();
             }
 
-            if let Some(point) = &partition.recovery
-                && lowest_end < point.offset
-                && partition.can_roll_back(name)
-            {
-                has_lost_recovery_point = true;
-            }
-
+            has_lost_recovery_point |= partition.can_roll_back(name)
+                && is_below_recovery_point(partition, &leader, truncation);
             self.leaders.insert(name.clone(), leader);
         }
+        self.stored.partitions = partitions;
 
         has_lost_recovery_point
+    }
+
+    /// Updates how many of the source's oldest records a partition lacks, and when it was last caught up.
+    fn update_lag(
+        &mut self,
+        state: MirrorState,
+        name: &PartitionName,
+        partition: &mut StoredPartition,
+        leader: &MirrorLeaderStatus<'_>,
+    ) {
+        let sampled_end = end_in_sample(self.latest.as_ref(), name);
+        // Without a current sample, the source may have deleted the missing records too.
+        if let Some(source_start) = partition.source_start
+            && sampled_end.is_some()
+            && state != MirrorState::Stopping
+        {
+            partition.missing_oldest = (leader.log_start_offset - source_start).max(0);
+        }
+
+        let lag_target = self.lag_targets.get(name).copied();
+        if let Some(time) = reached_sample_time(state, partition, leader, [sampled_end, lag_target])
+        {
+            partition.caught_up_time = Some(time);
+            self.lag_targets.remove(name);
+        }
+    }
+
+    /// Records whether a report shows new records that can roll back, or the partition's first transaction.
+    fn observe_transactions(
+        &mut self,
+        name: &PartitionName,
+        partition: &StoredPartition,
+        leader: &MirrorLeaderStatus<'_>,
+    ) {
+        let has_grown = leader.mirrored_end_offset > partition.mirrored_end;
+        self.has_new_transactional_records |= has_grown && partition.can_roll_back(name);
+
+        if leader.has_transactions && !partition.has_transactions {
+            self.first_transaction_time = self.stored.source_contact_time;
+        }
     }
 
     /// Takes the reports of the departed partitions out of `reports` and applies them.
@@ -531,6 +558,20 @@ impl MirrorCoordinator {
             self.leaders.insert(name.clone(), leader);
         }
     }
+}
+
+/// Returns whether a partition ends below its recovery point, or has had a `truncation` to an offset below it.
+fn is_below_recovery_point(
+    partition: &StoredPartition,
+    leader: &MirrorLeaderStatus<'_>,
+    truncation: Option<i64>,
+) -> bool {
+    let Some(point) = &partition.recovery else {
+        return false;
+    };
+
+    let end = leader.log_end_offset.max(leader.mirrored_end_offset);
+    end < point.offset || truncation.is_some_and(|offset| offset < point.offset)
 }
 
 /// Returns the time of the first of `targets` that a partition has reached, if its records are verified. Each target is

@@ -21,7 +21,7 @@ mod transaction_tracker;
 mod verification;
 
 pub use acls::{AclPlan, AclPlanner, TopicRole, TopicRoles, acl_covers, local_acls};
-pub use coordinator::MirrorCoordinator;
+pub use coordinator::{LeaderNotReady, MirrorCoordinator};
 pub use offset_origins::{GroupCommit, LocalOffset, LocalOffsets, OffsetOrigin};
 pub use offsets::{GroupOffset, GroupOffsets, Groups, PartitionName};
 pub use origins::{CopiedState, OtherMirrors};

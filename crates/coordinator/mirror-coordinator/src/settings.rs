@@ -18,6 +18,25 @@ pub struct SettingsPlan {
     pub notes: Vec<String>,
 }
 
+impl SettingsPlan {
+    /// Adds a change from the `local` value to the `wanted` one, and returns the record of that copy.
+    fn add_change(
+        &mut self,
+        (owner, name): &SettingKey,
+        local: Option<&String>,
+        wanted: Option<&String>,
+    ) -> CopiedSetting {
+        let changes = self.changes.entry(owner.clone()).or_default();
+        changes.insert(name.clone(), wanted.cloned());
+
+        CopiedSetting {
+            // The record is stored before the change is applied, so either value may be found here later.
+            values: local.into_iter().chain(wanted).cloned().collect(),
+            was_seen: false,
+        }
+    }
+}
+
 /// The state of this cluster that a [`SettingsPlan`] depends on.
 pub struct SettingsPlanner<'a> {
     /// The group configs and quotas of this cluster.
@@ -50,7 +69,8 @@ impl SettingsPlanner<'_> {
         plan
     }
 
-    /// Adds the change of one value to `plan`, and returns its new record.
+    /// Adds the change of one value to `plan`. `wanted` is the source's value, and `record` says what the mirror has
+    /// copied so far. Returns the new record, or `None` if the value is not a copy.
     fn plan_setting(
         &self,
         key: &SettingKey,
@@ -61,38 +81,34 @@ impl SettingsPlanner<'_> {
         let (owner, name) = key;
         let local = self.local.get(key);
 
-        if let Some(local) = local {
-            if !self.is_copy(key, local, wanted, record.as_ref()) {
-                if let Some(wanted) = wanted
-                    && wanted != local
-                {
-                    plan.notes.push(format!(
+        let Some(local) = local else {
+            let was_removed_by_operator = record.as_ref().is_some_and(|record| record.was_seen);
+            return match wanted {
+                None => None,
+                Some(_) if was_removed_by_operator => record,
+                Some(_) => Some(plan.add_change(key, None, wanted)),
+            };
+        };
+
+        if !self.is_copy(key, local, wanted, record.as_ref()) {
+            if let Some(wanted) = wanted
+                && wanted != local
+            {
+                plan.notes.push(format!(
                         "{owner} keeps {name}={local}, which this mirror has not set. The source has {wanted}"
                     ));
-                }
-                return None;
             }
-
-            if Some(local) == wanted || !(self.follows)(owner, name) {
-                return Some(CopiedSetting {
-                    values: [local.clone()].into(),
-                    was_seen: true,
-                });
-            }
-        } else if wanted.is_none() {
             return None;
-        } else if record.as_ref().is_some_and(|record| record.was_seen) {
-            // An operator has removed the copy.
-            return record;
         }
 
-        let changes = plan.changes.entry(owner.clone()).or_default();
-        changes.insert(name.clone(), wanted.cloned());
-        Some(CopiedSetting {
-            // The record is stored before the change is applied, so either value may be found here later.
-            values: local.into_iter().chain(wanted).cloned().collect(),
-            was_seen: false,
-        })
+        let is_unchanged = Some(local) == wanted || !(self.follows)(owner, name);
+        if is_unchanged {
+            return Some(CopiedSetting {
+                values: [local.clone()].into(),
+                was_seen: true,
+            });
+        }
+        Some(plan.add_change(key, Some(local), wanted))
     }
 
     fn is_copy(

@@ -1,9 +1,11 @@
 //! Decides how the local topics must change to follow the source's.
 
 mod configs;
+mod obstacle;
 
 use config::{ConfigSupport, MirrorConfig, SQL_CATALOG_TOPIC, topic_row};
 use metadata::{MetadataImage, Mirror, MirrorLink, TopicImage};
+use obstacle::{NameConflict, Obstacle};
 use protocol::messages::alter_mirror_topics_request::{MirrorTopicChange, MirrorTopicConfig};
 use protocol::mirror::MirrorTopicAction;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,10 +33,6 @@ const TIERING_CONFIGS: [&str; 3] = [
     "local.retention.ms",
     "remote.storage.enable",
 ];
-
-const UNTRUSTED_SQL_CATALOG: &str = "its SQL queries would run here as the users that its records name. If only \
-    administrators can write to it at the source, as in a Thalweg cluster with ACLs, add it to topics.include by its \
-    name. Otherwise exclude it";
 
 /// A topic of the source cluster.
 #[derive(Clone, Debug)]
@@ -188,13 +186,13 @@ impl TopicPlanner<'_> {
         name: &str,
         source: &SourceTopic,
         notes: &mut Vec<String>,
-    ) -> Result<Option<MirrorTopicChange<'static>>, String> {
+    ) -> Result<Option<MirrorTopicChange<'static>>, Obstacle> {
         let local = self.image.topics().by_name(name);
         let link = local.and_then(|local| self.image.mirror_link(local.id()));
 
         let is_mirrored = link.as_ref().is_some_and(|link| link.mirror.is_some());
         if name == SQL_CATALOG_TOPIC && !is_mirrored && !self.trusts_sql_catalog() {
-            return Err(UNTRUSTED_SQL_CATALOG.to_owned());
+            return Err(Obstacle::UntrustedSqlCatalog);
         }
 
         let no_configs = BTreeMap::new();
@@ -202,13 +200,16 @@ impl TopicPlanner<'_> {
         let all_configs = match &source.configs {
             Ok(configs) => configs,
             Err(ConfigsError::Denied) => &no_configs,
-            Err(ConfigsError::Unavailable(reason)) => return Err(reason.clone()),
+            Err(ConfigsError::Unavailable(reason)) => {
+                return Err(Obstacle::ConfigsUnavailable(reason.clone()));
+            }
         };
         let configs = if has_unknown_configs {
             notes.push(self.describe_denial(name));
             self.lossless_configs(name)
         } else {
-            self.copied_configs(name, all_configs, local.is_none(), notes)
+            let is_new = local.is_none();
+            self.copied_configs(name, all_configs, is_new, notes)
         };
 
         let action = match (local, link) {
@@ -245,13 +246,11 @@ impl TopicPlanner<'_> {
         link: &MirrorLink,
         source: &SourceTopic,
         configs: &[MirrorTopicConfig<'_>],
-    ) -> Result<Option<MirrorTopicAction>, String> {
+    ) -> Result<Option<MirrorTopicAction>, Obstacle> {
         if let Some(other) = link.mirror.as_deref()
             && other != self.mirror.name
         {
-            return Err(format!(
-                "it belongs to mirror {other}; exclude it from this one"
-            ));
+            return Err(Obstacle::OtherMirror(other.to_owned()));
         }
 
         if link.is_reserved {
@@ -284,17 +283,8 @@ impl TopicPlanner<'_> {
         source: &SourceTopic,
         source_configs: &BTreeMap<String, SourceConfig>,
         notes: &mut Vec<String>,
-    ) -> Result<Option<MirrorTopicAction>, String> {
-        let source_origin = source_configs
-            .get(MirrorLink::SOURCE_CONFIG)
-            .and_then(|id| id.value.parse::<Uuid>().ok());
-        // A source without topic IDs reports zero for every topic, which proves nothing.
-        let was_mirrored_from_source =
-            link.is_some_and(|link| link.source_topic_id == source.id && source.id != Uuid::ZERO);
-        let shares_history = source.id == local.id()
-            || source_origin == Some(local.id())
-            || was_mirrored_from_source;
-
+    ) -> Result<Option<MirrorTopicAction>, Obstacle> {
+        let shares_history = shares_history(local, link.as_ref(), source, source_configs);
         if shares_history && source_configs.contains_key(MirrorLink::MIRROR_CONFIG) {
             notes.push(format!(
                 "topic {} is skipped, because the source has only a read-only copy of it",
@@ -304,23 +294,23 @@ impl TopicPlanner<'_> {
         }
 
         if local.partition_count() > source.partition_count {
-            return Err(name_conflict(local.name(), "more partitions"));
+            return Err(Obstacle::MorePartitions(NameConflict::of(local.name())));
         }
         if shares_history {
-            self.check_failback(local, source).map_err(str::to_owned)?;
+            self.check_failback(local, source)?;
             return Ok(Some(MirrorTopicAction::Attach));
         }
 
         match (self.is_empty)(local) {
             // A producer could still write to the topic. Make it read-only, and check again before attaching it.
             Some(true) => Ok(Some(MirrorTopicAction::Reserve)),
-            Some(false) => Err(name_conflict(local.name(), "other records")),
-            None => Err("it exists here, and its partitions are unavailable".to_owned()),
+            Some(false) => Err(Obstacle::OtherRecords(NameConflict::of(local.name()))),
+            None => Err(Obstacle::PartitionsUnavailable),
         }
     }
 
     /// Checks that a writable topic that shares its history with the source may become a mirror of it.
-    fn check_failback(&self, local: &TopicImage, source: &SourceTopic) -> Result<(), &'static str> {
+    fn check_failback(&self, local: &TopicImage, source: &SourceTopic) -> Result<(), Obstacle> {
         // A cutover raises the leader epoch far above the source's, so the cluster with the higher epoch is the
         // one that took the topic over last.
         let is_newer = local
@@ -328,21 +318,13 @@ impl TopicPlanner<'_> {
             .any(|(_, partition)| partition.leader_epoch.0 > source.leader_epoch);
 
         if is_newer && !self.config.discards_cutover {
-            return Err(
-                "this cluster has taken it over from the source. Exclude it, or create the mirror with --failback \
-                 --discard-cutover to remove everything that was written here since",
-            );
+            return Err(Obstacle::TakenOver);
         }
         if !self.may_fail_back {
-            return Err(
-                "it is writable on both clusters. Exclude it, or create the mirror with --failback to discard the \
-                 records that only this cluster has",
-            );
+            return Err(Obstacle::WritableOnBoth);
         }
         if source.has_denied_configs() {
-            return Err(
-                "a failback needs DescribeConfigs on it at the source, to check that it is writable there",
-            );
+            return Err(Obstacle::FailbackWithoutConfigs);
         }
 
         Ok(())
@@ -362,23 +344,12 @@ impl TopicPlanner<'_> {
         };
 
         let mut copied = Vec::new();
-        for (name, SourceConfig { value, is_override }) in source {
-            let is_tiering =
-                is_new && self.has_tiered_storage && TIERING_CONFIGS.contains(&&**name);
-            let filter = if is_tiering {
-                &self.config.initial_topic_configs
-            } else {
-                &self.config.topic_configs
-            };
-            // Copy a value that the source topic only inherits if this cluster's default would otherwise change which
-            // records the topic accepts or retains.
-            let may_inherit = is_tiering || INHERITED_CONFIGS.contains(&&**name);
-            let needs_override =
-                *is_override || (may_inherit && self.defaults.get(name) != Some(value));
-            if !needs_override || !filter.matches(name) {
+        for (name, config) in source {
+            if !self.should_copy(name, config, is_new) {
                 continue;
             }
 
+            let value = &config.value;
             let validation = match topic_row(name) {
                 Some(row) if row.support == ConfigSupport::Implemented => row.validate_value(value),
                 _ => Err("Thalweg does not have this config".into()),
@@ -395,6 +366,24 @@ impl TopicPlanner<'_> {
             }
         }
         copied
+    }
+
+    /// Returns whether a config of a source topic is selected, and needs an override on the local topic.
+    fn should_copy(&self, name: &str, config: &SourceConfig, is_new_topic: bool) -> bool {
+        let is_tiering = is_new_topic && self.has_tiered_storage && TIERING_CONFIGS.contains(&name);
+        let filter = if is_tiering {
+            &self.config.initial_topic_configs
+        } else {
+            &self.config.topic_configs
+        };
+
+        // Copy a value that the source topic only inherits if this cluster's default would otherwise change which
+        // records the topic accepts or retains.
+        let may_inherit = is_tiering || INHERITED_CONFIGS.contains(&name);
+        let differs_from_default = self.defaults.get(name) != Some(&config.value);
+        let needs_override = config.is_override || (may_inherit && differs_from_default);
+
+        needs_override && filter.matches(name)
     }
 }
 
@@ -423,25 +412,28 @@ fn with_standby_retention(
     configs
 }
 
-/// Describes a local topic that has the name of a source topic, and how to proceed.
-fn name_conflict(topic: &str, difference: &str) -> String {
-    let consequence = match topic {
-        "_schemas" => {
-            ", but do not decode mirrored records with this cluster's schema IDs. Deleting it instead destroys all \
-             schemas here, without which the records of other topics cannot be decoded"
-        }
-        SQL_CATALOG_TOPIC => {
-            ", and run the source's SQL statements here after the cutover, with SET 'query.resume' = 'true'. Deleting \
-             it instead destroys all streams, tables, views and queries here"
-        }
-        _ => ". Deleting it instead lets the mirror copy it, but destroys its records here",
-    };
-    format!("it exists here with {difference}. Exclude it to keep it{consequence}")
+/// Returns whether a local topic is the source topic, or one of the two has been mirrored from the other.
+fn shares_history(
+    local: &TopicImage,
+    link: Option<&MirrorLink>,
+    source: &SourceTopic,
+    source_configs: &BTreeMap<String, SourceConfig>,
+) -> bool {
+    let source_origin = source_configs
+        .get(MirrorLink::SOURCE_CONFIG)
+        .and_then(|id| id.value.parse::<Uuid>().ok());
+    // A source without topic IDs reports zero for every topic, which proves nothing.
+    let was_mirrored_from_source =
+        link.is_some_and(|link| link.source_topic_id == source.id && source.id != Uuid::ZERO);
+
+    source.id == local.id() || source_origin == Some(local.id()) || was_mirrored_from_source
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{SourceConfig, SourceTopic, TopicPlanner, name_conflict, with_standby_retention};
+    use super::{
+        NameConflict, Obstacle, SourceConfig, SourceTopic, TopicPlanner, with_standby_retention,
+    };
     use config::{MirrorConfig, SQL_CATALOG_TOPIC};
     use metadata::{MetadataImage, Mirror};
     use std::collections::BTreeMap;
@@ -511,7 +503,7 @@ mod tests {
             ("_schemas", "destroys all schemas"),
             ("_thalweg_sql", "destroys all streams"),
         ] {
-            let message = name_conflict(topic, "other records");
+            let message = Obstacle::OtherRecords(NameConflict::of(topic)).to_string();
 
             let (safe, destructive) = message.split_once("Deleting").unwrap();
             assert!(

@@ -100,10 +100,11 @@ impl Report {
     /// Compares the log start and end offsets of a partition. Returns the offsets that both clusters have.
     pub fn check_partition(
         &mut self,
-        (topic, index): &PartitionName,
+        name: &PartitionName,
         stage: TopicStage,
         offsets: &PartitionOffsets,
     ) -> Range<i64> {
+        let (topic, index) = name;
         let (Some(source), Some(local)) = (&offsets.source, &offsets.local) else {
             let cluster = match offsets.source {
                 Some(_) => "on this cluster",
@@ -116,20 +117,11 @@ impl Report {
 
         // After a cutover, each cluster applies its own retention.
         if stage == TopicStage::Mirrored {
-            self.count(MirrorCheck::LogStarts, 1);
-
-            let has_expired = offsets.source_expired_below >= Some(local.start);
-            if local.start > source.start && has_expired {
-                let message = format!(
-                    "{topic}-{index} lacks offsets {} to {}, which have expired at the source but are not deleted yet",
-                    source.start,
-                    local.start - 1
-                );
-                self.add(MirrorCheck::LogStarts, topic, Severity::Warning, message);
-            } else if local.start > source.start {
-                let message = describe_missing_start(topic, *index, source.start..local.start);
-                self.add(MirrorCheck::LogStarts, topic, Severity::Difference, message);
-            }
+            self.check_log_start(
+                name,
+                source.start..local.start,
+                offsets.source_expired_below,
+            );
         }
 
         self.count(MirrorCheck::LogEnds, 1);
@@ -146,6 +138,33 @@ impl Report {
         }
 
         source.start.max(local.start)..source.end.min(local.end)
+    }
+
+    /// Reports the `missing` offsets, which only the source has at the start of a partition. They are only a warning if
+    /// they have expired there.
+    fn check_log_start(
+        &mut self,
+        (topic, index): &PartitionName,
+        missing: Range<i64>,
+        expired_below: Option<i64>,
+    ) {
+        self.count(MirrorCheck::LogStarts, 1);
+        if missing.is_empty() {
+            return;
+        }
+
+        let has_expired = expired_below.is_some_and(|offset| offset >= missing.end);
+        if has_expired {
+            let message = format!(
+                "{topic}-{index} lacks offsets {} to {}, which have expired at the source but are not deleted yet",
+                missing.start,
+                missing.end - 1
+            );
+            self.add(MirrorCheck::LogStarts, topic, Severity::Warning, message);
+        } else {
+            let message = describe_missing_start(topic, *index, missing);
+            self.add(MirrorCheck::LogStarts, topic, Severity::Difference, message);
+        }
     }
 
     /// Checks that a mirrored partition does not end after the source's, whose end must have been read later.

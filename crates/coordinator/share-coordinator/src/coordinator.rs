@@ -297,7 +297,15 @@ impl ShareStates {
         if rewind.is_some() || confirms_leader_epoch {
             // An update record can neither remove batches nor carry the tag that confirms leader epoch 0.
             let snapshot_epoch = state.snapshot_epoch + 1;
-            let record = snapshot_record(now, key, snapshot_epoch, summary, &batches, true);
+            let is_leader_epoch_confirmed = true;
+            let record = snapshot_record(
+                now,
+                key,
+                snapshot_epoch,
+                summary,
+                &batches,
+                is_leader_epoch_confirmed,
+            );
             effects.append(record);
         } else if state.highest_leader_epoch != leader_epoch {
             // Persist the new leader epoch, which fences the writes of earlier leaders.

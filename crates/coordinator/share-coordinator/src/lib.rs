@@ -26,7 +26,7 @@ pub use coordinator::{
 };
 pub use partition::{
     Acknowledgement, AcquireMode, AcquireRequest, AcquiredRange, DeadLetterRange, LogBatch,
-    SharePartition, SharePartitionConfig, StateWrite,
+    RestoreError, SharePartition, SharePartitionConfig, StateWrite,
 };
 pub use sessions::{Session, Sessions};
 

@@ -39,7 +39,7 @@ pub use key_ordered_acquire::KeyedRecord;
 use crate::{StateBatch, delivery_state};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use types::MonotonicTime;
+use types::{ApiError, MonotonicTime};
 
 /// The share group settings that a partition leader enforces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -159,6 +159,22 @@ pub struct StateWrite {
     pub dead_letters: Vec<DeadLetterRange>,
 }
 
+/// The reason why the persisted state of a share-partition cannot be restored.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// An offset is outside the supported range.
+    #[error("{}", .0.message)]
+    InvalidOffset(ApiError),
+    /// A batch has an unknown state, is empty, or starts before the end of its predecessor.
+    #[error("{batch:?} cannot follow offset {next_offset}")]
+    InvalidBatch {
+        /// The batch.
+        batch: StateBatch,
+        /// The lowest offset at which the batch may start.
+        next_offset: i64,
+    },
+}
+
 /// A partition leader's delivery state for one share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharePartition {
@@ -180,9 +196,9 @@ impl SharePartition {
     /// # Errors
     ///
     /// Fails if the batches are inconsistent with each other or with the start offset.
-    pub fn new(start: i64, batches: &[StateBatch]) -> Result<Self, String> {
+    pub fn new(start: i64, batches: &[StateBatch]) -> Result<Self, RestoreError> {
         let offsets = batches.iter().map(|batch| batch.last_offset).chain([start]);
-        crate::check_offsets(offsets).map_err(|error| error.message.into_owned())?;
+        crate::check_offsets(offsets).map_err(RestoreError::InvalidOffset)?;
 
         let mut partition = Self {
             start,
@@ -194,30 +210,41 @@ impl SharePartition {
         };
 
         for batch in batches {
-            let StateBatch {
-                first_offset,
-                last_offset,
-                state,
-                count,
-            } = *batch;
-            let is_in_order = first_offset >= partition.next && last_offset >= first_offset;
-            let state = match DeliveryState::from_code(state) {
-                Some(state) if is_in_order => RangeState::Is(state),
-                _ => return Err(format!("{batch:?} cannot follow offset {}", partition.next)),
-            };
-
-            let range = InFlightRange {
-                last_offset,
-                count,
-                state,
-                original_range: (first_offset, last_offset),
-            };
-            partition.ranges.insert(first_offset, range);
-            partition.next = last_offset + 1;
+            partition.restore_batch(*batch)?;
         }
 
         partition.advance_start_offset();
         Ok(partition)
+    }
+
+    /// Adds a persisted batch after the ranges that have been restored so far.
+    fn restore_batch(&mut self, batch: StateBatch) -> Result<(), RestoreError> {
+        let StateBatch {
+            first_offset,
+            last_offset,
+            state,
+            count,
+        } = batch;
+        let is_in_order = first_offset >= self.next && last_offset >= first_offset;
+        let state = match DeliveryState::from_code(state) {
+            Some(state) if is_in_order => RangeState::Is(state),
+            _ => {
+                return Err(RestoreError::InvalidBatch {
+                    batch,
+                    next_offset: self.next,
+                });
+            }
+        };
+
+        let range = InFlightRange {
+            last_offset,
+            count,
+            state,
+            original_range: (first_offset, last_offset),
+        };
+        self.ranges.insert(first_offset, range);
+        self.next = last_offset + 1;
+        Ok(())
     }
 
     /// Returns the start offset: the first offset that is neither acknowledged nor archived.

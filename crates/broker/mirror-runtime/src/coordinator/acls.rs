@@ -34,6 +34,35 @@ pub(super) struct AclSync {
 /// The topics that the mirror is about to start copying, each with the action that does so.
 type IncomingTopics = BTreeMap<String, MirrorTopicAction>;
 
+impl AclSync {
+    /// Adds one problem for all withheld topics, if there are any.
+    fn report_withheld_topics(&mut self) {
+        let Some(first) = self.withheld.first() else {
+            return;
+        };
+
+        let others = match self.withheld.len() - 1 {
+            0 => String::new(),
+            count => format!(", nor are {count} more"),
+        };
+        self.problems.push(format!(
+            "topic {first} is not mirrored until its ACLs can be enforced here{others}"
+        ));
+    }
+}
+
+/// Returns the topics that `changes` create or attach.
+fn incoming_topics(changes: &[MirrorTopicChange<'_>]) -> IncomingTopics {
+    let mut incoming = IncomingTopics::new();
+    for change in changes {
+        let action = MirrorTopicAction::from_name(&change.action);
+        if let Some(action @ (MirrorTopicAction::Create | MirrorTopicAction::Attach)) = action {
+            incoming.insert(change.name.to_string(), action);
+        }
+    }
+    incoming
+}
+
 impl MirrorTask {
     /// Makes the local ACLs follow the source's, so that new topics are protected from the start. Removes the `changes`
     /// that would serve records without their ACLs.
@@ -42,13 +71,7 @@ impl MirrorTask {
         source: &Cluster,
         changes: &mut Vec<MirrorTopicChange<'static>>,
     ) {
-        let mut incoming = IncomingTopics::new();
-        for change in changes.iter() {
-            let action = MirrorTopicAction::from_name(&change.action);
-            if let Some(action @ (MirrorTopicAction::Create | MirrorTopicAction::Attach)) = action {
-                incoming.insert(change.name.to_string(), action);
-            }
-        }
+        let incoming = incoming_topics(changes);
 
         // Every incoming topic starts as withheld, so that an error in `copy_acls` cannot let it in unprotected.
         let mut sync = AclSync {
@@ -63,16 +86,7 @@ impl MirrorTask {
                 .insert(0, format!("cannot copy ACLs: {error}")),
         }
 
-        if let Some(first) = sync.withheld.first() {
-            let others = match sync.withheld.len() - 1 {
-                0 => String::new(),
-                count => format!(", nor are {count} more"),
-            };
-            sync.problems.push(format!(
-                "topic {first} is not mirrored until its ACLs can be enforced here{others}"
-            ));
-        }
-
+        sync.report_withheld_topics();
         changes.retain(|change| !sync.withheld.contains(&*change.name));
         self.acls = sync;
     }
@@ -142,6 +156,7 @@ impl MirrorTask {
         Ok(roles)
     }
 
+    /// Returns how the ACLs of a local topic relate to the source's. `fences` has the fence of each mirror.
     fn topic_role(&self, topic: &TopicImage, image: &MetadataImage, fences: &Fences) -> TopicRole {
         let name = &**topic.name();
         if self.mirror.departed.contains_key(name) && image.mirror_of_topic(name).is_none() {
@@ -154,15 +169,7 @@ impl MirrorTask {
         };
 
         let Some(owner) = link.mirror else {
-            // A topic that was only reserved has a link too, but never had the leader epochs of a mirrored one.
-            let mut partitions = topic.partitions_from(0);
-            let was_mirrored = partitions
-                .any(|(_, partition)| partition.leader_epoch.0 >= LeaderEpoch::CLUSTER_GAP);
-            return if was_mirrored {
-                TopicRole::Promoted
-            } else {
-                TopicRole::Local
-            };
+            return role_of_released_topic(topic);
         };
 
         let is_fenced = fences.get(&owner).is_some_and(|(mirror, fence)| {
@@ -177,7 +184,8 @@ impl MirrorTask {
         }
     }
 
-    /// Removes each topic from `sync.withheld` once it is certain that its ACLs are enforced or not wanted.
+    /// Copies the source's ACLs. Removes each topic from `sync.withheld` once it is certain that its ACLs are enforced
+    /// or not wanted.
     async fn copy_acls(
         &mut self,
         source: &Cluster,
@@ -192,13 +200,7 @@ impl MirrorTask {
         // The metadata must be newer than the source's ACLs, so that it has each fence that they depend on.
         let context = Arc::clone(&self.manager.replicas.context);
         let image = context.image();
-        let mut topics = self.topic_roles(&image)?;
-        for (name, action) in incoming {
-            // The topic of a failback is in use until the controller has accepted the change.
-            if *action == MirrorTopicAction::Create || image.mirror_of_topic(name).is_some() {
-                topics.insert(name.clone(), TopicRole::Following);
-            }
-        }
+        let topics = self.topic_roles_with(incoming, &image)?;
 
         let planner = AclPlanner {
             config: &self.config,
@@ -216,20 +218,36 @@ impl MirrorTask {
             let is_exposed = mirrored.any(|(topic, link)| {
                 !link.is_reserved && planner.needs_acls(topic.name(), &at_source)
             });
-            let is_unprotected = is_exposed || !sync.withheld.is_empty();
 
             // A source without any ACL is not open: by default, it admits only its super users.
-            if !is_unprotected {
-                sync.withheld.clear();
-                return Ok(());
+            let is_unprotected = is_exposed || !sync.withheld.is_empty();
+            if is_unprotected {
+                return Err(self.refuse_without_authorizer(is_exposed).await);
             }
-            return Err(self.refuse_without_authorizer(is_exposed).await);
+            return Ok(());
         }
 
         let plan = planner.plan(&at_source, &mut self.core.stored.copied);
         // The mirror changes only ACLs that it has recorded as copies, so that record must be stored first.
         self.store().await?;
         self.apply_acl_plan(plan, sync).await
+    }
+
+    /// Returns the role of each topic, where the `incoming` ones already follow the source.
+    fn topic_roles_with(
+        &self,
+        incoming: &IncomingTopics,
+        image: &MetadataImage,
+    ) -> Result<TopicRoles, MirrorError> {
+        let mut topics = self.topic_roles(image)?;
+
+        for (name, action) in incoming {
+            // The topic of a failback is in use until the controller has accepted the change.
+            if *action == MirrorTopicAction::Create || image.mirror_of_topic(name).is_some() {
+                topics.insert(name.clone(), TopicRole::Following);
+            }
+        }
+        Ok(topics)
     }
 
     /// Returns `None` if the source has no authorizer, or the operator does not want its ACLs.
@@ -281,6 +299,8 @@ impl MirrorTask {
         .into()
     }
 
+    /// Creates and deletes ACLs as planned. A topic stays in `sync.withheld` only if it lacks an ACL that protects it.
+    /// Returns the first error of a creation only after the deletions have been applied.
     async fn apply_acl_plan(
         &mut self,
         plan: AclPlan,
@@ -289,34 +309,46 @@ impl MirrorTask {
         sync.notes = plan.notes;
         sync.problems = plan.problems;
 
-        // An ACL that this cluster rejects must not delay the others, or the revocations.
-        let admin = Admin::new(self.local.client.clone());
-        let mut missing = plan.refused;
-        let mut created = Ok(());
-        for acls in plan.create.chunks(ACLS_PER_REQUEST) {
-            if let Err(error) = admin.create_acls(acls).await {
-                missing.extend_from_slice(acls);
-                created = created.and(Err(error));
-            }
-        }
+        let (rejected, first_error) = self.create_acls(&plan.create).await;
 
         self.delete_copied_acls(&plan.delete).await?;
         // Frozen topics need the replacements of these ACLs, so they stay if a creation has failed.
-        if created.is_ok() {
+        if first_error.is_none() {
             self.delete_copied_acls(&plan.delete_after_creation).await?;
         }
 
         // With that config, even a missing grant can leave a topic open to everyone.
         let config = &self.manager.replicas.context.config;
         let is_open_by_default = config.get(keys::ALLOW_EVERYONE_IF_NO_ACL_FOUND);
+        let mut missing = plan.refused;
+        missing.extend(rejected);
         missing.retain(|acl| is_open_by_default || acl.permission == Permission::Deny);
-        if created.is_err() {
+        if first_error.is_some() {
             missing.extend(plan.delete_after_creation);
         }
         sync.withheld
             .retain(|topic| missing.iter().any(|acl| acl_covers(acl, topic)));
 
-        Ok(created?)
+        match first_error {
+            Some(error) => Err(error.into()),
+            None => Ok(()),
+        }
+    }
+
+    /// Creates ACLs, and returns those of the requests that have failed, with the first error. An ACL that this cluster
+    /// rejects must not delay the others, or the revocations.
+    async fn create_acls(&self, acls: &[Acl]) -> (Vec<Acl>, Option<client::Error>) {
+        let admin = Admin::new(self.local.client.clone());
+        let mut rejected = Vec::new();
+        let mut first_error = None;
+
+        for chunk in acls.chunks(ACLS_PER_REQUEST) {
+            if let Err(error) = admin.create_acls(chunk).await {
+                rejected.extend_from_slice(chunk);
+                first_error.get_or_insert(error);
+            }
+        }
+        (rejected, first_error)
     }
 
     async fn delete_copied_acls(&mut self, acls: &[Acl]) -> Result<(), MirrorError> {
@@ -327,6 +359,20 @@ impl MirrorTask {
             self.core.stored.copied.on_acl_deleted(acl);
         }
         Ok(())
+    }
+}
+
+/// Returns the role of a topic whose link no longer names a mirror.
+fn role_of_released_topic(topic: &TopicImage) -> TopicRole {
+    // A topic that was only reserved has a link too, but never had the leader epochs of a mirrored one.
+    let mut partitions = topic.partitions_from(0);
+    let was_mirrored =
+        partitions.any(|(_, partition)| partition.leader_epoch.0 >= LeaderEpoch::CLUSTER_GAP);
+
+    if was_mirrored {
+        TopicRole::Promoted
+    } else {
+        TopicRole::Local
     }
 }
 

@@ -249,27 +249,28 @@ impl MirrorTask {
         is_complete &= are_targets_committed;
 
         if is_complete && !stopping.is_empty() {
-            self.report_revocations(&stopping);
-
-            // A failover must not wait for the coordinators of unrelated groups.
-            let is_promoted =
-                |topic: &&str| self.mirror.cutover_of(topic) == CutoverKind::Promotion;
-            if self.config.is_failback || stopping.iter().any(is_promoted) {
-                self.report_groups_unknown_to_source().await;
-            }
+            self.report_cutover_warnings(&stopping).await;
         }
 
         Ok(is_complete)
     }
 
-    /// Returns false if it is worth trying again for some group.
+    /// Warns about the ACLs and groups that may surprise the applications of the `stopping` topics.
+    async fn report_cutover_warnings(&mut self, stopping: &[&str]) {
+        self.report_revocations(stopping);
+
+        // A failover must not wait for the coordinators of unrelated groups.
+        let is_promoted = |topic: &&str| self.mirror.cutover_of(topic) == CutoverKind::Promotion;
+        if self.config.is_failback || stopping.iter().any(is_promoted) {
+            self.report_groups_unknown_to_source().await;
+        }
+    }
+
+    /// Commits the target offsets of the groups whose targets have changed since they were last applied. Returns false
+    /// if it is worth trying again for some group.
     async fn commit_group_targets(&mut self) -> Result<bool, MirrorError> {
         let is_failback = self.config.is_failback;
-        let mut targets = self.core.group_targets(&self.mirror);
-        self.groups
-            .applied
-            .retain(|id, applied| targets.get(id) == Some(applied));
-        targets.retain(|id, _| !self.groups.applied.contains_key(id));
+        let targets = self.unapplied_targets();
 
         let fetches = stream::iter(&targets)
             .map(|(id, group)| fetch_local_offsets(&self.local, id, group.is_share_group));
@@ -305,6 +306,17 @@ impl MirrorTask {
             }
         }
         Ok(is_complete)
+    }
+
+    /// Returns the targets that have not been applied yet. Forgets the applied ones that have changed since.
+    fn unapplied_targets(&mut self) -> Groups {
+        let mut targets = self.core.group_targets(&self.mirror);
+        self.groups
+            .applied
+            .retain(|id, applied| targets.get(id) == Some(applied));
+
+        targets.retain(|id, _| !self.groups.applied.contains_key(id));
+        targets
     }
 
     /// Warns about the groups that keep offsets which the source does not have: copies of a group that it has deleted,
@@ -354,6 +366,8 @@ impl MirrorTask {
         }
     }
 
+    /// Returns the local groups that have offsets in a stopped partition which the source does not have. Outside of a
+    /// failback, only the mirror's own copies count.
     async fn find_groups_unknown_to_source(&self) -> Result<Vec<String>, client::Error> {
         let mut unknown = Vec::new();
 
@@ -469,6 +483,7 @@ async fn list_groups(
     Ok(response)
 }
 
+/// Reads a group's offsets at the source. Those of a consumer group can be stable only if its coordinator is known.
 async fn fetch_source_offsets(
     source: &Cluster,
     id: &str,
@@ -522,18 +537,13 @@ async fn fetch_stable_offsets(
         let response = frame.decode()?;
         check_code("OffsetFetch", response.error_code)?;
 
-        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        if let Some(failed) =
-            partitions.find(|partition| partition.error_code != ErrorCode::None.code())
-        {
+        let partition_error = first_partition_error(&response);
+        if request.require_stable && partition_error == ErrorCode::UnstableOffsetCommit.code() {
             // A transaction has pending offsets. Ask once more, for the committed ones only.
-            if failed.error_code == ErrorCode::UnstableOffsetCommit.code() && request.require_stable
-            {
-                request.require_stable = false;
-                continue;
-            }
-            check_code("OffsetFetch", failed.error_code)?;
+            request.require_stable = false;
+            continue;
         }
+        check_code("OffsetFetch", partition_error)?;
 
         return Ok(SourceOffsets {
             offsets: committed_offsets(&response),
@@ -541,6 +551,17 @@ async fn fetch_stable_offsets(
             ..SourceOffsets::default()
         });
     }
+}
+
+/// Returns the error code of the first partition that has failed, or that of no error.
+fn first_partition_error(response: &OffsetFetchResponse<'_>) -> i16 {
+    let no_error = ErrorCode::None.code();
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+
+    partitions
+        .map(|partition| partition.error_code)
+        .find(|code| *code != no_error)
+        .unwrap_or(no_error)
 }
 
 /// Returns the offsets in `response`, without the partitions for which the group has none.
@@ -564,19 +585,13 @@ fn committed_offsets(response: &OffsetFetchResponse<'_>) -> Offsets {
     offsets
 }
 
+/// Reads a group's offsets on this cluster, and whether each is a copy or the group's own.
 async fn fetch_local_offsets(
     local: &Cluster,
     group: &str,
     is_share_group: bool,
 ) -> Result<LocalOffsets, client::Error> {
     let admin = Admin::new(local.client.clone());
-    let origin = |is_copy: bool| {
-        if is_copy {
-            OffsetOrigin::Source
-        } else {
-            OffsetOrigin::ThisCluster
-        }
-    };
     let mut offsets = LocalOffsets::new();
 
     if is_share_group {
@@ -588,7 +603,7 @@ async fn fetch_local_offsets(
             // Setting a start offset resets the leader epoch to 0, and no leader of a mirrored partition has that.
             let offset = LocalOffset {
                 committed: GroupOffset::at(start),
-                origin: origin(position.leader_epoch <= 0),
+                origin: origin_of(position.leader_epoch <= 0),
             };
             offsets.insert(name, offset);
         }
@@ -596,7 +611,7 @@ async fn fetch_local_offsets(
         for (name, stored) in or_empty(admin.group_offset_origins(group).await)? {
             let offset = LocalOffset {
                 committed: to_group_offset(stored.committed),
-                origin: origin(stored.is_mirrored),
+                origin: origin_of(stored.is_mirrored),
             };
             offsets.insert(name, offset);
         }
@@ -604,6 +619,15 @@ async fn fetch_local_offsets(
     Ok(offsets)
 }
 
+fn origin_of(is_copy: bool) -> OffsetOrigin {
+    if is_copy {
+        OffsetOrigin::Source
+    } else {
+        OffsetOrigin::ThisCluster
+    }
+}
+
+/// Sets a group's offsets on this cluster, and then deletes those that `commit` lists as outdated.
 async fn commit_offsets(
     local: &Cluster,
     id: &str,

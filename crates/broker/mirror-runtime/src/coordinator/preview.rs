@@ -41,11 +41,7 @@ pub(crate) async fn preview(
     let mut sources = read_selected_topics(source, config).await?;
     local.refresh(None).await?;
 
-    let is_registry_writable = image.mirror_of_topic(SCHEMAS_TOPIC).is_none();
-    if let Some(topic) = sources.get(SCHEMAS_TOPIC)
-        && is_registry_writable
-        && schema_handling(config, topic, local, source).await? == SchemaHandling::Merge
-    {
+    if merges_schemas(config, &sources, &image, local, source).await? {
         // A merge removes nothing, and a registry that is in use is no obstacle to it.
         sources.remove(SCHEMAS_TOPIC);
     }
@@ -59,17 +55,7 @@ pub(crate) async fn preview(
     let mirror = Mirror::new(name.to_owned(), Uuid::ZERO, source.id(), BTreeMap::new());
     let plan = plan_topics(manager, &mirror, config, &image, &sources, &comparison.ends);
 
-    let mut taken_over = Vec::new();
-    for change in &plan.changes {
-        if change.action == MirrorTopicAction::Attach.name() {
-            taken_over.extend(partitions_of(&image, &change.name));
-        }
-    }
-    let partitions = stream::iter(&taken_over)
-        .map(|partition| comparison.describe(partition))
-        .buffered(MAX_CONCURRENT_COMPARISONS)
-        .collect()
-        .await;
+    let partitions = comparison.describe_takeovers(&plan, &image).await;
 
     let problems = plan
         .problems
@@ -81,6 +67,26 @@ pub(crate) async fn preview(
         partitions,
         ..MirrorPreview::default()
     })
+}
+
+/// Returns whether a new mirror would merge the source's schemas into this cluster's writable registry.
+async fn merges_schemas(
+    config: &MirrorConfig,
+    sources: &BTreeMap<String, SourceTopic>,
+    image: &MetadataImage,
+    local: &Cluster,
+    source: &Cluster,
+) -> Result<bool, MirrorError> {
+    let Some(topic) = sources.get(SCHEMAS_TOPIC) else {
+        return Ok(false);
+    };
+    let is_registry_read_only = image.mirror_of_topic(SCHEMAS_TOPIC).is_some();
+    if is_registry_read_only {
+        return Ok(false);
+    }
+
+    let handling = schema_handling(config, topic, local, source).await?;
+    Ok(handling == SchemaHandling::Merge)
 }
 
 /// Plans the topic changes of a new mirror. `local_ends` has the high watermarks of the topics that exist here.
@@ -132,6 +138,7 @@ async fn schema_handling(
     Ok(facts.handling())
 }
 
+/// Describes the source topics that `config` selects, with their configs. Fails if one cannot be described.
 async fn read_selected_topics(
     source: &Cluster,
     config: &MirrorConfig,
@@ -149,7 +156,8 @@ async fn read_selected_topics(
         }
     }
 
-    read_source_configs(source, &mut sources, true).await?;
+    let rereads_all = true;
+    read_source_configs(source, &mut sources, rereads_all).await?;
     Ok(sources)
 }
 
@@ -169,6 +177,18 @@ async fn list_offsets(
 ) -> Offsets {
     let mut by_leader = cluster.by_leader(partitions);
     cluster.list_offsets(&mut by_leader, kind).await
+}
+
+/// The offsets of one partition that decide what a failback keeps.
+struct LogBounds {
+    /// The log start offset on this cluster.
+    start: i64,
+    /// The first offset on this cluster that is not only in tiered storage.
+    local_start: i64,
+    /// The high watermark on this cluster.
+    end: i64,
+    /// The log start offset at the source.
+    source_start: i64,
 }
 
 /// The two clusters, and the offsets of the partitions that both have. Unavailable partitions have no offsets.
@@ -201,6 +221,26 @@ impl<'a> LogComparison<'a> {
         }
     }
 
+    /// Describes the partitions of the existing topics that `plan` takes over.
+    async fn describe_takeovers(
+        &self,
+        plan: &TopicPlan,
+        image: &MetadataImage,
+    ) -> Vec<PreviewedPartition<'static>> {
+        let mut taken_over = Vec::new();
+        for change in &plan.changes {
+            if change.action == MirrorTopicAction::Attach.name() {
+                taken_over.extend(partitions_of(image, &change.name));
+            }
+        }
+
+        stream::iter(&taken_over)
+            .map(|partition| self.describe(partition))
+            .buffered(MAX_CONCURRENT_COMPARISONS)
+            .collect()
+            .await
+    }
+
     async fn describe(&self, partition: &PartitionName) -> PreviewedPartition<'static> {
         let (topic, index) = partition;
         let mut described = PreviewedPartition {
@@ -223,17 +263,12 @@ impl<'a> LogComparison<'a> {
 
     /// Returns the offsets of the local records that a failback would keep.
     async fn kept_offsets(&self, partition: &PartitionName) -> Result<Range<i64>, MirrorError> {
-        let local_offset = |offsets: &Offsets| {
-            let offset = offsets.get(partition).copied();
-            offset.ok_or("the partition is unavailable on this cluster")
-        };
-        let start = local_offset(&self.starts)?;
-        let local_start = local_offset(&self.local_starts)?;
-        let end = local_offset(&self.ends)?;
-        let Some(source_start) = self.source_starts.get(partition).copied() else {
-            return Err("the partition is unavailable at the source".into());
-        };
-
+        let LogBounds {
+            start,
+            local_start,
+            end,
+            source_start,
+        } = self.bounds(partition)?;
         if start >= end {
             return Ok(end..end);
         }
@@ -277,6 +312,22 @@ impl<'a> LogComparison<'a> {
         } else {
             Ok(start.max(source_start)..common_end)
         }
+    }
+
+    /// Returns the listed offsets of a partition. Fails if it is unavailable on either cluster.
+    fn bounds(&self, partition: &PartitionName) -> Result<LogBounds, MirrorError> {
+        let unavailable_here = "the partition is unavailable on this cluster";
+        let unavailable_at_source = "the partition is unavailable at the source";
+
+        Ok(LogBounds {
+            start: *self.starts.get(partition).ok_or(unavailable_here)?,
+            local_start: *self.local_starts.get(partition).ok_or(unavailable_here)?,
+            end: *self.ends.get(partition).ok_or(unavailable_here)?,
+            source_start: *self
+                .source_starts
+                .get(partition)
+                .ok_or(unavailable_at_source)?,
+        })
     }
 
     /// Returns the end of the last leader epoch that both logs have.

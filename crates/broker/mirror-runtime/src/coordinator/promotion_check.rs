@@ -50,19 +50,10 @@ impl MirrorTask {
         }
 
         if let Some(result) = self.promotion_check.take_result() {
-            let differences = match result {
-                Ok(report) if !report.has_differences() => {
-                    self.promotion_check.failure = None;
-                    self.promotion_check.warnings = warnings_of(&report);
-                    return Vec::new();
-                }
-                Ok(report) => {
-                    let findings = report.findings(Severity::Difference);
-                    findings.map(Finding::with_advice).collect()
-                }
-                Err(error) => vec![format!("cannot compare the two clusters: {error}")],
-            };
-            self.promotion_check.failure = Some((differences, Instant::now()));
+            self.promotion_check.record_result(result);
+            if self.promotion_check.failure.is_none() {
+                return Vec::new();
+            }
         }
 
         if self.promotion_check.is_due() {
@@ -82,6 +73,7 @@ impl MirrorTask {
         self.core.stored.cutover_notes.extend(warnings);
     }
 
+    /// Verifies the mirror's selection in a task of its own.
     fn start_verification(&self) -> RunningCheck {
         let manager = Arc::clone(&self.manager);
         let access = self.local_access.clone();
@@ -121,6 +113,23 @@ fn warnings_of(report: &Report) -> Vec<String> {
 }
 
 impl PromotionCheck {
+    /// Stores the warnings of a verification that has passed, or the differences of one that has not.
+    fn record_result(&mut self, result: Result<Report, MirrorError>) {
+        let differences = match result {
+            Ok(report) if !report.has_differences() => {
+                self.failure = None;
+                self.warnings = warnings_of(&report);
+                return;
+            }
+            Ok(report) => {
+                let findings = report.findings(Severity::Difference);
+                findings.map(Finding::with_advice).collect()
+            }
+            Err(error) => vec![format!("cannot compare the two clusters: {error}")],
+        };
+        self.failure = Some((differences, Instant::now()));
+    }
+
     fn take_result(&mut self) -> Option<Result<Report, MirrorError>> {
         let result = self.running.as_mut()?.result.try_recv().ok()?;
 

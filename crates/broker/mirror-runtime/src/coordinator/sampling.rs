@@ -101,7 +101,6 @@ impl MirrorTask {
             self.sampler.add_round_trip(first_round.duration)
         };
         let first_count = first_round.add_to(&mut sample);
-        let mut is_complete = first_count == names.len();
 
         // The group offsets must be read after the first round and before the others. The proof of a recovery point
         // relies on that order.
@@ -109,7 +108,7 @@ impl MirrorTask {
         let problems = self.read_source_groups(source, groups, &mut sample).await;
         self.messages.problems.extend(problems);
 
-        let inner_rounds = if is_complete && needs_inner_rounds {
+        let inner_rounds = if first_count == names.len() && needs_inner_rounds {
             self.prepare_inner_rounds(round_trip).await
         } else {
             InnerRounds::Skipped
@@ -117,15 +116,13 @@ impl MirrorTask {
         let rounds = self
             .take_inner_rounds(inner_rounds, source, &recorder, &transactional, &ids)
             .await;
-        for round in rounds {
-            let count = round.add_to(&mut sample);
-            is_complete &= count == transactional.len();
-        }
+        let are_inner_rounds_complete = add_rounds(&mut sample, rounds, transactional.len());
 
         let last_round = recorder.round(source, &mut leaders).await;
         let last_count = last_round.add_to(&mut sample);
-        is_complete &= last_count == names.len();
         recorder.add_transactions_to(&mut sample);
+        let is_complete =
+            first_count == names.len() && are_inner_rounds_complete && last_count == names.len();
 
         let mut check = FinalCheck::default();
         // A promotion waits until the source has no open transaction, which the last stable offsets show.
@@ -133,9 +130,7 @@ impl MirrorTask {
             check.stable_partitions = &names;
         }
         if inner_rounds != InnerRounds::Skipped && is_complete {
-            let is_due =
-                |name: &&PartitionName| self.core.should_check_producers(sample.time, name);
-            check.lagging_partitions = names.iter().filter(is_due).collect();
+            check.lagging_partitions = self.lagging_partitions(&names, sample.time);
             check.group_coordinators = coordinators;
             check.transactional_partitions = &transactional;
         }
@@ -150,6 +145,18 @@ impl MirrorTask {
             do_brokers_agree,
         });
         sample
+    }
+
+    /// Returns those of the partitions whose transactional producers should be looked up in a sample at `time`.
+    fn lagging_partitions<'a>(
+        &self,
+        names: &'a [PartitionName],
+        time: i64,
+    ) -> Vec<&'a PartitionName> {
+        names
+            .iter()
+            .filter(|name| self.core.should_check_producers(time, name))
+            .collect()
     }
 
     /// Chooses how to take the inner rounds, and opens the lanes if they are needed.
@@ -170,6 +177,7 @@ impl MirrorTask {
         }
     }
 
+    /// Takes the rounds between the first and the last one for `partitions`, in the way that `mode` says.
     async fn take_inner_rounds(
         &self,
         mode: InnerRounds,
@@ -313,6 +321,16 @@ fn add_log_starts(sample: &mut SourceSample, starts: BTreeMap<PartitionName, i64
             partition.start = Some(start);
         }
     }
+}
+
+/// Adds the offsets of `rounds` to `sample`. Returns whether `partition_count` partitions have responded in each.
+fn add_rounds(sample: &mut SourceSample, rounds: Vec<Round>, partition_count: usize) -> bool {
+    let mut is_complete = true;
+    for round in rounds {
+        let count = round.add_to(sample);
+        is_complete &= count == partition_count;
+    }
+    is_complete
 }
 
 /// The requests that follow the last round.

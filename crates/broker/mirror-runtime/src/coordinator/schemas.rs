@@ -288,9 +288,30 @@ impl SchemaTask {
         }
     }
 
+    /// Reads both registries and publishes their comparison, and merges the source's schemas if that is due.
     async fn compare_and_merge(&mut self) -> Result<(), MirrorError> {
         self.local_log.catch_up(&self.local_client).await?;
 
+        let is_readable = self.read_source_log().await?;
+        if !is_readable {
+            self.compared_versions = None;
+            self.publish(None);
+            return Ok(());
+        }
+
+        self.compare();
+
+        let is_due = self
+            .merged_at
+            .is_none_or(|time| time.elapsed() >= REMERGE_INTERVAL);
+        if self.is_merging.get() && is_due {
+            self.merge().await?;
+        }
+        Ok(())
+    }
+
+    /// Reads the source's new schemas. Returns false if the mirror may not read them. An error drops the connection.
+    async fn read_source_log(&mut self) -> Result<bool, MirrorError> {
         let source = match self.source.take() {
             Some(source) => source,
             None => {
@@ -308,26 +329,13 @@ impl SchemaTask {
             return Err(error);
         }
 
-        match read {
-            Ok(()) => self.source = Some(source),
-            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
-                self.source = Some(source);
-                self.compared_versions = None;
-                self.publish(None);
-                return Ok(());
-            }
+        let is_readable = match read {
+            Ok(()) => true,
+            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => false,
             Err(error) => return Err(error.into()),
-        }
-
-        self.compare();
-
-        let is_due = self
-            .merged_at
-            .is_none_or(|time| time.elapsed() >= REMERGE_INTERVAL);
-        if self.is_merging.get() && is_due {
-            self.merge().await?;
-        }
-        Ok(())
+        };
+        self.source = Some(source);
+        Ok(is_readable)
     }
 
     fn compare(&mut self) {
@@ -356,6 +364,7 @@ impl SchemaTask {
             .send_modify(|status| status.comparison = Some(Rc::new(comparison)));
     }
 
+    /// Writes the source's schemas that this cluster lacks in one transaction, or as many of them as fit in one.
     async fn merge(&mut self) -> Result<(), client::Error> {
         // Creating the producer fences the registries, so first check that there is anything to write.
         if self.plan_merge().is_empty() {

@@ -55,6 +55,7 @@ impl MirrorTask {
         self.settings = sync;
     }
 
+    /// Reads the source's quotas and group configs, and applies the changes that make the local ones follow them.
     async fn copy_settings(
         &mut self,
         source: &Cluster,
@@ -102,16 +103,27 @@ impl MirrorTask {
         // The mirror changes only settings that it has recorded as copies, so that record must be stored first.
         self.store().await?;
 
+        self.apply_changes(&plan.changes, &mut sync.notes).await
+    }
+
+    /// Applies the changes of all owners, and adds a note for each change that this cluster rejects.
+    async fn apply_changes(
+        &self,
+        changes: &BTreeMap<SettingOwner, SettingChanges>,
+        notes: &mut Vec<String>,
+    ) -> Result<(), MirrorError> {
         let admin = Admin::new(self.local.client.clone());
-        let changes =
-            stream::iter(&plan.changes).map(|(owner, changes)| apply(&admin, owner, changes));
-        let results: Vec<_> = changes.buffered(MAX_CONCURRENT_CHANGES).collect().await;
+        let requests =
+            stream::iter(changes).map(|(owner, owner_changes)| apply(&admin, owner, owner_changes));
+        let results: Vec<_> = requests.buffered(MAX_CONCURRENT_CHANGES).collect().await;
+
         for rejections in results {
-            sync.notes.extend(rejections?);
+            notes.extend(rejections?);
         }
         Ok(())
     }
 
+    /// Removes the dead-letter configs from `at_source` if this cluster enforces ACLs. Notes those that it lacks.
     fn omit_dead_letter_configs(
         &self,
         at_source: &mut Settings,
@@ -134,6 +146,7 @@ impl MirrorTask {
         }
     }
 
+    /// Reads the source's quotas. If it denies or does not support that, the result is incomplete and has a note.
     async fn read_source_quotas(&self, source: &Cluster) -> Result<SourceSettings, MirrorError> {
         let mut read = SourceSettings::default();
         if self.config.quotas.is_empty() {
@@ -167,6 +180,7 @@ impl MirrorTask {
         Ok(read)
     }
 
+    /// Reads the configs of the selected groups. The result is empty and incomplete if the source has no group configs.
     async fn read_source_group_configs(
         &self,
         source: &Cluster,
@@ -226,6 +240,7 @@ async fn list_configured_groups(channel: &Channel) -> Result<Option<Vec<String>>
     ))
 }
 
+/// Adds the config overrides of `groups` to `read`. A group that cannot be described makes it incomplete.
 async fn describe_group_configs(
     channel: &Channel,
     groups: &[String],
@@ -304,6 +319,7 @@ fn is_rejection(error: &client::Error) -> bool {
     )
 }
 
+/// Sends one request that changes a group's configs or an entity's quotas.
 async fn alter(
     admin: &Admin,
     owner: &SettingOwner,

@@ -229,6 +229,7 @@ impl StateTopic {
         .await
     }
 
+    /// Waits until the log is committed up to `awaited`. Fails if the replicas make no progress within the timeout.
     async fn wait_for_commit(&self, awaited: AwaitedOffset) -> Result<(), MirrorError> {
         let signal = Arc::new(WakeupSignal::default());
 

@@ -72,17 +72,13 @@ impl MirrorTask {
         rereads_configs: bool,
         sample: &mut SourceSample,
     ) -> Result<(), MirrorError> {
-        // The source may have been promoted since the sample, so check both before and after reading its configs.
-        sample.is_from_mirror = self.topics.is_source_a_mirror(image, &self.mirror.name);
-        let unavailable_count = self.read_source_topics(source, image).await?;
-        self.core
-            .set_source_topics(sample.time, source.client.metadata().topics.keys());
-        read_source_configs(source, &mut self.topics.sources, rereads_configs).await?;
-        sample.is_from_mirror |= self.topics.is_source_a_mirror(image, &self.mirror.name);
+        let unavailable_count = self
+            .read_topics_and_configs(source, image, rereads_configs, sample)
+            .await?;
 
         let schemas = self.sync_schemas(source, image).await;
         let TopicPlan {
-            mut changes,
+            changes,
             orphans,
             problems,
             notes,
@@ -102,12 +98,46 @@ impl MirrorTask {
         }
         self.messages.notes.extend(notes);
 
-        if !self.mirror.state.is_fetching() {
+        if self.mirror.state.is_fetching() {
+            self.follow_source_topics(source, changes, &schemas, rereads_configs, sample)
+                .await;
+        } else {
             sample.is_consistent &= changes.is_empty();
-            return Ok(());
         }
+        Ok(())
+    }
 
-        if self.is_attachment_complete(&changes, &schemas) {
+    /// Reads the source's topics and their configs, and marks `sample` if the source is itself a mirror. Returns how
+    /// many topics could not be described.
+    async fn read_topics_and_configs(
+        &mut self,
+        source: &Cluster,
+        image: &MetadataImage,
+        rereads_configs: bool,
+        sample: &mut SourceSample,
+    ) -> Result<usize, MirrorError> {
+        // The source may have been promoted since the sample, so check both before and after reading its configs.
+        sample.is_from_mirror = self.topics.is_source_a_mirror(image, &self.mirror.name);
+
+        let unavailable_count = self.read_source_topics(source, image).await?;
+        self.core
+            .set_source_topics(sample.time, source.client.metadata().topics.keys());
+        read_source_configs(source, &mut self.topics.sources, rereads_configs).await?;
+
+        sample.is_from_mirror |= self.topics.is_source_a_mirror(image, &self.mirror.name);
+        Ok(unavailable_count)
+    }
+
+    /// Copies the source's ACLs if they are due or `changes` has new topics, and then applies the changes.
+    async fn follow_source_topics(
+        &mut self,
+        source: &Cluster,
+        mut changes: Vec<MirrorTopicChange<'static>>,
+        schemas: &SchemaRestrictions,
+        are_acls_due: bool,
+        sample: &mut SourceSample,
+    ) {
+        if self.is_attachment_complete(&changes, schemas) {
             self.core.stored.has_attached_topics = true;
         }
 
@@ -115,12 +145,11 @@ impl MirrorTask {
         let has_new_changes = changes
             .iter()
             .any(|change| !self.topics.failures.contains_key(&*change.name));
-        if rereads_configs || has_new_changes {
+        if are_acls_due || has_new_changes {
             self.sync_acls(source, &mut changes).await;
         }
 
-        self.apply_topic_changes(changes, &schemas, sample).await;
-        Ok(())
+        self.apply_topic_changes(changes, schemas, sample).await;
     }
 
     /// Returns whether no existing topic remains to be attached, and nothing has kept the plan from finding one.
@@ -321,7 +350,7 @@ impl MirrorTask {
                     configs: planner.release_configs(topic.name()),
                     ..change
                 }),
-                Err(reason) => waiting_for.push(reason),
+                Err(reason) => waiting_for.push(reason.to_string()),
             }
         }
 

@@ -6,7 +6,7 @@
 
 use super::COPY_AGAIN_ADVICE;
 use super::fetcher::{fetch_partition, fetch_topic, fetch_version, records_of};
-use super::leader::{Assignment, Incident, MAX_OFFSET, Problem, is_in_range};
+use super::leader::{Assignment, Incident, MAX_OFFSET, MirrorLeader, Problem, is_in_range};
 use super::removal::{Removal, remove_all};
 use crate::MirrorManager;
 use crate::cluster::{
@@ -162,15 +162,7 @@ impl Alignment<'_> {
         }
 
         if is_unverifiable {
-            let description = format!(
-                "kept offsets {} to {} without comparing them, because the source has deleted its own",
-                log.log_start,
-                end.plus(-1)
-            );
-            leader.report_incident(Incident {
-                description,
-                truncation_offset: Offset::NONE,
-            });
+            report_unverified_records(leader, log);
         }
         Ok(None)
     }
@@ -258,7 +250,8 @@ impl Alignment<'_> {
         Ok(())
     }
 
-    /// Plans the removal of the records from `common_end`.
+    /// Plans the removal of the records from `common_end`. If no common record remains on both clusters, the log
+    /// restarts at `source_start` instead of being truncated.
     fn plan_removal(
         &self,
         log: &MirroredLog,
@@ -276,7 +269,8 @@ impl Alignment<'_> {
             set_aside_from: Some(common_end),
         };
 
-        if common_end <= source_start.max(log.log_start) {
+        let has_common_records = common_end > source_start.max(log.log_start);
+        if !has_common_records {
             if source_start == Offset::ZERO {
                 self.check_may_become_empty()?;
             }
@@ -293,17 +287,7 @@ impl Alignment<'_> {
             removal.set_aside_from = Some(log.log_start);
         }
 
-        let limit = log
-            .truncation_limit
-            .ok_or("waiting for the remote log metadata")?;
-        // A remote segment that contains the truncation offset must be uploaded again, which needs its earlier records
-        // in the local log.
-        if common_end <= log.local_start || common_end < limit {
-            return Err(Problem::Failure(format!(
-                "the source lacks the records from offset {common_end}, and removing them would make earlier records \
-                 in tiered storage unreadable. {COPY_AGAIN_ADVICE}"
-            )));
-        }
+        check_tiered_truncation(log, common_end)?;
         Ok(removal)
     }
 
@@ -438,15 +422,29 @@ impl Alignment<'_> {
             };
         };
 
+        self.confirm_common_end(log, common_end, source_start, is_same_topic)
+            .await?;
+        Ok(Some(common_end))
+    }
+
+    /// Fails unless the logs agree before `common_end`, where their leader epochs diverge. `is_same_topic` says whether
+    /// the source has the topic ID from which this log was mirrored.
+    async fn confirm_common_end(
+        &self,
+        log: &MirroredLog,
+        common_end: Offset,
+        source_start: Offset,
+        is_same_topic: bool,
+    ) -> Result<(), Problem> {
         // The logs diverged in records that this one has deleted, so the source may not even reach `common_end`.
         if is_same_topic && common_end <= log.log_start {
-            return Ok(Some(common_end));
+            return Ok(());
         }
 
         match self.compare_before(log, common_end, source_start).await? {
-            Comparison::Same => Ok(Some(common_end)),
+            Comparison::Same => Ok(()),
             // Without a batch to compare, only the topic ID shows that the epochs describe the same history.
-            Comparison::Unknown if is_same_topic => Ok(Some(common_end)),
+            Comparison::Unknown if is_same_topic => Ok(()),
             Comparison::Uncommitted => Err(BELOW_MIRRORED_RECORDS.into()),
             Comparison::Unknown | Comparison::Different => {
                 Err(mismatch(&format!("at or before offset {common_end}")))
@@ -625,6 +623,36 @@ impl Alignment<'_> {
             None => Ok(SourceBatch::Uncommitted),
         }
     }
+}
+
+/// Reports that a log keeps its records although the source has none left to compare them with.
+fn report_unverified_records(leader: &MirrorLeader, log: &MirroredLog) {
+    let description = format!(
+        "kept offsets {} to {} without comparing them, because the source has deleted its own",
+        log.log_start,
+        log.log_end.plus(-1)
+    );
+    leader.report_incident(Incident {
+        description,
+        truncation_offset: Offset::NONE,
+    });
+}
+
+/// Fails unless a truncation to `common_end` keeps the earlier records in tiered storage readable.
+fn check_tiered_truncation(log: &MirroredLog, common_end: Offset) -> Result<(), Problem> {
+    let limit = log
+        .truncation_limit
+        .ok_or("waiting for the remote log metadata")?;
+
+    // A remote segment that contains the truncation offset must be uploaded again, which needs its earlier records
+    // in the local log.
+    if common_end <= log.local_start || common_end < limit {
+        return Err(Problem::Failure(format!(
+            "the source lacks the records from offset {common_end}, and removing them would make earlier records \
+             in tiered storage unreadable. {COPY_AGAIN_ADVICE}"
+        )));
+    }
+    Ok(())
 }
 
 /// Plans the removal of a whole log that lies below the source's log start offset.

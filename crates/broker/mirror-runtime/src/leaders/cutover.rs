@@ -16,7 +16,7 @@ use types::{Offset, Timestamp};
 
 const SCAN_CHUNK_BYTES: usize = 1 << 20;
 
-/// Takes the next step in each partition.
+/// Takes the next step in each stopping partition: a truncation if it needs one, and otherwise the end of its log.
 pub(super) async fn advance(
     manager: &MirrorManager,
     mirror: &Mirror,
@@ -141,11 +141,10 @@ async fn find_truncation(
         for batch in Batches::new(&bytes).map_while(Result::ok) {
             // The markers that this cutover has already appended have local epochs, and must stay.
             let is_from_source = leader.epoch.is_past_cluster_gap(batch.header.leader_epoch);
-            if is_from_source && config.is_compacted && lacks_records(&batch.header, next_offset) {
-                return Ok(Some(next_offset));
-            }
-            if is_from_source && is_commit_marker(&batch) {
-                return Ok(Some(batch.header.base_offset));
+            if is_from_source
+                && let Some(offset) = truncation_at(&batch, next_offset, config.is_compacted)
+            {
+                return Ok(Some(offset));
             }
             next_offset = batch.header.next_offset();
         }
@@ -156,6 +155,18 @@ async fn find_truncation(
         tokio::task::yield_now().await;
     }
     Ok(None)
+}
+
+/// Returns the offset to truncate to if `batch` is a commit marker, or compaction has removed a record between
+/// `next_offset` and its end.
+fn truncation_at(batch: &BatchView<'_>, next_offset: Offset, is_compacted: bool) -> Option<Offset> {
+    if is_compacted && lacks_records(&batch.header, next_offset) {
+        Some(next_offset)
+    } else if is_commit_marker(batch) {
+        Some(batch.header.base_offset)
+    } else {
+        None
+    }
 }
 
 fn is_commit_marker(batch: &BatchView<'_>) -> bool {

@@ -246,6 +246,7 @@ impl Fetcher {
         }
     }
 
+    /// Connects, and then fetches until no partition is left. Waits between fetches as the throttles require.
     async fn fetch_while_assigned(&mut self) -> Result<(), MirrorError> {
         let channel = self.shared.connect(&self.id.address).await?;
         let version = fetch_version(&channel, self.id.has_topic_ids)?;
@@ -274,11 +275,8 @@ impl Fetcher {
             let mirror_throttle = self
                 .shared
                 .charge_throttle(outcome.record_bytes, started_at);
-            let mut delay = outcome.source_throttle.max(mirror_throttle);
-            // Do not spin on a source that responds immediately with nothing new.
-            if self.changed.is_empty() && !has_new_partitions {
-                delay = delay.max(MIN_IDLE_FETCH_INTERVAL.saturating_sub(outcome.elapsed));
-            }
+            let is_idle = self.changed.is_empty() && !has_new_partitions;
+            let delay = outcome.delay(mirror_throttle, is_idle);
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
@@ -512,6 +510,19 @@ impl Fetcher {
             ends.push((Arc::clone(&leader.partition), awaited));
         }
         ends
+    }
+}
+
+impl FetchOutcome {
+    /// Returns how long to wait before the next fetch. `is_idle` means that this one has brought nothing new.
+    fn delay(&self, mirror_throttle: Duration, is_idle: bool) -> Duration {
+        let throttle = self.source_throttle.max(mirror_throttle);
+        if !is_idle {
+            return throttle;
+        }
+
+        // Do not spin on a source that responds immediately with nothing new.
+        throttle.max(MIN_IDLE_FETCH_INTERVAL.saturating_sub(self.elapsed))
     }
 }
 

@@ -230,6 +230,11 @@ impl MirrorLeader {
         }
     }
 
+    /// Returns whether this is the state for that log in that leader epoch.
+    pub(super) fn is_for(&self, partition: &Arc<Partition>, epoch: LeaderEpoch) -> bool {
+        self.epoch == epoch && Arc::ptr_eq(&self.partition, partition)
+    }
+
     pub(super) fn mirror_state(&self) -> MirrorState {
         self.state.borrow().mirror_state
     }
@@ -525,11 +530,7 @@ impl MirrorLeader {
             caught_up_time < 0 && self.link.is_failback && state.copy_start_time == 0;
         if has_only_earlier_records {
             // The records predate the mirror, so only their timestamps say since when tombstones can be missing.
-            let last_batch = self
-                .partition
-                .read_internal(self.partition.log_end().plus(-1), 1)?;
-            caught_up_time =
-                BatchHeader::parse(&last_batch).map_or(0, |header| header.max_timestamp.0.max(0));
+            caught_up_time = self.last_batch_timestamp()?;
         }
 
         let is_first_copy = caught_up_time < state.copy_start_time;
@@ -543,6 +544,15 @@ impl MirrorLeader {
              records, so deleted keys could remain here. {COPY_AGAIN_ADVICE}",
             config.delete_retention_ms
         )))
+    }
+
+    /// Returns the highest timestamp in the log's last batch, or 0 if it has none.
+    fn last_batch_timestamp(&self) -> Result<i64, Problem> {
+        let last_batch = self
+            .partition
+            .read_internal(self.partition.log_end().plus(-1), 1)?;
+
+        Ok(BatchHeader::parse(&last_batch).map_or(0, |header| header.max_timestamp.0.max(0)))
     }
 }
 
@@ -564,53 +574,85 @@ fn check_batches(
     offsets: Range<Offset>,
     epochs: RangeInclusive<LeaderEpoch>,
 ) -> Result<CheckedBatches<'_>, Problem> {
-    // The positions in `bytes` of the batches to append.
-    let mut accepted = 0..0;
-    let mut next_offset = offsets.start;
-    let mut last_epoch = *epochs.start();
-    let mut has_gap = false;
-    let mut replaced_epochs = Vec::new();
+    let mut run = BatchRun {
+        positions: 0..0,
+        next_offset: offsets.start,
+        last_epoch: *epochs.start(),
+        has_gap: false,
+        replaced_epochs: Vec::new(),
+    };
 
     for batch in Batches::new(bytes) {
-        let is_first = accepted.is_empty();
+        let is_first = run.positions.is_empty();
         let header = match batch.map(|batch| batch.header) {
             Ok(header) if is_in_range(&header) && header.leader_epoch <= *epochs.end() => header,
             Err(BatchError::Truncated { .. }) => break,
             // Keep the valid batches. The next fetch starts at the invalid one, and reports it.
             _ if !is_first => break,
-            invalid => return Err(invalid_batch(next_offset, invalid.err())),
+            invalid => return Err(invalid_batch(run.next_offset, invalid.err())),
         };
 
         // Some Kafka-compatible brokers return batches from before the fetch offset, which consumers skip.
         if is_first && header.last_offset() < offsets.start {
-            accepted.end += header.size;
-            accepted.start = accepted.end;
-            continue;
-        }
-
-        // Compaction leaves gaps, but so does a corrupt base offset.
-        let follows_skipped_batch = is_first && accepted.start > 0;
-        let is_corrupt_gap = header.base_offset > next_offset
-            && (header.base_offset >= offsets.end || follows_skipped_batch);
-        let overlaps = !is_first && header.base_offset < next_offset;
-        if is_corrupt_gap || overlaps {
+            run.skip(&header);
+        } else if run.can_continue_with(&header, offsets.end) {
+            run.push(&header);
+        } else {
             return Err(invalid_batch(offsets.start, None));
         }
-
-        if header.leader_epoch < last_epoch {
-            replaced_epochs.push((accepted.len(), last_epoch));
-        }
-        last_epoch = last_epoch.max(header.leader_epoch);
-        has_gap |= lacks_records(&header, next_offset);
-        next_offset = header.next_offset();
-        accepted.end += header.size;
     }
 
     Ok(CheckedBatches {
-        bytes: replace_epochs(&bytes[accepted], &replaced_epochs),
-        last_epoch,
-        has_gap,
+        bytes: replace_epochs(&bytes[run.positions], &run.replaced_epochs),
+        last_epoch: run.last_epoch,
+        has_gap: run.has_gap,
     })
+}
+
+/// The consecutive batches of a fetch response that have been accepted so far.
+struct BatchRun {
+    /// The positions of the batches in the response. They start after any skipped batches.
+    positions: Range<usize>,
+    /// The offset after the last batch, or the fetch offset if there is none.
+    next_offset: Offset,
+    last_epoch: LeaderEpoch,
+    /// Whether compaction has removed any record.
+    has_gap: bool,
+    /// The batches whose leader epoch is too low, each with its position within the run and the epoch that it gets.
+    replaced_epochs: Vec<(usize, LeaderEpoch)>,
+}
+
+impl BatchRun {
+    /// Moves the start of an empty run past a batch.
+    fn skip(&mut self, header: &BatchHeader) {
+        self.positions.end += header.size;
+        self.positions.start = self.positions.end;
+    }
+
+    /// Returns whether a batch's base offset is plausible after the run, given the source's high watermark.
+    fn can_continue_with(&self, header: &BatchHeader, source_end: Offset) -> bool {
+        let is_first = self.positions.is_empty();
+        if header.base_offset <= self.next_offset {
+            // Only the first batch may start earlier, because the fetch offset can be inside it.
+            return is_first || header.base_offset == self.next_offset;
+        }
+
+        // Compaction leaves gaps, but so does a corrupt base offset.
+        let follows_skipped_batch = is_first && self.positions.start > 0;
+        header.base_offset < source_end && !follows_skipped_batch
+    }
+
+    fn push(&mut self, header: &BatchHeader) {
+        if header.leader_epoch < self.last_epoch {
+            self.replaced_epochs
+                .push((self.positions.len(), self.last_epoch));
+        }
+
+        self.last_epoch = self.last_epoch.max(header.leader_epoch);
+        self.has_gap |= lacks_records(header, self.next_offset);
+        self.next_offset = header.next_offset();
+        self.positions.end += header.size;
+    }
 }
 
 /// Returns `bytes` with a new leader epoch in the batch at each given position. Copies them only if there is one.

@@ -39,16 +39,7 @@ pub(super) async fn run(manager: Arc<MirrorManager>, mirror: Mirror, leaders: Le
 
     loop {
         let is_stale = refreshed_at.elapsed() >= METADATA_MAX_AGE;
-        let now = Instant::now();
-
-        let mut topics = BTreeSet::new();
-        for leader in leaders.borrow().values() {
-            let is_assigned = leader.source().is_some();
-            if leader.needs_routing(now) || (is_assigned && is_stale) {
-                topics.insert(Arc::clone(&leader.partition.tp.topic));
-            }
-        }
-
+        let topics = topics_to_look_up(&leaders, is_stale);
         if !topics.is_empty() {
             let metadata = refresh(&manager, &mirror, &fetchers.config, &mut source, &topics).await;
             for (address, assignments) in assign(&leaders, &topics, &metadata) {
@@ -67,6 +58,21 @@ pub(super) async fn run(manager: Arc<MirrorManager>, mirror: Mirror, leaders: Le
         }
         tokio::time::sleep(TICK).await;
     }
+}
+
+/// Returns the topics with a partition that is waiting for a source broker. If the metadata `is_stale`, also returns
+/// those with a partition that has one.
+fn topics_to_look_up(leaders: &Leaders, is_stale: bool) -> BTreeSet<Arc<str>> {
+    let now = Instant::now();
+
+    let mut topics = BTreeSet::new();
+    for leader in leaders.borrow().values() {
+        let is_assigned = leader.source().is_some();
+        if leader.needs_routing(now) || (is_assigned && is_stale) {
+            topics.insert(Arc::clone(&leader.partition.tp.topic));
+        }
+    }
+    topics
 }
 
 /// Aligns partitions with the source broker at `address`, and hands those that are ready to a fetcher.

@@ -24,6 +24,8 @@ impl Verification {
         }
     }
 
+    /// Reports the selected ACLs that only one of the clusters has, as far as they apply to the verified topics and
+    /// their `groups`.
     pub(super) fn check_acls(
         &self,
         source: &SourceState,
@@ -45,12 +47,8 @@ impl Verification {
         let topics: BTreeSet<String> = stages.keys().cloned().collect();
 
         for acl in at_source.iter().filter(|acl| self.is_selected(acl)) {
-            let is_in_scope = match acl.resource_type {
-                ResourceType::Topic => matching_names(acl, &topics).next().is_some(),
-                ResourceType::Group => matching_names(acl, groups).next().is_some(),
-                // Nothing tells which topics a transactional ID writes to.
-                _ => source.is_whole_mirror,
-            };
+            // Nothing tells which topics a transactional ID writes to.
+            let is_in_scope = applies_to(acl, &topics, groups).unwrap_or(source.is_whole_mirror);
             if !is_in_scope {
                 continue;
             }
@@ -71,12 +69,7 @@ impl Verification {
         }
 
         for acl in local.iter().filter(|acl| self.is_selected(acl)) {
-            let is_in_scope = match acl.resource_type {
-                ResourceType::Topic => matching_names(acl, &topics).next().is_some(),
-                ResourceType::Group => matching_names(acl, groups).next().is_some(),
-                _ => false,
-            };
-
+            let is_in_scope = applies_to(acl, &topics, groups) == Some(true);
             if is_in_scope && !at_source.contains(acl) {
                 let message = format!("only this cluster has this ACL: {acl}");
                 report.add(MirrorCheck::Acls, &acl.name, Severity::Warning, message);
@@ -116,6 +109,16 @@ impl Verification {
             link.is_some_and(|link| link.mirror.is_none())
         })
     }
+}
+
+/// Returns whether an ACL applies to one of the `topics` or `groups`, or `None` if it is for another type of resource.
+fn applies_to(acl: &Acl, topics: &BTreeSet<String>, groups: &BTreeSet<String>) -> Option<bool> {
+    let names = match acl.resource_type {
+        ResourceType::Topic => topics,
+        ResourceType::Group => groups,
+        _ => return None,
+    };
+    Some(matching_names(acl, names).next().is_some())
 }
 
 fn local_acls(image: &MetadataImage) -> BTreeSet<Acl> {

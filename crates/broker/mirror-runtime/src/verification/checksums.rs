@@ -77,6 +77,7 @@ impl Budget {
 }
 
 impl Verification {
+    /// Compares the batches in `ranges` until the budget is used up. The response lists the ranges that remain.
     pub(super) async fn compare_checksums(
         &self,
         ranges: &[ChecksumRange<'_>],
@@ -112,6 +113,7 @@ impl Verification {
         Ok(self.checksum_response(comparisons))
     }
 
+    /// Returns whether compaction may have changed a topic's batches, which includes a topic with unknown configs.
     fn compaction_of(&self, topic: &str, image: &MetadataImage) -> Compaction {
         let local = image.topics().by_name(topic);
         let link = local.and_then(|local| image.mirror_link(local.id()));
@@ -147,6 +149,7 @@ impl Verification {
         }
     }
 
+    /// Compares the next part of a range. Before each further attempt, skips the records that have been deleted.
     async fn compare_with_retries(
         &self,
         comparison: &mut RangeComparison,
@@ -187,6 +190,7 @@ impl Verification {
         Ok(())
     }
 
+    /// Fetches the start of the remaining range from both clusters, and advances `comparison` past what both returned.
     async fn compare_next(
         &self,
         comparison: &mut RangeComparison,
@@ -221,6 +225,7 @@ impl Verification {
         Ok(())
     }
 
+    /// Reports the counts and differences of the comparisons, and the remainder of each range without a difference.
     fn checksum_response(
         &self,
         comparisons: Vec<RangeComparison>,

@@ -100,6 +100,7 @@ impl Verification {
         groups.keys().cloned().collect()
     }
 
+    /// Returns a group's offsets on both clusters, for each partition in which it has one at the source.
     async fn positions(
         &self,
         id: &str,
@@ -148,6 +149,7 @@ async fn read_offsets(cluster: &Cluster, group: &str, kind: GroupKind) -> Result
     }
 }
 
+/// Reads a consumer group's committed offsets, or a share group's start offsets.
 async fn try_read_offsets(admin: &Admin, group: &str, kind: GroupKind) -> Result<Offsets, Error> {
     let mut offsets = Offsets::new();
 

@@ -42,44 +42,33 @@ impl Verification {
         let local_starts = list(&self.local, &partitions, OffsetKind::LogStart).await;
         let source_starts = list(&self.source, &partitions, OffsetKind::LogStart).await;
         let local_ends = list(&self.local, &partitions, OffsetKind::HighWatermark).await;
-        let stage_of = |(topic, _): &PartitionName| stages[topic];
 
-        // A partition may only seem to be ahead, because the source has grown since it was read.
-        let is_ahead = |name: &&PartitionName| {
-            stage_of(name) == TopicStage::Mirrored && local_ends.get(*name) > source.ends.get(*name)
-        };
-        let ahead = Vec::from_iter(partitions.iter().filter(is_ahead).cloned());
-        for (name, later_end) in list(&self.source, &ahead, OffsetKind::HighWatermark).await {
-            if let Some(local_end) = local_ends.get(&name) {
-                report.check_surplus(&name, *local_end, later_end);
-            }
-        }
-
-        let is_cut_over = |name: &&PartitionName| stage_of(name) == TopicStage::CutOver;
-        let cutover_offsets = self
-            .cutover_offsets(partitions.iter().filter(is_cut_over))
+        let (mirrored, cut_over): (Vec<_>, Vec<_>) = partitions
+            .iter()
+            .partition(|(topic, _)| stages[topic] == TopicStage::Mirrored);
+        self.check_surplus(&mirrored, &local_ends, &source.ends, report)
             .await;
+        let cutover_offsets = self.cutover_offsets(cut_over.into_iter()).await;
 
-        let lacks_start = |name: &&PartitionName| {
-            stage_of(name) == TopicStage::Mirrored
-                && local_starts.get(*name) > source_starts.get(*name)
-        };
-        let lookups = stream::iter(partitions.iter().filter(lacks_start))
+        let lacking_start = mirrored
+            .into_iter()
+            .filter(|name| local_starts.get(*name) > source_starts.get(*name));
+        let lookups = stream::iter(lacking_start)
             .map(async |name| (name.clone(), self.expired_below(source, name).await));
         let expired: BTreeMap<_, _> = lookups.buffered(MAX_CONCURRENT_LOOKUPS).collect().await;
 
         let mut common = CommonOffsets::new();
         for name in partitions {
-            let stage = stage_of(&name);
+            let (topic, _) = &name;
+            let stage = stages[topic];
             let mirrored_end = match stage {
                 TopicStage::Mirrored => local_ends.get(&name),
                 TopicStage::CutOver => cutover_offsets.get(&name),
             };
 
-            let range = |start: Option<&i64>, end: Option<&i64>| Some(*start?..*end?);
             let offsets = PartitionOffsets {
-                source: range(source_starts.get(&name), source.ends.get(&name)),
-                local: range(local_starts.get(&name), mirrored_end),
+                source: offset_range(source_starts.get(&name), source.ends.get(&name)),
+                local: offset_range(local_starts.get(&name), mirrored_end),
                 source_expired_below: expired.get(&name).copied().flatten(),
             };
 
@@ -87,6 +76,29 @@ impl Verification {
             common.insert(name, shared);
         }
         common
+    }
+
+    /// Reports the `mirrored` partitions that end after the source's.
+    async fn check_surplus(
+        &self,
+        mirrored: &[&PartitionName],
+        local_ends: &BTreeMap<PartitionName, i64>,
+        source_ends: &BTreeMap<PartitionName, i64>,
+        report: &mut Report,
+    ) {
+        let mut ahead = Vec::new();
+        for &name in mirrored {
+            if local_ends.get(name) > source_ends.get(name) {
+                ahead.push(name.clone());
+            }
+        }
+
+        // A partition may only seem to be ahead, because the source has grown since it was read.
+        for (name, later_end) in list(&self.source, &ahead, OffsetKind::HighWatermark).await {
+            if let Some(local_end) = local_ends.get(&name) {
+                report.check_surplus(&name, *local_end, later_end);
+            }
+        }
     }
 
     /// Returns the offset below which the source's records have expired, if that is known. In a failback, each cluster
@@ -135,6 +147,8 @@ impl Verification {
         offsets
     }
 
+    /// Asks the local broker `node` where the source's current leader epoch ends in each partition. Leaves out the
+    /// partitions for which it cannot say.
     async fn source_epoch_ends(
         &self,
         node: i32,
@@ -180,6 +194,10 @@ impl Verification {
     }
 }
 
+/// Returns the offsets of a log, if both its start and its end are known.
+fn offset_range(start: Option<&i64>, end: Option<&i64>) -> Option<Range<i64>> {
+    Some(*start?..*end?)
+}
 fn partitions_of<'a>(
     topics: impl Iterator<Item = (&'a String, &'a SourceTopic)>,
 ) -> Vec<PartitionName> {

@@ -15,33 +15,15 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
         return GroupAssignment::new();
     }
 
-    let member_count = group.members.len();
     let partition_count: usize = owners.values().map(Vec::len).sum();
-    let min_quota = partition_count / member_count;
-    let mut extras_left = partition_count % member_count;
+    let mut quotas = Quotas::new(partition_count, group.members.len());
 
     let mut free = unowned_partitions(&owners);
-    let mut retained_by_member = Vec::with_capacity(member_count);
+    let mut retained_by_member = Vec::with_capacity(group.members.len());
     for (index, member) in group.members.values().enumerate() {
-        let quota = if extras_left > 0 {
-            min_quota + 1
-        } else {
-            min_quota
-        };
-        let (retained, mut missing) =
-            retain_partitions(index, member.assigned, quota, &owners, &mut free);
-
-        // If the partitions do not divide evenly, some members get one extra partition. Prefer to give it to members
-        // that already own enough partitions to fill the larger quota. Any other member leaves the extra partition to a
-        // later member, provided that enough members remain to take all the extras.
-        if extras_left > 0 {
-            let later_members_can_take_extras = member_count - index > extras_left;
-            if missing > 0 && later_members_can_take_extras {
-                missing -= 1;
-            } else {
-                extras_left -= 1;
-            }
-        }
+        let (retained, unfilled) =
+            retain_partitions(index, member.assigned, quotas.offer(), &owners, &mut free);
+        let missing = quotas.settle(unfilled);
         retained_by_member.push((retained, missing));
     }
 
@@ -59,6 +41,53 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
     }
 
     assignment
+}
+
+/// Divides partitions among members, one member at a time. If they do not divide evenly, some members get one extra.
+struct Quotas {
+    min_quota: usize,
+    extras_left: usize,
+    /// The members whose quota is not settled yet, including the current one.
+    members_left: usize,
+}
+
+impl Quotas {
+    fn new(partition_count: usize, member_count: usize) -> Self {
+        Self {
+            min_quota: partition_count / member_count,
+            extras_left: partition_count % member_count,
+            members_left: member_count,
+        }
+    }
+
+    /// Returns the most partitions that the current member may keep.
+    fn offer(&self) -> usize {
+        if self.extras_left > 0 {
+            self.min_quota + 1
+        } else {
+            self.min_quota
+        }
+    }
+
+    /// Fixes the quota of the current member, which owns `unfilled` partitions fewer than it was offered, and moves on
+    /// to the next member. Returns how many more partitions the member gets.
+    ///
+    /// An extra partition preferably goes to a member that already owns enough partitions to fill the larger quota. Any
+    /// other member leaves it to a later member, provided that enough members remain to take all the extras.
+    fn settle(&mut self, unfilled: usize) -> usize {
+        self.members_left -= 1;
+        if self.extras_left == 0 {
+            return unfilled;
+        }
+
+        let later_members_can_take_extras = self.members_left >= self.extras_left;
+        if unfilled > 0 && later_members_can_take_extras {
+            return unfilled - 1;
+        }
+
+        self.extras_left -= 1;
+        unfilled
+    }
 }
 
 fn unowned_partitions(owners: &OwnersByTopic) -> Vec<TopicIdPartition> {

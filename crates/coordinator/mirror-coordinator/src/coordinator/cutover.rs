@@ -21,6 +21,33 @@ const MAX_DEFAULT_ROLLBACK_MS: i64 = 5_000;
 /// The number of groups that a warning names.
 const MAX_NAMED_GROUPS: usize = 10;
 
+/// The reason why a partition's leader is not in the state that a cutover needs.
+#[derive(Debug, thiserror::Error)]
+pub enum LeaderNotReady {
+    /// The leader is in another state, and gives no reason.
+    #[error("{}-{} is still {state}", partition.0, partition.1)]
+    OtherState {
+        /// The partition.
+        partition: PartitionName,
+        /// The name of the leader's state.
+        state: String,
+    },
+    /// The leader reports why it is in another state.
+    #[error("{}-{}: {reason}", partition.0, partition.1)]
+    Blocked {
+        /// The partition.
+        partition: PartitionName,
+        /// The reason that the leader has reported.
+        reason: String,
+    },
+    /// No leader has reported the partition.
+    #[error("{}-{} has no leader on this cluster", partition.0, partition.1)]
+    NoLeader {
+        /// The partition.
+        partition: PartitionName,
+    },
+}
+
 /// Returns the offset that each group has in one partition.
 fn offsets_in(groups: &Groups, name: &PartitionName) -> BTreeMap<String, GroupOffset> {
     let mut offsets = BTreeMap::new();
@@ -129,7 +156,7 @@ impl MirrorCoordinator {
 
         let leader = match self.leader_in_state(name, MirrorPartitionState::Mirroring) {
             Ok(leader) => leader,
-            Err(reason) => return Some(reason),
+            Err(reason) => return Some(reason.to_string()),
         };
 
         let sampled = sample.partitions.get(name);
@@ -334,7 +361,7 @@ impl MirrorCoordinator {
         if mirror.cutover.uses_recovery_point() && self.stored.recovery_point.is_none() {
             for (name, _) in self.selected(mirror) {
                 if let Err(reason) = self.leader_in_state(name, MirrorPartitionState::Paused) {
-                    blockers.push(reason);
+                    blockers.push(reason.to_string());
                 }
             }
         }
@@ -345,7 +372,24 @@ impl MirrorCoordinator {
     /// result before the cutover advances.
     pub fn plan_cutover(&mut self, mirror: &Mirror) {
         let has_transactions = self.selects_transactions(mirror);
+        self.set_selected_cutovers(mirror, has_transactions);
+        self.stored.copied.has_cut_over = true;
 
+        // The notes of an earlier cutover still apply while its topics are not writable yet.
+        if !self.has_departing_topics() {
+            self.stored.cutover_notes.clear();
+        }
+
+        if mirror.cutover == CutoverKind::Promotion {
+            self.warn_of_active_groups(mirror);
+        } else if has_transactions && mirror.cutover.uses_recovery_point() {
+            self.warn_of_plain_groups(mirror);
+            self.record_recovery_point_of_selection(mirror);
+        }
+    }
+
+    /// Stores the cutover of each selected partition. `has_transactions` says whether any of them has transactions.
+    fn set_selected_cutovers(&mut self, mirror: &Mirror, has_transactions: bool) {
         let mut cutovers = Vec::new();
         for (name, partition) in self.selected(mirror) {
             let cutover = match mirror.cutover {
@@ -369,20 +413,6 @@ impl MirrorCoordinator {
                 .expect("it is selected");
             partition.cutover = Some(cutover);
         }
-
-        self.stored.copied.has_cut_over = true;
-
-        // The notes of an earlier cutover still apply while its topics are not writable yet.
-        if !self.has_departing_topics() {
-            self.stored.cutover_notes.clear();
-        }
-
-        if mirror.cutover == CutoverKind::Promotion {
-            self.warn_of_active_groups(mirror);
-        } else if has_transactions && mirror.cutover.uses_recovery_point() {
-            self.warn_of_plain_groups(mirror);
-            self.record_recovery_point_of_selection(mirror);
-        }
     }
 
     /// Names the groups that keep offsets from after the recovery point. Their offsets were in no transaction, but
@@ -395,22 +425,17 @@ impl MirrorCoordinator {
             .selected(mirror)
             .any(|(name, partition)| self.has_later_commits(name, partition));
 
-        let has_advanced = |id: &&String| self.stored.groups.get(*id) != point.groups.get(*id);
-        let advanced: Vec<&str> = self
-            .stored
-            .plain_groups
-            .iter()
-            .filter(has_advanced)
-            .map(String::as_str)
-            .collect();
+        let mut advanced = Vec::new();
+        for id in &self.stored.plain_groups {
+            if self.stored.groups.get(id) != point.groups.get(id) {
+                advanced.push(id.as_str());
+            }
+        }
         if !removes_records || advanced.is_empty() {
             return;
         }
 
-        let mut names = advanced[..advanced.len().min(MAX_NAMED_GROUPS)].join(", ");
-        if advanced.len() > MAX_NAMED_GROUPS {
-            names += &format!(" and {} more", advanced.len() - MAX_NAMED_GROUPS);
-        }
+        let names = name_groups(&advanced);
         self.stored.cutover_notes.insert(format!(
             "these groups commit without transactions and keep their latest offsets: {names}. Reset any whose \
              application writes to a partition that was rolled back"
@@ -523,7 +548,10 @@ impl MirrorCoordinator {
     /// # Errors
     ///
     /// Describes a partition whose cutover is not complete.
-    pub fn release(&self, topic: &TopicImage) -> Result<MirrorTopicChange<'static>, String> {
+    pub fn release(
+        &self,
+        topic: &TopicImage,
+    ) -> Result<MirrorTopicChange<'static>, LeaderNotReady> {
         let mut partitions = Vec::new();
         for (partition_index, _) in topic.partitions_from(0) {
             let name = (topic.name().to_string(), partition_index);
@@ -548,15 +576,30 @@ impl MirrorCoordinator {
         &self,
         name: &PartitionName,
         state: MirrorPartitionState,
-    ) -> Result<&MirrorLeaderStatus<'static>, String> {
-        let (topic, index) = name;
+    ) -> Result<&MirrorLeaderStatus<'static>, LeaderNotReady> {
         match self.leaders.get(name) {
             Some(leader) if leader.state == state.name() => Ok(leader),
-            Some(leader) if leader.reason.is_empty() => {
-                Err(format!("{topic}-{index} is still {}", leader.state))
-            }
-            Some(leader) => Err(format!("{topic}-{index}: {}", leader.reason)),
-            None => Err(format!("{topic}-{index} has no leader on this cluster")),
+            Some(leader) if leader.reason.is_empty() => Err(LeaderNotReady::OtherState {
+                partition: name.clone(),
+                state: leader.state.to_string(),
+            }),
+            Some(leader) => Err(LeaderNotReady::Blocked {
+                partition: name.clone(),
+                reason: leader.reason.to_string(),
+            }),
+            None => Err(LeaderNotReady::NoLeader {
+                partition: name.clone(),
+            }),
         }
     }
+}
+
+/// Lists the first [`MAX_NAMED_GROUPS`] groups, and counts the others.
+fn name_groups(ids: &[&str]) -> String {
+    if ids.len() <= MAX_NAMED_GROUPS {
+        return ids.join(", ");
+    }
+
+    let (named, unnamed) = ids.split_at(MAX_NAMED_GROUPS);
+    format!("{} and {} more", named.join(", "), unnamed.len())
 }

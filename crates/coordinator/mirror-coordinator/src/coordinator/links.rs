@@ -82,21 +82,22 @@ impl MirrorCoordinator {
         }
 
         for (id, group) in &self.stored.groups {
-            let mut topics = self.mirrored_among(group.offsets.keys().map(|(topic, _)| topic));
+            let inputs = self.mirrored_among(group.offsets.keys().map(|(topic, _)| topic));
 
             // A streams application can move with its own topics, and read its mirrored input on this cluster.
-            let mut inputs = link(&topics, format!("group {id} reads"));
-            let own_topics = inputs
+            let mut input_link = link(&inputs, format!("group {id} reads"));
+            let own_topics = input_link
                 .topics
                 .iter()
                 .filter(|topic| is_streams_topic(topic, id));
-            inputs.may_go_first = own_topics.cloned().collect();
-            links.push(inputs);
+            input_link.may_go_first = own_topics.cloned().collect();
+            links.push(input_link);
 
             // After a failover of its output alone, the group's offsets would follow the source past what is missing.
             let outputs = self.possible_outputs(id);
-            if !topics.is_empty() && !outputs.is_subset(&topics) {
-                topics.extend(outputs);
+            let has_other_outputs = !outputs.is_subset(&inputs);
+            if has_other_outputs && !inputs.is_empty() {
+                let topics = &inputs | &outputs;
                 links.push(TopicLink {
                     binds_only_failover: true,
                     ..link(&topics, format!("group {id} may have transactions with"))

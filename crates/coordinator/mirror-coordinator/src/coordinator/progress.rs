@@ -49,6 +49,16 @@ impl MirrorCoordinator {
             progress.topic_links = self.topic_links();
         }
 
+        progress.notes = self
+            .notes(mirror, read_only)
+            .into_iter()
+            .map(Into::into)
+            .collect();
+        progress
+    }
+
+    /// Returns the notes that the progress shows about the recovery point, the cutover and missing records.
+    fn notes(&self, mirror: &Mirror, read_only: &BTreeSet<&str>) -> Vec<String> {
         let mut notes = Vec::new();
         if mirror.state.is_fetching() {
             notes.extend(self.stale_recovery_point_reason());
@@ -56,9 +66,7 @@ impl MirrorCoordinator {
         notes.extend(self.stored.missing_input_note.clone());
         notes.extend(self.stored.cutover_notes.iter().cloned());
         notes.extend(self.missing_start_notes(read_only));
-        progress.notes = notes.into_iter().map(Into::into).collect();
-
-        progress
+        notes
     }
 
     /// Describes the read-only partitions that lack the source's oldest records.
@@ -77,6 +85,7 @@ impl MirrorCoordinator {
         notes
     }
 
+    /// Describes the mirrored and the departed topics. The partitions of one that is not `read_only` count as stopped.
     fn describe_topics(
         &self,
         now: i64,
@@ -113,6 +122,7 @@ impl MirrorCoordinator {
         topics.into_values().collect()
     }
 
+    /// Describes a partition from its stored progress and its leader's last report, if there is one.
     fn describe_partition(
         &self,
         now: i64,

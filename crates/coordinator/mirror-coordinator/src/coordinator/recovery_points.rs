@@ -367,27 +367,26 @@ impl MirrorCoordinator {
     /// Takes the fragments of the partitions that have reached a sample. Fails if some are no longer known.
     fn collect_fragments(&self, pending: &mut PendingSample) -> Result<(), NoCut> {
         for (name, sampled) in &pending.sample.partitions {
-            let (Some(first), Some(last)) = (sampled.ends.first().copied(), sampled.end()) else {
+            let (Some(first_end), Some(last_end)) = (sampled.ends.first().copied(), sampled.end())
+            else {
                 return Err(NoCut::UnknownTransactions(name.clone()));
             };
             let Some(leader) = self.leaders.get(name) else {
                 continue;
             };
 
-            let has_reached = leader.is_verified && leader.mirrored_end_offset >= last;
+            let has_reached = leader.is_verified && leader.mirrored_end_offset >= last_end;
             if !has_reached || pending.fragments.contains_key(name) {
                 continue;
             }
-            if leader.has_transactions && leader.transactions_from > first {
+            if leader.has_transactions && leader.transactions_from > first_end {
                 return Err(NoCut::UnknownTransactions(name.clone()));
             }
 
-            let overlaps = |fragment: &&TransactionFragment| {
-                // An open transaction has a negative marker offset, so it does not count as ended.
-                let had_ended = (0..first).contains(&fragment.marker_offset);
-                fragment.first_offset < last && !had_ended
-            };
-            let fragments = leader.transactions.iter().filter(overlaps);
+            let fragments = leader
+                .transactions
+                .iter()
+                .filter(|fragment| overlaps(fragment, first_end, last_end));
             pending
                 .fragments
                 .insert(name.clone(), fragments.cloned().collect());
@@ -410,6 +409,7 @@ impl MirrorCoordinator {
         age_ms >= 0 && age_ms + 2 * self.sample_interval_ms < MAX_EXACT_POINT_AGE_MS
     }
 
+    /// Makes a sample and its cut the recovery point, unless the current one is preferred for its exact group offsets.
     fn set_recovery_point(&mut self, pending: PendingSample, mut cut: Cut) {
         let sample = &pending.sample;
         self.undecided = None;
@@ -471,4 +471,12 @@ impl MirrorCoordinator {
         let (topic, index) = self.pending.first()?.lagging_partition()?;
         Some(format!("{topic}-{index} is behind"))
     }
+}
+
+/// Returns whether a transaction was open in a partition at any time while its end offset grew from `first_end` to
+/// `last_end`.
+fn overlaps(fragment: &TransactionFragment, first_end: i64, last_end: i64) -> bool {
+    // An open transaction has a negative marker offset, so it does not count as ended.
+    let had_ended = (0..first_end).contains(&fragment.marker_offset);
+    fragment.first_offset < last_end && !had_ended
 }

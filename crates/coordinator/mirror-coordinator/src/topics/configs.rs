@@ -77,7 +77,8 @@ impl TopicPlanner<'_> {
 
         let mut omissions = Vec::new();
         // The topic is not new, so this omits the tiering configs, which are copied only at creation.
-        let wanted = self.copied_configs(topic, source_configs, false, &mut omissions);
+        let is_new = false;
+        let wanted = self.copied_configs(topic, source_configs, is_new, &mut omissions);
         for omission in omissions {
             report.add(check, topic, Severity::Warning, omission);
         }
@@ -117,24 +118,23 @@ impl TopicPlanner<'_> {
 
     /// Returns the configs with which a topic loses no record, whatever its configs are at the source.
     pub(super) fn lossless_configs(&self, topic: &str) -> Vec<MirrorTopicConfig<'static>> {
-        let mut configs = vec![("retention.bytes", "-1"), ("retention.ms", "-1")];
-
-        let deletes_by_default =
-            self.defaults.get("cleanup.policy").map(String::as_str) == Some("delete");
-
-        // An existing limit stays, and another policy would make it delete the records of a compacted topic.
         if COMPACTED_TOPICS.contains(&topic) {
-            configs = vec![("cleanup.policy", "compact")];
-        } else if !deletes_by_default && !self.has_retention_limit(topic) {
-            configs.insert(0, ("cleanup.policy", "delete"));
+            return vec![topic_config("cleanup.policy", "compact")];
         }
 
-        let configs = configs.into_iter().map(|(name, value)| MirrorTopicConfig {
-            name: name.into(),
-            value: value.into(),
-            ..MirrorTopicConfig::default()
-        });
-        configs.collect()
+        // Compaction would remove records, so replace a default policy that may compact. A topic with a retention
+        // limit keeps its policy: the limit stays, and would then delete the records of a compacted topic.
+        let deletes_by_default =
+            self.defaults.get("cleanup.policy").map(String::as_str) == Some("delete");
+        let keeps_policy = deletes_by_default || self.has_retention_limit(topic);
+
+        let mut configs = Vec::new();
+        if !keeps_policy {
+            configs.push(topic_config("cleanup.policy", "delete"));
+        }
+        configs.push(topic_config("retention.bytes", "-1"));
+        configs.push(topic_config("retention.ms", "-1"));
+        configs
     }
 
     /// Returns the configs to set when a topic becomes writable, and starts to apply its retention. The mirror may not
@@ -195,6 +195,14 @@ impl TopicPlanner<'_> {
         configs.any(|(name, value)| {
             matches!(name, "retention.ms" | "retention.bytes") && value.trim() != "-1"
         })
+    }
+}
+
+fn topic_config(name: &'static str, value: &'static str) -> MirrorTopicConfig<'static> {
+    MirrorTopicConfig {
+        name: name.into(),
+        value: value.into(),
+        ..MirrorTopicConfig::default()
     }
 }
 

@@ -38,11 +38,9 @@ pub fn compare_batches(
     let source = batches_from(source, offsets.start);
     let local = batches_from(local, offsets.start);
 
-    let end_of = |batches: &BTreeMap<i64, BatchView<'_>>| match batches.last_key_value() {
-        Some((_, last)) => last.header.next_offset().0,
-        None => offsets.start,
-    };
-    let end = end_of(&source).min(end_of(&local)).min(offsets.end);
+    let end = end_offset(&source, offsets.start)
+        .min(end_offset(&local, offsets.start))
+        .min(offsets.end);
 
     let mut comparison = BatchComparison {
         next_offset: end,
@@ -71,12 +69,21 @@ pub fn compare_batches(
     comparison
 }
 
+/// Returns the offset after the last of the `batches`, or `start` if there are none.
+fn end_offset(batches: &BTreeMap<i64, BatchView<'_>>, start: i64) -> i64 {
+    match batches.last_key_value() {
+        Some((_, last)) => last.header.next_offset().0,
+        None => start,
+    }
+}
+
 enum Pair {
     Identical,
     Compacted,
     Different(&'static str),
 }
 
+/// Compares the batches that the two clusters have at one base offset. At least one of them is present.
 fn compare_pair(
     source: Option<&BatchView<'_>>,
     local: Option<&BatchView<'_>>,

@@ -38,37 +38,51 @@ pub(super) fn merge_batches(
     changed: &[StateBatch],
     start: i64,
 ) -> Vec<StateBatch> {
+    let edges = sorted_edges(known, changed, start);
+    let mut covering = CoveringStates::default();
     let mut merged = Vec::new();
-    // Counts the batches that cover the offsets from `first_offset` up to the next edge.
-    let mut covering: BTreeMap<StatePrecedence, usize> = BTreeMap::new();
-    let mut first_offset = i64::MIN;
 
-    for edge in sorted_edges(known, changed, start) {
-        // Where batches overlap, the state with the highest precedence wins.
-        if edge.offset > first_offset
-            && let Some((winner, _)) = covering.last_key_value()
+    // The same batches cover all offsets between two consecutive edges.
+    for (edge, next_edge) in edges.iter().zip(edges.iter().skip(1)) {
+        covering.cross(edge);
+
+        if edge.offset < next_edge.offset
+            && let Some(winner) = covering.winner()
         {
             let batch = StateBatch {
-                first_offset,
-                last_offset: edge.offset - 1,
+                first_offset: edge.offset,
+                last_offset: next_edge.offset - 1,
                 state: winner.state,
                 count: winner.count,
             };
             push_coalesced(&mut merged, batch);
         }
-        first_offset = edge.offset;
+    }
 
-        let batch_count = covering.entry(edge.precedence).or_default();
+    merged
+}
+
+/// The states of the batches that cover an offset, each with the number of batches that have it.
+#[derive(Default)]
+struct CoveringStates(BTreeMap<StatePrecedence, usize>);
+
+impl CoveringStates {
+    /// Adds the batch that starts at `edge`, or removes the one that ends there.
+    fn cross(&mut self, edge: &Edge) {
+        let batch_count = self.0.entry(edge.precedence).or_default();
         if edge.is_start {
             *batch_count += 1;
         } else if *batch_count > 1 {
             *batch_count -= 1;
         } else {
-            covering.remove(&edge.precedence);
+            self.0.remove(&edge.precedence);
         }
     }
 
-    merged
+    /// Returns the state with the highest precedence, or `None` if no batch covers the offset.
+    fn winner(&self) -> Option<StatePrecedence> {
+        self.0.keys().next_back().copied()
+    }
 }
 
 /// Returns the boundaries of the batches from offset `start` on, in offset order.

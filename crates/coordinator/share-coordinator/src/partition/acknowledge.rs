@@ -2,7 +2,7 @@
 //! acquisition lock expires.
 
 use super::{
-    AcquisitionLock, DeadLetterRange, DeliveryState, RangeState, SharePartition,
+    AcquisitionLock, DeadLetterRange, DeliveryState, InFlightRange, RangeState, SharePartition,
     SharePartitionConfig, StateWrite, earliest_expiry, state_after_release,
 };
 use crate::StateBatch;
@@ -87,6 +87,23 @@ fn invalid_record_state(reason: &'static str) -> ApiError {
     ApiError::new(ErrorCode::InvalidRecordState, reason)
 }
 
+const OFFSET_NOT_ACQUIRED: &str = "The offset cannot be acknowledged. The offset is not acquired.";
+
+/// Returns the error for acknowledging `run`, which starts at `first_offset` and which the member does not hold.
+fn not_held_error(first_offset: i64, run: &InFlightRange) -> ApiError {
+    // The distinction only selects which of Kafka's error messages to return.
+    let is_whole_batch = (first_offset, run.last_offset) == run.original_range;
+    let reason = match &run.state {
+        RangeState::Acquired(_) if is_whole_batch => "Member is not the owner of batch record",
+        RangeState::Acquired(_) => "Member is not the owner of offset",
+        RangeState::Is(_) | RangeState::PendingWrite(..) if is_whole_batch => {
+            "The batch cannot be acknowledged. The batch is not in the acquired state."
+        }
+        RangeState::Is(_) | RangeState::PendingWrite(..) => OFFSET_NOT_ACQUIRED,
+    };
+    invalid_record_state(reason)
+}
+
 /// The changes accumulated while processing one request's acknowledgements.
 #[derive(Default)]
 struct AckChanges {
@@ -123,7 +140,8 @@ impl SharePartition {
             if let Err(error) = self.apply_ack(now, limits, member, ack, &mut changes) {
                 // Undo the changes so far by treating them as a write that failed.
                 let failed_write = self.next_state_write(changes.batches, Vec::new());
-                self.complete_write(now, limits, &failed_write, false);
+                let is_written = false;
+                self.complete_write(now, limits, &failed_write, is_written);
                 return Err(error);
             }
         }
@@ -243,11 +261,7 @@ impl SharePartition {
 
     /// Checks that the member holds all of these records.
     fn check_acquired_by(&self, member: &Arc<str>, first: i64, last: i64) -> Result<(), ApiError> {
-        const OFFSET_NOT_ACQUIRED: &str =
-            "The offset cannot be acknowledged. The offset is not acquired.";
-        const BATCH_NOT_ACQUIRED: &str =
-            "The batch cannot be acknowledged. The batch is not in the acquired state.";
-
+        // The ranges must follow each other without a gap, from the one that contains `first`.
         let mut expected_offset = match self.range_containing(first) {
             Some((first_offset, _)) => first_offset,
             None => first,
@@ -259,20 +273,11 @@ impl SharePartition {
             }
             expected_offset = run.last_offset + 1;
 
-            // The distinction only selects which of Kafka's error messages to return.
-            let is_whole_batch = (first_offset, run.last_offset) == run.original_range;
-            let reason = match &run.state {
-                RangeState::Acquired(lock) if lock.member == *member => continue,
-                RangeState::Acquired(_) if is_whole_batch => {
-                    "Member is not the owner of batch record"
-                }
-                RangeState::Acquired(_) => "Member is not the owner of offset",
-                RangeState::Is(_) | RangeState::PendingWrite(..) if is_whole_batch => {
-                    BATCH_NOT_ACQUIRED
-                }
-                RangeState::Is(_) | RangeState::PendingWrite(..) => OFFSET_NOT_ACQUIRED,
-            };
-            return Err(invalid_record_state(reason));
+            let is_held_by_member =
+                matches!(&run.state, RangeState::Acquired(lock) if lock.member == *member);
+            if !is_held_by_member {
+                return Err(not_held_error(first_offset, run));
+            }
         }
 
         Ok(())
@@ -292,38 +297,58 @@ impl SharePartition {
         let mut has_released_records = false;
 
         for batch in &write.batches {
-            let offsets = batch.first_offset..=batch.last_offset;
-            for (_, run) in self.ranges.range_mut(offsets) {
-                let RangeState::PendingWrite(outcome, lock, write_id) = &run.state else {
-                    continue;
-                };
-                if *write_id != write.write_id {
-                    continue;
-                }
-
-                if is_written {
-                    run.state = RangeState::Is(*outcome);
-                } else if lock.expires_at <= now {
-                    run.state = RangeState::Is(state_after_release(run.count, limits));
-                } else {
-                    // The expiry check ignores pending writes, so the deadline may no longer cover this lock.
-                    self.next_lock_expiry =
-                        Some(earliest_expiry(self.next_lock_expiry, lock.expires_at));
-                    run.state = RangeState::Acquired(lock.clone());
-                }
-
-                if run.is_available() {
-                    has_released_records = true;
-                }
-                if !is_written && run.count >= limits.max_deliveries {
-                    // The records may be archived in memory only, so a new leader could deliver them again.
-                    self.has_unpersisted_archives = true;
-                }
-            }
+            has_released_records |=
+                self.complete_batch(now, limits, write.write_id, batch, is_written);
         }
 
         self.advance_start_offset();
         has_released_records || self.start > previous_start
+    }
+
+    /// Ends the pending state of the records in `batch` that wait for the write `write_id`. Returns whether any of them
+    /// has become available.
+    fn complete_batch(
+        &mut self,
+        now: MonotonicTime,
+        limits: &SharePartitionConfig,
+        write_id: u64,
+        batch: &StateBatch,
+        is_written: bool,
+    ) -> bool {
+        let mut has_released_records = false;
+
+        for (_, run) in self
+            .ranges
+            .range_mut(batch.first_offset..=batch.last_offset)
+        {
+            let RangeState::PendingWrite(outcome, lock, awaited_id) = &run.state else {
+                continue;
+            };
+            if *awaited_id != write_id {
+                continue;
+            }
+
+            if is_written {
+                run.state = RangeState::Is(*outcome);
+            } else if lock.expires_at <= now {
+                run.state = RangeState::Is(state_after_release(run.count, limits));
+            } else {
+                // The expiry check ignores pending writes, so the deadline may no longer cover this lock.
+                self.next_lock_expiry =
+                    Some(earliest_expiry(self.next_lock_expiry, lock.expires_at));
+                run.state = RangeState::Acquired(lock.clone());
+            }
+
+            if run.is_available() {
+                has_released_records = true;
+            }
+            if !is_written && run.count >= limits.max_deliveries {
+                // The records may be archived in memory only, so a new leader could deliver them again.
+                self.has_unpersisted_archives = true;
+            }
+        }
+
+        has_released_records
     }
 
     /// Releases all records held by a member that has left.

@@ -98,6 +98,53 @@ impl AcquisitionProgress<'_> {
     }
 }
 
+/// Consecutive offsets that are acquired in the same way.
+enum Segment {
+    /// The rest of a range that was delivered before.
+    InFlight { last_offset: i64 },
+    /// A gap between the in-flight ranges, or the offsets after them.
+    Undelivered { last_offset: i64 },
+}
+
+/// Limits the redelivery of records that were first acquired together.
+struct RedeliveryBudget {
+    acquired_records: i64,
+    /// The most records to redeliver, once a range with a high delivery count has been reached.
+    throttle_limit: Option<i64>,
+}
+
+impl RedeliveryBudget {
+    /// Returns how many of the next `wanted` records may be acquired. Throttling always allows one.
+    fn allow(&self, wanted: i64, acquisition: &AcquisitionProgress<'_>) -> i64 {
+        let mut allowed = wanted;
+        if acquisition.request.mode == AcquireMode::RecordLimit {
+            allowed = allowed.min(acquisition.remaining_records);
+        }
+        if let Some(limit) = self.throttle_limit {
+            allowed = allowed.min((limit - self.acquired_records).max(1));
+        }
+        allowed
+    }
+
+    /// Returns whether the request's strict limit or the throttle has been reached.
+    fn is_exhausted(&self, acquisition: &AcquisitionProgress<'_>) -> bool {
+        let has_record_limit = acquisition.request.mode == AcquireMode::RecordLimit;
+        let is_request_full = has_record_limit && acquisition.remaining_records <= 0;
+        let is_throttle_reached = self
+            .throttle_limit
+            .is_some_and(|limit| self.acquired_records >= limit);
+
+        is_request_full || is_throttle_reached
+    }
+}
+
+/// Returns whether a record that was delivered `count` times has its last attempt next. It is then delivered alone, so
+/// that a poison record cannot get its neighbors archived. With a limit of 2 or less, that would apply to every
+/// redelivery.
+fn is_last_attempt(count: i16, limits: &SharePartitionConfig) -> bool {
+    limits.max_deliveries > 2 && count == limits.max_deliveries - 1
+}
+
 impl SharePartition {
     /// Returns the range of offsets to read from the log in order to acquire up to `records_max` records. The range
     /// starts at the first available offset. Returns `None` if no records can be acquired until some in-flight records
@@ -108,10 +155,12 @@ impl SharePartition {
         limits: &SharePartitionConfig,
         records_max: i64,
     ) -> Option<(i64, i64)> {
-        let mut first_available = None;
+        let first_available = self.available_ranges().next().map(|(first, _)| first);
+        let from = first_available.unwrap_or(self.next);
+
+        // Released records come first. They may be enough.
         let mut remaining_records = records_max;
         for (first, last) in self.available_ranges() {
-            let from = *first_available.get_or_insert(first);
             remaining_records -= last - first + 1;
             if remaining_records <= 0 {
                 let excess_records = -remaining_records;
@@ -125,7 +174,6 @@ impl SharePartition {
             return first_available.map(|from| (from, self.next - 1));
         }
 
-        let from = first_available.unwrap_or(self.next);
         let new_records = remaining_records.min(capacity);
         Some((from, self.next + new_records - 1))
     }
@@ -205,24 +253,37 @@ impl SharePartition {
         let mut offset = first;
 
         while offset <= last && acquisition.remaining_records > 0 {
-            match self.range_at_or_after(offset) {
-                Some((run_first, run)) if run_first <= offset => {
-                    // Records that were first acquired together are redelivered together, even if their range was
-                    // split.
-                    let (_, original_last) = run.original_range;
-                    let range_last = original_last.min(last);
-                    let may_continue = self.acquire_for_redelivery(acquisition, offset, range_last);
+            match self.segment_at(offset, last) {
+                Segment::InFlight { last_offset } => {
+                    let may_continue =
+                        self.acquire_for_redelivery(acquisition, offset, last_offset);
                     if !may_continue {
                         break;
                     }
-                    offset = range_last + 1;
+                    offset = last_offset + 1;
                 }
-                Some((run_first, _)) => {
-                    let gap_last = last.min(run_first - 1);
-                    offset = self.acquire_new(acquisition, offset, gap_last) + 1;
+                Segment::Undelivered { last_offset } => {
+                    let last_processed = self.acquire_new(acquisition, offset, last_offset);
+                    offset = last_processed + 1;
                 }
-                None => offset = self.acquire_new(acquisition, offset, last) + 1,
             }
+        }
+    }
+
+    /// Returns the offsets from `offset` through at most `last` that are acquired in one step.
+    fn segment_at(&self, offset: i64, last: i64) -> Segment {
+        match self.range_at_or_after(offset) {
+            Some((run_first, run)) if run_first <= offset => {
+                // Records that were first acquired together are redelivered together, even if their range was split.
+                let (_, original_last) = run.original_range;
+                Segment::InFlight {
+                    last_offset: original_last.min(last),
+                }
+            }
+            Some((run_first, _)) => Segment::Undelivered {
+                last_offset: last.min(run_first - 1),
+            },
+            None => Segment::Undelivered { last_offset: last },
         }
     }
 
@@ -404,45 +465,36 @@ impl SharePartition {
         available: &[(i64, i16)],
         throttled_from: i16,
     ) -> i64 {
-        let max_deliveries = acquisition.limits.max_deliveries;
-        let has_record_limit = acquisition.request.mode == AcquireMode::RecordLimit;
-        let mut acquired_records = 0;
-        let mut throttle_limit = None;
+        let mut budget = RedeliveryBudget {
+            acquired_records: 0,
+            throttle_limit: None,
+        };
 
         for &(first_offset, count) in available {
-            // On its last attempt, a record is delivered alone, so that a poison record cannot get its neighbors
-            // archived. With a limit of 2 or less, that would apply to every redelivery.
-            let is_last_attempt = max_deliveries > 2 && count == max_deliveries - 1;
-            if is_last_attempt && acquired_records > 0 {
+            let is_last_attempt = is_last_attempt(count, acquisition.limits);
+            if is_last_attempt && budget.acquired_records > 0 {
                 break;
             }
 
             let run = &self.ranges[&first_offset];
             let run_records = run.last_offset - first_offset + 1;
-            if count >= throttled_from && throttle_limit.is_none() {
-                throttle_limit = Some(throttled_record_limit(run, throttled_from));
+            if count >= throttled_from && budget.throttle_limit.is_none() {
+                budget.throttle_limit = Some(throttled_record_limit(run, throttled_from));
             }
 
-            let mut allowed = if is_last_attempt { 1 } else { run_records };
-            if has_record_limit {
-                allowed = allowed.min(acquisition.remaining_records);
-            }
-            if let Some(limit) = throttle_limit {
-                allowed = allowed.min((limit - acquired_records).max(1));
-            }
-
+            let wanted = if is_last_attempt { 1 } else { run_records };
+            let allowed = budget.allow(wanted, acquisition);
             self.split_range_at(first_offset + allowed);
             self.lock_range_for_redelivery(acquisition, first_offset);
-            acquired_records += allowed;
+            budget.acquired_records += allowed;
 
-            let is_request_full = has_record_limit && acquisition.remaining_records <= 0;
-            let is_throttle_reached = throttle_limit.is_some_and(|limit| acquired_records >= limit);
-            if allowed < run_records || is_last_attempt || is_request_full || is_throttle_reached {
+            let is_range_split = allowed < run_records;
+            if is_range_split || is_last_attempt || budget.is_exhausted(acquisition) {
                 break;
             }
         }
 
-        acquired_records
+        budget.acquired_records
     }
 
     /// Acquires the in-flight range that starts at `first`, and increments its delivery count.

@@ -97,23 +97,27 @@ impl SharePartition {
             self.archive_gap(gap_start, offset - 1);
             gap_start = offset + 1;
 
-            let is_blocked = key.is_some_and(|key| blocked_keys.contains(&key));
-            match self.availability(offset, &lock.member) {
-                RecordAvailability::Complete | RecordAvailability::HeldByMember => {}
-                RecordAvailability::Available(count) if !is_blocked && remaining_records > 0 => {
-                    let count = count.saturating_add(1);
-                    self.set_record_state(offset, count, RangeState::Acquired(lock.clone()));
-                    push_acquired(&mut acquired, offset, count);
-                    remaining_records -= 1;
-                }
+            let count = match self.availability(offset, &lock.member) {
+                RecordAvailability::Complete | RecordAvailability::HeldByMember => continue,
                 // Once enough records have been acquired, stop at the first record that is not in flight yet. Going
                 // further would needlessly add records to the in-flight state.
                 _ if remaining_records <= 0 && offset >= self.next => return acquired,
-                RecordAvailability::Available(count) => {
-                    self.set_record_state(offset, count, RangeState::Is(DeliveryState::Available));
+                RecordAvailability::HeldByOther => {
                     blocked_keys.extend(key);
+                    continue;
                 }
-                RecordAvailability::HeldByOther => blocked_keys.extend(key),
+                RecordAvailability::Available(count) => count,
+            };
+
+            let is_blocked = key.is_some_and(|key| blocked_keys.contains(&key));
+            if is_blocked || remaining_records <= 0 {
+                self.set_record_state(offset, count, RangeState::Is(DeliveryState::Available));
+                blocked_keys.extend(key);
+            } else {
+                let count = count.saturating_add(1);
+                self.set_record_state(offset, count, RangeState::Acquired(lock.clone()));
+                push_acquired(&mut acquired, offset, count);
+                remaining_records -= 1;
             }
         }
 

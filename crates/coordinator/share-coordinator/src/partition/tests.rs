@@ -135,7 +135,7 @@ impl SharePartitionFixture {
                 let read =
                     SharePartition::new(start.parse().expect("the offset should parse"), &batches);
                 read.map_or_else(
-                    |reason| reason,
+                    |error| error.to_string(),
                     |read| {
                         self.partition = read;
                         String::new()

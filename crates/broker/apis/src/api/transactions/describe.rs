@@ -157,7 +157,7 @@ pub(crate) fn handle_list(
     }))
 }
 
-fn invalid_pattern_error(reason: &str) -> ApiError {
+fn invalid_pattern_error(reason: &group_coordinator::RegexError) -> ApiError {
     let message =
         format!("the transactional ID pattern is not a valid regular expression: {reason}");
     ApiError::new(ErrorCode::InvalidRegularExpression, message)

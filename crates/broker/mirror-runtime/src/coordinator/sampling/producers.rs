@@ -76,6 +76,7 @@ fn offset_partitions(
     Some(partitions)
 }
 
+/// Returns the transactional producers of each partition that the broker `node` describes without an error.
 async fn describe(
     source: &Cluster,
     node: i32,

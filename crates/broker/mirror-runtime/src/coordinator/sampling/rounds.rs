@@ -137,17 +137,7 @@ impl Recorder {
         let mut rounds: Vec<Round> = join_all(runs).await.into_iter().flatten().collect();
         rounds.sort_by_key(|round| round.span.sent);
 
-        // A request may overtake an earlier one. The timeline counts a round as complete only with its predecessors,
-        // so each round may take on their offsets.
-        let mut highest_ends: BTreeMap<PartitionName, i64> = BTreeMap::new();
-        for round in &mut rounds {
-            for (name, end) in &mut round.ends {
-                let highest = highest_ends.entry(name.clone()).or_default();
-                *highest = (*highest).max(*end);
-                *end = *highest;
-            }
-        }
-
+        make_ends_monotonic(&mut rounds);
         rounds
     }
 
@@ -238,5 +228,18 @@ impl Recorder {
             .ongoing
             .extend(self.described.into_inner().into_values());
         sample.transaction_topics = self.topics.into_inner();
+    }
+}
+
+/// Raises each partition's end offset to the highest that an earlier round has. A request may overtake an earlier one.
+/// The timeline counts a round as complete only with its predecessors, so each round may take on their offsets.
+fn make_ends_monotonic(rounds: &mut [Round]) {
+    let mut highest_ends: BTreeMap<PartitionName, i64> = BTreeMap::new();
+    for round in rounds {
+        for (name, end) in &mut round.ends {
+            let highest = highest_ends.entry(name.clone()).or_default();
+            *highest = (*highest).max(*end);
+            *end = *highest;
+        }
     }
 }

@@ -6,7 +6,7 @@ use super::rebalance::{prepare_rebalance, prepare_rebalance_or_complete_join, tr
 use super::{ClassicGroup, OperationContext, State};
 use crate::group_id::GroupId;
 use crate::groups::{Group, GroupShardState, Reply, RequestContext, consumer};
-use coordinator_core::Effects;
+use coordinator_core::{CurrentTime, Effects};
 use protocol::messages::join_group_request::JoinGroupRequest;
 use protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
 use std::borrow::Cow;
@@ -85,38 +85,27 @@ pub(crate) fn join(
     }
 
     let id = shard.intern_group_id(&request.group_id);
-    // An empty consumer or streams group is replaced by a classic group. Its offsets are kept.
-    let replaced_tombstones = match shard.groups.get(&id) {
+    match shard.groups.get(&id) {
+        Some(Group::Classic(_)) => {}
         Some(Group::Consumer(group, _)) if !group.is_empty() => {
             return consumer::classic::join(shard, &id, cx, request, effects);
         }
-        Some(Group::Consumer(group, _)) => group.tombstones(&id),
-        Some(Group::Streams(group, _)) if group.is_empty() => group.tombstones(&id),
-        Some(Group::Streams(..) | Group::Share(..)) => {
+        Some(Group::Streams(group, _)) if !group.is_empty() => {
             let reply = join_error(ErrorCode::InconsistentGroupProtocol, "");
             return effects.reply(cx.request_id, Ok(reply));
         }
-        Some(Group::Classic(_)) | None => Vec::new(),
-    };
-
-    let is_classic_group = matches!(shard.groups.get(&id), Some(Group::Classic(_)));
-    if !is_classic_group {
-        // The group is about to be created, so it cannot have issued this member ID.
-        if !request.member_id.is_empty() {
-            let reply = join_error(ErrorCode::UnknownMemberId, &request.member_id);
+        Some(Group::Share(..)) => {
+            let reply = join_error(ErrorCode::InconsistentGroupProtocol, "");
             return effects.reply(cx.request_id, Ok(reply));
         }
-
-        for record in replaced_tombstones {
-            effects.append_applied(record);
+        Some(Group::Consumer(..) | Group::Streams(..)) | None => {
+            // The group is about to be created, so it cannot have issued this member ID.
+            if !request.member_id.is_empty() {
+                let reply = join_error(ErrorCode::UnknownMemberId, &request.member_id);
+                return effects.reply(cx.request_id, Ok(reply));
+            }
+            create_group(shard, &id, cx.now, effects);
         }
-
-        // Persist the group before any of its member IDs is returned to a client.
-        let group = ClassicGroup::new(cx.now);
-        effects.append_applied(group.initial_record(&id));
-        shard
-            .groups
-            .insert(GroupId::clone(&id), Group::Classic(group));
     }
 
     let Some((group, mut operation)) = shard.classic_context(&id, cx.now, effects) else {
@@ -124,6 +113,30 @@ pub(crate) fn join(
         return effects.reply(cx.request_id, Ok(reply));
     };
     join_group(group, &mut operation, ParsedJoinRequest::new(cx, request));
+}
+
+/// Creates a classic group. It replaces an empty consumer or streams group with this ID, whose offsets are kept.
+fn create_group(
+    shard: &mut GroupShardState,
+    id: &GroupId,
+    now: CurrentTime,
+    effects: &mut Effects<GroupShardState>,
+) {
+    let replaced_tombstones = match shard.groups.get(id) {
+        Some(Group::Consumer(group, _)) => group.tombstones(id),
+        Some(Group::Streams(group, _)) => group.tombstones(id),
+        Some(Group::Classic(_) | Group::Share(..)) | None => Vec::new(),
+    };
+    for record in replaced_tombstones {
+        effects.append_applied(record);
+    }
+
+    // Persist the group before any of its member IDs is returned to a client.
+    let group = ClassicGroup::new(now);
+    effects.append_applied(group.initial_record(id));
+    shard
+        .groups
+        .insert(GroupId::clone(id), Group::Classic(group));
 }
 
 /// Admits a new or existing member, if the group has room for it and supports its protocols.
@@ -243,34 +256,43 @@ fn join_existing_member(
         return join.reject(operation, error.code, id);
     }
 
-    let has_same_protocols = group
-        .members
-        .get(id)
-        .is_some_and(|member| member.has_protocols(&join.protocols));
-    let cause = match group.state {
-        State::PreparingRebalance => "is joining".to_owned(),
-        State::CompletingRebalance if !has_same_protocols => {
-            "changed its supported protocols".to_owned()
-        }
-        // The leader rejoins to request a new assignment, for example after topic metadata has changed.
-        State::Stable if group.is_leader(id) => "is the group leader and rejoined".to_owned(),
-        State::Stable if !has_same_protocols => "changed its supported protocols".to_owned(),
-        State::CompletingRebalance | State::Stable => {
-            // The member rejoined with unchanged protocols, possibly because it missed its JoinGroup response. No
-            // rebalance is needed, so respond with the current generation.
-            let members = if group.state == State::CompletingRebalance && group.is_leader(id) {
-                group.members_for_leader()
-            } else {
-                Vec::new()
-            };
-            return join.reply(operation, Reply::Join(group.join_response(id, members)));
-        }
-        State::Empty => return join.reject(operation, ErrorCode::UnknownMemberId, id),
+    if group.state == State::Empty {
+        return join.reject(operation, ErrorCode::UnknownMemberId, id);
+    }
+
+    let Some(cause) = rebalance_cause(group, &join) else {
+        // The member rejoined with unchanged protocols, possibly because it missed its JoinGroup response. No
+        // rebalance is needed, so respond with the current generation.
+        let members = if group.state == State::CompletingRebalance && group.is_leader(id) {
+            group.members_for_leader()
+        } else {
+            Vec::new()
+        };
+        return join.reply(operation, Reply::Join(group.join_response(id, members)));
     };
 
     let reason = format!("{id} {cause}; client reason: {}", join.reason);
     update_member(group, operation, &join, id);
     prepare_rebalance_or_complete_join(group, operation, reason);
+}
+
+/// Returns why a current member's JoinGroup request takes part in a rebalance, or `None` if it needs none.
+fn rebalance_cause(group: &ClassicGroup, join: &ParsedJoinRequest<'_>) -> Option<&'static str> {
+    let id = join.member_id;
+    let has_same_protocols = group
+        .members
+        .get(id)
+        .is_some_and(|member| member.has_protocols(&join.protocols));
+
+    match group.state {
+        State::PreparingRebalance => Some("is joining"),
+        // The leader rejoins to request a new assignment, for example after topic metadata has changed.
+        State::Stable if group.is_leader(id) => Some("is the group leader and rejoined"),
+        State::CompletingRebalance | State::Stable if !has_same_protocols => {
+            Some("changed its supported protocols")
+        }
+        State::CompletingRebalance | State::Stable | State::Empty => None,
+    }
 }
 
 /// Adds a member, and starts a rebalance or continues the one in progress.
@@ -321,6 +343,7 @@ fn add_member(
     prepare_rebalance_or_complete_join(group, operation, reason);
 }
 
+/// Applies a member's JoinGroup request to its protocols and timeouts, and makes the request wait for the join phase.
 fn update_member(
     group: &mut ClassicGroup,
     operation: &mut OperationContext<'_>,

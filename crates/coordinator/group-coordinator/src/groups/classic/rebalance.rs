@@ -26,7 +26,7 @@ pub(super) fn prepare_rebalance_or_complete_join(
     }
 }
 
-/// Starts a rebalance.
+/// Starts a rebalance. The join phase completes immediately if there is no member to wait for.
 pub(super) fn prepare_rebalance(
     group: &mut ClassicGroup,
     operation: &mut OperationContext<'_>,
@@ -48,22 +48,27 @@ pub(super) fn prepare_rebalance(
     group.transition(State::PreparingRebalance, operation.now);
 
     if was_empty {
-        // KIP-134: wait for more members, so that consumers that start together need only one rebalance.
-        let delay_ms = operation.settings.classic_initial_rebalance_delay_ms;
-        let remaining_ms = (group.rebalance_timeout_ms().saturating_sub(delay_ms)).max(0);
-        let wait = JoinWait::Initial {
-            delay_ms,
-            remaining_ms,
-        };
-        wait_for_joins(group, operation, delay_ms, wait);
-        if delay_ms <= 0 {
-            try_complete_initial_delay(group, operation, delay_ms, remaining_ms);
-        }
+        start_initial_delay(group, operation);
     } else if group.has_all_joined() {
         complete_join(group, operation);
     } else {
         let timeout_ms = group.rebalance_timeout_ms();
         wait_for_joins(group, operation, timeout_ms, JoinWait::Rebalance);
+    }
+}
+
+/// Waits for more members, so that consumers that start together need only one rebalance (KIP-134).
+fn start_initial_delay(group: &mut ClassicGroup, operation: &mut OperationContext<'_>) {
+    let delay_ms = operation.settings.classic_initial_rebalance_delay_ms;
+    let remaining_ms = (group.rebalance_timeout_ms().saturating_sub(delay_ms)).max(0);
+    let wait = JoinWait::Initial {
+        delay_ms,
+        remaining_ms,
+    };
+    wait_for_joins(group, operation, delay_ms, wait);
+
+    if delay_ms <= 0 {
+        try_complete_initial_delay(group, operation, delay_ms, remaining_ms);
     }
 }
 
@@ -136,22 +141,28 @@ pub(super) fn complete_join(group: &mut ClassicGroup, operation: &mut OperationC
     group.subscribed = group.compute_subscribed_topics();
 
     if group.members.is_empty() {
-        group.transition(State::Empty, operation.now);
-        group.leader = None;
-        // A generation with members is persisted when the leader's assignment arrives. This one gets none.
-        let record = group.metadata_record(&operation.id);
-        operation.effects.append_applied(record);
-        operation
-            .history
-            .record_assignment(&operation.id, PartitionOwners::new());
-        operation
-            .history
-            .finish_rebalance(&operation.id, operation.now, group.generation, 0);
-        return;
+        complete_empty_generation(group, operation);
+    } else {
+        group.transition(State::CompletingRebalance, operation.now);
+        send_join_responses(group, operation);
     }
+}
 
-    group.transition(State::CompletingRebalance, operation.now);
-    send_join_responses(group, operation);
+/// Ends a rebalance that has left the group without members.
+fn complete_empty_generation(group: &mut ClassicGroup, operation: &mut OperationContext<'_>) {
+    group.transition(State::Empty, operation.now);
+    group.leader = None;
+
+    // A generation with members is persisted when the leader's assignment arrives. This one gets none.
+    let record = group.metadata_record(&operation.id);
+    operation.effects.append_applied(record);
+
+    operation
+        .history
+        .record_assignment(&operation.id, PartitionOwners::new());
+    operation
+        .history
+        .finish_rebalance(&operation.id, operation.now, group.generation, 0);
 }
 
 /// Removes the dynamic members that have not rejoined.

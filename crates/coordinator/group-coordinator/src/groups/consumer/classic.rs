@@ -85,15 +85,7 @@ fn validate_join<'a>(
     validate::check_group_size(group, settings.consumer.size_max, member_id, instance)?;
 
     let protocols = classic::copy_protocols(&request.protocols);
-    // Limit the metadata to a fraction of the maximum record size, because the member's record stores the metadata
-    // twice: as received, and as parsed topic names.
-    let metadata_bytes: usize = protocols
-        .iter()
-        .map(|(name, metadata)| name.len() + metadata.len())
-        .sum();
-    if metadata_bytes > RECORD_BYTES_MAX / 4 {
-        return Err(error_from_code(ErrorCode::UnknownServerError));
-    }
+    check_metadata_size(&protocols)?;
     if !supports_protocols(group, &request.protocol_type, &protocols) {
         return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     }
@@ -104,28 +96,25 @@ fn validate_join<'a>(
         return Err(error_from_code(ErrorCode::MemberIdRequired));
     }
 
-    let mut replaced_member_id = None;
-    let mut is_downgrade = false;
-    if let Some(instance) = instance {
-        if !is_new_member {
-            validate::check_static_member(group, member_id, instance)?;
-        }
-        if let Some((holder_id, _)) = group.static_member(instance) {
-            if is_new_member {
-                replaced_member_id = Some(holder_id.to_owned());
-            }
-            let departing = convert::DepartingMembers::Replaced(holder_id);
-            is_downgrade = convert::is_downgrade(group, departing, settings);
-        }
+    if !is_new_member && let Some(instance) = instance {
+        validate::check_static_member(group, member_id, instance)?;
     }
 
-    // All of a member's protocols carry the same subscription, so the first one is enough.
-    let metadata = request
-        .protocols
-        .first()
-        .map_or(&[][..], |protocol| &protocol.metadata);
-    let subscription = consumer_protocol::subscription(metadata)
-        .map_err(|_| error_from_code(ErrorCode::InconsistentGroupProtocol))?;
+    // A new member replaces the member that holds its instance ID, which may leave only classic-protocol members.
+    let holder = instance.and_then(|instance| group.static_member(instance));
+    let replaced_member_id = match holder {
+        Some((holder_id, _)) if is_new_member => Some(holder_id.to_owned()),
+        Some(_) | None => None,
+    };
+    let is_downgrade = holder.is_some_and(|(holder_id, _)| {
+        convert::is_downgrade(
+            group,
+            convert::DepartingMembers::Replaced(holder_id),
+            settings,
+        )
+    });
+
+    let subscription = parse_subscription(request)?;
 
     Ok(ValidatedJoin {
         protocols,
@@ -133,6 +122,32 @@ fn validate_join<'a>(
         replaced_member_id,
         is_downgrade,
     })
+}
+
+/// Limits a member's metadata to a fraction of the maximum record size, because the member's record stores the metadata
+/// twice: as received, and as parsed topic names.
+fn check_metadata_size(protocols: &[(String, Vec<u8>)]) -> Result<(), ApiError> {
+    let metadata_bytes: usize = protocols
+        .iter()
+        .map(|(name, metadata)| name.len() + metadata.len())
+        .sum();
+    if metadata_bytes > RECORD_BYTES_MAX / 4 {
+        return Err(error_from_code(ErrorCode::UnknownServerError));
+    }
+    Ok(())
+}
+
+/// Parses the subscription of a joining member.
+fn parse_subscription<'a>(
+    request: &'a JoinGroupRequest<'_>,
+) -> Result<ConsumerProtocolSubscription<'a>, ApiError> {
+    // All of a member's protocols carry the same subscription, so the first one is enough.
+    let metadata = request
+        .protocols
+        .first()
+        .map_or(&[][..], |protocol| &protocol.metadata);
+    consumer_protocol::subscription(metadata)
+        .map_err(|_| error_from_code(ErrorCode::InconsistentGroupProtocol))
 }
 
 /// Validates and applies a join, and downgrades the group if only classic-protocol members remain.
@@ -205,12 +220,14 @@ fn apply_join(
     let has_subscription_changed =
         update_subscription(group, runtime, operation, member_id, changed);
 
-    // A group that is about to be downgraded gets no new target, so its target may be stale.
-    let has_stale_target = joining.is_downgrade && group.assignment.is_target_stale();
-    if !joining.is_downgrade {
+    // A group that is about to be downgraded gets no new target, and a member must not move toward a stale one.
+    let can_reconcile = if joining.is_downgrade {
+        !group.assignment.is_target_stale()
+    } else {
         target::update_target_assignment(group, operation)?;
-    }
-    if !has_stale_target {
+        true
+    };
+    if can_reconcile {
         let owned = owned_partitions(&joining.subscription, operation.image);
         reconcile(
             group,

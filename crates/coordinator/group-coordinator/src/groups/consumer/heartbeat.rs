@@ -58,8 +58,6 @@ fn previous_group(
     id: &str,
     is_joining: bool,
 ) -> Result<PreviousGroup, ApiError> {
-    let not_found = |reason: String| Err(ApiError::new(ErrorCode::GroupIdNotFound, reason));
-
     match shard.groups.get(id) {
         Some(Group::Classic(group)) if is_joining && group.is_empty() => {
             Ok(PreviousGroup::EmptyClassic)
@@ -74,9 +72,15 @@ fn previous_group(
             )?;
             Ok(PreviousGroup::Classic(Box::new(upgraded)))
         }
-        Some(_) => not_found(format!("Group {id} is not a consumer group.")),
+        Some(_) => Err(ApiError::new(
+            ErrorCode::GroupIdNotFound,
+            format!("Group {id} is not a consumer group."),
+        )),
         None if is_joining => Ok(PreviousGroup::Absent),
-        None => not_found(format!("Consumer group {id} not found.")),
+        None => Err(ApiError::new(
+            ErrorCode::GroupIdNotFound,
+            format!("Consumer group {id} not found."),
+        )),
     }
 }
 
@@ -88,34 +92,19 @@ fn handle_heartbeat(
     effects: &mut Effects<GroupShardState>,
 ) -> Result<ConsumerGroupHeartbeatResponse<'static>, ApiError> {
     let id = &*request.group_id;
-    let size_max = shard.settings.consumer.size_max;
     let member_id = match &*request.member_id {
         "" => Cow::Owned(Uuid::random(&mut shard.rng).to_string()),
         requested => Cow::Borrowed(requested),
     };
 
-    if let Some((group, runtime, mut operation)) = shard.consumer_context(id, cx.now, effects) {
-        let admitted = validate::validate_membership(group, id, request, size_max, &member_id)?;
-        return apply_heartbeat(
-            group,
-            runtime,
-            &mut operation,
-            cx,
-            request,
-            &member_id,
-            admitted,
-        );
-    }
-
-    let previous = previous_group(shard, id, request.member_epoch == JOIN_EPOCH)?;
-    let empty_group = ConsumerGroup::default();
-    let group = match &previous {
-        PreviousGroup::Classic(upgraded) => upgraded,
-        PreviousGroup::EmptyClassic | PreviousGroup::Absent => &empty_group,
+    let admitted = match shard.groups.get(id) {
+        Some(Group::Consumer(group, _)) => {
+            let size_max = shard.settings.consumer.size_max;
+            validate::validate_membership(group, id, request, size_max, &member_id)?
+        }
+        Some(_) | None => admit_into_new_group(shard, cx.now, request, &member_id, effects)?,
     };
-    let admitted = validate::validate_membership(group, id, request, size_max, &member_id)?;
 
-    create_group(shard, &shard.intern_group_id(id), cx.now, previous, effects);
     let Some((group, runtime, mut operation)) = shard.consumer_context(id, cx.now, effects) else {
         return Err(ApiError::new(
             ErrorCode::UnknownServerError,
@@ -131,6 +120,29 @@ fn handle_heartbeat(
         &member_id,
         admitted,
     )
+}
+
+/// Validates a heartbeat for a consumer group that does not exist yet, and creates the group if it is valid.
+fn admit_into_new_group(
+    shard: &mut GroupShardState,
+    now: CurrentTime,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+    member_id: &str,
+    effects: &mut Effects<GroupShardState>,
+) -> Result<ValidatedHeartbeat, ApiError> {
+    let id = &*request.group_id;
+    let size_max = shard.settings.consumer.size_max;
+
+    let previous = previous_group(shard, id, request.member_epoch == JOIN_EPOCH)?;
+    let empty_group = ConsumerGroup::default();
+    let group = match &previous {
+        PreviousGroup::Classic(upgraded) => upgraded,
+        PreviousGroup::EmptyClassic | PreviousGroup::Absent => &empty_group,
+    };
+    let admitted = validate::validate_membership(group, id, request, size_max, member_id)?;
+
+    create_group(shard, &shard.intern_group_id(id), now, previous, effects);
+    Ok(admitted)
 }
 
 /// Creates the consumer group, replacing any previous group with this ID.
@@ -167,12 +179,23 @@ fn create_group(
         effects.append_applied(record);
     }
 
+    start_upgraded_group(shard, id, now, effects);
+}
+
+/// Records an upgrade in the rebalance history, and starts the sessions of the classic-protocol members.
+fn start_upgraded_group(
+    shard: &mut GroupShardState,
+    id: &GroupId,
+    now: CurrentTime,
+    effects: &mut Effects<GroupShardState>,
+) {
     let Some((group, runtime, mut operation)) = shard.consumer_context(id, now, effects) else {
         return;
     };
     operation.record_rebalance_event(
         "upgraded the classic group to a consumer group: a member joined with the consumer protocol".to_owned(),
     );
+
     // The members' session deadlines were discarded with the classic group.
     for (member_id, member) in group.members() {
         runtime.renew_session(
@@ -183,7 +206,7 @@ fn create_group(
     }
 }
 
-/// Applies a validated heartbeat.
+/// Applies a validated heartbeat: updates the member and the target assignment, and moves the member toward its target.
 fn apply_heartbeat(
     group: &mut ConsumerGroup,
     runtime: &mut ConsumerRuntimeState,
@@ -215,15 +238,8 @@ fn apply_heartbeat(
     operation.finish_rebalance_if_stable(group);
 
     let member = &group.members[id];
-    // A client sends all fields again after an error or a lost response, so it may have missed its
-    // assignment.
-    let has_subscription =
-        request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
-    let is_full_request = has_subscription
-        && request.rebalance_timeout_ms != UNCHANGED_TIMEOUT_MS
-        && request.topic_partitions.is_some();
     let send_assignment =
-        request.member_epoch == JOIN_EPOCH || is_full_request || has_other_partitions;
+        request.member_epoch == JOIN_EPOCH || is_full_request(request) || has_other_partitions;
 
     Ok(ConsumerGroupHeartbeatResponse {
         member_id: Some(Cow::Owned(id.to_owned())),
@@ -232,6 +248,17 @@ fn apply_heartbeat(
         assignment: send_assignment.then(|| to_response_assignment(member)),
         ..ConsumerGroupHeartbeatResponse::default()
     })
+}
+
+/// Returns whether a heartbeat has all fields. A client sends them again after an error or a lost response, so it may
+/// have missed its assignment.
+fn is_full_request(request: &ConsumerGroupHeartbeatRequest<'_>) -> bool {
+    let has_subscription =
+        request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
+
+    has_subscription
+        && request.rebalance_timeout_ms != UNCHANGED_TIMEOUT_MS
+        && request.topic_partitions.is_some()
 }
 
 fn to_response_assignment(member: &Member) -> Assignment {

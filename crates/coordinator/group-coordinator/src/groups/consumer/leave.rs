@@ -24,23 +24,8 @@ pub(super) fn handle_leave_heartbeat(
     effects: &mut Effects<GroupShardState>,
 ) -> Result<ConsumerGroupHeartbeatResponse<'static>, ApiError> {
     let id = shard.intern_group_id(&request.group_id);
-    let not_found = |reason: String| Err(ApiError::new(ErrorCode::GroupIdNotFound, reason));
-    let group = match shard.groups.get(&id) {
-        Some(Group::Consumer(group, _)) => group,
-        Some(Group::Classic(_) | Group::Streams(..) | Group::Share(..)) => {
-            return not_found(format!("Group {id} is not a consumer group."));
-        }
-        None => return not_found(format!("Group {id} not found.")),
-    };
-
     let member_id = &*request.member_id;
-    match request.instance_id.as_deref() {
-        Some(instance) => drop(check_static_member(group, member_id, instance)?),
-        None if !group.members().contains_key(member_id) => {
-            return Err(unknown_member(&id, member_id));
-        }
-        None => {}
-    }
+    check_leaving_member(shard, request)?;
 
     let is_temporary = request.instance_id.is_some() && request.member_epoch == STATIC_LEAVE_EPOCH;
     if is_temporary {
@@ -58,6 +43,33 @@ pub(super) fn handle_leave_heartbeat(
         member_epoch: request.member_epoch,
         ..ConsumerGroupHeartbeatResponse::default()
     })
+}
+
+/// Checks that the sender of a heartbeat is a member of the consumer group that it wants to leave.
+fn check_leaving_member(
+    shard: &GroupShardState,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+) -> Result<(), ApiError> {
+    let id = &*request.group_id;
+    let group = match shard.groups.get(id) {
+        Some(Group::Consumer(group, _)) => group,
+        Some(Group::Classic(_) | Group::Streams(..) | Group::Share(..)) => {
+            let reason = format!("Group {id} is not a consumer group.");
+            return Err(ApiError::new(ErrorCode::GroupIdNotFound, reason));
+        }
+        None => {
+            let reason = format!("Group {id} not found.");
+            return Err(ApiError::new(ErrorCode::GroupIdNotFound, reason));
+        }
+    };
+
+    let member_id = &*request.member_id;
+    if let Some(instance) = request.instance_id.as_deref() {
+        check_static_member(group, member_id, instance)?;
+    } else if !group.members().contains_key(member_id) {
+        return Err(unknown_member(id, member_id));
+    }
+    Ok(())
 }
 
 /// Handles a static member that leaves temporarily. Its partitions stay reserved until its session expires, and offset

@@ -43,32 +43,34 @@ impl Reconciliation<'_> {
     ///
     /// Returns FENCED_MEMBER_EPOCH if the member's state was written by a newer version. The member must then rejoin.
     pub(super) fn reconcile_once(&self, member: &Member) -> Result<Member, ApiError> {
-        match member.state {
-            MemberState::Stable if member.epoch != self.target_epoch => {
-                Ok(self.advance_to_target(member, member.epoch))
-            }
-            MemberState::Stable if self.has_subscription_changed => {
-                Ok(self.revoke_unsubscribed(member))
-            }
-            MemberState::Stable => Ok(member.clone()),
-            MemberState::UnrevokedPartitions if self.still_owns_any(&member.pending_revocation) => {
-                Ok(if self.has_subscription_changed {
-                    self.revoke_unsubscribed(member)
-                } else {
-                    member.clone()
-                })
-            }
-            MemberState::UnrevokedPartitions | MemberState::UnreleasedPartitions => {
-                Ok(self.advance_to_target(member, member.epoch))
-            }
-            MemberState::Unknown if self.owned.is_some_and(TopicPartitions::is_empty) => {
-                Ok(self.advance_to_target(member, self.target_epoch))
-            }
-            MemberState::Unknown => Err(ApiError::new(
-                ErrorCode::FencedMemberEpoch,
-                "The consumer group member is in a unknown state. The member must abandon all its partitions and rejoin.",
-            )),
+        let must_wait = match member.state {
+            MemberState::Stable => member.epoch == self.target_epoch,
+            MemberState::UnrevokedPartitions => self.still_owns_any(&member.pending_revocation),
+            MemberState::UnreleasedPartitions => false,
+            MemberState::Unknown => return self.recover_from_unknown_state(member),
+        };
+
+        // A member that waits for a new target or for its own revocation keeps its epoch, but still loses the topics
+        // that it no longer subscribes to.
+        if !must_wait {
+            Ok(self.advance_to_target(member, member.epoch))
+        } else if self.has_subscription_changed {
+            Ok(self.revoke_unsubscribed(member))
+        } else {
+            Ok(member.clone())
         }
+    }
+
+    /// Moves a member in an unknown state toward its target, once it reports that it owns no partitions.
+    fn recover_from_unknown_state(&self, member: &Member) -> Result<Member, ApiError> {
+        if self.owned.is_some_and(TopicPartitions::is_empty) {
+            return Ok(self.advance_to_target(member, self.target_epoch));
+        }
+
+        Err(ApiError::new(
+            ErrorCode::FencedMemberEpoch,
+            "The consumer group member is in a unknown state. The member must abandon all its partitions and rejoin.",
+        ))
     }
 
     /// Returns whether the member still owns any of `partitions`. If the member's heartbeat did not report its owned
@@ -102,6 +104,7 @@ impl Reconciliation<'_> {
             return next;
         }
 
+        // The epoch stays the same, but is also recorded as the previous epoch.
         next.advance_epoch(member.epoch);
         if !revoking.is_empty() && self.still_owns_any(&revoking) {
             next.state = MemberState::UnrevokedPartitions;

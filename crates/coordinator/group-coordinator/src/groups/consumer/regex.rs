@@ -14,6 +14,8 @@ use regex::{Regex, RegexBuilder};
 use std::collections::BTreeSet;
 use types::{ApiError, ErrorCode};
 
+pub use re2::Re2SyntaxError;
+
 /// Maximum size of a compiled regex in bytes.
 const MAX_COMPILED_BYTES: usize = 1 << 20;
 /// Minimum interval in ms between two resolutions of a group's regexes. Resolving a regex means matching it against all
@@ -33,6 +35,27 @@ pub(super) enum RegexUpdate {
     /// The topics that the member now subscribes to are already known, so no regex needs resolving. They may differ
     /// from the member's previous topics.
     Resolved,
+}
+
+/// The reason why a regex is invalid. It displays as a short description without a final period.
+#[derive(Debug, thiserror::Error)]
+pub enum RegexError {
+    /// RE2 rejects the syntax.
+    #[error(transparent)]
+    Re2(#[from] Re2SyntaxError),
+    /// The `regex` crate rejects the translated pattern.
+    #[error("{}", short_description(.0))]
+    Compile(regex::Error),
+}
+
+/// Returns the message of an error. It is on the last line of the text, whose earlier lines show the position.
+fn short_description(error: &regex::Error) -> String {
+    let text = error.to_string();
+    let message = text.lines().last().unwrap_or_default();
+    message
+        .trim_start_matches("error: ")
+        .trim_end_matches('.')
+        .to_owned()
 }
 
 /// Checks that `regex` is valid.
@@ -56,8 +79,8 @@ fn compile(regex: &str) -> Result<Regex, ApiError> {
 ///
 /// # Errors
 ///
-/// Returns a short description of the syntax error.
-pub fn compile_anchored(regex: &str) -> Result<Regex, String> {
+/// Fails if the syntax is invalid, or the compiled regex is too large.
+pub fn compile_anchored(regex: &str) -> Result<Regex, RegexError> {
     let translated = re2::translate(regex)?;
 
     // First compile the pattern without the `^(?:...)$` anchors, to check that it is valid by itself. An invalid
@@ -68,22 +91,12 @@ pub fn compile_anchored(regex: &str) -> Result<Regex, String> {
     build_regex(&format!("^(?:{translated})$"))
 }
 
-/// Compiles a pattern in the `regex` crate's syntax. The error is a short description without a final period.
-fn build_regex(pattern: &str) -> Result<Regex, String> {
-    let built = RegexBuilder::new(pattern)
+/// Compiles a pattern in the `regex` crate's syntax.
+fn build_regex(pattern: &str) -> Result<Regex, RegexError> {
+    RegexBuilder::new(pattern)
         .size_limit(MAX_COMPILED_BYTES)
-        .build();
-
-    built.map_err(|error| {
-        // Keep only the last line of the `regex` crate's error text, which holds the message. The earlier lines
-        // show the position of the error.
-        let text = error.to_string();
-        let message = text.lines().last().unwrap_or_default();
-        message
-            .trim_start_matches("error: ")
-            .trim_end_matches('.')
-            .to_owned()
-    })
+        .build()
+        .map_err(RegexError::Compile)
 }
 
 /// Updates the group after a member's regex subscription changed from `old` to `new`. Call this after the member's
@@ -164,26 +177,10 @@ pub(super) fn resolve_all(
     let regexes: Vec<String> = group.regex_subscribers.keys().cloned().collect();
     let mut changed_regexes = Vec::new();
     for regex in &regexes {
-        // A log written by Kafka may contain a regex that Thalweg cannot compile. Such a regex must not prevent the
-        // group's other regexes from being resolved.
-        let mut resolved = resolve(regex, operation.image, operation.now)
-            .unwrap_or_else(|_| empty_resolution(operation.image, operation.now));
-        if let Some(TopicAuthorizer(may_describe)) = &runtime.topic_filter {
-            resolved.topics.retain(|topic| may_describe(topic));
-        }
-
-        let has_changed = match group.resolved_regexes.get(regex) {
-            Some(previous) => previous.topics != resolved.topics,
-            None => !resolved.topics.is_empty(),
-        };
+        let has_changed = refresh_regex(group, runtime, operation, regex);
         if has_changed {
             changed_regexes.push(regex.as_str());
         }
-
-        // As in Kafka, write the record even if the matching topics are unchanged. The record stores the resolution
-        // time, without which every heartbeat would trigger another resolution.
-        let record = records::regex_record(&operation.id, regex, &resolved);
-        operation.apply_and_append(group, record);
     }
 
     let hash = operation.metadata_hash(group);
@@ -200,6 +197,33 @@ pub(super) fn resolve_all(
 
     operation.bump_epoch(group, hash);
     runtime.is_hash_current = true;
+}
+
+/// Matches a regex against the topics and stores the result. Returns whether the matching topics have changed.
+fn refresh_regex(
+    group: &mut ConsumerGroup,
+    runtime: &ConsumerRuntimeState,
+    operation: &mut OperationContext<'_>,
+    regex: &str,
+) -> bool {
+    // A log written by Kafka may contain a regex that Thalweg cannot compile. Such a regex must not prevent the
+    // group's other regexes from being resolved.
+    let mut resolved = resolve(regex, operation.image, operation.now)
+        .unwrap_or_else(|_| empty_resolution(operation.image, operation.now));
+    if let Some(TopicAuthorizer(may_describe)) = &runtime.topic_filter {
+        resolved.topics.retain(|topic| may_describe(topic));
+    }
+
+    let has_changed = match group.resolved_regexes.get(regex) {
+        Some(previous) => previous.topics != resolved.topics,
+        None => !resolved.topics.is_empty(),
+    };
+
+    // As in Kafka, write the record even if the matching topics are unchanged. The record stores the resolution
+    // time, without which every heartbeat would trigger another resolution.
+    let record = records::regex_record(&operation.id, regex, &resolved);
+    operation.apply_and_append(group, record);
+    has_changed
 }
 
 fn empty_resolution(image: &MetadataImage, now: CurrentTime) -> ResolvedRegex {

@@ -73,14 +73,7 @@ fn assign(
             .or_insert_with(|| group.topic_ids_of(member, image));
     }
 
-    let mut partition_counts = BTreeMap::new();
-    for topic_id in topics.values().flatten() {
-        if let Some(topic) = image.topics().by_id(*topic_id)
-            && let Ok(count) = i32::try_from(topic.partition_count())
-        {
-            partition_counts.insert(*topic_id, count);
-        }
-    }
+    let partition_counts = partition_counts(topics.values().flatten(), image);
 
     let no_partitions = TopicPartitions::new();
     let members = group.members.iter().map(|(id, member)| {
@@ -109,6 +102,22 @@ fn assign(
         .keys()
         .map(|id| (id.clone(), assigned.remove(id).unwrap_or_default()));
     Ok(targets.collect())
+}
+
+/// Returns the partition count of each of the topics that exists.
+fn partition_counts<'a>(
+    topic_ids: impl Iterator<Item = &'a Uuid>,
+    image: &MetadataImage,
+) -> BTreeMap<Uuid, i32> {
+    let mut partition_counts = BTreeMap::new();
+    for topic_id in topic_ids {
+        if let Some(topic) = image.topics().by_id(*topic_id)
+            && let Ok(count) = i32::try_from(topic.partition_count())
+        {
+            partition_counts.insert(*topic_id, count);
+        }
+    }
+    partition_counts
 }
 
 /// Returns whether subscriptions are homogeneous as Kafka defines it: all members use the same topic names, or all use

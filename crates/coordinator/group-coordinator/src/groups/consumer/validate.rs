@@ -121,20 +121,7 @@ pub(super) fn validate_membership(
     check_group_size(group, size_max, &request.member_id, instance)?;
 
     let owned = reported_owned_partitions(request);
-    let is_joining = request.member_epoch == JOIN_EPOCH;
-    let mut replaced_member_id = None;
-    match (instance, group.members().get(member_id)) {
-        (Some(instance), _) if is_joining => {
-            replaced_member_id = validate_static_join(group, member_id, instance)?;
-        }
-        (Some(instance), _) => {
-            let member = check_static_member(group, member_id, instance)?;
-            check_epoch(member, request.member_epoch, owned.as_ref())?;
-        }
-        (None, Some(member)) => check_epoch(member, request.member_epoch, owned.as_ref())?,
-        (None, None) if is_joining => {}
-        (None, None) => return Err(unknown_member(id, member_id)),
-    }
+    let replaced_member_id = validate_sender(group, id, request, member_id, owned.as_ref())?;
 
     // A member that replaces a static member takes over its state.
     let stored_id = replaced_member_id.as_deref().unwrap_or(member_id);
@@ -145,6 +132,30 @@ pub(super) fn validate_membership(
     check_new_regex(group, stored, request)?;
 
     Ok(ValidatedHeartbeat { replaced_member_id })
+}
+
+/// Validates the sender's member ID, instance ID and epoch. Returns the ID of the static member that it replaces.
+fn validate_sender(
+    group: &ConsumerGroup,
+    id: &str,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+    member_id: &str,
+    owned: Option<&TopicPartitions>,
+) -> Result<Option<String>, ApiError> {
+    let is_joining = request.member_epoch == JOIN_EPOCH;
+
+    let member = match request.instance_id.as_deref() {
+        Some(instance) if is_joining => return validate_static_join(group, member_id, instance),
+        Some(instance) => check_static_member(group, member_id, instance)?,
+        None => match group.members().get(member_id) {
+            Some(member) => member,
+            None if is_joining => return Ok(None),
+            None => return Err(unknown_member(id, member_id)),
+        },
+    };
+
+    check_epoch(member, request.member_epoch, owned)?;
+    Ok(None)
 }
 
 /// Fences a member whose state was written by a newer version, unless it reports that it owns no partitions.

@@ -98,15 +98,11 @@ impl GroupShardState {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
                 let code = match self.offset_record(request, topic, partition, cx.now) {
-                    Ok(None) => ErrorCode::None,
                     Ok(Some(record)) => {
-                        match transaction {
-                            Some(transaction) => effects.append_in_transaction(record, transaction),
-                            None => effects.append(record),
-                        }
-                        self.counters.offset_commits += 1;
+                        self.append_offset(record, transaction, effects);
                         ErrorCode::None
                     }
+                    Ok(None) => ErrorCode::None,
                     Err(code) => code,
                 };
                 partitions.push(OffsetCommitResponsePartition {
@@ -127,6 +123,20 @@ impl GroupShardState {
         effects.reply(cx.request_id, Ok(Reply::OffsetCommit(response)));
     }
 
+    /// Appends the record of one offset commit, as part of the `transaction` if there is one.
+    fn append_offset(
+        &mut self,
+        record: Record,
+        transaction: Option<ProducerIdAndEpoch>,
+        effects: &mut Effects<GroupShardState>,
+    ) {
+        match transaction {
+            Some(transaction) => effects.append_in_transaction(record, transaction),
+            None => effects.append(record),
+        }
+        self.counters.offset_commits += 1;
+    }
+
     /// Validates the sender of an offset commit. Creates a simple group for a commit that needs no membership.
     fn check_commit(
         &mut self,
@@ -140,19 +150,7 @@ impl GroupShardState {
         let generation = request.generation_id_or_member_epoch;
 
         if !self.groups.contains_key(id) {
-            // Only a commit without a generation may create the group. Such a commit comes from an admin client or from
-            // a consumer with manually assigned partitions.
-            if generation >= 0 {
-                let code = if cx.version >= GROUP_ID_NOT_FOUND_MIN_VERSION {
-                    ErrorCode::GroupIdNotFound
-                } else {
-                    ErrorCode::IllegalGeneration
-                };
-                return Err(error_from_code(code));
-            }
-
-            let group = Group::Classic(ClassicGroup::new_simple());
-            self.groups.insert(GroupId::clone(id), group);
+            self.create_simple_group(id, generation, cx.version)?;
         }
 
         match self.groups.get(id) {
@@ -172,6 +170,28 @@ impl GroupShardState {
                 group.check_commit(&mut operation, member, instance, generation)
             }
         }
+    }
+
+    /// Creates the group of an offset commit. Only a commit without a generation may do so. Such a commit comes from an
+    /// admin client or from a consumer with manually assigned partitions.
+    fn create_simple_group(
+        &mut self,
+        id: &GroupId,
+        generation: i32,
+        version: i16,
+    ) -> Result<(), ApiError> {
+        if generation >= 0 {
+            let code = if version >= GROUP_ID_NOT_FOUND_MIN_VERSION {
+                ErrorCode::GroupIdNotFound
+            } else {
+                ErrorCode::IllegalGeneration
+            };
+            return Err(error_from_code(code));
+        }
+
+        let group = Group::Classic(ClassicGroup::new_simple());
+        self.groups.insert(GroupId::clone(id), group);
+        Ok(())
     }
 
     /// Validates a transactional offset commit. The member ID is optional because older clients omit it. If a member ID
@@ -242,7 +262,6 @@ impl GroupShardState {
         now: CurrentTime,
     ) -> Result<Option<Record>, ErrorCode> {
         let group = &*request.group_id;
-        let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
         if self.is_metadata_too_large(partition) {
             return Err(ErrorCode::OffsetMetadataTooLarge);
         }
@@ -260,29 +279,12 @@ impl GroupShardState {
             }
         }
 
-        let expire_timestamp = match request.retention_time_ms {
-            DEFAULT_RETENTION => DEFAULT_RETENTION,
-            retention_ms => now.wall.plus_millis(retention_ms).0,
-        };
         let key = OffsetCommitKey {
             group: Cow::Owned(group.to_owned()),
             topic: Cow::Owned(topic.name.to_string()),
             partition: partition.partition_index,
         };
-        let mut value = OffsetCommitValue {
-            offset: partition.committed_offset,
-            leader_epoch: partition.committed_leader_epoch,
-            metadata: Cow::Owned(metadata.to_owned()),
-            commit_timestamp: now.wall.0,
-            expire_timestamp,
-            // A commit with an explicit expiry time is stored in an older record version, which has no topic ID field.
-            topic_id: if expire_timestamp == DEFAULT_RETENTION {
-                topic.topic_id
-            } else {
-                types::Uuid::ZERO
-            },
-            ..OffsetCommitValue::default()
-        };
+        let mut value = offset_value(request, topic, partition, now);
         if mode != OffsetCommitMode::Own {
             value.unknown_tags.push(MIRRORED_OFFSET_TAG, Vec::new());
         }
@@ -442,6 +444,35 @@ impl GroupShardState {
         } else {
             now.wall.0 >= committed.expire_timestamp
         }
+    }
+}
+
+/// Returns the record value that stores a partition's committed offset.
+fn offset_value(
+    request: &OffsetCommitRequest<'_>,
+    topic: &OffsetCommitRequestTopic<'_>,
+    partition: &OffsetCommitRequestPartition<'_>,
+    now: CurrentTime,
+) -> OffsetCommitValue<'static> {
+    let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
+    let expire_timestamp = match request.retention_time_ms {
+        DEFAULT_RETENTION => DEFAULT_RETENTION,
+        retention_ms => now.wall.plus_millis(retention_ms).0,
+    };
+
+    OffsetCommitValue {
+        offset: partition.committed_offset,
+        leader_epoch: partition.committed_leader_epoch,
+        metadata: Cow::Owned(metadata.to_owned()),
+        commit_timestamp: now.wall.0,
+        expire_timestamp,
+        // A commit with an explicit expiry time is stored in an older record version, which has no topic ID field.
+        topic_id: if expire_timestamp == DEFAULT_RETENTION {
+            topic.topic_id
+        } else {
+            types::Uuid::ZERO
+        },
+        ..OffsetCommitValue::default()
     }
 }
 

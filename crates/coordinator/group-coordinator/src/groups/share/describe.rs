@@ -23,10 +23,9 @@ impl GroupShardState {
         with_history: bool,
         effects: &mut Effects<GroupShardState>,
     ) {
-        let described = self
-            .ids_to_describe(ids)
-            .into_iter()
-            .map(|id| match self.groups.get(id) {
+        let mut described_groups = Vec::new();
+        for id in self.ids_to_describe(ids) {
+            let described = match self.groups.get(id) {
                 Some(Group::Share(group, _)) => {
                     let mut described = group.to_described_group(id, &self.image);
                     if with_history {
@@ -46,10 +45,11 @@ impl GroupShardState {
                         ..m::DescribedGroup::default()
                     }
                 }
-            });
+            };
+            described_groups.push(described);
+        }
 
-        let described = described.collect();
-        effects.reply(cx.request_id, Ok(Reply::ShareDescribe(described)));
+        effects.reply(cx.request_id, Ok(Reply::ShareDescribe(described_groups)));
     }
 }
 

@@ -153,7 +153,7 @@ fn check_epoch(member: &Member, received: i32) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::FencedMemberEpoch, reason))
 }
 
-/// Applies a validated heartbeat.
+/// Applies a validated heartbeat: updates the member and the target assignment, and gives the member its target.
 fn apply_heartbeat(
     group: &mut ShareGroup,
     runtime: &mut ShareRuntimeState,
@@ -168,16 +168,7 @@ fn apply_heartbeat(
         !group.assignment.is_target_stale() && group.has_unassigned_partitions();
     let has_subscription_changed = update_subscription(group, operation, cx, request);
     let must_assign = has_subscription_changed || is_target_incomplete;
-
-    let mut has_new_epoch = false;
-    if must_assign || !runtime.is_hash_current {
-        let hash = operation.metadata_hash(group);
-        has_new_epoch = must_assign || hash != group.assignment.metadata_hash;
-        if has_new_epoch {
-            operation.bump_epoch(group, hash);
-        }
-        runtime.is_hash_current = true;
-    }
+    let has_new_epoch = refresh_epoch(group, runtime, operation, must_assign);
 
     target::update_target_assignment(group, operation);
     let has_other_partitions = reconcile(group, operation, id, has_new_epoch);
@@ -209,6 +200,27 @@ fn apply_heartbeat(
     }
 }
 
+/// Bumps the group epoch if the group `must_assign`, or the metadata of its topics has changed. Returns whether it did.
+fn refresh_epoch(
+    group: &mut ShareGroup,
+    runtime: &mut ShareRuntimeState,
+    operation: &mut OperationContext<'_>,
+    must_assign: bool,
+) -> bool {
+    if runtime.is_hash_current && !must_assign {
+        return false;
+    }
+
+    let hash = operation.metadata_hash(group);
+    runtime.is_hash_current = true;
+
+    let needs_new_epoch = must_assign || hash != group.assignment.metadata_hash;
+    if needs_new_epoch {
+        operation.bump_epoch(group, hash);
+    }
+    needs_new_epoch
+}
+
 /// Persists a member's updated metadata. Returns whether its subscription changed.
 fn update_subscription(
     group: &mut ShareGroup,
@@ -218,28 +230,9 @@ fn update_subscription(
 ) -> bool {
     let id = &*request.member_id;
     let current = group.members.get(id);
-    let names = request.subscribed_topic_names.as_ref();
-
-    // Avoid copying the member if the heartbeat changes nothing, which is true of nearly every heartbeat.
-    let has_same_client = current.is_some_and(|member| {
-        cx.client_id == member.client_id && cx.client_host == member.client_host
-    });
-    if has_same_client && names.is_none() && request.rack_id.is_none() {
+    let Some(updated) = updated_member(current, cx, request) else {
         return false;
-    }
-
-    let mut updated = current.cloned().unwrap_or_default();
-    cx.client_id.clone_into(&mut updated.client_id);
-    cx.client_host.clone_into(&mut updated.client_host);
-    if let Some(names) = names {
-        updated.topics = names.iter().map(ToString::to_string).collect();
-    }
-    if let Some(rack) = &request.rack_id {
-        updated.rack_id = Some(rack.to_string());
-    }
-    if current == Some(&updated) {
-        return false;
-    }
+    };
 
     let has_other_topics = current.is_none_or(|member| member.topics != updated.topics);
     if current.is_none() {
@@ -251,6 +244,39 @@ fn update_subscription(
     let record = records::member_record(&operation.id, id, &updated);
     operation.apply_and_append(group, record);
     has_other_topics
+}
+
+/// Returns the member updated with the request's fields, or `None` if nothing changed.
+fn updated_member(
+    current: Option<&Member>,
+    cx: RequestContext<'_>,
+    request: &ShareGroupHeartbeatRequest<'_>,
+) -> Option<Member> {
+    let names = request.subscribed_topic_names.as_ref();
+
+    // Avoid copying the member if the heartbeat changes nothing, which is true of nearly every heartbeat.
+    let has_same_client = current.is_some_and(|member| {
+        cx.client_id == member.client_id && cx.client_host == member.client_host
+    });
+    if has_same_client && names.is_none() && request.rack_id.is_none() {
+        return None;
+    }
+
+    let mut updated = current.cloned().unwrap_or_default();
+    cx.client_id.clone_into(&mut updated.client_id);
+    cx.client_host.clone_into(&mut updated.client_host);
+    if let Some(names) = names {
+        updated.topics = names.iter().map(ToString::to_string).collect();
+    }
+    if let Some(rack) = &request.rack_id {
+        updated.rack_id = Some(rack.to_string());
+    }
+
+    if current == Some(&updated) {
+        None
+    } else {
+        Some(updated)
+    }
 }
 
 /// Updates a member's current assignment to match its target assignment. Returns whether the member's assigned

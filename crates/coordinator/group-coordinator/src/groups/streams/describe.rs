@@ -44,10 +44,9 @@ impl GroupShardState {
         options: DescribeOptions,
         effects: &mut Effects<GroupShardState>,
     ) {
-        let described = self
-            .ids_to_describe(ids)
-            .into_iter()
-            .map(|id| match self.groups.get(id) {
+        let mut described_groups = Vec::new();
+        for id in self.ids_to_describe(ids) {
+            let described = match self.groups.get(id) {
                 Some(Group::Streams(group, runtime)) => {
                     let mut described = group.to_described_group(id, runtime, options);
                     if options.include_rebalance_history {
@@ -67,10 +66,11 @@ impl GroupShardState {
                         ..m::DescribedGroup::default()
                     }
                 }
-            });
+            };
+            described_groups.push(described);
+        }
 
-        let described = described.collect();
-        effects.reply(cx.request_id, Ok(Reply::StreamsDescribe(described)));
+        effects.reply(cx.request_id, Ok(Reply::StreamsDescribe(described_groups)));
     }
 
     /// Stores a topology description (KIP-1331) that a member has sent at the coordinator's request.
@@ -89,6 +89,7 @@ impl GroupShardState {
         effects.reply(cx.request_id, updated.map(|()| Reply::Done));
     }
 
+    /// Keeps a member's topology description in memory, if it has the group's topology epoch and is small enough.
     fn store_description(
         &mut self,
         request: &update::StreamsGroupTopologyDescriptionUpdateRequest<'_>,

@@ -63,12 +63,31 @@ fn handle_heartbeat(
     effects: &mut Effects<GroupShardState>,
 ) -> Result<StreamsHeartbeatResult, ApiError> {
     let id = &*request.group_id;
+    let admitted = match shard.groups.get(id) {
+        Some(Group::Streams(group, runtime)) => {
+            let size_max = shard.settings.streams.size_max;
+            validate::validate_membership(group, runtime, id, request, size_max, &shard.image)?
+        }
+        Some(_) | None => admit_into_new_group(shard, request, effects)?,
+    };
+
+    let Some((group, runtime, mut operation)) = shard.streams_context(id, cx.now, effects) else {
+        return Err(ApiError::new(
+            ErrorCode::UnknownServerError,
+            "the group was not found immediately after it was created",
+        ));
+    };
+    apply_heartbeat(group, runtime, &mut operation, cx, request, admitted)
+}
+
+/// Validates a heartbeat for a streams group that does not exist yet, and creates the group if it is valid.
+fn admit_into_new_group(
+    shard: &mut GroupShardState,
+    request: &StreamsGroupHeartbeatRequest<'_>,
+    effects: &mut Effects<GroupShardState>,
+) -> Result<ValidatedHeartbeat, ApiError> {
+    let id = &*request.group_id;
     let size_max = shard.settings.streams.size_max;
-    if let Some((group, runtime, mut operation)) = shard.streams_context(id, cx.now, effects) {
-        let admitted =
-            validate::validate_membership(group, runtime, id, request, size_max, operation.image)?;
-        return apply_heartbeat(group, runtime, &mut operation, cx, request, admitted);
-    }
 
     let is_joining = request.member_epoch == JOIN_EPOCH;
     match shard.groups.get(id) {
@@ -91,17 +110,10 @@ fn handle_heartbeat(
         classic.tell_members_to_rejoin(effects);
         effects.append_applied(ClassicGroup::tombstone(&group_id));
     }
-
-    let Some((group, runtime, mut operation)) = shard.streams_context(id, cx.now, effects) else {
-        return Err(ApiError::new(
-            ErrorCode::UnknownServerError,
-            "the group was not found immediately after it was created",
-        ));
-    };
-    apply_heartbeat(group, runtime, &mut operation, cx, request, admitted)
+    Ok(admitted)
 }
 
-/// Applies a validated heartbeat.
+/// Applies a validated heartbeat: updates the member and the target assignment, and moves the member toward its target.
 fn apply_heartbeat(
     group: &mut StreamsGroup,
     runtime: &mut StreamsRuntimeState,
@@ -111,12 +123,51 @@ fn apply_heartbeat(
     admitted: ValidatedHeartbeat,
 ) -> Result<StreamsHeartbeatResult, ApiError> {
     let id = &*request.member_id;
+    let changes = apply_request_fields(group, runtime, operation, cx, request, admitted);
+    let delay = update_epoch_and_target(group, runtime, operation, changes);
+
+    let owned = validate::reported_owned_tasks(request);
+    let has_other_tasks = reconcile(group, runtime, operation, id, owned.as_ref())?;
+    runtime.extend_session(operation, id);
+    operation.maybe_finish_rebalance(group);
+
+    let send_assignment = request.member_epoch == JOIN_EPOCH || has_other_tasks;
+    Ok(response::build_heartbeat_response(
+        group,
+        runtime,
+        operation,
+        cx,
+        request,
+        delay,
+        send_assignment,
+    ))
+}
+
+/// The effects of a heartbeat that may call for a new group epoch.
+#[derive(Clone, Copy)]
+struct HeartbeatChanges {
+    /// The member is new, or its metadata has changed in a way that affects the assignment.
+    must_assign: bool,
+    /// The topology is new, or was resolved again because a change to the topics or the configs had discarded it.
+    has_resolved_topology: bool,
+}
+
+/// Stores what a heartbeat says about its member and the topology.
+fn apply_request_fields(
+    group: &mut StreamsGroup,
+    runtime: &mut StreamsRuntimeState,
+    operation: &mut OperationContext<'_>,
+    cx: RequestContext<'_>,
+    request: &StreamsGroupHeartbeatRequest<'_>,
+    admitted: ValidatedHeartbeat,
+) -> HeartbeatChanges {
+    let id = &*request.member_id;
     if let Some(old) = admitted.replaced_id {
         replace_static_member(group, runtime, operation, &old, id);
     }
     let was_empty = group.is_empty();
-    let was_topology_resolved =
-        runtime.configured_topology.is_some() && admitted.topology.is_none();
+    let has_resolved_topology =
+        runtime.configured_topology.is_none() || admitted.topology.is_some();
 
     let must_assign =
         match updated_metadata(group.members.get(id), cx, request, admitted.topology_epoch) {
@@ -141,30 +192,27 @@ fn apply_heartbeat(
         start_initial_delay(runtime, operation);
     }
 
-    let was_ready = group.state() != State::NotReady;
-    // A change to the topics or the configs discards the resolved topology. If it was still there, only
-    // this member can require a new epoch.
-    if must_assign || !was_topology_resolved {
-        maybe_bump_epoch(group, runtime, operation, must_assign);
+    HeartbeatChanges {
+        must_assign,
+        has_resolved_topology,
     }
+}
+
+/// Bumps the group epoch if the `changes` call for it, and then computes a target assignment if the current one is
+/// stale. Returns the reason if that assignment must wait.
+fn update_epoch_and_target(
+    group: &mut StreamsGroup,
+    runtime: &StreamsRuntimeState,
+    operation: &mut OperationContext<'_>,
+    changes: HeartbeatChanges,
+) -> Option<&'static str> {
+    let was_ready = group.state() != State::NotReady;
+    if changes.must_assign || changes.has_resolved_topology {
+        maybe_bump_epoch(group, runtime, operation, changes.must_assign);
+    }
+
     let is_newly_ready = !was_ready && group.state() != State::NotReady;
-    let delay = assign_unless_delayed(group, runtime, operation, is_newly_ready);
-
-    let owned = validate::reported_owned_tasks(request);
-    let has_other_tasks = reconcile(group, runtime, operation, id, owned.as_ref())?;
-    runtime.extend_session(operation, id);
-    operation.maybe_finish_rebalance(group);
-
-    let send_assignment = request.member_epoch == JOIN_EPOCH || has_other_tasks;
-    Ok(response::build_heartbeat_response(
-        group,
-        runtime,
-        operation,
-        cx,
-        request,
-        delay,
-        send_assignment,
-    ))
+    assign_unless_delayed(group, runtime, operation, is_newly_ready)
 }
 
 /// Starts the initial rebalance delay, unless it is disabled or already running.
@@ -433,15 +481,6 @@ fn maybe_bump_epoch(
         .configured_topology
         .as_ref()
         .is_some_and(|configured| configured.problem.is_none());
-    let configs = operation
-        .config
-        .assignment_configs()
-        .into_iter()
-        .map(|(key, value)| LastAssignmentConfig {
-            key: Cow::Borrowed(key),
-            value: Cow::Owned(value),
-            ..LastAssignmentConfig::default()
-        });
     let metadata = StreamsGroupMetadataValue {
         metadata_hash: operation
             .topic_hashes
@@ -451,7 +490,7 @@ fn maybe_bump_epoch(
         } else {
             NO_VALIDATED_TOPOLOGY_EPOCH
         },
-        last_assignment_configs: Some(configs.collect()),
+        last_assignment_configs: Some(assignment_configs(operation)),
         ..group.metadata.clone()
     };
 
@@ -462,6 +501,20 @@ fn maybe_bump_epoch(
         operation.record_rebalance_event(event.to_owned());
         operation.bump_streams_epoch(group, metadata);
     }
+}
+
+/// Returns the configs that affect the assignment, as the group's metadata record stores them.
+fn assignment_configs(operation: &OperationContext<'_>) -> Vec<LastAssignmentConfig<'static>> {
+    let configs = operation
+        .config
+        .assignment_configs()
+        .into_iter()
+        .map(|(key, value)| LastAssignmentConfig {
+            key: Cow::Borrowed(key),
+            value: Cow::Owned(value),
+            ..LastAssignmentConfig::default()
+        });
+    configs.collect()
 }
 
 /// Advances the member's reconciliation toward its target assignment by one step. Returns whether the member's assigned

@@ -50,23 +50,24 @@ impl Reconciliation<'_> {
     ///
     /// Returns FENCED_MEMBER_EPOCH if the member's state was written by a newer version. The member must then rejoin.
     pub(super) fn step(&self, member: &Member) -> Result<Member, ApiError> {
-        match member.state {
-            MemberState::Stable if member.epoch == self.group.target_epoch() => Ok(member.clone()),
-            MemberState::UnrevokedTasks
-                if self.still_owns_any_of(&member.tasks_pending_revocation) =>
-            {
-                Ok(member.clone())
-            }
-            MemberState::Unknown if self.owned.is_none_or(|owned| !owned.is_empty()) => {
-                Err(ApiError::new(
+        let reports_no_tasks = self.owned.is_some_and(Tasks::is_empty);
+        let must_wait = match member.state {
+            MemberState::Stable => member.epoch == self.group.target_epoch(),
+            MemberState::UnrevokedTasks => self.still_owns_any_of(&member.tasks_pending_revocation),
+            MemberState::UnreleasedTasks => false,
+            MemberState::Unknown if reports_no_tasks => false,
+            MemberState::Unknown => {
+                return Err(ApiError::new(
                     ErrorCode::FencedMemberEpoch,
                     "The streams group member is in a unknown state. The member must abandon all its tasks and rejoin.",
-                ))
+                ));
             }
-            MemberState::Stable
-            | MemberState::UnrevokedTasks
-            | MemberState::UnreleasedTasks
-            | MemberState::Unknown => Ok(self.move_toward_target(member)),
+        };
+
+        if must_wait {
+            Ok(member.clone())
+        } else {
+            Ok(self.move_toward_target(member))
         }
     }
 

@@ -67,19 +67,7 @@ pub(crate) fn on_timer(
         return;
     };
 
-    let expired = runtime.expired_members(group, now.monotonic);
-    leave::remove_members(group, runtime, &mut operation, &expired.session, || {
-        format!(
-            "removed members whose sessions timed out: {}",
-            format_ids(&expired.session)
-        )
-    });
-    leave::remove_members(group, runtime, &mut operation, &expired.rebalance, || {
-        format!(
-            "removed members that did not revoke their tasks within the rebalance timeout: {}",
-            format_ids(&expired.rebalance)
-        )
-    });
+    remove_expired_members(group, runtime, &mut operation);
 
     if runtime
         .initial_delay_end
@@ -97,4 +85,26 @@ pub(crate) fn on_timer(
     if let Some(deadline) = runtime.next_deadline() {
         operation.set_timer(deadline);
     }
+}
+
+/// Removes the members whose session has expired, and then those that missed their revocation deadline.
+fn remove_expired_members(
+    group: &mut StreamsGroup,
+    runtime: &mut StreamsRuntimeState,
+    operation: &mut OperationContext<'_>,
+) {
+    let expired = runtime.expired_members(group, operation.now.monotonic);
+
+    leave::remove_members(group, runtime, operation, &expired.session, || {
+        format!(
+            "removed members whose sessions timed out: {}",
+            format_ids(&expired.session)
+        )
+    });
+    leave::remove_members(group, runtime, operation, &expired.rebalance, || {
+        format!(
+            "removed members that did not revoke their tasks within the rebalance timeout: {}",
+            format_ids(&expired.rebalance)
+        )
+    });
 }

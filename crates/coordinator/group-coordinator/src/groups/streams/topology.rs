@@ -135,27 +135,10 @@ pub(super) fn configure_topology(
     topology: &StreamsGroupTopologyValue<'_>,
     image: &MetadataImage,
 ) -> Result<ConfiguredTopology, ApiError> {
-    let mut counts: BTreeMap<&str, i32> = BTreeMap::new();
-    let mut missing: BTreeSet<&str> = BTreeSet::new();
-    for name in topology
-        .subtopologies
-        .iter()
-        .flat_map(|sub| &sub.source_topics)
-    {
-        match existing_partition_count(image, name) {
-            Some(count) => drop(counts.insert(name, count)),
-            None => drop(missing.insert(name)),
-        }
-    }
-    if !missing.is_empty() {
-        let text = format!(
-            "Source topics {} are missing.",
-            format_names(missing.into_iter())
-        );
-        return Ok(ConfiguredTopology::not_ready(
-            TopologyProblem::MissingSourceTopics(text),
-        ));
-    }
+    let mut counts = match source_partition_counts(topology, image) {
+        Ok(counts) => counts,
+        Err(problem) => return Ok(ConfiguredTopology::not_ready(problem)),
+    };
 
     size_repartition_topics(topology, &mut counts)?;
     if let Err(problem) = enforce_copartitioning(topology, &mut counts) {
@@ -165,6 +148,35 @@ pub(super) fn configure_topology(
     let subtopologies = configure_subtopologies(topology, &counts)?;
     let internal = internal_topics(topology, &counts, &subtopologies);
     Ok(check_internal_topics(subtopologies, &internal, image))
+}
+
+/// Returns the partition count of each source topic. Fails if any of them does not exist.
+fn source_partition_counts<'a>(
+    topology: &'a StreamsGroupTopologyValue<'_>,
+    image: &MetadataImage,
+) -> Result<BTreeMap<&'a str, i32>, TopologyProblem> {
+    let mut counts: BTreeMap<&str, i32> = BTreeMap::new();
+    let mut missing: BTreeSet<&str> = BTreeSet::new();
+    for name in topology
+        .subtopologies
+        .iter()
+        .flat_map(|sub| &sub.source_topics)
+    {
+        if let Some(count) = existing_partition_count(image, name) {
+            counts.insert(name, count);
+        } else {
+            missing.insert(name);
+        }
+    }
+
+    if !missing.is_empty() {
+        let text = format!(
+            "Source topics {} are missing.",
+            format_names(missing.into_iter())
+        );
+        return Err(TopologyProblem::MissingSourceTopics(text));
+    }
+    Ok(counts)
 }
 
 fn existing_partition_count(image: &MetadataImage, name: &str) -> Option<i32> {
@@ -239,24 +251,34 @@ fn size_repartition_topics<'a>(
             return Ok(());
         }
 
-        let upstreams = upstream_counts(topology, counts, &unresolved);
-        if upstreams.is_empty() {
-            return Err(invalid_topology_error(format!(
-                "Failed to compute number of partitions for all repartition topics. There may be loops in the \
-                 topology that cannot be resolved, or nothing writes to them: {}",
-                format_names(unresolved.into_iter())
-            )));
-        }
+        resolve_from_upstreams(topology, counts, &unresolved)?;
+    }
+}
 
-        // If every remaining repartition topic has an upstream topic whose partition count is unknown, the topics form
-        // a cycle. In that case, use the partition count of the cycle's external input topic.
-        let is_cycle = upstreams.values().all(|upstream| upstream.has_unknown);
-        for (name, upstream) in upstreams {
-            if is_cycle || !upstream.has_unknown {
-                counts.insert(name, upstream.largest);
-            }
+/// Adds the partition count of at least one of the `unresolved` repartition topics to `counts`, or fails.
+fn resolve_from_upstreams<'a>(
+    topology: &StreamsGroupTopologyValue<'_>,
+    counts: &mut BTreeMap<&'a str, i32>,
+    unresolved: &BTreeSet<&'a str>,
+) -> Result<(), ApiError> {
+    let upstreams = upstream_counts(topology, counts, unresolved);
+    if upstreams.is_empty() {
+        return Err(invalid_topology_error(format!(
+            "Failed to compute number of partitions for all repartition topics. There may be loops in the \
+             topology that cannot be resolved, or nothing writes to them: {}",
+            format_names(unresolved.iter().copied())
+        )));
+    }
+
+    // If every remaining repartition topic has an upstream topic whose partition count is unknown, the topics form
+    // a cycle. In that case, use the partition count of the cycle's external input topic.
+    let is_cycle = upstreams.values().all(|upstream| upstream.has_unknown);
+    for (name, upstream) in upstreams {
+        if is_cycle || !upstream.has_unknown {
+            counts.insert(name, upstream.largest);
         }
     }
+    Ok(())
 }
 
 /// What is known about the partition counts of the topics upstream of a repartition topic.

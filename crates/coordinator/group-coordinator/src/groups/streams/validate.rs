@@ -61,35 +61,40 @@ pub(super) fn validate_request_fields(
         return Err(invalid_request_error("RackId can't be empty."));
     }
 
-    match request.member_epoch {
-        JOIN_EPOCH => validate_join_fields(request)?,
-        STATIC_LEAVE_EPOCH if request.instance_id.is_none() => {
-            return Err(invalid_request_error("InstanceId can't be null."));
-        }
-        epoch if epoch < STATIC_LEAVE_EPOCH => {
-            return Err(invalid_request_error(format!(
-                "MemberEpoch is {epoch}, but must be greater than or equal to -2."
-            )));
-        }
-        _ if request.topology.is_some() => {
-            return Err(invalid_request_error(
-                "Topology can only be provided when (re-)joining.",
-            ));
-        }
-        _ => {}
-    }
+    validate_fields_for_epoch(request)?;
 
-    let has_task_list = [
-        request.active_tasks.is_some(),
-        request.standby_tasks.is_some(),
-        request.warmup_tasks.is_some(),
-    ];
-    if has_task_list.contains(&true) && has_task_list.contains(&false) {
+    let has_active = request.active_tasks.is_some();
+    let has_all_or_no_task_lists = request.standby_tasks.is_some() == has_active
+        && request.warmup_tasks.is_some() == has_active;
+    if !has_all_or_no_task_lists {
         return Err(invalid_request_error(
             "If one task-type is non-null, all must be non-null.",
         ));
     }
 
+    Ok(())
+}
+
+/// Validates the member epoch, and the fields that it requires or forbids.
+fn validate_fields_for_epoch(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
+    let epoch = request.member_epoch;
+    if epoch == JOIN_EPOCH {
+        return validate_join_fields(request);
+    }
+
+    if epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none() {
+        return Err(invalid_request_error("InstanceId can't be null."));
+    }
+    if epoch < STATIC_LEAVE_EPOCH {
+        return Err(invalid_request_error(format!(
+            "MemberEpoch is {epoch}, but must be greater than or equal to -2."
+        )));
+    }
+    if request.topology.is_some() {
+        return Err(invalid_request_error(
+            "Topology can only be provided when (re-)joining.",
+        ));
+    }
     Ok(())
 }
 

@@ -31,8 +31,6 @@ const POSIX_CLASSES: [&str; 14] = [
 
 /// Length of the longest POSIX class name, plus the optional `^` prefix and the closing `:]`.
 const MAX_POSIX_CLASS_CHARS: usize = 9;
-const INVALID_RANGE: &str = "invalid character class range";
-const NESTED_REPETITION: &str = "invalid nested repetition operator";
 
 /// Where an escape sequence occurs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,54 +39,90 @@ enum EscapePosition {
     OutsideClass,
 }
 
+/// The reason why RE2 rejects an expression.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Re2SyntaxError {
+    /// A character class or Unicode property is unknown or malformed.
+    #[error("invalid character class range")]
+    InvalidRange,
+    /// A repetition operator directly follows another.
+    #[error("invalid nested repetition operator")]
+    NestedRepetition,
+    /// The expression ends inside an escape.
+    #[error("trailing backslash at end of expression")]
+    TrailingBackslash,
+    /// An escape is unknown, or is a backreference.
+    #[error("invalid escape sequence")]
+    InvalidEscape,
+    /// The expression ends inside a character class.
+    #[error("missing closing ]")]
+    UnclosedClass,
+    /// A repeat count exceeds RE2's limit.
+    #[error("invalid repeat count")]
+    InvalidRepeatCount,
+    /// The name of a capture group is empty or malformed.
+    #[error("invalid named capture")]
+    InvalidGroupName,
+    /// Two capture groups have the same name.
+    #[error("duplicate capture group name")]
+    DuplicateGroupName,
+    /// A group has a flag that RE2 does not support.
+    #[error("invalid or unsupported Perl syntax")]
+    UnsupportedSyntax,
+}
+
 /// Translates an RE2 expression for the `regex` crate. The result is not otherwise validated.
 ///
 /// # Errors
 ///
 /// Fails for syntax that RE2 rejects but `regex` would accept.
-pub(super) fn translate(re2: &str) -> Result<String, &'static str> {
+pub(super) fn translate(re2: &str) -> Result<String, Re2SyntaxError> {
     let mut out = String::with_capacity(re2.len());
     let mut rest = re2.chars().peekable();
     // Whether the previous token was a repetition operator. RE2 does not allow nested repetition.
-    let mut is_repeated = false;
+    let mut follows_repetition = false;
     let mut names = BTreeSet::new();
     // Whether the rest of the pattern may still contain `:]`, which ends a POSIX class such as `[:alpha:]`. This is set
     // to `false` once a search finds no `:]`, so that the search is not repeated.
     let mut may_have_posix_class = true;
 
     while let Some(c) = rest.next() {
-        let was_repeated = std::mem::take(&mut is_repeated);
-        match c {
-            '\\' if rest.peek() == Some(&'Q') => {
-                rest.next();
-                translate_quoted(&mut rest, &mut out);
+        let repetition_len = repetition_len(c, &rest)?;
+        if let Some(length) = repetition_len {
+            if follows_repetition {
+                return Err(Re2SyntaxError::NestedRepetition);
             }
-            '\\' => translate_escape(&mut rest, &mut out, EscapePosition::OutsideClass)?,
-            '[' => translate_class(&mut rest, &mut out, &mut may_have_posix_class)?,
-            '(' => translate_group_start(&mut rest, &mut out, &mut names)?,
-            '*' | '+' | '?' if was_repeated => return Err(NESTED_REPETITION),
-            '*' | '+' | '?' => {
-                out.push(c);
-                // A `?` after a repetition makes it non-greedy, and is not a nested repetition.
-                out.extend(rest.next_if_eq(&'?'));
-                is_repeated = true;
-            }
-            '{' => match repeat_count_len(&rest)? {
-                Some(_) if was_repeated => return Err(NESTED_REPETITION),
-                Some(length) => {
-                    out.push('{');
-                    out.extend(rest.by_ref().take(length));
-                    out.extend(rest.next_if_eq(&'?'));
-                    is_repeated = true;
+            out.push(c);
+            out.extend(rest.by_ref().take(length));
+            // A `?` after a repetition makes it non-greedy, and is not a nested repetition.
+            out.extend(rest.next_if_eq(&'?'));
+        } else {
+            match c {
+                '\\' if rest.peek() == Some(&'Q') => {
+                    rest.next();
+                    translate_quoted(&mut rest, &mut out);
                 }
+                '\\' => translate_escape(&mut rest, &mut out, EscapePosition::OutsideClass)?,
+                '[' => translate_class(&mut rest, &mut out, &mut may_have_posix_class)?,
+                '(' => translate_group_start(&mut rest, &mut out, &mut names)?,
                 // In RE2, a brace that starts no repeat count is a literal.
-                None => out.push_str("\\{"),
-            },
-            other => out.push(other),
+                '{' => out.push_str("\\{"),
+                other => out.push(other),
+            }
         }
+        follows_repetition = repetition_len.is_some();
     }
 
     Ok(out)
+}
+
+/// Checks whether `c`, which was just read, starts a repetition operator. If so, returns the length of its remainder.
+fn repetition_len(c: char, rest: &Peekable<Chars<'_>>) -> Result<Option<usize>, Re2SyntaxError> {
+    match c {
+        '*' | '+' | '?' => Ok(Some(0)),
+        '{' => repeat_count_len(rest),
+        _ => Ok(None),
+    }
 }
 
 /// Translates the opening parenthesis that was just read, and consumes the group's name if it has one.
@@ -96,7 +130,7 @@ fn translate_group_start(
     rest: &mut Peekable<Chars<'_>>,
     out: &mut String,
     names: &mut BTreeSet<String>,
-) -> Result<(), &'static str> {
+) -> Result<(), Re2SyntaxError> {
     out.push('(');
 
     let is_named = group_name(rest, names)?;
@@ -127,9 +161,9 @@ fn translate_escape(
     rest: &mut Peekable<Chars<'_>>,
     out: &mut String,
     position: EscapePosition,
-) -> Result<(), &'static str> {
+) -> Result<(), Re2SyntaxError> {
     let Some(c) = rest.next() else {
-        return Err("trailing backslash at end of expression");
+        return Err(Re2SyntaxError::TrailingBackslash);
     };
 
     match c {
@@ -142,7 +176,7 @@ fn translate_escape(
         'S' => out.push_str(r"[^\t\n\f\r ]"),
         '0'..='7' => translate_octal(c, rest, out)?,
         // RE2 has no `\u` or `\U` escapes and no backreferences.
-        'u' | 'U' | '8' | '9' => return Err("invalid escape sequence"),
+        'u' | 'U' | '8' | '9' => return Err(Re2SyntaxError::InvalidEscape),
         'p' | 'P' => translate_property(c, rest, out)?,
         'x' => {
             out.extend(['\\', c]);
@@ -174,14 +208,8 @@ fn translate_property(
     escape: char,
     rest: &mut Peekable<Chars<'_>>,
     out: &mut String,
-) -> Result<(), &'static str> {
-    let mut name = String::new();
-    match rest.next().ok_or(INVALID_RANGE)? {
-        '{' if rest.clone().any(|c| c == '}') => {
-            name.extend(rest.by_ref().take_while(|c| *c != '}'))
-        }
-        other => name.push(other),
-    }
+) -> Result<(), Re2SyntaxError> {
+    let mut name = read_property_name(rest)?;
 
     let mut is_negated = escape == 'P';
     if name.starts_with('^') {
@@ -189,26 +217,44 @@ fn translate_property(
         is_negated = !is_negated;
     }
 
-    let property = if name == "Any" {
-        name
-    } else if EMPTY_PROPERTIES.contains(&name.as_str()) {
-        // A property that matches nothing is the negation of `Any`.
+    // A property that matches nothing is the negation of `Any`.
+    if EMPTY_PROPERTIES.contains(&name.as_str()) {
+        name = "Any".to_owned();
         is_negated = !is_negated;
-        "Any".to_owned()
+    }
+
+    let property = qualify_property(name)?;
+    let letter = if is_negated { 'P' } else { 'p' };
+    out.push_str(&format!("\\{letter}{{{property}}}"));
+    Ok(())
+}
+
+/// Consumes the name of a Unicode property, which is a single letter or is enclosed in braces.
+fn read_property_name(rest: &mut Peekable<Chars<'_>>) -> Result<String, Re2SyntaxError> {
+    let first = rest.next().ok_or(Re2SyntaxError::InvalidRange)?;
+    let is_braced = first == '{' && rest.clone().any(|c| c == '}');
+
+    if is_braced {
+        Ok(rest.take_while(|c| *c != '}').collect())
+    } else {
+        Ok(first.to_string())
+    }
+}
+
+/// Returns the `regex` crate's name for a Unicode property. Fails if RE2 does not know the property.
+fn qualify_property(name: String) -> Result<String, Re2SyntaxError> {
+    if name == "Any" {
+        Ok(name)
     } else if UNICODE_CATEGORIES
         .split(' ')
         .any(|category| category == name)
     {
-        format!("gc={name}")
+        Ok(format!("gc={name}"))
     } else if UNICODE_SCRIPTS.split(' ').any(|script| script == name) {
-        format!("sc={name}")
+        Ok(format!("sc={name}"))
     } else {
-        return Err(INVALID_RANGE);
-    };
-
-    let letter = if is_negated { 'P' } else { 'p' };
-    out.push_str(&format!("\\{letter}{{{property}}}"));
-    Ok(())
+        Err(Re2SyntaxError::InvalidRange)
+    }
 }
 
 /// Translates an escape of up to three octal digits. A single nonzero digit would be a backreference and is rejected.
@@ -216,7 +262,7 @@ fn translate_octal(
     first: char,
     rest: &mut Peekable<Chars<'_>>,
     out: &mut String,
-) -> Result<(), &'static str> {
+) -> Result<(), Re2SyntaxError> {
     let mut number = first.to_digit(8).unwrap_or(0);
     let mut count = 1;
     while count < 3
@@ -228,7 +274,7 @@ fn translate_octal(
     }
 
     if count == 1 && first != '0' {
-        return Err("invalid escape sequence");
+        return Err(Re2SyntaxError::InvalidEscape);
     }
 
     out.push_str(&format!("\\x{{{number:x}}}"));
@@ -241,7 +287,7 @@ fn translate_class(
     rest: &mut Peekable<Chars<'_>>,
     out: &mut String,
     may_have_posix_class: &mut bool,
-) -> Result<(), &'static str> {
+) -> Result<(), Re2SyntaxError> {
     out.push('[');
     out.extend(rest.next_if_eq(&'^'));
 
@@ -269,7 +315,7 @@ fn translate_class(
         is_first = false;
     }
 
-    Err("missing closing ]")
+    Err(Re2SyntaxError::UnclosedClass)
 }
 
 /// Checks whether the `[` that was just read starts a POSIX class such as `[:alpha:]`. If so, returns the length of the
@@ -277,7 +323,7 @@ fn translate_class(
 fn posix_class_len(
     rest: &Peekable<Chars<'_>>,
     may_have_posix_class: &mut bool,
-) -> Result<Option<usize>, &'static str> {
+) -> Result<Option<usize>, Re2SyntaxError> {
     if !*may_have_posix_class || rest.clone().next() != Some(':') {
         return Ok(None);
     }
@@ -288,21 +334,21 @@ fn posix_class_len(
     let Some((name, _)) = text.split_once(":]") else {
         let mut pairs = rest.clone().skip(1).zip(rest.clone().skip(2));
         if pairs.any(|pair| pair == (':', ']')) {
-            return Err(INVALID_RANGE);
+            return Err(Re2SyntaxError::InvalidRange);
         }
         *may_have_posix_class = false;
         return Ok(None);
     };
 
     if !POSIX_CLASSES.contains(&name.strip_prefix('^').unwrap_or(name)) {
-        return Err(INVALID_RANGE);
+        return Err(Re2SyntaxError::InvalidRange);
     }
     Ok(Some(":".len() + name.len() + ":]".len()))
 }
 
 /// Checks whether the `{` that was just read starts a repeat count such as `{2,3}`. If so, returns the length of the
 /// remaining part (`2,3}`). Returns `None` if the brace is a literal character.
-fn repeat_count_len(rest: &Peekable<Chars<'_>>) -> Result<Option<usize>, &'static str> {
+fn repeat_count_len(rest: &Peekable<Chars<'_>>) -> Result<Option<usize>, Re2SyntaxError> {
     let mut lookahead = rest.clone();
     let text: String =
         std::iter::from_fn(|| lookahead.next_if(|c| c.is_ascii_digit() || *c == ',')).collect();
@@ -315,7 +361,7 @@ fn repeat_count_len(rest: &Peekable<Chars<'_>>) -> Result<Option<usize>, &'stati
     }
 
     if exceeds_repeat_limit(min) || exceeds_repeat_limit(max) {
-        return Err("invalid repeat count");
+        return Err(Re2SyntaxError::InvalidRepeatCount);
     }
 
     Ok(Some(text.len() + "}".len()))
@@ -337,7 +383,7 @@ fn exceeds_repeat_limit(digits: &str) -> bool {
 fn group_name(
     rest: &mut Peekable<Chars<'_>>,
     names: &mut BTreeSet<String>,
-) -> Result<bool, &'static str> {
+) -> Result<bool, Re2SyntaxError> {
     let mut lookahead = rest.clone();
     if lookahead.next() != Some('?') {
         return Ok(false);
@@ -351,12 +397,12 @@ fn group_name(
         std::iter::from_fn(|| lookahead.next_if(|c| c.is_ascii_alphanumeric() || *c == '_'))
             .collect();
     if name.is_empty() || lookahead.next() != Some('>') {
-        return Err("invalid named capture");
+        return Err(Re2SyntaxError::InvalidGroupName);
     }
 
     let is_unique = names.insert(name);
     if !is_unique {
-        return Err("duplicate capture group name");
+        return Err(Re2SyntaxError::DuplicateGroupName);
     }
 
     *rest = lookahead;
@@ -364,14 +410,14 @@ fn group_name(
 }
 
 /// Rejects flags that `regex` supports but RE2 does not.
-fn reject_unsupported_flags(rest: &Peekable<Chars<'_>>) -> Result<(), &'static str> {
+fn reject_unsupported_flags(rest: &Peekable<Chars<'_>>) -> Result<(), Re2SyntaxError> {
     let mut lookahead = rest.clone();
     if lookahead.next() != Some('?') {
         return Ok(());
     }
     let mut flags = lookahead.take_while(|c| c.is_ascii_alphabetic() || *c == '-');
     if flags.any(|c| matches!(c, 'x' | 'u' | 'R')) {
-        Err("invalid or unsupported Perl syntax")
+        Err(Re2SyntaxError::UnsupportedSyntax)
     } else {
         Ok(())
     }
