@@ -6,7 +6,6 @@ use client::{
 };
 use futures_util::future::join_all;
 use metadata::MIRROR_STATE_TOPIC;
-use mirror_coordinator::PartitionName;
 use node_context::NodeContext;
 use protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -16,7 +15,7 @@ use protocol::wire::{Encode, Request};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Duration;
-use types::{ApiError, ErrorCode, Uuid};
+use types::{ApiError, ErrorCode, TopicPartition, Uuid};
 
 /// The largest response that is accepted. Kafka's default limit for a request, and so for a batch, is 100 MiB.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 256 << 20;
@@ -303,20 +302,23 @@ impl Cluster {
     /// Groups partitions by their leader, and leaves out those that have none.
     pub(crate) fn by_leader<'a>(
         &self,
-        partitions: impl IntoIterator<Item = &'a PartitionName>,
+        partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) -> BTreeMap<i32, PartitionsByTopic<'a>> {
         let metadata = self.client.metadata();
         let mut by_leader = BTreeMap::<i32, PartitionsByTopic<'a>>::new();
 
-        for (topic, index) in partitions {
-            if let Some(partition) = metadata.partition(topic, *index)
+        for name in partitions {
+            let topic = &*name.topic;
+            let index = name.partition.0;
+
+            if let Some(partition) = metadata.partition(topic, index)
                 && partition.leader >= 0
             {
                 let topics = by_leader.entry(partition.leader).or_default();
                 topics
                     .entry(topic)
                     .or_default()
-                    .push((*index, partition.leader_epoch));
+                    .push((index, partition.leader_epoch));
             }
         }
         by_leader
@@ -328,7 +330,7 @@ impl Cluster {
         &self,
         by_leader: &mut BTreeMap<i32, PartitionsByTopic<'_>>,
         kind: OffsetKind,
-    ) -> BTreeMap<PartitionName, i64> {
+    ) -> BTreeMap<TopicPartition, i64> {
         let requests = by_leader
             .iter()
             .map(|(node, topics)| self.request_offsets(*node, topics, kind));
@@ -362,12 +364,12 @@ impl Cluster {
 /// Adds the offsets of the partitions that `response` lists without an error.
 fn add_listed_offsets(
     response: &ListOffsetsResponse<'_>,
-    offsets: &mut BTreeMap<PartitionName, i64>,
+    offsets: &mut BTreeMap<TopicPartition, i64>,
 ) {
     for topic in &response.topics {
         for partition in &topic.partitions {
             if partition.error_code == ErrorCode::None.code() && partition.offset >= 0 {
-                let name = (topic.name.to_string(), partition.partition_index);
+                let name = TopicPartition::new(&*topic.name, partition.partition_index);
                 offsets.insert(name, partition.offset);
             }
         }

@@ -21,8 +21,7 @@ use config::MirrorConfig;
 use futures_util::{StreamExt, stream};
 use metadata::{MetadataImage, Mirror, MirrorLink};
 use mirror_coordinator::{
-    PartitionName, Report, Severity, SourceTopic, SubjectDifference, TopicPlanner, TopicStage,
-    compare_registries,
+    Report, Severity, SourceTopic, SubjectDifference, TopicPlanner, TopicStage, compare_registries,
 };
 use protocol::messages::verify_mirror_request::VerifyMirrorRequest;
 use protocol::messages::verify_mirror_response::{UncheckedRange, VerifyMirrorResponse};
@@ -32,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Duration, Instant};
-use types::{ApiError, ErrorCode};
+use types::{ApiError, ErrorCode, TopicPartition};
 
 const MAX_CONCURRENT_VERIFICATIONS: usize = 2;
 /// How long this cluster may take to reach the source's state: longer than the mirror takes to copy configs and ACLs,
@@ -138,7 +137,7 @@ struct SourceState {
     /// The names of the topics to verify, which includes those that the source has deleted.
     names: BTreeSet<String>,
     topics: BTreeMap<String, SourceTopic>,
-    ends: BTreeMap<PartitionName, i64>,
+    ends: BTreeMap<TopicPartition, i64>,
     groups: Result<groups::SourceGroups, client::Error>,
     acls: Result<Vec<Acl>, client::Error>,
     schemas: Result<SchemaLog, client::Error>,
@@ -300,11 +299,11 @@ impl Verification {
         self.check_schemas(source, local_schemas, &mut report).await;
 
         let mut common_ranges = Vec::new();
-        for ((topic, partition_index), offsets) in common {
+        for (name, offsets) in common {
             if !offsets.is_empty() {
                 common_ranges.push(UncheckedRange {
-                    topic: topic.into(),
-                    partition_index,
+                    topic: name.topic.to_string().into(),
+                    partition_index: name.partition.0,
                     start_offset: offsets.start,
                     end_offset: offsets.end,
                     ..UncheckedRange::default()

@@ -11,7 +11,6 @@ mod progress;
 mod recovery_points;
 mod source_activity;
 
-use crate::offsets::PartitionName;
 use crate::sample::SourceSample;
 use crate::stored::{StoredMirror, StoredPartition};
 use crate::transaction_links::ProducerTopics;
@@ -22,7 +21,7 @@ use protocol::mirror::{CutoverKind, MirrorState, is_exempt_from_rollback};
 use recovery_points::{NoCut, PendingSample};
 use source_activity::SourceActivity;
 use std::collections::{BTreeMap, BTreeSet};
-use types::Uuid;
+use types::{TopicPartition, Uuid};
 
 pub use cutover::LeaderNotReady;
 
@@ -35,7 +34,7 @@ pub struct MirrorCoordinator {
     /// The part of the state that a new coordinator starts from.
     pub stored: StoredMirror,
     /// The reports from the last request to the leaders.
-    leaders: BTreeMap<PartitionName, MirrorLeaderStatus<'static>>,
+    leaders: BTreeMap<TopicPartition, MirrorLeaderStatus<'static>>,
     /// The sample of the current cycle, if the source responded.
     latest: Option<SourceSample>,
     activity: SourceActivity,
@@ -45,7 +44,7 @@ pub struct MirrorCoordinator {
     /// The departed topics that are still read-only.
     departing_topics: BTreeSet<String>,
     /// For each partition that is behind, the time and end offset of the oldest sample that it has not reached.
-    lag_targets: BTreeMap<PartitionName, (i64, i64)>,
+    lag_targets: BTreeMap<TopicPartition, (i64, i64)>,
     /// The samples that may become the recovery point once all partitions have reached them, oldest first.
     pending: Vec<PendingSample>,
     /// The time of the sample after which each of the source's topics was first listed. A topic that was in the first
@@ -102,7 +101,7 @@ impl MirrorCoordinator {
         now: i64,
         mirror: &Mirror,
         topic: &TopicImage,
-        previous: &mut BTreeMap<PartitionName, StoredPartition>,
+        previous: &mut BTreeMap<TopicPartition, StoredPartition>,
     ) {
         let has_departed = mirror.departed.contains_key(&**topic.name());
         if has_departed {
@@ -110,7 +109,7 @@ impl MirrorCoordinator {
         }
 
         for (index, _) in topic.partitions_from(0) {
-            let name = (topic.name().to_string(), index);
+            let name = TopicPartition::new(&**topic.name(), index);
             let new = StoredPartition {
                 topic_id: topic.id().0,
                 attach_time: now,
@@ -134,8 +133,9 @@ impl MirrorCoordinator {
     }
 
     fn move_departed_partitions(&mut self, mirror: &Mirror) {
-        let has_departed =
-            |name: &PartitionName, _: &mut StoredPartition| mirror.departed.contains_key(&name.0);
+        let has_departed = |name: &TopicPartition, _: &mut StoredPartition| {
+            mirror.departed.contains_key(&*name.topic)
+        };
         let departed: Vec<_> = self
             .stored
             .partitions
@@ -150,15 +150,14 @@ impl MirrorCoordinator {
         self.stored.departed.extend(departed);
     }
 
-    fn on_new_partition(&mut self, name: &PartitionName, state: MirrorState) {
+    fn on_new_partition(&mut self, name: &TopicPartition, state: MirrorState) {
         self.lag_targets.remove(name);
         self.leaders.remove(name);
 
-        let (topic, index) = name;
-        let is_new_topic = *index == 0;
+        let is_new_topic = name.partition.0 == 0;
         if is_new_topic && state != MirrorState::Stopping {
             // Transactions that the recovery point includes may have records in a topic that existed then.
-            let first_seen_time = self.first_seen_times.get(topic).copied();
+            let first_seen_time = self.first_seen_times.get(&*name.topic).copied();
             self.discard_recovery_points_from(first_seen_time.unwrap_or(i64::MIN));
         }
     }
@@ -183,7 +182,7 @@ impl MirrorCoordinator {
     }
 
     /// Returns the mirrored partitions, each with whether it has transactions that a failover may have to remove.
-    pub fn partitions(&self) -> impl Iterator<Item = (&PartitionName, bool)> {
+    pub fn partitions(&self) -> impl Iterator<Item = (&TopicPartition, bool)> {
         self.stored
             .partitions
             .iter()
@@ -204,10 +203,10 @@ impl MirrorCoordinator {
     }
 
     /// Returns the partitions of the departed topics that are still read-only.
-    fn departing_partitions(&self) -> impl Iterator<Item = (&PartitionName, &StoredPartition)> {
+    fn departing_partitions(&self) -> impl Iterator<Item = (&TopicPartition, &StoredPartition)> {
         let departed = self.stored.departed.iter();
 
-        departed.filter(|((topic, _), _)| self.departing_topics.contains(topic))
+        departed.filter(|(name, _)| self.departing_topics.contains(&*name.topic))
     }
 
     fn has_departing_transactions(&self) -> bool {
@@ -216,7 +215,7 @@ impl MirrorCoordinator {
     }
 
     /// Returns a partition that is mirrored or has departed.
-    fn partition(&self, name: &PartitionName) -> Option<&StoredPartition> {
+    fn partition(&self, name: &TopicPartition) -> Option<&StoredPartition> {
         self.stored
             .partitions
             .get(name)
@@ -253,7 +252,9 @@ impl MirrorCoordinator {
         let mut is_empty = true;
 
         for (index, _) in topic.partitions_from(0) {
-            let leader = self.leaders.get(&(topic.name().to_string(), index))?;
+            let leader = self
+                .leaders
+                .get(&TopicPartition::new(&**topic.name(), index))?;
             if leader.log_end_offset != 0 {
                 is_empty = false;
             }
@@ -337,7 +338,7 @@ impl MirrorCoordinator {
         for (id, mut group) in before {
             group
                 .offsets
-                .retain(|(topic, _), _| self.departing_topics.contains(topic));
+                .retain(|name, _| self.departing_topics.contains(&*name.topic));
             if group.offsets.is_empty() {
                 continue;
             }
@@ -377,18 +378,18 @@ impl MirrorCoordinator {
     fn directive(
         &self,
         mirror: &Mirror,
-        name: &PartitionName,
+        name: &TopicPartition,
         partition: &StoredPartition,
         mirror_has_transactions: bool,
     ) -> MirrorReplicaDirective {
-        let (topic, index) = name;
+        let topic = &*name.topic;
         let state = mirror.state_of(topic);
         // The leader must keep reporting the transactions that overlap the samples that it has yet to reach.
         let unreached_offset = self.oldest_unreached_offset(name);
 
         let mut directive = MirrorReplicaDirective {
             topic_id: Uuid(partition.topic_id),
-            partition_index: *index,
+            partition_index: name.partition.0,
             has_transactions: partition.has_transactions,
             caught_up_time: partition.caught_up_time.unwrap_or(-1),
             transactions_from: unreached_offset.unwrap_or(partition.mirrored_end),
@@ -421,7 +422,7 @@ impl MirrorCoordinator {
     }
 
     /// Returns the offset below which no failover changes a record of the partition.
-    fn stable_offset(&self, name: &PartitionName, partition: &StoredPartition) -> i64 {
+    fn stable_offset(&self, name: &TopicPartition, partition: &StoredPartition) -> i64 {
         match &partition.recovery {
             Some(point) => point.stable_offset,
             // The partition is newer than the recovery point.
@@ -434,7 +435,7 @@ impl MirrorCoordinator {
     /// consumers need the records that the source had then.
     fn log_start_to_follow(
         &self,
-        name: &PartitionName,
+        name: &TopicPartition,
         partition: &StoredPartition,
         mirror_has_transactions: bool,
     ) -> Option<i64> {
@@ -479,8 +480,7 @@ impl MirrorCoordinator {
         // The partitions are taken out so that the rest of the state can change while they are updated.
         let mut partitions = std::mem::take(&mut self.stored.partitions);
         for (name, partition) in &mut partitions {
-            let (_, index) = name;
-            let Some(leader) = reports.remove(&(partition.topic_id, *index)) else {
+            let Some(leader) = reports.remove(&(partition.topic_id, name.partition.0)) else {
                 continue;
             };
 
@@ -508,7 +508,7 @@ impl MirrorCoordinator {
     fn update_lag(
         &mut self,
         state: MirrorState,
-        name: &PartitionName,
+        name: &TopicPartition,
         partition: &mut StoredPartition,
         leader: &MirrorLeaderStatus<'_>,
     ) {
@@ -532,7 +532,7 @@ impl MirrorCoordinator {
     /// Records whether a report shows new records that can roll back, or the partition's first transaction.
     fn observe_transactions(
         &mut self,
-        name: &PartitionName,
+        name: &TopicPartition,
         partition: &StoredPartition,
         leader: &MirrorLeaderStatus<'_>,
     ) {
@@ -547,8 +547,7 @@ impl MirrorCoordinator {
     /// Takes the reports of the departed partitions out of `reports` and applies them.
     fn apply_departed_reports(&mut self, reports: &mut LeaderReports) {
         for (name, partition) in &mut self.stored.departed {
-            let (_, index) = name;
-            let Some(leader) = reports.remove(&(partition.topic_id, *index)) else {
+            let Some(leader) = reports.remove(&(partition.topic_id, name.partition.0)) else {
                 continue;
             };
 
@@ -593,7 +592,7 @@ fn reached_sample_time(
 }
 
 /// Returns the time of a sample, and a partition's end offset in it.
-fn end_in_sample(sample: Option<&SourceSample>, name: &PartitionName) -> Option<(i64, i64)> {
+fn end_in_sample(sample: Option<&SourceSample>, name: &TopicPartition) -> Option<(i64, i64)> {
     let sample = sample?;
     let end = sample.partitions.get(name)?.end()?;
 

@@ -9,6 +9,7 @@ mod coordinator;
 mod offset_origins;
 mod offsets;
 mod origins;
+mod partition_keys;
 mod sample;
 mod schemas;
 mod setting_owner;
@@ -23,7 +24,7 @@ mod verification;
 pub use acls::{AclPlan, AclPlanner, TopicRole, TopicRoles, acl_covers, local_acls};
 pub use coordinator::{LeaderNotReady, MirrorCoordinator};
 pub use offset_origins::{GroupCommit, LocalOffset, LocalOffsets, OffsetOrigin};
-pub use offsets::{GroupOffset, GroupOffsets, Groups, PartitionName};
+pub use offsets::{GroupOffset, GroupOffsets, Groups};
 pub use origins::{CopiedState, OtherMirrors};
 pub use sample::{SampledPartition, SharePosition, SourceSample};
 pub use schemas::{

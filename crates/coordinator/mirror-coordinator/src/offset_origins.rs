@@ -4,11 +4,12 @@
 //! one. A share group has no such record. Its start offset is a copy if the mirror has set that value, and no leader
 //! has delivered from it.
 
-use crate::as_pairs;
-use crate::offsets::{GroupOffset, PartitionName};
+use crate::offsets::GroupOffset;
+use crate::partition_keys;
 use protocol::mirror::OffsetCommitMode;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use types::TopicPartition;
 
 /// The number of start offsets that are remembered for each share-partition. A request that has timed out can still
 /// take effect after a later one.
@@ -17,9 +18,9 @@ const MAX_SHARE_STARTS: usize = 4;
 const MAX_RETAINED_ENTRIES: usize = 100_000;
 
 /// A group ID and a partition.
-pub(crate) type GroupPartition = (String, PartitionName);
+pub(crate) type GroupPartition = (String, TopicPartition);
 /// The offsets that one group has on this cluster.
-pub type LocalOffsets = BTreeMap<PartitionName, LocalOffset>;
+pub type LocalOffsets = BTreeMap<TopicPartition, LocalOffset>;
 
 /// Where an offset came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,22 +47,22 @@ pub struct GroupCommit {
     /// Whether these are the start offsets of a share group.
     pub is_share_group: bool,
     /// The offsets to commit.
-    pub offsets: BTreeMap<PartitionName, (GroupOffset, OffsetCommitMode)>,
+    pub offsets: BTreeMap<TopicPartition, (GroupOffset, OffsetCommitMode)>,
     /// The copies to delete, because the source's group no longer has an offset there.
-    pub deletions: Vec<PartitionName>,
+    pub deletions: Vec<TopicPartition>,
 }
 
 /// What a mirror must know about offsets beyond their marks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OffsetOrigins {
     /// From builds that did not mark their copies: the highest offset that such a build may have committed.
-    #[serde(with = "as_pairs")]
+    #[serde(with = "partition_keys::map")]
     pub(crate) highest_copied_offsets: BTreeMap<GroupPartition, i64>,
     /// The offsets that a failback has replaced once. Later commits on this cluster are kept.
-    #[serde(default)]
+    #[serde(default, with = "partition_keys::set")]
     failed_back_offsets: BTreeSet<GroupPartition>,
     /// The last start offsets that the mirror has requested for each share-partition, oldest first.
-    #[serde(default, with = "as_pairs")]
+    #[serde(default, with = "partition_keys::map")]
     share_starts: BTreeMap<GroupPartition, Vec<i64>>,
 }
 

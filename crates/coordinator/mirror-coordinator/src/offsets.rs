@@ -1,11 +1,10 @@
 //! The committed offsets of groups.
 
-use crate::as_pairs;
+use crate::partition_keys;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use types::TopicPartition;
 
-/// A topic name and a partition index.
-pub type PartitionName = (String, i32);
 /// The offsets of groups, by group ID.
 pub type Groups = BTreeMap<String, GroupOffsets>;
 
@@ -15,8 +14,8 @@ pub struct GroupOffsets {
     /// Whether these are the start offsets of a share group (KIP-932).
     pub is_share_group: bool,
     /// The offset of each partition.
-    #[serde(with = "as_pairs")]
-    pub offsets: BTreeMap<PartitionName, GroupOffset>,
+    #[serde(with = "partition_keys::map")]
+    pub offsets: BTreeMap<TopicPartition, GroupOffset>,
 }
 
 /// A committed offset.

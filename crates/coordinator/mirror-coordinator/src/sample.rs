@@ -1,8 +1,9 @@
 //! A sample of the source's offsets.
 
-use crate::offsets::{Groups, PartitionName};
+use crate::offsets::Groups;
 use crate::timeline::Timeline;
 use std::collections::{BTreeMap, BTreeSet};
+use types::TopicPartition;
 
 /// The results of these steps, each of which starts after the previous one has completed on all brokers:
 ///
@@ -16,7 +17,7 @@ pub struct SourceSample {
     /// The time before the first request.
     pub time: i64,
     /// The partitions whose topic still exists at the source.
-    pub partitions: BTreeMap<PartitionName, SampledPartition>,
+    pub partitions: BTreeMap<TopicPartition, SampledPartition>,
     /// The mirrored topics that were deleted at the source.
     pub deleted_topics: BTreeSet<String>,
     /// The order of all rounds, and the transactions that were ongoing meanwhile.

@@ -1,14 +1,14 @@
 //! The progress of a mirror that must survive the loss of both its coordinator and its source.
 
-use crate::as_pairs;
 use crate::offset_origins::OffsetOrigins;
-use crate::offsets::{GroupOffset, Groups, PartitionName};
+use crate::offsets::{GroupOffset, Groups};
 use crate::origins::CopiedState;
+use crate::partition_keys;
 use crate::transaction_links::TransactionLinks;
 use protocol::mirror::is_exempt_from_rollback;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use types::ConfigError;
+use types::{ConfigError, TopicPartition};
 
 /// The version of a [`StoredMirror`]. Records without one are from before version 1, and have a subset of its fields.
 ///
@@ -59,18 +59,18 @@ pub struct StoredMirror {
     /// The problems at the last contact with the source. The report of a failover includes them.
     pub last_problems: Vec<String>,
     /// The offsets to which partitions were truncated, until no local group is past them.
-    #[serde(with = "as_pairs")]
-    pub truncations: BTreeMap<PartitionName, i64>,
+    #[serde(with = "partition_keys::map")]
+    pub truncations: BTreeMap<TopicPartition, i64>,
     /// Warnings from the latest cutover.
     pub cutover_notes: BTreeSet<String>,
     /// The warning that the source has deleted input that a group would read from the recovery point.
     #[serde(default)]
     pub(crate) missing_input_note: Option<String>,
-    #[serde(with = "as_pairs")]
-    pub(crate) partitions: BTreeMap<PartitionName, StoredPartition>,
+    #[serde(with = "partition_keys::map")]
+    pub(crate) partitions: BTreeMap<TopicPartition, StoredPartition>,
     /// The partitions that a cutover has taken out of the mirror while it continued.
-    #[serde(default, with = "as_pairs")]
-    pub(crate) departed: BTreeMap<PartitionName, StoredPartition>,
+    #[serde(default, with = "partition_keys::map")]
+    pub(crate) departed: BTreeMap<TopicPartition, StoredPartition>,
     #[serde(default)]
     pub(crate) transaction_links: TransactionLinks,
     /// The groups that had committed in no transaction since the recovery point when `groups` was read.
@@ -146,8 +146,8 @@ pub(crate) struct StoredPartition {
 
 impl StoredPartition {
     /// Returns whether a failover may have to remove transactions from the partition with this name.
-    pub(crate) fn can_roll_back(&self, name: &PartitionName) -> bool {
-        self.has_transactions && !is_exempt_from_rollback(&name.0)
+    pub(crate) fn can_roll_back(&self, name: &TopicPartition) -> bool {
+        self.has_transactions && !is_exempt_from_rollback(&name.topic)
     }
 }
 
@@ -212,6 +212,23 @@ mod tests {
             serde_json::from_str::<StoredMirror>(&written).unwrap(),
             stored
         );
+    }
+
+    #[test]
+    fn partitions_are_stored_as_pairs_of_topic_and_index() {
+        let fields = [
+            r#""failed_back_offsets":[["g",["t",1]]]"#,
+            r#""share_starts":[[["g",["t",2]],[5]]]"#,
+        ];
+        let record = UNVERSIONED.replacen('{', &format!("{{{},", fields.join(",")), 1);
+
+        let stored: StoredMirror = serde_json::from_str(&record).unwrap();
+        let written = serde_json::to_string(&stored).unwrap();
+
+        assert!(written.contains(r#""partitions":[[["t",0],{"#), "{written}");
+        for field in fields {
+            assert!(written.contains(field), "{written}");
+        }
     }
 
     #[test]

@@ -7,11 +7,11 @@
 mod checksums;
 mod report;
 
-use crate::offsets::PartitionName;
 use crate::schemas::SubjectDifference;
 use protocol::mirror::MirrorCheck;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use types::TopicPartition;
 
 pub use checksums::{BatchComparison, Compaction, compare_batches};
 pub use report::{Finding, Report, Severity};
@@ -54,7 +54,7 @@ impl GroupPosition {
     fn finding(
         &self,
         group: &str,
-        (topic, index): &PartitionName,
+        name: &TopicPartition,
         if_behind: Severity,
     ) -> Option<(Severity, String)> {
         let source = self.source;
@@ -67,15 +67,14 @@ impl GroupPosition {
         };
 
         let Some(local) = self.local else {
-            let message = format!(
-                "group {group} has no offset for {topic}-{index} here, but {source} at the source"
-            );
+            let message =
+                format!("group {group} has no offset for {name} here, but {source} at the source");
             return Some((behind, message));
         };
 
         if local < source {
             let message = format!(
-                "group {group} is at offset {local} of {topic}-{index} here, but at {source} at the source"
+                "group {group} is at offset {local} of {name} here, but at {source} at the source"
             );
             return Some((behind, message));
         }
@@ -87,7 +86,7 @@ impl GroupPosition {
             && local > source.max(later)
         {
             let message = format!(
-                "group {group} is at offset {local} of {topic}-{index} here, but only at {later} at the source"
+                "group {group} is at offset {local} of {name} here, but only at {later} at the source"
             );
             return Some((Severity::Warning, message));
         }
@@ -100,17 +99,17 @@ impl Report {
     /// Compares the log start and end offsets of a partition. Returns the offsets that both clusters have.
     pub fn check_partition(
         &mut self,
-        name: &PartitionName,
+        name: &TopicPartition,
         stage: TopicStage,
         offsets: &PartitionOffsets,
     ) -> Range<i64> {
-        let (topic, index) = name;
+        let topic = &*name.topic;
         let (Some(source), Some(local)) = (&offsets.source, &offsets.local) else {
             let cluster = match offsets.source {
                 Some(_) => "on this cluster",
                 None => "at the source",
             };
-            let message = format!("{topic}-{index} is unavailable {cluster}");
+            let message = format!("{name} is unavailable {cluster}");
             self.add(MirrorCheck::LogEnds, topic, Severity::Difference, message);
             return 0..0;
         };
@@ -128,9 +127,9 @@ impl Report {
         if local.end < source.end {
             let missing = format!("offsets {} to {}", local.end, source.end - 1);
             let message = match stage {
-                TopicStage::Mirrored => format!("{topic}-{index} still lacks {missing}"),
+                TopicStage::Mirrored => format!("{name} still lacks {missing}"),
                 TopicStage::CutOver => format!(
-                    "{topic}-{index} was cut over without the source's {missing}. A failover has left them behind, \
+                    "{name} was cut over without the source's {missing}. A failover has left them behind, \
                      or a producer has written to the source since"
                 ),
             };
@@ -144,7 +143,7 @@ impl Report {
     /// they have expired there.
     fn check_log_start(
         &mut self,
-        (topic, index): &PartitionName,
+        name: &TopicPartition,
         missing: Range<i64>,
         expired_below: Option<i64>,
     ) {
@@ -156,40 +155,50 @@ impl Report {
         let has_expired = expired_below.is_some_and(|offset| offset >= missing.end);
         if has_expired {
             let message = format!(
-                "{topic}-{index} lacks offsets {} to {}, which have expired at the source but are not deleted yet",
+                "{name} lacks offsets {} to {}, which have expired at the source but are not deleted yet",
                 missing.start,
                 missing.end - 1
             );
-            self.add(MirrorCheck::LogStarts, topic, Severity::Warning, message);
+            self.add(
+                MirrorCheck::LogStarts,
+                &name.topic,
+                Severity::Warning,
+                message,
+            );
         } else {
-            let message = describe_missing_start(topic, *index, missing);
-            self.add(MirrorCheck::LogStarts, topic, Severity::Difference, message);
+            let message = describe_missing_start(name, missing);
+            self.add(
+                MirrorCheck::LogStarts,
+                &name.topic,
+                Severity::Difference,
+                message,
+            );
         }
     }
 
     /// Checks that a mirrored partition does not end after the source's, whose end must have been read later.
-    pub fn check_surplus(
-        &mut self,
-        (topic, index): &PartitionName,
-        local_end: i64,
-        later_source_end: i64,
-    ) {
+    pub fn check_surplus(&mut self, name: &TopicPartition, local_end: i64, later_source_end: i64) {
         if local_end <= later_source_end {
             return;
         }
 
         let message = format!(
-            "{topic}-{index} has offsets {later_source_end} to {}, which the source has lost or never had",
+            "{name} has offsets {later_source_end} to {}, which the source has lost or never had",
             local_end - 1
         );
-        self.add(MirrorCheck::LogEnds, topic, Severity::Difference, message);
+        self.add(
+            MirrorCheck::LogEnds,
+            &name.topic,
+            Severity::Difference,
+            message,
+        );
     }
 
     /// Compares the offsets of a group. A group that is behind counts with the severity `if_behind`.
     pub fn check_group(
         &mut self,
         group: &str,
-        positions: &BTreeMap<PartitionName, GroupPosition>,
+        positions: &BTreeMap<TopicPartition, GroupPosition>,
         if_behind: Severity,
     ) {
         self.count(MirrorCheck::Groups, 1);
@@ -232,10 +241,10 @@ impl Report {
 }
 
 /// Describes the oldest records of a source partition that this cluster lacks, and how to get them.
-pub(crate) fn describe_missing_start(topic: &str, index: i32, missing: Range<i64>) -> String {
+pub(crate) fn describe_missing_start(name: &TopicPartition, missing: Range<i64>) -> String {
     format!(
-        "{topic}-{index} lacks offsets {} to {}, which the source still has. Deleting the topic on this cluster \
-         copies it again in full, but destroys any records that only this cluster has",
+        "{name} lacks offsets {} to {}, which the source still has. Deleting the topic on this cluster copies it \
+         again in full, but destroys any records that only this cluster has",
         missing.start,
         missing.end - 1
     )

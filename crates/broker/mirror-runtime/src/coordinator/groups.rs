@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use mirror_coordinator::{
     GroupCommit, GroupOffset, GroupOffsets, Groups, LocalOffset, LocalOffsets, OffsetOrigin,
-    PartitionName, SourceSample,
+    SourceSample,
 };
 use protocol::messages::list_groups_request::ListGroupsRequest;
 use protocol::messages::list_groups_response::ListGroupsResponse;
@@ -15,7 +15,7 @@ use protocol::messages::offset_fetch_request::OffsetFetchRequest;
 use protocol::messages::offset_fetch_response::OffsetFetchResponse;
 use protocol::mirror::{CutoverKind, MirrorState};
 use std::collections::BTreeMap;
-use types::ErrorCode;
+use types::{ErrorCode, TopicPartition};
 
 const MAX_CONCURRENT_GROUPS: usize = 64;
 /// The number of groups that the warnings of a cutover name. It leaves room for the other notes.
@@ -34,7 +34,7 @@ const ACTIVE_GROUP_ERRORS: [ErrorCode; 6] = [
     ErrorCode::GroupSubscribedToTopic,
 ];
 
-type Offsets = BTreeMap<PartitionName, GroupOffset>;
+type Offsets = BTreeMap<TopicPartition, GroupOffset>;
 
 #[derive(Default)]
 pub(super) struct GroupSync {
@@ -90,7 +90,7 @@ struct LocalGroup {
 struct SourceOffsets {
     offsets: Offsets,
     /// For a share group, the number of unfinished records in each partition for which the source reports it.
-    lags: BTreeMap<PartitionName, i64>,
+    lags: BTreeMap<TopicPartition, i64>,
     /// Whether no transaction had pending offsets.
     is_stable: bool,
 }
@@ -207,11 +207,10 @@ impl MirrorTask {
             let position = sample.partitions[name].share_position(start.offset, lag);
             start.offset = position.start;
 
-            let (topic, index) = name;
             let finished = position.finished_after_start;
-            if finished > 0 && self.mirror.state_of(topic) == MirrorState::Promoting {
+            if finished > 0 && self.mirror.state_of(&name.topic) == MirrorState::Promoting {
                 problem = Some(format!(
-                    "share group {group} would repeat {finished} finished records of {topic}-{index}, because the \
+                    "share group {group} would repeat {finished} finished records of {name}, because the \
                      source does not say which they are. Let the group finish its backlog there, or reset it there to \
                      the offset at which it should continue"
                 ));
@@ -493,11 +492,12 @@ async fn fetch_source_offsets(
     let mut read = SourceOffsets::default();
 
     if group.is_share_group {
-        for (name, position) in or_empty(admin.share_progress(id).await)? {
+        for ((topic, index), position) in or_empty(admin.share_progress(id).await)? {
             let Some(start) = position.start else {
                 continue;
             };
 
+            let name = TopicPartition::new(topic, index);
             if let Some(lag) = position.lag {
                 read.lags.insert(name.clone(), lag);
             }
@@ -509,8 +509,11 @@ async fn fetch_source_offsets(
         read = fetch_stable_offsets(source, node, id).await?;
     } else {
         let offsets = or_empty(admin.group_offsets(id, Isolation::ReadUncommitted).await)?;
-        for (name, committed) in offsets {
-            read.offsets.insert(name, to_group_offset(committed));
+        for ((topic, index), committed) in offsets {
+            read.offsets.insert(
+                TopicPartition::new(topic, index),
+                to_group_offset(committed),
+            );
         }
     }
     Ok(read)
@@ -579,7 +582,10 @@ fn committed_offsets(response: &OffsetFetchResponse<'_>) -> Offsets {
                 leader_epoch: partition.committed_leader_epoch,
                 metadata: partition.metadata.as_deref().unwrap_or_default().to_owned(),
             };
-            offsets.insert((topic.name.to_string(), partition.partition_index), offset);
+            offsets.insert(
+                TopicPartition::new(&*topic.name, partition.partition_index),
+                offset,
+            );
         }
     }
     offsets
@@ -595,7 +601,7 @@ async fn fetch_local_offsets(
     let mut offsets = LocalOffsets::new();
 
     if is_share_group {
-        for (name, position) in or_empty(admin.share_offsets(group).await)? {
+        for ((topic, index), position) in or_empty(admin.share_offsets(group).await)? {
             let Some(start) = position.start else {
                 continue;
             };
@@ -605,15 +611,15 @@ async fn fetch_local_offsets(
                 committed: GroupOffset::at(start),
                 origin: origin_of(position.leader_epoch <= 0),
             };
-            offsets.insert(name, offset);
+            offsets.insert(TopicPartition::new(topic, index), offset);
         }
     } else {
-        for (name, stored) in or_empty(admin.group_offset_origins(group).await)? {
+        for ((topic, index), stored) in or_empty(admin.group_offset_origins(group).await)? {
             let offset = LocalOffset {
                 committed: to_group_offset(stored.committed),
                 origin: origin_of(stored.is_mirrored),
             };
-            offsets.insert(name, offset);
+            offsets.insert(TopicPartition::new(topic, index), offset);
         }
     }
     Ok(offsets)
@@ -637,13 +643,19 @@ async fn commit_offsets(
     let offsets = commit.offsets.into_iter();
 
     if commit.is_share_group {
-        let starts = BTreeMap::from_iter(offsets.map(|(name, (start, _))| (name, start.offset)));
+        let starts = BTreeMap::from_iter(
+            offsets.map(|(name, (start, _))| (to_client_partition(&name), start.offset)),
+        );
         if !starts.is_empty() {
             admin.alter_share_offsets(id, &starts).await?;
         }
     } else {
-        let offsets =
-            offsets.map(|(name, (offset, mode))| (name, (to_committed_offset(offset), mode)));
+        let offsets = offsets.map(|(name, (offset, mode))| {
+            (
+                to_client_partition(&name),
+                (to_committed_offset(offset), mode),
+            )
+        });
         let offsets = BTreeMap::from_iter(offsets);
         if !offsets.is_empty() {
             admin.commit_mirrored_offsets(id, &offsets).await?;
@@ -651,9 +663,14 @@ async fn commit_offsets(
     }
 
     if !commit.deletions.is_empty() {
-        admin.delete_group_offsets(id, &commit.deletions).await?;
+        let deletions = Vec::from_iter(commit.deletions.iter().map(to_client_partition));
+        admin.delete_group_offsets(id, &deletions).await?;
     }
     Ok(())
+}
+
+fn to_client_partition(name: &TopicPartition) -> client::TopicPartition {
+    (name.topic.to_string(), name.partition.0)
 }
 
 /// Treats a group that does not exist as one without offsets.

@@ -11,9 +11,7 @@ use crate::source_topics::{read_source_configs, source_topic};
 use config::MirrorConfig;
 use futures_util::{StreamExt, stream};
 use metadata::{MetadataImage, Mirror, TopicImage};
-use mirror_coordinator::{
-    PartitionName, SchemaFacts, SchemaHandling, SourceTopic, TopicPlan, TopicPlanner,
-};
+use mirror_coordinator::{SchemaFacts, SchemaHandling, SourceTopic, TopicPlan, TopicPlanner};
 use protocol::messages::alter_mirror_response::{MirrorPreview, PreviewedPartition};
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -21,13 +19,13 @@ use protocol::messages::offset_for_leader_epoch_request::{
 use protocol::mirror::{MirrorTopicAction, SCHEMAS_TOPIC};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use types::Uuid;
+use types::{TopicPartition, Uuid};
 
 const MAX_CONCURRENT_COMPARISONS: usize = 32;
 /// The most leader epochs that are compared for one partition. A failback normally needs one or two.
 const MAX_COMPARED_EPOCHS: usize = 64;
 
-type Offsets = BTreeMap<PartitionName, i64>;
+type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// Describes what a mirror with this `name` and `config` would do.
 pub(crate) async fn preview(
@@ -46,7 +44,7 @@ pub(crate) async fn preview(
         sources.remove(SCHEMAS_TOPIC);
     }
 
-    let existing: Vec<PartitionName> = sources
+    let existing: Vec<TopicPartition> = sources
         .keys()
         .flat_map(|topic| partitions_of(&image, topic))
         .collect();
@@ -161,18 +159,20 @@ async fn read_selected_topics(
     Ok(sources)
 }
 
-fn partitions_of(image: &MetadataImage, topic: &str) -> Vec<PartitionName> {
+fn partitions_of(image: &MetadataImage, topic: &str) -> Vec<TopicPartition> {
     let Some(local) = image.topics().by_name(topic) else {
         return Vec::new();
     };
 
     let indexes = local.partitions_from(0).map(|(index, _)| index);
-    indexes.map(|index| (topic.to_owned(), index)).collect()
+    indexes
+        .map(|index| TopicPartition::new(topic, index))
+        .collect()
 }
 
 async fn list_offsets(
     cluster: &Cluster,
-    partitions: &[PartitionName],
+    partitions: &[TopicPartition],
     kind: OffsetKind,
 ) -> Offsets {
     let mut by_leader = cluster.by_leader(partitions);
@@ -208,7 +208,7 @@ impl<'a> LogComparison<'a> {
         config: &'a MirrorConfig,
         local: &'a Cluster,
         source: &'a Cluster,
-        existing: &[PartitionName],
+        existing: &[TopicPartition],
     ) -> Self {
         Self {
             config,
@@ -241,11 +241,10 @@ impl<'a> LogComparison<'a> {
             .await
     }
 
-    async fn describe(&self, partition: &PartitionName) -> PreviewedPartition<'static> {
-        let (topic, index) = partition;
+    async fn describe(&self, partition: &TopicPartition) -> PreviewedPartition<'static> {
         let mut described = PreviewedPartition {
-            topic: topic.clone().into(),
-            partition_index: *index,
+            topic: partition.topic.to_string().into(),
+            partition_index: partition.partition.0,
             log_start_offset: self.starts.get(partition).copied().unwrap_or(-1),
             log_end_offset: self.ends.get(partition).copied().unwrap_or(-1),
             ..PreviewedPartition::default()
@@ -262,7 +261,7 @@ impl<'a> LogComparison<'a> {
     }
 
     /// Returns the offsets of the local records that a failback would keep.
-    async fn kept_offsets(&self, partition: &PartitionName) -> Result<Range<i64>, MirrorError> {
+    async fn kept_offsets(&self, partition: &TopicPartition) -> Result<Range<i64>, MirrorError> {
         let LogBounds {
             start,
             local_start,
@@ -274,7 +273,7 @@ impl<'a> LogComparison<'a> {
         }
 
         let common_end = self.common_end(partition).await?.min(end);
-        let (topic, _) = partition;
+        let topic = &*partition.topic;
         let has_own_retention = self.config.standby_retention_ms(topic).is_some();
         let is_tiered = start < local_start;
 
@@ -315,7 +314,7 @@ impl<'a> LogComparison<'a> {
     }
 
     /// Returns the listed offsets of a partition. Fails if it is unavailable on either cluster.
-    fn bounds(&self, partition: &PartitionName) -> Result<LogBounds, MirrorError> {
+    fn bounds(&self, partition: &TopicPartition) -> Result<LogBounds, MirrorError> {
         let unavailable_here = "the partition is unavailable on this cluster";
         let unavailable_at_source = "the partition is unavailable at the source";
 
@@ -331,7 +330,7 @@ impl<'a> LogComparison<'a> {
     }
 
     /// Returns the end of the last leader epoch that both logs have.
-    async fn common_end(&self, partition: &PartitionName) -> Result<i64, MirrorError> {
+    async fn common_end(&self, partition: &TopicPartition) -> Result<i64, MirrorError> {
         let mut epoch = i32::MAX;
 
         for _ in 0..MAX_COMPARED_EPOCHS {
@@ -356,16 +355,16 @@ struct EpochEnd {
 /// Returns the last epoch of a partition's log that is at most `epoch`.
 async fn epoch_end(
     cluster: &Cluster,
-    (topic, index): &PartitionName,
+    name: &TopicPartition,
     epoch: i32,
 ) -> Result<EpochEnd, MirrorError> {
     let metadata = cluster.client.metadata();
     let current = metadata
-        .partition(topic, *index)
+        .partition(&name.topic, name.partition.0)
         .ok_or("the partition no longer exists")?;
 
     let partition = OffsetForLeaderPartition {
-        partition: *index,
+        partition: name.partition.0,
         current_leader_epoch: current.leader_epoch,
         // A leader reports no end offset for an epoch above its own.
         leader_epoch: epoch.min(current.leader_epoch),
@@ -374,7 +373,7 @@ async fn epoch_end(
     let request = OffsetForLeaderEpochRequest {
         replica_id: CONSUMER_REPLICA_ID,
         topics: vec![OffsetForLeaderTopic {
-            topic: topic.as_str().into(),
+            topic: (*name.topic).into(),
             partitions: vec![partition],
             ..OffsetForLeaderTopic::default()
         }],

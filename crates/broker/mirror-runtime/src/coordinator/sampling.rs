@@ -9,12 +9,13 @@ use super::MirrorTask;
 use crate::cluster::{Cluster, LocalIdentity, MirrorError, OffsetKind};
 use client::ClusterMetadata;
 use futures_util::future::{join, join_all, join4};
-use mirror_coordinator::{PartitionName, SampledPartition, SourceSample};
+use mirror_coordinator::{SampledPartition, SourceSample};
 use protocol::mirror::MirrorState;
 use rounds::{Lane, Recorder, Round};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tokio::time::{Duration, Instant};
 use transactions::TransactionalIds;
+use types::TopicPartition;
 
 /// The shortest round trip at which the inner rounds may overlap. Below it, consecutive rounds are close enough.
 const MIN_DISTANT_ROUND_TRIP: Duration = Duration::from_millis(15);
@@ -71,7 +72,7 @@ impl MirrorTask {
     pub(super) async fn sample(&mut self, source: &Cluster) -> SourceSample {
         let started_at = Instant::now();
         let (mut sample, transactional) = self.empty_sample();
-        let names: Vec<PartitionName> = sample.partitions.keys().cloned().collect();
+        let names: Vec<TopicPartition> = sample.partitions.keys().cloned().collect();
         let metadata = source.client.metadata();
         let mut leaders = source.by_leader(&names);
         let recorder = Recorder::default();
@@ -150,9 +151,9 @@ impl MirrorTask {
     /// Returns those of the partitions whose transactional producers should be looked up in a sample at `time`.
     fn lagging_partitions<'a>(
         &self,
-        names: &'a [PartitionName],
+        names: &'a [TopicPartition],
         time: i64,
-    ) -> Vec<&'a PartitionName> {
+    ) -> Vec<&'a TopicPartition> {
         names
             .iter()
             .filter(|name| self.core.should_check_producers(time, name))
@@ -183,7 +184,7 @@ impl MirrorTask {
         mode: InnerRounds,
         source: &Cluster,
         recorder: &Recorder,
-        partitions: &[PartitionName],
+        partitions: &[TopicPartition],
         ids: &TransactionalIds,
     ) -> Vec<Round> {
         match mode {
@@ -230,7 +231,7 @@ impl MirrorTask {
     }
 
     /// Returns a sample without offsets, and those of its partitions that have or may soon have transactions.
-    fn empty_sample(&self) -> (SourceSample, Vec<PartitionName>) {
+    fn empty_sample(&self) -> (SourceSample, Vec<TopicPartition>) {
         let mut sample = SourceSample {
             time: self.manager.now(),
             deleted_topics: self.topics.orphans.clone(),
@@ -243,8 +244,7 @@ impl MirrorTask {
             self.core.has_transactions() && self.core.expects_first_transactions(sample.time);
 
         for (name, has_transactions) in self.core.partitions() {
-            let (topic, _) = name;
-            if self.topics.orphans.contains(topic) {
+            if self.topics.orphans.contains(&*name.topic) {
                 continue;
             }
 
@@ -315,7 +315,7 @@ struct SampleSummary {
     do_brokers_agree: bool,
 }
 
-fn add_log_starts(sample: &mut SourceSample, starts: BTreeMap<PartitionName, i64>) {
+fn add_log_starts(sample: &mut SourceSample, starts: BTreeMap<TopicPartition, i64>) {
     for (name, start) in starts {
         if let Some(partition) = sample.partitions.get_mut(&name) {
             partition.start = Some(start);
@@ -337,11 +337,11 @@ fn add_rounds(sample: &mut SourceSample, rounds: Vec<Round>, partition_count: us
 #[derive(Default)]
 struct FinalCheck<'a> {
     /// The partitions whose last stable offset is needed.
-    stable_partitions: &'a [PartitionName],
+    stable_partitions: &'a [TopicPartition],
     /// The partitions that the inner rounds have listed.
-    transactional_partitions: &'a [PartitionName],
+    transactional_partitions: &'a [TopicPartition],
     /// The partitions that need not reach the sample if they have no transactional producer.
-    lagging_partitions: Vec<&'a PartitionName>,
+    lagging_partitions: Vec<&'a TopicPartition>,
     /// The groups whose transactional producers are needed, with their coordinators.
     group_coordinators: BTreeMap<String, i32>,
 }
@@ -360,7 +360,7 @@ impl FinalCheck<'_> {
             .stable_partitions
             .iter()
             .chain(self.transactional_partitions);
-        let decisive_topics = decisive.map(|(topic, _)| topic.as_str()).collect();
+        let decisive_topics = decisive.map(|name| &*name.topic).collect();
 
         let (stable_ends, partition_producers, offset_producers, do_brokers_agree) = join4(
             source.list_offsets(&mut stable_leaders, OffsetKind::LastStable),

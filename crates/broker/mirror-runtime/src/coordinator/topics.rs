@@ -6,13 +6,13 @@ use crate::cluster::{Cluster, MirrorError, OffsetKind};
 use crate::source_topics::{local_topic_defaults, read_source_configs, source_topic};
 use metadata::{MetadataImage, TopicImage};
 use mirror_coordinator::{
-    ConfigsError, PartitionName, SourceSample, SourceTopic, TopicPlan, TopicPlanner, TopicProblem,
+    ConfigsError, SourceSample, SourceTopic, TopicPlan, TopicPlanner, TopicProblem,
 };
 use protocol::messages::alter_mirror_topics_request::MirrorTopicChange;
 use protocol::mirror::{MirrorState, MirrorTopicAction, SCHEMAS_TOPIC};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use types::ErrorCode;
+use types::{ErrorCode, TopicPartition};
 
 #[derive(Default)]
 pub(super) struct TopicSync {
@@ -284,7 +284,7 @@ impl MirrorTask {
     }
 
     /// Lists the high watermarks of the writable local topics that have the name of a source topic.
-    async fn list_writable_ends(&self, image: &MetadataImage) -> BTreeMap<PartitionName, i64> {
+    async fn list_writable_ends(&self, image: &MetadataImage) -> BTreeMap<TopicPartition, i64> {
         let mut partitions = Vec::new();
         for name in self.topics.sources.keys() {
             if let Some(topic) = image.topics().by_name(name)
@@ -396,11 +396,11 @@ fn unavailable_topic(code: ErrorCode) -> SourceTopic {
 fn remove_topics(sample: &mut SourceSample, topics: &BTreeSet<String>) {
     sample
         .partitions
-        .retain(|(topic, _), _| !topics.contains(topic));
+        .retain(|name, _| !topics.contains(&*name.topic));
     for group in sample.groups.values_mut() {
         group
             .offsets
-            .retain(|(topic, _), _| !topics.contains(topic));
+            .retain(|name, _| !topics.contains(&*name.topic));
     }
 }
 
@@ -408,17 +408,17 @@ fn is_writable(image: &MetadataImage, topic: &TopicImage) -> bool {
     image.mirror_of_topic(topic.name()).is_none()
 }
 
-fn partition_names(topic: &TopicImage) -> Vec<PartitionName> {
+fn partition_names(topic: &TopicImage) -> Vec<TopicPartition> {
     topic
         .partitions_from(0)
-        .map(|(index, _)| (topic.name().to_string(), index))
+        .map(|(index, _)| TopicPartition::new(&**topic.name(), index))
         .collect()
 }
 
 /// Returns whether all partitions of `topic` end at offset 0, or `None` if `ends` lacks one of them.
 pub(super) fn has_only_empty_partitions(
     topic: &TopicImage,
-    ends: &BTreeMap<PartitionName, i64>,
+    ends: &BTreeMap<TopicPartition, i64>,
 ) -> Option<bool> {
     let mut is_empty = true;
     for name in partition_names(topic) {

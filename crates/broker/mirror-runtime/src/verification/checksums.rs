@@ -8,7 +8,7 @@ use super::offsets::list;
 use crate::cluster::{Cluster, MirrorError, OffsetKind, check_code};
 use futures_util::{StreamExt, stream};
 use metadata::MetadataImage;
-use mirror_coordinator::{Compaction, PartitionName, Report, Severity, compare_batches};
+use mirror_coordinator::{Compaction, Report, Severity, compare_batches};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::verify_mirror_request::ChecksumRange;
 use protocol::messages::verify_mirror_response::{UncheckedRange, VerifyMirrorResponse};
@@ -17,6 +17,7 @@ use protocol::wire::Records;
 use std::cell::Cell;
 use std::ops::{Range, RangeInclusive};
 use tokio::time::{Duration, Instant};
+use types::TopicPartition;
 
 /// How long one request starts new fetches.
 const WORK_TIME: Duration = Duration::from_secs(3);
@@ -32,7 +33,7 @@ const FETCH_VERSIONS: RangeInclusive<i16> = 4..=12;
 
 /// The comparison of one partition.
 struct RangeComparison {
-    partition: PartitionName,
+    partition: TopicPartition,
     remaining: Range<i64>,
     compaction: Compaction,
     compared: usize,
@@ -98,7 +99,7 @@ impl Verification {
         };
         let comparisons = stream::iter(ranges).map(async |range| {
             let mut comparison = RangeComparison {
-                partition: (range.topic.to_string(), range.partition_index),
+                partition: TopicPartition::new(&*range.topic, range.partition_index),
                 remaining: range.start_offset..range.end_offset,
                 compaction: self.compaction_of(&range.topic, &image),
                 compared: 0,
@@ -176,7 +177,7 @@ impl Verification {
         &self,
         comparison: &mut RangeComparison,
     ) -> Result<(), MirrorError> {
-        let (topic, _) = &comparison.partition;
+        let topic = &*comparison.partition.topic;
         let partitions = std::slice::from_ref(&comparison.partition);
 
         for cluster in [&self.source, &self.local] {
@@ -235,17 +236,17 @@ impl Verification {
         let mut ranges = Vec::new();
 
         for comparison in comparisons {
-            let (topic, index) = comparison.partition;
+            let name = comparison.partition;
             report.count(check, comparison.compared);
             report.count_skipped(check, comparison.skipped);
 
             if let Some(difference) = comparison.difference {
-                let message = format!("{topic}-{index}: {difference}");
-                report.add(check, &topic, Severity::Difference, message);
+                let message = format!("{name}: {difference}");
+                report.add(check, &name.topic, Severity::Difference, message);
             } else if !comparison.remaining.is_empty() {
                 ranges.push(UncheckedRange {
-                    topic: topic.into(),
-                    partition_index: index,
+                    topic: name.topic.to_string().into(),
+                    partition_index: name.partition.0,
                     start_offset: comparison.remaining.start,
                     end_offset: comparison.remaining.end,
                     ..UncheckedRange::default()
@@ -263,18 +264,18 @@ impl Verification {
 /// Returns the batches of a partition from `offset` on, including those of aborted transactions.
 async fn fetch(
     cluster: &Cluster,
-    (topic, index): &PartitionName,
+    name: &TopicPartition,
     offset: i64,
     max_bytes: i32,
 ) -> Result<Vec<u8>, MirrorError> {
     let metadata = cluster.client.metadata();
-    let current = match metadata.partition(topic, *index) {
+    let current = match metadata.partition(&name.topic, name.partition.0) {
         Some(partition) if partition.leader >= 0 => partition,
         _ => return Err("the partition has no leader".into()),
     };
 
     let partition = FetchPartition {
-        partition: *index,
+        partition: name.partition.0,
         current_leader_epoch: current.leader_epoch,
         fetch_offset: offset,
         partition_max_bytes: max_bytes,
@@ -285,7 +286,7 @@ async fn fetch(
         min_bytes: 1,
         max_bytes,
         topics: vec![FetchTopic {
-            topic: topic.as_str().into(),
+            topic: (*name.topic).into(),
             partitions: vec![partition],
             ..FetchTopic::default()
         }],

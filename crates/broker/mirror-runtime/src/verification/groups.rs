@@ -5,14 +5,14 @@ use super::{Purpose, SourceState, Stages, Verification};
 use crate::cluster::Cluster;
 use client::{Admin, Error, Isolation};
 use futures_util::{StreamExt, stream};
-use mirror_coordinator::{GroupPosition, PartitionName, Report, Severity, SourceTopic};
+use mirror_coordinator::{GroupPosition, Report, Severity, SourceTopic};
 use protocol::mirror::MirrorCheck;
 use std::collections::{BTreeMap, BTreeSet};
-use types::ErrorCode;
+use types::{ErrorCode, TopicPartition};
 
 const MAX_CONCURRENT_GROUPS: usize = 64;
 
-type Offsets = BTreeMap<PartitionName, i64>;
+type Offsets = BTreeMap<TopicPartition, i64>;
 pub(super) type SourceGroups = BTreeMap<String, SourceGroup>;
 
 pub(super) struct SourceGroup {
@@ -49,7 +49,7 @@ impl Verification {
 
             let mut offsets = read_offsets(&self.source, &group.id, kind).await;
             if let Ok(offsets) = &mut offsets {
-                offsets.retain(|(topic, _), _| topics.contains_key(topic));
+                offsets.retain(|name, _| topics.contains_key(&*name.topic));
             }
             (group.id, SourceGroup { kind, offsets })
         });
@@ -107,7 +107,7 @@ impl Verification {
         group: &SourceGroup,
         stages: &Stages,
         common: &CommonOffsets,
-    ) -> Result<BTreeMap<PartitionName, GroupPosition>, Error> {
+    ) -> Result<BTreeMap<TopicPartition, GroupPosition>, Error> {
         let source = group.offsets.as_ref().map_err(Error::clone)?;
         let local = read_offsets(&self.local, id, group.kind).await?;
 
@@ -128,9 +128,8 @@ impl Verification {
                 continue;
             };
 
-            let (topic, _) = name;
             let position = GroupPosition {
-                stage: stages[topic],
+                stage: stages[&*name.topic],
                 // The mirror never commits an offset past the records that it has copied.
                 source: common.end.min(*offset),
                 later_source: later_source.get(name).copied(),
@@ -158,14 +157,14 @@ async fn try_read_offsets(admin: &Admin, group: &str, kind: GroupKind) -> Result
             let committed_offsets = admin
                 .group_offsets(group, Isolation::ReadUncommitted)
                 .await?;
-            for (name, committed) in committed_offsets {
-                offsets.insert(name, committed.offset);
+            for ((topic, index), committed) in committed_offsets {
+                offsets.insert(TopicPartition::new(topic, index), committed.offset);
             }
         }
         GroupKind::Share => {
-            for (name, position) in admin.share_offsets(group).await? {
+            for ((topic, index), position) in admin.share_offsets(group).await? {
                 if let Some(start) = position.start {
-                    offsets.insert(name, start);
+                    offsets.insert(TopicPartition::new(topic, index), start);
                 }
             }
         }

@@ -5,24 +5,24 @@ use crate::cluster::{CONSUMER_REPLICA_ID, Cluster, MirrorError, OffsetKind, Part
 use client::Isolation;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
-use mirror_coordinator::{PartitionName, PartitionOffsets, Report, SourceTopic, TopicStage};
+use mirror_coordinator::{PartitionOffsets, Report, SourceTopic, TopicStage};
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use std::collections::BTreeMap;
 use std::ops::Range;
-use types::ErrorCode;
+use types::{ErrorCode, TopicPartition};
 
 const MAX_CONCURRENT_LOOKUPS: usize = 32;
 
 /// The offsets of each partition that both clusters have.
-pub(super) type CommonOffsets = BTreeMap<PartitionName, Range<i64>>;
+pub(super) type CommonOffsets = BTreeMap<TopicPartition, Range<i64>>;
 
 impl Verification {
     pub(super) async fn read_source_ends(
         &self,
         topics: &BTreeMap<String, SourceTopic>,
-    ) -> BTreeMap<PartitionName, i64> {
+    ) -> BTreeMap<TopicPartition, i64> {
         let partitions = partitions_of(topics.iter());
 
         list(&self.source, &partitions, OffsetKind::HighWatermark).await
@@ -45,7 +45,7 @@ impl Verification {
 
         let (mirrored, cut_over): (Vec<_>, Vec<_>) = partitions
             .iter()
-            .partition(|(topic, _)| stages[topic] == TopicStage::Mirrored);
+            .partition(|name| stages[&*name.topic] == TopicStage::Mirrored);
         self.check_surplus(&mirrored, &local_ends, &source.ends, report)
             .await;
         let cutover_offsets = self.cutover_offsets(cut_over.into_iter()).await;
@@ -59,8 +59,7 @@ impl Verification {
 
         let mut common = CommonOffsets::new();
         for name in partitions {
-            let (topic, _) = &name;
-            let stage = stages[topic];
+            let stage = stages[&*name.topic];
             let mirrored_end = match stage {
                 TopicStage::Mirrored => local_ends.get(&name),
                 TopicStage::CutOver => cutover_offsets.get(&name),
@@ -81,9 +80,9 @@ impl Verification {
     /// Reports the `mirrored` partitions that end after the source's.
     async fn check_surplus(
         &self,
-        mirrored: &[&PartitionName],
-        local_ends: &BTreeMap<PartitionName, i64>,
-        source_ends: &BTreeMap<PartitionName, i64>,
+        mirrored: &[&TopicPartition],
+        local_ends: &BTreeMap<TopicPartition, i64>,
+        source_ends: &BTreeMap<TopicPartition, i64>,
         report: &mut Report,
     ) {
         let mut ahead = Vec::new();
@@ -103,14 +102,15 @@ impl Verification {
 
     /// Returns the offset below which the source's records have expired, if that is known. In a failback, each cluster
     /// has applied the same retention to its own segments, so their log start offsets differ.
-    async fn expired_below(&self, source: &SourceState, name: &PartitionName) -> Option<i64> {
-        let (topic, index) = name;
+    async fn expired_below(&self, source: &SourceState, name: &TopicPartition) -> Option<i64> {
+        let topic = &*name.topic;
+        let index = name.partition.0;
         let retention_ms = source.topics[topic].retention_ms()?;
         let expiry_time = self.manager.now().saturating_sub(retention_ms).max(0);
 
         let client = &self.source.client;
         match client
-            .list_offset(topic, *index, expiry_time, Isolation::ReadUncommitted)
+            .list_offset(topic, index, expiry_time, Isolation::ReadUncommitted)
             .await
         {
             // No record is that new, so all have expired.
@@ -127,8 +127,8 @@ impl Verification {
     /// epoch far above the source's, so that is where the source's current epoch ends here.
     async fn cutover_offsets(
         &self,
-        partitions: impl Iterator<Item = &PartitionName>,
-    ) -> BTreeMap<PartitionName, i64> {
+        partitions: impl Iterator<Item = &TopicPartition>,
+    ) -> BTreeMap<TopicPartition, i64> {
         let by_leader = self.local.by_leader(partitions);
         let requests = by_leader
             .iter()
@@ -153,7 +153,7 @@ impl Verification {
         &self,
         node: i32,
         topics: &PartitionsByTopic<'_>,
-    ) -> Result<Vec<(PartitionName, i64)>, MirrorError> {
+    ) -> Result<Vec<(TopicPartition, i64)>, MirrorError> {
         let source_metadata = self.source.client.metadata();
         let mut request = OffsetForLeaderEpochRequest {
             replica_id: CONSUMER_REPLICA_ID,
@@ -184,7 +184,7 @@ impl Verification {
             for result in topic.partitions {
                 if result.error_code == ErrorCode::None.code() && result.end_offset >= 0 {
                     ends.push((
-                        (topic.topic.to_string(), result.partition),
+                        TopicPartition::new(&*topic.topic, result.partition),
                         result.end_offset,
                     ));
                 }
@@ -200,21 +200,21 @@ fn offset_range(start: Option<&i64>, end: Option<&i64>) -> Option<Range<i64>> {
 }
 fn partitions_of<'a>(
     topics: impl Iterator<Item = (&'a String, &'a SourceTopic)>,
-) -> Vec<PartitionName> {
+) -> Vec<TopicPartition> {
     let mut partitions = Vec::new();
 
     for (name, topic) in topics {
         let indexes = (0..).take(topic.partition_count);
-        partitions.extend(indexes.map(|index| (name.clone(), index)));
+        partitions.extend(indexes.map(|index| TopicPartition::new(name.as_str(), index)));
     }
     partitions
 }
 
 pub(super) async fn list(
     cluster: &Cluster,
-    partitions: &[PartitionName],
+    partitions: &[TopicPartition],
     kind: OffsetKind,
-) -> BTreeMap<PartitionName, i64> {
+) -> BTreeMap<TopicPartition, i64> {
     let mut by_leader = cluster.by_leader(partitions);
 
     cluster.list_offsets(&mut by_leader, kind).await

@@ -4,7 +4,7 @@
 
 use super::MirrorCoordinator;
 use super::source_activity::{is_recent, is_selected};
-use crate::offsets::{GroupOffset, GroupOffsets, Groups, PartitionName};
+use crate::offsets::{GroupOffset, GroupOffsets, Groups};
 use crate::sample::SourceSample;
 use crate::stored::{PartitionCutover, RecoveryPoint, StoredPartition};
 use metadata::{Mirror, TopicImage};
@@ -14,6 +14,7 @@ use protocol::mirror::{
     CutoverKind, MirrorPartitionState, MirrorState, MirrorTopicAction, is_exempt_from_rollback,
 };
 use std::collections::BTreeMap;
+use types::TopicPartition;
 
 /// The most that the recovery point of a default failover may be older than the newest mirrored record.
 const MAX_DEFAULT_ROLLBACK_MS: i64 = 5_000;
@@ -25,31 +26,31 @@ const MAX_NAMED_GROUPS: usize = 10;
 #[derive(Debug, thiserror::Error)]
 pub enum LeaderNotReady {
     /// The leader is in another state, and gives no reason.
-    #[error("{}-{} is still {state}", partition.0, partition.1)]
+    #[error("{partition} is still {state}")]
     OtherState {
         /// The partition.
-        partition: PartitionName,
+        partition: TopicPartition,
         /// The name of the leader's state.
         state: String,
     },
     /// The leader reports why it is in another state.
-    #[error("{}-{}: {reason}", partition.0, partition.1)]
+    #[error("{partition}: {reason}")]
     Blocked {
         /// The partition.
-        partition: PartitionName,
+        partition: TopicPartition,
         /// The reason that the leader has reported.
         reason: String,
     },
     /// No leader has reported the partition.
-    #[error("{}-{} has no leader on this cluster", partition.0, partition.1)]
+    #[error("{partition} has no leader on this cluster")]
     NoLeader {
         /// The partition.
-        partition: PartitionName,
+        partition: TopicPartition,
     },
 }
 
 /// Returns the offset that each group has in one partition.
-fn offsets_in(groups: &Groups, name: &PartitionName) -> BTreeMap<String, GroupOffset> {
+fn offsets_in(groups: &Groups, name: &TopicPartition) -> BTreeMap<String, GroupOffset> {
     let mut offsets = BTreeMap::new();
 
     for (id, group) in groups {
@@ -66,7 +67,8 @@ fn first_outdated_topic<'a>(
     latest: &'a GroupOffsets,
     target: Option<&GroupOffsets>,
 ) -> Option<&'a str> {
-    for (name @ (topic, _), latest_offset) in &latest.offsets {
+    for (name, latest_offset) in &latest.offsets {
+        let topic = &*name.topic;
         let target_offset = target.and_then(|target| target.offsets.get(name));
         let is_current = target_offset.is_some_and(|target| target.offset == latest_offset.offset);
 
@@ -81,10 +83,10 @@ impl MirrorCoordinator {
     fn selected<'a>(
         &'a self,
         mirror: &'a Mirror,
-    ) -> impl Iterator<Item = (&'a PartitionName, &'a StoredPartition)> {
+    ) -> impl Iterator<Item = (&'a TopicPartition, &'a StoredPartition)> {
         let partitions = self.stored.partitions.iter();
 
-        partitions.filter(|((topic, _), _)| is_selected(mirror, topic))
+        partitions.filter(|(name, _)| is_selected(mirror, &name.topic))
     }
 
     /// Returns whether transactions may affect the selected topics, or the offsets of their groups.
@@ -97,7 +99,7 @@ impl MirrorCoordinator {
 
     /// Returns a partition that has never caught up, if the mirror has group offsets but has seen no transaction. The
     /// offsets may have been committed with records that are still missing there.
-    fn partition_that_may_hide_transactions(&self) -> Option<&PartitionName> {
+    fn partition_that_may_hide_transactions(&self) -> Option<&TopicPartition> {
         let has_consumer_groups = self
             .stored
             .groups
@@ -108,7 +110,8 @@ impl MirrorCoordinator {
         }
 
         let mut partitions = self.stored.partitions.iter();
-        let (name, _) = partitions.find(|((topic, _), partition)| {
+        let (name, _) = partitions.find(|(name, partition)| {
+            let topic = &*name.topic;
             partition.caught_up_time.is_none() && !is_exempt_from_rollback(topic)
         })?;
         Some(name)
@@ -135,7 +138,7 @@ impl MirrorCoordinator {
         blockers.extend(self.activity.blocker(mirror, sample));
 
         for (name, _) in self.selected(mirror) {
-            if !sample.deleted_topics.contains(&name.0) {
+            if !sample.deleted_topics.contains(&*name.topic) {
                 blockers.extend(self.partition_blocker(name, sample));
             }
         }
@@ -151,9 +154,7 @@ impl MirrorCoordinator {
     }
 
     /// Returns why a partition does not have exactly the records that it has at the source.
-    fn partition_blocker(&self, name: &PartitionName, sample: &SourceSample) -> Option<String> {
-        let (topic, index) = name;
-
+    fn partition_blocker(&self, name: &TopicPartition, sample: &SourceSample) -> Option<String> {
         let leader = match self.leader_in_state(name, MirrorPartitionState::Mirroring) {
             Ok(leader) => leader,
             Err(reason) => return Some(reason.to_string()),
@@ -161,22 +162,20 @@ impl MirrorCoordinator {
 
         let sampled = sample.partitions.get(name);
         let Some(end) = sampled.and_then(|sampled| sampled.end()) else {
-            return Some(format!("{topic}-{index} is unavailable at the source"));
+            return Some(format!("{name} is unavailable at the source"));
         };
 
         // The mirrored end counts only committed records, and the log end also the uncommitted ones.
         if leader.mirrored_end_offset != end || leader.log_end_offset != end {
             return Some(format!(
-                "{topic}-{index} is at offset {} of {end}",
+                "{name} is at offset {} of {end}",
                 leader.mirrored_end_offset
             ));
         }
 
         let stable_end = sampled.and_then(|sampled| sampled.stable_end);
         if stable_end != Some(end) {
-            return Some(format!(
-                "{topic}-{index} has an open transaction at the source"
-            ));
+            return Some(format!("{name} has an open transaction at the source"));
         }
 
         None
@@ -222,7 +221,7 @@ impl MirrorCoordinator {
         let reads_selection = sample.groups[group]
             .offsets
             .keys()
-            .any(|(topic, _)| is_selected(mirror, topic));
+            .any(|name| is_selected(mirror, &name.topic));
         let has_just_left =
             commit_time.is_some() && !sample.active_groups.iter().any(|id| id == group);
 
@@ -235,9 +234,9 @@ impl MirrorCoordinator {
             return None;
         }
 
-        if let Some((topic, index)) = self.partition_that_may_hide_transactions() {
+        if let Some(name) = self.partition_that_may_hide_transactions() {
             return Some(format!(
-                "the mirror has no recovery point, because {topic}-{index} has never caught up. Choose --transactions \
+                "the mirror has no recovery point, because {name} has never caught up. Choose --transactions \
                  keep-all, with which groups skip the input whose output is missing, or discard-all, with which they \
                  read all their input again (not for tiered topics)"
             ));
@@ -326,7 +325,7 @@ impl MirrorCoordinator {
     /// Returns whether a partition may have a commit marker that a rollback to the recovery point would remove.
     pub(super) fn has_later_commits(
         &self,
-        name: &PartitionName,
+        name: &TopicPartition,
         partition: &StoredPartition,
     ) -> bool {
         if !partition.can_roll_back(name) {
@@ -473,7 +472,7 @@ impl MirrorCoordinator {
             if group
                 .offsets
                 .keys()
-                .any(|(topic, _)| is_selected(mirror, topic))
+                .any(|name| is_selected(mirror, &name.topic))
             {
                 let note = format!(
                     "group {id} still has members at the source; their later commits are not copied"
@@ -490,7 +489,7 @@ impl MirrorCoordinator {
 
         let mut cutovers = Vec::new();
         for (name, partition) in self.stored.partitions.iter().chain(&self.stored.departed) {
-            let (topic, _) = name;
+            let topic = &*name.topic;
             if partition.cutover.is_none() && mirror.state_of(topic) == MirrorState::Stopping {
                 let kind = mirror.cutover_of(topic);
                 let cutover = self.rollback_of(name, partition, kind, has_transactions);
@@ -514,7 +513,7 @@ impl MirrorCoordinator {
     /// Returns where a failover of this `kind` ends a partition.
     fn rollback_of(
         &self,
-        name: &PartitionName,
+        name: &TopicPartition,
         partition: &StoredPartition,
         kind: CutoverKind,
         has_transactions: bool,
@@ -554,7 +553,7 @@ impl MirrorCoordinator {
     ) -> Result<MirrorTopicChange<'static>, LeaderNotReady> {
         let mut partitions = Vec::new();
         for (partition_index, _) in topic.partitions_from(0) {
-            let name = (topic.name().to_string(), partition_index);
+            let name = TopicPartition::new(&**topic.name(), partition_index);
             let leader = self.leader_in_state(&name, MirrorPartitionState::Stopped)?;
             partitions.push(MirrorPartitionEpoch {
                 partition_index,
@@ -574,7 +573,7 @@ impl MirrorCoordinator {
 
     fn leader_in_state(
         &self,
-        name: &PartitionName,
+        name: &TopicPartition,
         state: MirrorPartitionState,
     ) -> Result<&MirrorLeaderStatus<'static>, LeaderNotReady> {
         match self.leaders.get(name) {

@@ -3,11 +3,12 @@
 use super::MirrorCoordinator;
 use crate::acls::{TopicRole, TopicRoles};
 use crate::offset_origins::{GroupCommit, GroupPartition, LocalOffset, LocalOffsets, OffsetOrigin};
-use crate::offsets::{GroupOffset, GroupOffsets, Groups, PartitionName};
+use crate::offsets::{GroupOffset, GroupOffsets, Groups};
 use metadata::Mirror;
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
 use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState, OffsetCommitMode};
 use std::collections::{BTreeMap, BTreeSet};
+use types::TopicPartition;
 
 impl MirrorCoordinator {
     /// Returns the source's group offsets, lowered to the records that this cluster has.
@@ -47,13 +48,12 @@ impl MirrorCoordinator {
         &self,
         mirror: &Mirror,
         group: &str,
-        name: &PartitionName,
+        name: &TopicPartition,
         latest: &GroupOffset,
         mirror_has_transactions: bool,
     ) -> Option<GroupOffset> {
         let leader = self.leaders.get(name)?;
-        let (topic, _) = name;
-        let state = mirror.state_of(topic);
+        let state = mirror.state_of(&name.topic);
 
         let offset = if state == MirrorState::Stopping {
             self.offset_after_cutover(mirror, group, name, leader)?
@@ -74,7 +74,7 @@ impl MirrorCoordinator {
     pub(super) fn offset_at_recovery_point(
         &self,
         group: &str,
-        name: &PartitionName,
+        name: &TopicPartition,
     ) -> Option<&GroupOffset> {
         let groups = if self.stored.plain_groups.contains(group) {
             &self.stored.groups
@@ -90,7 +90,7 @@ impl MirrorCoordinator {
         &self,
         mirror: &Mirror,
         group: &str,
-        name: &PartitionName,
+        name: &TopicPartition,
         leader: &MirrorLeaderStatus<'_>,
     ) -> Option<GroupOffset> {
         if leader.state != MirrorPartitionState::Stopped.name() {
@@ -99,12 +99,12 @@ impl MirrorCoordinator {
 
         let cutover = self.partition(name)?.cutover.as_ref()?;
         // A leader may report its first transaction only after the cutover was planned.
-        let has_late_transactions = if mirror.departed.contains_key(&name.0) {
+        let has_late_transactions = if mirror.departed.contains_key(&*name.topic) {
             self.has_departing_transactions()
         } else {
             self.has_transactions()
         };
-        let keeps_all = mirror.cutover_of(&name.0) == CutoverKind::KeepAll;
+        let keeps_all = mirror.cutover_of(&name.topic) == CutoverKind::KeepAll;
 
         let rolls_back = !keeps_all && (cutover.has_transactions || has_late_transactions);
         if !rolls_back {
@@ -257,7 +257,7 @@ impl MirrorCoordinator {
         group: &str,
         targets: &GroupOffsets,
         current: &LocalOffsets,
-    ) -> Vec<PartitionName> {
+    ) -> Vec<TopicPartition> {
         let Some(at_source) = self.stored.groups.get(group) else {
             return Vec::new();
         };
@@ -266,10 +266,10 @@ impl MirrorCoordinator {
             return Vec::new();
         }
 
-        let topics: BTreeSet<&String> = targets.offsets.keys().map(|(topic, _)| topic).collect();
+        let topics: BTreeSet<&str> = targets.offsets.keys().map(|name| &*name.topic).collect();
         let mut outdated = Vec::new();
         for (name, local) in current {
-            let is_deleted = topics.contains(&name.0) && !at_source.offsets.contains_key(name);
+            let is_deleted = topics.contains(&*name.topic) && !at_source.offsets.contains_key(name);
             if is_deleted && local.origin == OffsetOrigin::Source {
                 outdated.push(name.clone());
             }
@@ -296,7 +296,7 @@ impl MirrorCoordinator {
     }
 
     /// Returns the log end offset of a partition whose cutover is complete.
-    fn stopped_log_end(&self, name: &PartitionName) -> Option<i64> {
+    fn stopped_log_end(&self, name: &TopicPartition) -> Option<i64> {
         let leader = self.leaders.get(name)?;
         let is_stopped = leader.state == MirrorPartitionState::Stopped.name();
 
@@ -341,13 +341,13 @@ impl MirrorCoordinator {
     /// point.
     fn find_skipped_input(&self) -> Option<(&str, &str)> {
         for (id, group) in &self.stored.groups {
-            for name @ (topic, _) in group.offsets.keys() {
+            for name in group.offsets.keys() {
                 if let Some(partition) = self.stored.partitions.get(name)
                     && let Some(point) = &partition.recovery
                     && let Some(leader) = self.leaders.get(name)
                     && leader.log_start_offset > point.offset
                 {
-                    return Some((id, topic));
+                    return Some((id, &name.topic));
                 }
             }
         }
@@ -358,7 +358,7 @@ impl MirrorCoordinator {
     #[must_use]
     pub fn following_groups(&self, topics: &TopicRoles) -> BTreeSet<String> {
         let is_following =
-            |(topic, _): &PartitionName| topics.get(topic) == Some(&TopicRole::Following);
+            |name: &TopicPartition| topics.get(&*name.topic) == Some(&TopicRole::Following);
         let mut following = BTreeSet::new();
 
         for (id, group) in &self.stored.groups {
@@ -372,7 +372,7 @@ impl MirrorCoordinator {
 
     /// Remembers the groups of the departed topics, before a sample without those topics replaces their offsets.
     pub(super) fn record_moved_groups(&mut self) {
-        let has_departed = |name: &PartitionName| self.stored.departed.contains_key(name);
+        let has_departed = |name: &TopicPartition| self.stored.departed.contains_key(name);
 
         for (id, group) in &self.stored.groups {
             if group.offsets.keys().any(has_departed) {

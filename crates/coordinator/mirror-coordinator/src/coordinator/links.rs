@@ -5,6 +5,7 @@ use crate::sample::SourceSample;
 use protocol::messages::describe_mirrors_response::TopicLink;
 use protocol::mirror::is_exempt_from_rollback;
 use std::collections::BTreeSet;
+use types::TopicPartition;
 
 impl MirrorCoordinator {
     /// Records the transactions that the source has described, and the producers of its groups.
@@ -32,7 +33,8 @@ impl MirrorCoordinator {
             return;
         };
 
-        for ((topic, _), leader) in &self.leaders {
+        for (name, leader) in &self.leaders {
+            let topic = &*name.topic;
             if is_exempt_from_rollback(topic) {
                 continue;
             }
@@ -50,7 +52,9 @@ impl MirrorCoordinator {
     }
 
     fn is_mirrored(&self, topic: &str) -> bool {
-        self.stored.partitions.contains_key(&(topic.to_owned(), 0))
+        self.stored
+            .partitions
+            .contains_key(&TopicPartition::new(topic, 0))
     }
 
     /// Returns the mirrored topics that may have records in the transactions of a group.
@@ -65,7 +69,9 @@ impl MirrorCoordinator {
                 let transactional = self
                     .partitions()
                     .filter(|(_, has_transactions)| *has_transactions);
-                transactional.map(|((topic, _), _)| topic.clone()).collect()
+                transactional
+                    .map(|(name, _)| name.topic.to_string())
+                    .collect()
             }
         }
     }
@@ -82,7 +88,7 @@ impl MirrorCoordinator {
         }
 
         for (id, group) in &self.stored.groups {
-            let inputs = self.mirrored_among(group.offsets.keys().map(|(topic, _)| topic));
+            let inputs = self.mirrored_among(group.offsets.keys().map(|name| &*name.topic));
 
             // A streams application can move with its own topics, and read its mirrored input on this cluster.
             let mut input_link = link(&inputs, format!("group {id} reads"));
@@ -110,10 +116,15 @@ impl MirrorCoordinator {
         links
     }
 
-    fn mirrored_among<'a>(&self, topics: impl IntoIterator<Item = &'a String>) -> BTreeSet<String> {
-        let mirrored = topics.into_iter().filter(|topic| self.is_mirrored(topic));
+    fn mirrored_among(
+        &self,
+        topics: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> BTreeSet<String> {
+        let mirrored = topics
+            .into_iter()
+            .filter(|topic| self.is_mirrored(topic.as_ref()));
 
-        mirrored.cloned().collect()
+        mirrored.map(|topic| topic.as_ref().to_owned()).collect()
     }
 
     /// Returns why a transaction may be visible in part even after a rollback to the recovery point.
@@ -124,8 +135,11 @@ impl MirrorCoordinator {
         }
 
         for topics in self.stored.transaction_links.topic_sets() {
-            let has_departed =
-                |topic: &String| self.stored.departed.contains_key(&(topic.clone(), 0));
+            let has_departed = |topic: &String| {
+                self.stored
+                    .departed
+                    .contains_key(&TopicPartition::new(topic.as_str(), 0))
+            };
             let inside = topics.iter().find(|topic| self.is_mirrored(topic));
             let outside = topics
                 .iter()

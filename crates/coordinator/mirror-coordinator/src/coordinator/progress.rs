@@ -1,7 +1,6 @@
 //! Describes a mirror's progress to its users.
 
 use super::MirrorCoordinator;
-use crate::offsets::PartitionName;
 use crate::stored::StoredPartition;
 use crate::verification::describe_missing_start;
 use metadata::Mirror;
@@ -10,6 +9,7 @@ use protocol::messages::describe_mirrors_response::{
 };
 use protocol::mirror::{CutoverKind, KEEP_ALL_CAVEAT, MirrorPartitionState, MirrorState};
 use std::collections::{BTreeMap, BTreeSet};
+use types::TopicPartition;
 
 impl MirrorCoordinator {
     /// Returns the progress to show to users. `read_only` lists the topics that the mirror has not released yet.
@@ -73,13 +73,13 @@ impl MirrorCoordinator {
     fn missing_start_notes(&self, read_only: &BTreeSet<&str>) -> Vec<String> {
         let mut notes = Vec::new();
 
-        for ((topic, index), partition) in &self.stored.partitions {
+        for (name, partition) in &self.stored.partitions {
             if let Some(start) = partition.source_start
                 && partition.missing_oldest > 0
-                && read_only.contains(&**topic)
+                && read_only.contains(&*name.topic)
             {
                 let missing = start..start + partition.missing_oldest;
-                notes.push(describe_missing_start(topic, *index, missing));
+                notes.push(describe_missing_start(name, missing));
             }
         }
         notes
@@ -95,11 +95,11 @@ impl MirrorCoordinator {
         let mut topics: BTreeMap<&str, MirroredTopic<'static>> = BTreeMap::new();
 
         for (name, partition) in self.stored.partitions.iter().chain(&self.stored.departed) {
-            let (topic_name, _) = name;
+            let topic_name = &*name.topic;
             let earlier_cutover = mirror.departed.get(topic_name);
 
             let mut described = self.describe_partition(now, name, partition);
-            if !read_only.contains(topic_name.as_str()) {
+            if !read_only.contains(topic_name) {
                 described.state = MirrorPartitionState::Stopped.name().into();
                 described.reason = "".into();
                 described.time_lag_ms = 0;
@@ -112,7 +112,7 @@ impl MirrorCoordinator {
             }
 
             let topic = topics.entry(topic_name).or_insert_with(|| MirroredTopic {
-                name: topic_name.clone().into(),
+                name: topic_name.to_owned().into(),
                 earlier_cutover: earlier_cutover.map_or("", |kind| kind.name()).into(),
                 ..MirroredTopic::default()
             });
@@ -126,11 +126,11 @@ impl MirrorCoordinator {
     fn describe_partition(
         &self,
         now: i64,
-        name: &PartitionName,
+        name: &TopicPartition,
         partition: &StoredPartition,
     ) -> MirroredPartition<'static> {
         let mut described = MirroredPartition {
-            partition_index: name.1,
+            partition_index: name.partition.0,
             state: MirrorPartitionState::Waiting.name().into(),
             reason: "the partition has no leader on this cluster".into(),
             last_incident: partition.last_incident.clone().into(),
@@ -155,7 +155,7 @@ impl MirrorCoordinator {
         described
     }
 
-    fn time_lag_ms(&self, now: i64, name: &PartitionName, partition: &StoredPartition) -> i64 {
+    fn time_lag_ms(&self, now: i64, name: &TopicPartition, partition: &StoredPartition) -> i64 {
         let latest_time = self.latest.as_ref().map(|sample| sample.time);
         if latest_time.is_some() && latest_time == partition.caught_up_time {
             return 0;

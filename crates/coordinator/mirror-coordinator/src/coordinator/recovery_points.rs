@@ -4,14 +4,13 @@ use super::MirrorCoordinator;
 use crate::atomic_cut::{
     PartitionCut, PartitionHistory, Undecided, find_cut, is_idle_in_first_gap,
 };
-use crate::offsets::PartitionName;
 use crate::sample::SourceSample;
 use crate::stored::{PartitionRecoveryPoint, RecoveryPoint};
 use protocol::messages::sync_mirror_replicas_response::TransactionFragment;
 use protocol::mirror::is_exempt_from_rollback;
 use std::collections::BTreeMap;
 use std::fmt;
-use types::CollectMap;
+use types::{CollectMap, TopicPartition};
 
 const MAX_PENDING_SAMPLES: usize = 16;
 /// How long a recovery point or a sample may hold back compaction and tiering while the mirror is running.
@@ -30,13 +29,13 @@ const STALE_AFTER_MS: i64 = 10_000;
 pub(super) struct PendingSample {
     sample: SourceSample,
     /// The fragments that overlap the sample, for each partition that has reached it.
-    fragments: BTreeMap<PartitionName, Vec<TransactionFragment>>,
+    fragments: BTreeMap<TopicPartition, Vec<TransactionFragment>>,
 }
 
 /// A state of the source in which no transaction is visible in part.
 struct Cut {
     /// The partitions that had transactions in progress. Any other is cut at the last round.
-    partitions: BTreeMap<PartitionName, PartitionCut>,
+    partitions: BTreeMap<TopicPartition, PartitionCut>,
     /// Whether the sample's group offsets include every transaction that the cut includes.
     has_exact_groups: bool,
 }
@@ -47,10 +46,10 @@ pub(super) enum NoCut {
     /// A partition with transactions was not in the inner rounds.
     FirstTransaction,
     /// A partition's high watermark was lower than in an earlier round.
-    LostRecords(PartitionName),
+    LostRecords(TopicPartition),
     /// The leader does not know all transactions that overlap the sample.
-    UnknownTransactions(PartitionName),
-    Undecided(PartitionName, Undecided),
+    UnknownTransactions(TopicPartition),
+    Undecided(TopicPartition, Undecided),
 }
 
 impl fmt::Display for NoCut {
@@ -60,17 +59,17 @@ impl fmt::Display for NoCut {
                 formatter,
                 "a partition has just received its first transaction"
             ),
-            NoCut::LostRecords((topic, index)) => {
-                write!(formatter, "{topic}-{index} has lost records at the source")
+            NoCut::LostRecords(name) => {
+                write!(formatter, "{name} has lost records at the source")
             }
-            NoCut::UnknownTransactions((topic, index)) => write!(
+            NoCut::UnknownTransactions(name) => write!(
                 formatter,
-                "the source has compacted records of {topic}-{index} before they were mirrored, or that partition has \
+                "the source has compacted records of {name} before they were mirrored, or that partition has \
                  a new leader here"
             ),
-            NoCut::Undecided((topic, index), fragment) => write!(
+            NoCut::Undecided(name, fragment) => write!(
                 formatter,
-                "the transaction of producer {} at offset {} of {topic}-{index} cannot be told apart from the \
+                "the transaction of producer {} at offset {} of {name} cannot be told apart from the \
                  producer's other transactions",
                 fragment.producer_id, fragment.first_offset
             ),
@@ -80,7 +79,7 @@ impl fmt::Display for NoCut {
 
 impl PendingSample {
     /// Returns a partition that has not reached the sample.
-    fn lagging_partition(&self) -> Option<&PartitionName> {
+    fn lagging_partition(&self) -> Option<&TopicPartition> {
         self.sample
             .partitions
             .keys()
@@ -88,7 +87,7 @@ impl PendingSample {
     }
 
     /// Returns a partition's high watermark in the sample's first round.
-    fn first_round_end(&self, name: &PartitionName) -> Option<i64> {
+    fn first_round_end(&self, name: &TopicPartition) -> Option<i64> {
         self.sample.partitions.get(name)?.ends.first().copied()
     }
 
@@ -96,11 +95,11 @@ impl PendingSample {
     /// partition is newer than the sample.
     fn partition_recovery_point(
         &self,
-        name: &PartitionName,
+        name: &TopicPartition,
         mirrored_end: i64,
         cut: &mut Cut,
     ) -> Option<PartitionRecoveryPoint> {
-        let (topic, _) = name;
+        let topic = &*name.topic;
         let sampled = self.sample.partitions.get(name);
         if sampled.is_none() && !self.sample.deleted_topics.contains(topic) {
             return None;
@@ -132,7 +131,7 @@ impl PendingSample {
     }
 
     /// Returns the first offset of the transactions that overlap the sample in a partition.
-    fn first_unstable_offset(&self, name: &PartitionName) -> Option<i64> {
+    fn first_unstable_offset(&self, name: &TopicPartition) -> Option<i64> {
         self.fragments
             .get(name)?
             .iter()
@@ -177,7 +176,7 @@ impl PendingSample {
     /// Returns the name and history of each partition that has fragments, in the same order.
     fn transactional_histories(
         &self,
-    ) -> Result<(Vec<PartitionName>, Vec<PartitionHistory<'_>>), NoCut> {
+    ) -> Result<(Vec<TopicPartition>, Vec<PartitionHistory<'_>>), NoCut> {
         let sample = &self.sample;
         let mut names = Vec::new();
         let mut histories = Vec::new();
@@ -226,7 +225,7 @@ impl MirrorCoordinator {
     /// Returns whether to ask the source if a partition has transactional producers. If it has none, its lag need not
     /// delay the recovery point.
     #[must_use]
-    pub fn should_check_producers(&self, now: i64, name: &PartitionName) -> bool {
+    pub fn should_check_producers(&self, now: i64, name: &TopicPartition) -> bool {
         let Some(partition) = self.stored.partitions.get(name) else {
             return false;
         };
@@ -258,7 +257,7 @@ impl MirrorCoordinator {
     }
 
     /// Returns a partition's log start offset in the oldest pending sample.
-    pub(super) fn oldest_pending_start(&self, name: &PartitionName) -> Option<i64> {
+    pub(super) fn oldest_pending_start(&self, name: &TopicPartition) -> Option<i64> {
         self.pending
             .iter()
             .find_map(|pending| pending.sample.partitions.get(name)?.start)
@@ -282,8 +281,8 @@ impl MirrorCoordinator {
         }
 
         // The sample need not wait for the partitions that a failover never rolls back.
-        let exempt = sample.partitions.iter().filter(|((topic, _), partition)| {
-            partition.has_no_transactions || is_exempt_from_rollback(topic)
+        let exempt = sample.partitions.iter().filter(|(name, partition)| {
+            partition.has_no_transactions || is_exempt_from_rollback(&name.topic)
         });
         let fragments = exempt
             .map(|(name, _)| (name.clone(), Vec::new()))
@@ -311,7 +310,7 @@ impl MirrorCoordinator {
     }
 
     /// Returns a partition's lowest offset in the pending samples that it has not reached.
-    pub(super) fn oldest_unreached_offset(&self, name: &PartitionName) -> Option<i64> {
+    pub(super) fn oldest_unreached_offset(&self, name: &TopicPartition) -> Option<i64> {
         self.pending
             .iter()
             .filter(|pending| !pending.fragments.contains_key(name))
@@ -320,7 +319,7 @@ impl MirrorCoordinator {
     }
 
     /// Returns the offset below which no future recovery point changes a record of the partition.
-    pub(super) fn next_stable_offset(&self, name: &PartitionName) -> i64 {
+    pub(super) fn next_stable_offset(&self, name: &TopicPartition) -> i64 {
         let Some(leader) = self.leaders.get(name) else {
             return 0;
         };
@@ -468,8 +467,8 @@ impl MirrorCoordinator {
             return Some(reason.to_string());
         }
 
-        let (topic, index) = self.pending.first()?.lagging_partition()?;
-        Some(format!("{topic}-{index} is behind"))
+        let name = self.pending.first()?.lagging_partition()?;
+        Some(format!("{name} is behind"))
     }
 }
 

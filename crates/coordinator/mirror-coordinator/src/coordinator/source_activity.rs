@@ -50,12 +50,12 @@ impl SourceActivity {
         for (id, group) in &sample.groups {
             let earlier = previous.groups.get(id);
 
-            for (name @ (topic, _), offset) in &group.offsets {
+            for (name, offset) in &group.offsets {
                 if earlier.and_then(|group| group.offsets.get(name)) != Some(offset) {
                     let description = format!(
                         "group {id} is still committing offsets at the source; stop its consumers"
                     );
-                    self.set(topic, sample.time, description);
+                    self.set(&name.topic, sample.time, description);
                     self.commit_times.insert(id.clone(), sample.time);
                 }
             }
@@ -63,14 +63,13 @@ impl SourceActivity {
     }
 
     fn record_writes(&mut self, previous: &SourceSample, sample: &SourceSample) {
-        for (name @ (topic, index), sampled) in sample.partitions.iter().rev() {
+        for (name, sampled) in sample.partitions.iter().rev() {
             let earlier_end = previous.partitions.get(name).map(|earlier| earlier.end());
 
             if earlier_end != Some(sampled.end()) {
-                let description = format!(
-                    "{topic}-{index} is still receiving records at the source; stop its producers"
-                );
-                self.set(topic, sample.time, description);
+                let description =
+                    format!("{name} is still receiving records at the source; stop its producers");
+                self.set(&name.topic, sample.time, description);
             }
         }
     }

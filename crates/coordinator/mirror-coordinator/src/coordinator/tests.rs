@@ -10,13 +10,13 @@ use crate::{
 use metadata::Mirror;
 use protocol::messages::sync_mirror_replicas_response::{MirrorLeaderStatus, TransactionFragment};
 use protocol::mirror::{CutoverKind, MirrorState};
-use types::Uuid;
+use types::{TopicPartition, Uuid};
 
 const HOUR_MS: i64 = 3_600_000;
 
 fn new_coordinator() -> MirrorCoordinator {
     let partitions = (0..2)
-        .map(|index| (("t".to_owned(), index), StoredPartition::default()))
+        .map(|index| (TopicPartition::new("t", index), StoredPartition::default()))
         .collect();
     MirrorCoordinator::new(StoredMirror {
         partitions,
@@ -48,7 +48,7 @@ fn sample(time: i64, end: i64) -> SourceSample {
         ..SampledPartition::default()
     };
     let partitions = (0..2)
-        .map(|index| (("t".to_owned(), index), partition.clone()))
+        .map(|index| (TopicPartition::new("t", index), partition.clone()))
         .collect();
     SourceSample {
         time,
@@ -143,7 +143,7 @@ fn recovery_point_is_not_exact_once_a_groups_input_was_skipped() {
         (30, [30, 30], 15, true),
     ] {
         let (mut sample, mut leaders) = (sample(time, time), leaders(ends));
-        let offsets = [(("t".to_owned(), 0), GroupOffset::at(time))].into();
+        let offsets = [(TopicPartition::new("t", 0), GroupOffset::at(time))].into();
         sample.groups.insert(
             "g".to_owned(),
             GroupOffsets {
@@ -196,7 +196,7 @@ fn incomplete_evidence_gives_no_recovery_point() {
 
 #[test]
 fn lagging_partition_without_transactions_does_not_delay_the_recovery_point() {
-    let (coordinator, plain) = (&mut new_coordinator(), ("t".to_owned(), 1));
+    let (coordinator, plain) = (&mut new_coordinator(), TopicPartition::new("t", 1));
     cycle(coordinator, Some(sample(1, 10)), leaders([10, 10]));
     cycle(coordinator, Some(sample(2, 20)), leaders([20, 10]));
     assert!(
@@ -397,7 +397,7 @@ fn failover_needs_a_decision_if_a_partition_that_never_caught_up_may_have_transa
     let mut with_group = sample(1, 10);
     let group = GroupOffsets {
         is_share_group: false,
-        offsets: [(("t".to_owned(), 1), GroupOffset::at(10))].into(),
+        offsets: [(TopicPartition::new("t", 1), GroupOffset::at(10))].into(),
     };
     with_group.groups.insert("g".to_owned(), group);
 

@@ -6,6 +6,7 @@ use protocol::mirror::MirrorCheck;
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::BTreeMap;
 use std::ops::Range;
+use types::TopicPartition;
 
 fn report(accepted: &str) -> Report {
     let settings = [
@@ -26,7 +27,7 @@ fn differences(stage: TopicStage, source: Range<i64>, local: Range<i64>) -> Vec<
     };
 
     let mut report = report("");
-    report.check_partition(&("t".to_owned(), 0), stage, &offsets);
+    report.check_partition(&TopicPartition::new("t", 0), stage, &offsets);
 
     let findings = report.findings(Severity::Difference);
     findings.map(|finding| finding.check).collect()
@@ -45,7 +46,7 @@ fn mirrored_partition_must_have_every_unexpired_record_of_the_source_but_may_hav
 
 #[test]
 fn mirrored_partition_must_not_have_records_that_the_source_has_lost() {
-    let name = ("t".to_owned(), 0);
+    let name = TopicPartition::new("t", 0);
     let mut report = report("");
 
     report.check_surplus(&name, 100, 100);
@@ -92,7 +93,7 @@ fn group_may_have_advanced_with_the_source_while_it_was_read() {
             later_source,
             local,
         };
-        let positions = BTreeMap::from([(("t".to_owned(), 0), position)]);
+        let positions = BTreeMap::from([(TopicPartition::new("t", 0), position)]);
 
         let mut report = report("");
         report.check_group("g", &positions, Severity::Difference);

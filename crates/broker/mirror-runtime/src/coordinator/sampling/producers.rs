@@ -5,19 +5,18 @@
 use crate::cluster::{Cluster, MirrorError, PartitionsByTopic};
 use futures_util::future::join_all;
 use metadata::coordinator_partition;
-use mirror_coordinator::PartitionName;
 use protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use protocol::messages::describe_producers_response::ProducerState;
 use std::collections::{BTreeMap, BTreeSet};
-use types::ErrorCode;
+use types::{ErrorCode, TopicPartition};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Returns the IDs of the transactional producers of each partition.
 pub(super) async fn of_partitions<'a>(
     source: &Cluster,
-    partitions: impl IntoIterator<Item = &'a PartitionName>,
-) -> BTreeMap<PartitionName, BTreeSet<i64>> {
+    partitions: impl IntoIterator<Item = &'a TopicPartition>,
+) -> BTreeMap<TopicPartition, BTreeSet<i64>> {
     let leaders = source.by_leader(partitions);
     let requests = leaders
         .iter()
@@ -39,7 +38,7 @@ pub(super) async fn of_groups(
     coordinators: &BTreeMap<String, i32>,
 ) -> BTreeMap<String, BTreeSet<i64>> {
     let partitions = offset_partitions(source, coordinators).unwrap_or_default();
-    let distinct: BTreeSet<&PartitionName> = partitions.values().collect();
+    let distinct: BTreeSet<&TopicPartition> = partitions.values().collect();
     let by_partition = of_partitions(source, distinct).await;
 
     let mut by_group = BTreeMap::new();
@@ -56,7 +55,7 @@ pub(super) async fn of_groups(
 fn offset_partitions(
     source: &Cluster,
     coordinators: &BTreeMap<String, i32>,
-) -> Option<BTreeMap<String, PartitionName>> {
+) -> Option<BTreeMap<String, TopicPartition>> {
     let metadata = source.client.metadata();
     let topic = metadata.topics.get(OFFSETS_TOPIC)?;
     let count = i32::try_from(topic.partitions.len()).ok()?;
@@ -71,7 +70,7 @@ fn offset_partitions(
             return None;
         }
 
-        partitions.insert(group.clone(), (OFFSETS_TOPIC.to_owned(), index));
+        partitions.insert(group.clone(), TopicPartition::new(OFFSETS_TOPIC, index));
     }
     Some(partitions)
 }
@@ -81,7 +80,7 @@ async fn describe(
     source: &Cluster,
     node: i32,
     topics: &PartitionsByTopic<'_>,
-) -> Result<BTreeMap<PartitionName, BTreeSet<i64>>, MirrorError> {
+) -> Result<BTreeMap<TopicPartition, BTreeSet<i64>>, MirrorError> {
     let topics = topics.iter().map(|(name, partitions)| TopicRequest {
         name: (*name).into(),
         partition_indexes: partitions.iter().map(|(index, _)| *index).collect(),
@@ -103,7 +102,10 @@ async fn describe(
             let active = partition.active_producers.iter();
             let transactional = active.filter(|producer| is_transactional(producer));
             let ids = transactional.map(|producer| producer.producer_id).collect();
-            producers.insert((topic.name.to_string(), partition.partition_index), ids);
+            producers.insert(
+                TopicPartition::new(&*topic.name, partition.partition_index),
+                ids,
+            );
         }
     }
     Ok(producers)

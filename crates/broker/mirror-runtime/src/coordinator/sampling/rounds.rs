@@ -3,11 +3,12 @@
 use super::transactions::{TransactionalIds, ongoing_producers};
 use crate::cluster::{Cluster, OffsetKind, PartitionsByTopic};
 use futures_util::future::{join, join_all};
-use mirror_coordinator::{OngoingTransaction, PartitionName, RequestSpan, SourceSample, Tick};
+use mirror_coordinator::{OngoingTransaction, RequestSpan, SourceSample, Tick};
 use protocol::messages::describe_transactions_response::TransactionState;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::{Duration, Instant, sleep};
+use types::TopicPartition;
 
 /// The number of inner rounds, or of those in each lane.
 const INNER_ROUNDS: usize = 6;
@@ -29,7 +30,7 @@ pub(super) struct Lane {
 pub(super) struct Round {
     span: RequestSpan,
     pub(super) duration: Duration,
-    ends: BTreeMap<PartitionName, i64>,
+    ends: BTreeMap<TopicPartition, i64>,
 }
 
 impl Round {
@@ -234,7 +235,7 @@ impl Recorder {
 /// Raises each partition's end offset to the highest that an earlier round has. A request may overtake an earlier one.
 /// The timeline counts a round as complete only with its predecessors, so each round may take on their offsets.
 fn make_ends_monotonic(rounds: &mut [Round]) {
-    let mut highest_ends: BTreeMap<PartitionName, i64> = BTreeMap::new();
+    let mut highest_ends: BTreeMap<TopicPartition, i64> = BTreeMap::new();
     for round in rounds {
         for (name, end) in &mut round.ends {
             let highest = highest_ends.entry(name.clone()).or_default();

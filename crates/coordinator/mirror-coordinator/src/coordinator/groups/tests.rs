@@ -4,13 +4,14 @@ use crate::OffsetOrigin::{Source, ThisCluster};
 use crate::stored::StoredPartition;
 use crate::{
     GroupCommit, GroupOffset, GroupOffsets, LocalOffset, LocalOffsets, MirrorCoordinator,
-    OffsetOrigin, PartitionName, SourceSample, TopicRole, TopicRoles,
+    OffsetOrigin, SourceSample, TopicRole, TopicRoles,
 };
 use protocol::mirror::MirrorState;
 use protocol::mirror::OffsetCommitMode::{self, Follow, Own, Replace};
+use types::TopicPartition;
 
-fn partition(topic: &str, index: i32) -> PartitionName {
-    (topic.to_owned(), index)
+fn partition(topic: &str, index: i32) -> TopicPartition {
+    TopicPartition::new(topic, index)
 }
 
 fn at(offset: i64, is_share_group: bool) -> GroupOffsets {

@@ -9,7 +9,7 @@ use metadata::Mirror;
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
 use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState};
 use std::collections::BTreeSet;
-use types::Uuid;
+use types::{TopicPartition, Uuid};
 
 /// The topics, whose IDs are their indexes. All but `input` have transactions.
 const TOPICS: [&str; 4] = ["_schemas", "credits", "debits", "input"];
@@ -18,8 +18,8 @@ const CREDITS: usize = 1;
 const DEBITS: usize = 2;
 const INPUT: usize = 3;
 
-fn name(topic: usize) -> (String, i32) {
-    (TOPICS[topic].to_owned(), 0)
+fn name(topic: usize) -> TopicPartition {
+    TopicPartition::new(TOPICS[topic], 0)
 }
 
 /// Returns a coordinator with a recovery point at time 0 and offset 10.
@@ -338,7 +338,7 @@ fn failover_does_not_split_a_group_from_transactions_that_the_source_does_not_ex
 #[test]
 fn streams_application_may_move_its_own_topics_before_its_input() {
     let coordinator = &mut started();
-    let repartition = ("reader-by-key-repartition".to_owned(), 0);
+    let repartition = TopicPartition::new("reader-by-key-repartition", 0);
     coordinator
         .stored
         .partitions
@@ -356,8 +356,8 @@ fn streams_application_may_move_its_own_topics_before_its_input() {
             .any(|link| link.refusal(&selection, kind).is_some())
     };
 
-    assert!(!is_refused(&repartition.0, CutoverKind::Promotion));
-    assert!(is_refused(&repartition.0, CutoverKind::RecoveryPoint));
+    assert!(!is_refused(&repartition.topic, CutoverKind::Promotion));
+    assert!(is_refused(&repartition.topic, CutoverKind::RecoveryPoint));
     assert!(is_refused("input", CutoverKind::Promotion));
 }
 
