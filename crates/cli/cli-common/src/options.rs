@@ -4,7 +4,7 @@ use crate::output::Failure;
 pub use crate::output::OutputFormat;
 use crate::profiles::Profiles;
 use crate::properties::{load_properties, resolve_placeholders};
-use crate::units::parse_millis;
+use crate::units::{SettingError, UnitError, parse_millis};
 use auth::Mechanism;
 use clap::Args;
 use client::{Client, ClientOptions};
@@ -355,15 +355,14 @@ impl ConnectionArgs {
         };
 
         connected.map_err(|error| match &error {
-            // A listener that expects a TLS or SASL handshake closes the connection without giving a reason.
-            client::Error::Unreachable { last_error, .. } if is_plaintext && last_error.contains("was closed") => {
-                Failure::msg(format!(
-                    "{error}. If the listener requires TLS or a login, pass a client config with --command-config or \
-                     --profile"
-                ))
-            }
-            _ => error.into(),
-        })
+// A listener that expects a TLS or SASL handshake closes the connection without giving a reason.
+client::Error::Unreachable { was_closed: true, .. } if is_plaintext => {
+let hint = "If the listener requires TLS or a login, pass a client config with --command-config or \
+                            --profile";
+Failure::msg(format!("{error}. {hint}"))
+}
+_ => error.into(),
+})
     }
 }
 
@@ -473,34 +472,34 @@ impl LogOptions {
 }
 
 /// Parses a timeout such as `90s` or `5m`. A plain number is in seconds.
-pub fn parse_timeout(text: &str) -> Result<Duration, String> {
+pub fn parse_timeout(text: &str) -> Result<Duration, UnitError> {
     let timeout = match text.parse() {
         Ok(seconds) => Duration::from_secs(seconds),
         Err(_) => Duration::from_millis(parse_millis(text)?),
     };
     if timeout.is_zero() || timeout > MAX_COMMAND_TIMEOUT {
-        return Err("the timeout must be between 1ms and 366d".to_owned());
+        return Err(UnitError::TimeoutOutOfRange);
     }
     Ok(timeout)
 }
 
 /// Parses `NAME=VALUE`.
-pub fn parse_name_value(text: &str) -> Result<(String, String), String> {
+pub fn parse_name_value(text: &str) -> Result<(String, String), SettingError> {
     match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => {
             Ok((name.trim().to_owned(), value.to_owned()))
         }
-        _ => Err(format!("expected NAME=VALUE, got `{text}`")),
+        _ => Err(SettingError::NotNameValue(text.to_owned())),
     }
 }
 
 /// Parses a feature level, `NAME=LEVEL`.
-pub fn parse_feature_level(text: &str) -> Result<(String, i16), String> {
+pub fn parse_feature_level(text: &str) -> Result<(String, i16), SettingError> {
     let (name, level) = parse_name_value(text)?;
     let level = level
         .trim()
         .parse()
-        .map_err(|_| format!("the feature level in `{text}` is not a number"))?;
+        .map_err(|_| SettingError::InvalidFeatureLevel(text.to_owned()))?;
     Ok((name, level))
 }
 

@@ -7,6 +7,7 @@ use crate::output::format_bytes;
 use crate::time::parse_duration_millis;
 use config::ConfigType;
 
+const EXPECTED_DURATION: &str = "expected a duration such as 250ms, 90s, 15m, 1h30m or 7d";
 const SIZE_UNITS: [(&[&str], u64); 9] = [
     (&["", "b"], 1),
     (&["k", "ki", "kib"], 1 << 10),
@@ -26,37 +27,91 @@ const DURATION_UNITS: [(&str, u64); 5] = [
     ("ms", 1),
 ];
 
+/// The reason why text is not a valid size or duration.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnitError {
+    /// The text does not have the form of a size.
+    #[error("expected a size such as 4096, 512KiB, 100MB or 10GiB")]
+    InvalidSize,
+    /// The text does not have the form of a duration.
+    #[error("{EXPECTED_DURATION}")]
+    InvalidDuration,
+    /// This duration was given instead of a size.
+    #[error("{0} is a duration; expected a size such as 512KiB, 100MiB or 10GiB")]
+    DurationForSize(String),
+    /// This size was given instead of a duration.
+    #[error("{0} is a size; {EXPECTED_DURATION}")]
+    SizeForDuration(String),
+    /// This size includes a fraction of a byte.
+    #[error("{0} is not a whole number of bytes")]
+    FractionalBytes(String),
+    /// This size or duration does not fit in its type.
+    #[error("{0} is too large")]
+    TooLarge(String),
+    /// A command's timeout is zero or too long.
+    #[error("the timeout must be between 1ms and 366d")]
+    TimeoutOutOfRange,
+}
+
+/// The reason why text is not a valid `NAME=VALUE` setting.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SettingError {
+    /// This text has no `=`, or no name before it.
+    #[error("expected NAME=VALUE, got `{0}`")]
+    NotNameValue(String),
+    /// The value is not a valid size or duration.
+    #[error(transparent)]
+    Unit(#[from] UnitError),
+    /// The duration cannot be expressed in the config's unit.
+    #[error("{name} must be a multiple of {}", format_duration(*.unit_ms))]
+    NotMultipleOfUnit {
+        /// The config's name.
+        name: String,
+        /// The config's unit.
+        unit_ms: u64,
+    },
+    /// The config is a 32-bit integer, and the value does not fit.
+    #[error("{text} is too large: {name} can be at most {}", i32::MAX)]
+    ExceedsInt {
+        /// The config's name.
+        name: String,
+        /// The value, with its unit.
+        text: String,
+    },
+    /// The level in this `NAME=LEVEL` is not a number.
+    #[error("the feature level in `{0}` is not a number")]
+    InvalidFeatureLevel(String),
+}
+
 /// Parses a size such as `4096`, `16KiB` or `1.5GB` as bytes. `KB` is 1,000 bytes; `KiB` and `K` are 1,024.
 ///
 /// # Errors
 /// Fails if `text` is not a size, is not a whole number of bytes, or does not fit in `T`.
-pub fn parse_size<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+pub fn parse_size<T: TryFrom<u64>>(text: &str) -> Result<T, UnitError> {
     let text = text.trim();
     if parse_duration_millis(text).is_some() {
-        return Err(format!(
-            "{text} is a duration; expected a size such as 512KiB, 100MiB or 10GiB"
-        ));
+        return Err(UnitError::DurationForSize(text.to_owned()));
     }
-
-    let invalid = || "expected a size such as 4096, 512KiB, 100MB or 10GiB".to_owned();
-    let too_large = || format!("{text} is too large");
 
     let unit_start = text.find(|c: char| !c.is_ascii_digit() && c != '.');
     let (number, unit) = text.split_at(unit_start.unwrap_or(text.len()));
-    let unit_bytes = bytes_per_unit(unit).ok_or_else(invalid)?;
+    let unit_bytes = bytes_per_unit(unit).ok_or(UnitError::InvalidSize)?;
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if whole.is_empty() || fraction.contains('.') {
-        return Err(invalid());
+        return Err(UnitError::InvalidSize);
     }
 
+    let too_large = || UnitError::TooLarge(text.to_owned());
     // Compute in integers, so that the result is exact: 1.5 KB is 15 * 1,000 / 10.
     let digits = format!("{whole}{fraction}");
     let digits: u128 = digits.parse().map_err(|_| too_large())?;
     let scaled = digits.checked_mul(unit_bytes).ok_or_else(too_large)?;
-    let decimal_places = u32::try_from(fraction.len()).map_err(|_| invalid())?;
-    let divisor = 10_u128.checked_pow(decimal_places).ok_or_else(invalid)?;
+    let decimal_places = u32::try_from(fraction.len()).map_err(|_| UnitError::InvalidSize)?;
+    let divisor = 10_u128
+        .checked_pow(decimal_places)
+        .ok_or(UnitError::InvalidSize)?;
     if !scaled.is_multiple_of(divisor) {
-        return Err(format!("{text} is not a whole number of bytes"));
+        return Err(UnitError::FractionalBytes(text.to_owned()));
     }
 
     let bytes = u64::try_from(scaled / divisor).map_err(|_| too_large())?;
@@ -75,16 +130,15 @@ fn bytes_per_unit(unit: &str) -> Option<u128> {
 ///
 /// # Errors
 /// Fails if `text` is not a duration or does not fit in `T`.
-pub fn parse_millis<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+pub fn parse_millis<T: TryFrom<u64>>(text: &str) -> Result<T, UnitError> {
     let text = text.trim();
-    let too_large = || format!("{text} is too large");
 
     let millis = match text.parse::<u64>() {
         Ok(millis) => Some(millis),
         Err(_) => parse_duration_millis(text).map(i64::unsigned_abs),
     };
     if let Some(millis) = millis {
-        return T::try_from(millis).map_err(|_| too_large());
+        return T::try_from(millis).map_err(|_| UnitError::TooLarge(text.to_owned()));
     }
 
     // A number with a valid unit fails to parse only if it is too large.
@@ -92,14 +146,13 @@ pub fn parse_millis<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     let has_number = unit.len() < text.len();
     let is_valid_unit = unit.is_empty() || parse_duration_millis(&format!("1{unit}")).is_some();
     if has_number && is_valid_unit {
-        return Err(too_large());
+        return Err(UnitError::TooLarge(text.to_owned()));
     }
 
-    let expected = "expected a duration such as 250ms, 90s, 15m, 1h30m or 7d";
     if parse_size::<u64>(text).is_ok() {
-        return Err(format!("{text} is a size; {expected}"));
+        return Err(UnitError::SizeForDuration(text.to_owned()));
     }
-    Err(expected.to_owned())
+    Err(UnitError::InvalidDuration)
 }
 
 /// Formats milliseconds exactly, in the syntax of [`parse_millis`]: `7d`, `1h30m`.
@@ -156,7 +209,7 @@ impl Dimension {
 ///
 /// # Errors
 /// Fails if the unit does not suit the config, or the number is too large for it.
-pub fn convert_config_value(name: &str, value: &str) -> Result<String, String> {
+pub fn convert_config_value(name: &str, value: &str) -> Result<String, SettingError> {
     let text = value.trim();
     let has_unit = text.starts_with(|c: char| c.is_ascii_digit()) && text.parse::<f64>().is_err();
     if !has_unit {
@@ -172,20 +225,20 @@ pub fn convert_config_value(name: &str, value: &str) -> Result<String, String> {
         Dimension::Duration(unit_ms) => {
             let millis: u64 = parse_millis(text)?;
             if !millis.is_multiple_of(unit_ms) {
-                return Err(format!(
-                    "{name} must be a multiple of {}",
-                    format_duration(unit_ms)
-                ));
+                return Err(SettingError::NotMultipleOfUnit {
+                    name: name.to_owned(),
+                    unit_ms,
+                });
             }
-            i64::try_from(millis / unit_ms).map_err(|_| format!("{text} is too large"))?
+            i64::try_from(millis / unit_ms).map_err(|_| UnitError::TooLarge(text.to_owned()))?
         }
     };
 
     if is_int_config(name) && number > i64::from(i32::MAX) {
-        return Err(format!(
-            "{text} is too large: {name} can be at most {}",
-            i32::MAX
-        ));
+        return Err(SettingError::ExceedsInt {
+            name: name.to_owned(),
+            text: text.to_owned(),
+        });
     }
     Ok(number.to_string())
 }
@@ -202,11 +255,11 @@ fn is_int_config(name: &str) -> bool {
 ///
 /// # Errors
 /// Fails if `text` has another form, or the conversion fails.
-pub fn parse_config(text: &str) -> Result<(String, String), String> {
+pub fn parse_config(text: &str) -> Result<(String, String), SettingError> {
     let (name, value) = text.split_once('=').unwrap_or_default();
     let name = name.trim();
     if name.is_empty() {
-        return Err(format!("expected NAME=VALUE, got `{text}`"));
+        return Err(SettingError::NotNameValue(text.to_owned()));
     }
 
     Ok((name.to_owned(), convert_config_value(name, value)?))
@@ -285,7 +338,9 @@ mod tests {
         ] {
             let result = parse_config(setting);
             assert!(
-                result.as_ref().is_err_and(|error| error.contains(reason)),
+                result
+                    .as_ref()
+                    .is_err_and(|error| error.to_string().contains(reason)),
                 "{setting}: {result:?}"
             );
         }

@@ -3,6 +3,7 @@
 mod arg_compat;
 mod broker_queries;
 mod cmd;
+mod invalid_value;
 mod names;
 mod position;
 mod redaction;
@@ -15,6 +16,9 @@ use std::process::ExitCode;
 /// Exit status for a usage error, as in clap.
 const USAGE_EXIT_CODE: u8 = 2;
 
+/// A suggestion of what the user meant, for a command line that clap has rejected.
+struct UsageHint(String);
+
 fn main() -> ExitCode {
     let mut words: Vec<OsString> = std::env::args_os().collect();
     let parsed = match args::Args::parse_server_args(&words) {
@@ -24,8 +28,8 @@ fn main() -> ExitCode {
 
     match parsed {
         Ok(args) => cli_common::runtime::exit_code(cmd::run(args, &words)),
-        Err(message) => {
-            cli_common::output::print_error(message);
+        Err(UsageHint(hint)) => {
+            cli_common::output::print_error(hint);
             ExitCode::from(USAGE_EXIT_CODE)
         }
     }
@@ -33,10 +37,13 @@ fn main() -> ExitCode {
 
 /// Parses the command line of any subcommand. If the arguments are invalid, returns a hint about what the user probably
 /// meant. If there is no such hint, clap prints its own error and exits the process.
-fn parse_command_line(words: &mut Vec<OsString>) -> Result<args::Args, String> {
+fn parse_command_line(words: &mut Vec<OsString>) -> Result<args::Args, UsageHint> {
     let root = args::Args::command();
     *words = arg_compat::normalize_args(&root, std::mem::take(words));
     args::Args::try_parse_from(words.iter()).map_err(|error| {
-        arg_compat::usage_hint(&root, words, &error).unwrap_or_else(|| error.exit())
+        match arg_compat::usage_hint(&root, words, &error) {
+            Some(hint) => UsageHint(hint),
+            None => error.exit(),
+        }
     })
 }

@@ -24,9 +24,20 @@ pub(crate) enum OffsetPosition {
     MillisAgo(i64),
 }
 
+/// The reason why text is not a position.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum PositionError {
+    #[error("a position cannot start with `+`; expected one of: {POSITION_FORMATS}")]
+    RelativeToStart,
+    #[error("a time after `@` is in milliseconds; if this one is in seconds, write {text}000")]
+    TimeInSeconds { text: String },
+    #[error("expected one of: {POSITION_FORMATS}")]
+    UnknownFormat,
+}
+
 /// Parses a position in one of the [`POSITION_FORMATS`]. Also accepts the equivalent syntax of other Kafka tools, such
 /// as kcat and rpk.
-pub(crate) fn parse_position(text: &str) -> Result<OffsetPosition, String> {
+pub(crate) fn parse_position(text: &str) -> Result<OffsetPosition, PositionError> {
     match text {
         "earliest" | "beginning" | "start" | "oldest" => {
             return Ok(OffsetPosition::At(Start::Earliest));
@@ -37,39 +48,42 @@ pub(crate) fn parse_position(text: &str) -> Result<OffsetPosition, String> {
 
     // In rpk, these forms mean an offset relative to the start, and a time in seconds.
     if text.starts_with('+') {
-        return Err(format!(
-            "a position cannot start with `+`; expected one of: {POSITION_FORMATS}"
-        ));
+        return Err(PositionError::RelativeToStart);
     }
     if let Some(time) = text.strip_prefix('@')
         && time.len() == SECONDS_TIMESTAMP_DIGITS
         && time.parse::<u64>().is_ok()
     {
-        return Err(format!(
-            "a time after `@` is in milliseconds; if this one is in seconds, write {text}000"
-        ));
+        return Err(PositionError::TimeInSeconds {
+            text: text.to_owned(),
+        });
     }
 
     match text.parse::<i64>() {
-        Ok(offset @ 0..) => return Ok(OffsetPosition::At(Start::Offset(offset))),
-        Ok(last) => return Ok(OffsetPosition::BeforeEnd(last.saturating_neg())),
-        Err(_) => {}
+        Ok(offset @ 0..) => Ok(OffsetPosition::At(Start::Offset(offset))),
+        Ok(negative) => Ok(OffsetPosition::BeforeEnd(negative.saturating_neg())),
+        Err(_) => parse_time_position(text).ok_or(PositionError::UnknownFormat),
     }
+}
 
-    // Also accept kcat's `s@<millis>` syntax for timestamps and rpk's leading minus sign for durations.
-    let time = text.strip_prefix("s@").map(|millis| format!("@{millis}"));
-    if let Some(millis) = parse_millis(time.as_deref().unwrap_or(text)) {
+/// Parses a position that is a point in time, or a duration before now.
+fn parse_time_position(text: &str) -> Option<OffsetPosition> {
+    // kcat writes a timestamp as `s@<millis>`.
+    let timestamp_ms = match text.strip_prefix("s@") {
+        Some(millis) => parse_millis(&format!("@{millis}")),
+        None => parse_millis(text),
+    };
+    if let Some(millis) = timestamp_ms {
         // Brokers give negative timestamps special meanings.
-        return Ok(OffsetPosition::At(Start::Timestamp(millis.max(0))));
+        return Some(OffsetPosition::At(Start::Timestamp(millis.max(0))));
     }
 
-    let back = text
+    // rpk writes a duration with a leading minus sign.
+    let duration = text
         .strip_prefix("@-")
         .or_else(|| text.strip_prefix('-'))
         .unwrap_or(text);
-    parse_duration_millis(back)
-        .map(OffsetPosition::MillisAgo)
-        .ok_or_else(|| format!("expected one of: {POSITION_FORMATS}"))
+    parse_duration_millis(duration).map(OffsetPosition::MillisAgo)
 }
 
 /// Returns a start position for the time `millis` milliseconds ago. The timestamp is clamped to 0, because brokers give

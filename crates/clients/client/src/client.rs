@@ -468,7 +468,7 @@ impl Client {
             }
         }
 
-        let mut last_error = String::new();
+        let mut last_error = None;
         for address in &self.inner.bootstrap {
             match Channel::connect(address, self.inner.options.channel.clone()).await {
                 Ok(channel) => {
@@ -478,13 +478,16 @@ impl Client {
                         .insert((PoolId::SHARED, BOOTSTRAP_NODE), channel.clone());
                     return Ok(channel);
                 }
-                Err(error) => last_error = error.to_string(),
+                Err(error) => last_error = Some(error),
             }
         }
 
         Err(Error::Unreachable {
             bootstrap: self.inner.bootstrap.join(","),
-            last_error,
+            was_closed: matches!(last_error, Some(ChannelError::Closed { .. })),
+            last_error: last_error
+                .map(|error| error.to_string())
+                .unwrap_or_default(),
         })
     }
 

@@ -22,6 +22,8 @@ pub enum Error {
         bootstrap: String,
         /// The error from the last address.
         last_error: String,
+        /// Whether the last address accepted the connection and then closed it.
+        was_closed: bool,
     },
     /// A broker is unreachable at its advertised address.
     #[error("{0}")]

@@ -10,6 +10,7 @@ mod report;
 mod round_trip;
 
 use crate::cmd::produce::ProducerArgs;
+use crate::invalid_value::InvalidValue;
 use clap::Subcommand;
 use cli_common::examples;
 use cli_common::options::ConnectionArgs;
@@ -73,12 +74,12 @@ pub(crate) enum BenchCommand {
     },
 }
 
-fn parse_record_size(text: &str) -> Result<usize, String> {
+fn parse_record_size(text: &str) -> Result<usize, InvalidValue> {
     let size = cli_common::units::parse_size(text)?;
     if size <= MAX_RECORD_BYTES {
         Ok(size)
     } else {
-        Err("a record can be at most 256MiB".to_owned())
+        Err(InvalidValue::RecordTooLarge)
     }
 }
 

@@ -9,6 +9,7 @@ mod inspect;
 mod reassignment;
 mod restore;
 
+use crate::invalid_value::InvalidValue;
 use clap::Subcommand;
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat, parse_feature_level};
@@ -197,9 +198,8 @@ pub(crate) enum ClusterCommand {
 }
 
 /// Parses a Kafka release number or a `metadata.version` name.
-fn parse_release(text: &str) -> Result<MetadataVersion, String> {
-    MetadataVersion::from_name(text)
-        .ok_or_else(|| "expected a Kafka release from 3.3 to 4.4".to_owned())
+fn parse_release(text: &str) -> Result<MetadataVersion, InvalidValue> {
+    MetadataVersion::from_name(text).ok_or(InvalidValue::Release)
 }
 
 impl ClusterCommand {

@@ -1,6 +1,7 @@
 //! `thalweg config`.
 
 use crate::cmd::unimplemented_configs;
+use crate::invalid_value::InvalidValue;
 use clap::{Args, Subcommand};
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
@@ -74,13 +75,15 @@ pub(crate) struct ConfigResourceArgs {
 #[derive(Clone, Copy)]
 struct BrokerIdOrDefault(Option<i32>);
 
-fn parse_broker_arg(text: &str) -> Result<BrokerIdOrDefault, String> {
+fn parse_broker_arg(text: &str) -> Result<BrokerIdOrDefault, InvalidValue> {
     match text {
         "default" => Ok(BrokerIdOrDefault(None)),
         id => id
             .parse()
             .map(|id| BrokerIdOrDefault(Some(id)))
-            .map_err(|_| format!("expected a broker ID or `default`, got `{text}`")),
+            .map_err(|_| InvalidValue::Broker {
+                text: text.to_owned(),
+            }),
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod archive;
 
+use crate::invalid_value::InvalidValue;
 use crate::redaction::{
     client_config_value, hidden_values, node_config_value, redact_text, redact_urls,
 };
@@ -76,12 +77,15 @@ pub(crate) struct BundleArgs {
     pub(crate) connection: ConnectionArgs,
 }
 
-fn parse_max_size(text: &str) -> Result<usize, String> {
+fn parse_max_size(text: &str) -> Result<usize, InvalidValue> {
     let size = parse_size(text)?;
     if MAX_SIZE_RANGE.contains(&size) {
         Ok(size)
     } else {
-        Err("expected a size from 1KiB to 1GiB".to_owned())
+        Err(InvalidValue::SizeOutOfRange {
+            min: "1KiB",
+            max: "1GiB",
+        })
     }
 }
 

@@ -8,6 +8,7 @@ mod rebalance_history;
 mod reset;
 
 use crate::broker_queries::BrokerQueries;
+use crate::invalid_value::InvalidValue;
 use crate::names;
 use clap::Subcommand;
 use cli_common::confirm::ConfirmArgs;
@@ -113,22 +114,25 @@ const GROUP_STATES: [&str; 8] = [
 ];
 const GROUP_TYPES: [&str; 4] = ["classic", "consumer", "share", "streams"];
 
-/// Returns the name in `known` that matches `text`, ignoring case.
-pub(crate) fn parse_one_of(known: &[&str], text: &str) -> Result<String, String> {
-    match known
+/// Returns the name in `choices` that matches `text`, ignoring case.
+pub(crate) fn parse_one_of(
+    choices: &'static [&'static str],
+    text: &str,
+) -> Result<String, InvalidValue> {
+    match choices
         .iter()
         .find(|name| name.eq_ignore_ascii_case(text.trim()))
     {
         Some(name) => Ok((*name).to_owned()),
-        None => Err(format!("expected one of {}", known.join(", "))),
+        None => Err(InvalidValue::Choice { choices }),
     }
 }
 
-fn parse_group_state(text: &str) -> Result<String, String> {
+fn parse_group_state(text: &str) -> Result<String, InvalidValue> {
     parse_one_of(&GROUP_STATES, text)
 }
 
-fn group_type(text: &str) -> Result<String, String> {
+fn group_type(text: &str) -> Result<String, InvalidValue> {
     parse_one_of(&GROUP_TYPES, text)
 }
 
@@ -342,7 +346,9 @@ mod tests {
             (parse_group_state("stable"), group_type("Consumer")),
             (Ok("Stable".to_owned()), Ok("consumer".to_owned()))
         );
-        assert!(parse_group_state("stabel").is_err_and(|reason| reason.contains("Stable")));
-        assert!(group_type("clasic").is_err_and(|reason| reason.contains("classic")));
+        assert!(
+            parse_group_state("stabel").is_err_and(|reason| reason.to_string().contains("Stable"))
+        );
+        assert!(group_type("clasic").is_err_and(|reason| reason.to_string().contains("classic")));
     }
 }

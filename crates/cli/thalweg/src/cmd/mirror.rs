@@ -7,6 +7,7 @@ mod report;
 mod selection;
 mod verify;
 
+use crate::invalid_value::InvalidValue;
 use clap::{Args, Subcommand};
 use cli_common::confirm::ConfirmArgs;
 use cli_common::examples;
@@ -247,11 +248,11 @@ pub(crate) struct SettingArgs {
     set: Vec<(String, String)>,
 }
 
-fn parse_throttle(text: &str) -> Result<i64, String> {
+fn parse_throttle(text: &str) -> Result<i64, InvalidValue> {
     if text == "none" {
         Ok(-1)
     } else {
-        parse_size(text.strip_suffix("/s").unwrap_or(text))
+        Ok(parse_size(text.strip_suffix("/s").unwrap_or(text))?)
     }
 }
 

@@ -7,6 +7,7 @@ mod json;
 mod producer_options;
 
 use crate::cmd::schema::records::{EncodeArgs, Field, FieldInput, RecordEncoder};
+use crate::invalid_value::InvalidValue;
 use clap::{Args, ValueEnum};
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
@@ -98,29 +99,28 @@ enum TargetPartition {
     FromInput,
 }
 
-fn parse_target_partition(text: &str) -> Result<TargetPartition, String> {
+fn parse_target_partition(text: &str) -> Result<TargetPartition, InvalidValue> {
     match text {
         "same" => Ok(TargetPartition::FromInput),
         number => number
             .parse()
             .map(TargetPartition::Fixed)
-            .map_err(|_| "expected a partition number or `same`".to_owned()),
+            .map_err(|_| InvalidValue::TargetPartition),
     }
 }
 
 /// Parses a header as kcat (`NAME=VALUE`) or rpk (`NAME:VALUE`) writes it. Rejects text that they split differently,
 /// unless `=` comes first.
-fn parse_header(text: &str) -> Result<(String, String), String> {
+fn parse_header(text: &str) -> Result<(String, String), InvalidValue> {
     let Some((name, value)) = text.split_once('=').or_else(|| text.split_once(':')) else {
-        return Err("expected NAME=VALUE".to_owned());
+        return Err(InvalidValue::Header);
     };
     if name.contains(':') {
-        let reason = "the header name is ambiguous: write NAME=VALUE, or use --input json for a name with `:`";
-        return Err(reason.to_owned());
+        return Err(InvalidValue::AmbiguousHeader);
     }
 
     match name.trim() {
-        "" => Err("expected NAME=VALUE".to_owned()),
+        "" => Err(InvalidValue::Header),
         name => Ok((name.to_owned(), value.to_owned())),
     }
 }
@@ -403,7 +403,9 @@ impl LineSender<'_> {
         }
 
         let encoded = self.encoder.encode_text(field, text);
-        encoded.map(Some).map_err(SendError::InvalidLine)
+        encoded
+            .map(Some)
+            .map_err(|error| SendError::InvalidLine(error.to_string()))
     }
 
     /// Sends the record that each line describes, skipping blank lines. Returns the number of records sent.
@@ -471,7 +473,7 @@ impl LineSender<'_> {
             .encoder
             .encode_input(field, input, &mut schema_header)
             .await
-            .map_err(SendError::InvalidLine)?;
+            .map_err(|error| SendError::InvalidLine(error.to_string()))?;
 
         if schema_header != original {
             headers.retain(|header| header.key != name);

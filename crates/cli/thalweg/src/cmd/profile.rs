@@ -12,6 +12,7 @@ use network::ClientSecurity;
 use schema_registry::RegistryClient;
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
+use types::ConfigError;
 
 const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
 const SCHEMA_REGISTRY_URL: &str = "schema.registry.url";
@@ -189,27 +190,40 @@ fn with_absolute_paths(given: &Properties) -> Result<Properties, Failure> {
     Ok(settings)
 }
 
-fn validate(settings: &Properties) -> Result<(), String> {
-    let settings = network::resolve_placeholders(settings).map_err(|error| error.to_string())?;
+fn validate(settings: &Properties) -> Result<(), InvalidProfile> {
+    let settings = network::resolve_placeholders(settings)?;
 
     let addresses = settings
         .get(BOOTSTRAP_SERVERS)
-        .ok_or("it has no bootstrap servers; add -b HOST:PORT")?;
+        .ok_or(InvalidProfile::NoBootstrapServers)?;
     for address in addresses.split(',').map(str::trim) {
         let has_port = address
             .rsplit_once(':')
             .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
         if !has_port {
-            return Err(format!("`{}` is not HOST:PORT", address.escape_debug()));
+            return Err(InvalidProfile::Address(address.to_owned()));
         }
     }
 
     let config = |name: &str| settings.get(name).map(str::to_owned);
     if let Some(url) = settings.get(SCHEMA_REGISTRY_URL) {
-        RegistryClient::new(url, &config)?;
+        RegistryClient::new(url, &config).map_err(ConfigError::from)?;
     }
-    ClientSecurity::read(&config).map_err(|error| error.to_string())?;
+    ClientSecurity::read(&config)?;
     Ok(())
+}
+
+/// The reason why no command could connect with a profile's settings.
+#[derive(Debug, thiserror::Error)]
+enum InvalidProfile {
+    #[error(transparent)]
+    Placeholder(#[from] config::ProviderError),
+    #[error("it has no bootstrap servers; add -b HOST:PORT")]
+    NoBootstrapServers,
+    #[error("`{}` is not HOST:PORT", .0.escape_debug())]
+    Address(String),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
 }
 
 fn list(profiles: &Profiles, format: OutputFormat) -> Result<(), Failure> {

@@ -1,5 +1,6 @@
 //! `thalweg quota`.
 
+use crate::invalid_value::InvalidValue;
 use clap::{Args, Subcommand};
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
@@ -78,12 +79,11 @@ impl QuotaEntityArgs {
     }
 }
 
-fn parse_name_number(text: &str) -> Result<(String, f64), String> {
+fn parse_name_number(text: &str) -> Result<(String, f64), InvalidValue> {
     let (name, value) = parse_config(text)?;
-    let value = value
-        .trim()
-        .parse()
-        .map_err(|_| format!("the value in `{text}` is not a number"))?;
+    let value = value.trim().parse().map_err(|_| InvalidValue::Quota {
+        text: text.to_owned(),
+    })?;
     Ok((name, value))
 }
 

@@ -8,6 +8,7 @@ mod diff;
 mod files;
 pub(crate) mod records;
 
+use crate::invalid_value::InvalidValue;
 pub(crate) use backend::write_registry_change;
 use backend::{Backend, to_failure};
 use clap::Subcommand;
@@ -144,8 +145,8 @@ impl SchemaCommand {
     }
 }
 
-fn parse_version_selector(text: &str) -> Result<VersionSelector, String> {
-    VersionSelector::parse(text).map_err(|error| error.message)
+fn parse_version_selector(text: &str) -> Result<VersionSelector, InvalidValue> {
+    VersionSelector::parse(text).map_err(InvalidValue::SchemaVersion)
 }
 
 pub(crate) async fn run(command: SchemaCommand) -> Result<(), Failure> {

@@ -1,6 +1,7 @@
 //! `thalweg token`: manages delegation tokens. The commands identify a token by its ID instead of its secret, because a
 //! secret on the command line would be visible to every user of the machine.
 
+use crate::invalid_value::InvalidValue;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
@@ -61,9 +62,9 @@ pub(crate) enum TokenCommand {
     },
 }
 
-fn parse_duration_arg(text: &str) -> Result<i64, String> {
+fn parse_duration_arg(text: &str) -> Result<i64, InvalidValue> {
     let millis = parse_duration_millis(text).filter(|millis| *millis > 0);
-    millis.ok_or_else(|| "expected a duration such as 12h".to_owned())
+    millis.ok_or(InvalidValue::Duration { examples: "12h" })
 }
 
 impl TokenCommand {

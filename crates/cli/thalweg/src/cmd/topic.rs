@@ -11,6 +11,7 @@ mod verify;
 
 use crate::broker_queries::BrokerQueries;
 use crate::cmd::unimplemented_configs;
+use crate::invalid_value::InvalidValue;
 use crate::names;
 use crate::position::{OffsetPosition, parse_position};
 use clap::Subcommand;
@@ -201,13 +202,13 @@ pub(crate) enum TopicCommand {
 pub(crate) struct ReplicaAssignmentArg(BTreeMap<i32, Vec<i32>>);
 
 /// Parses `1:2,2:3`: commas separate the partitions, and colons separate the replicas of a partition.
-fn parse_assignment(text: &str) -> Result<ReplicaAssignmentArg, String> {
+fn parse_assignment(text: &str) -> Result<ReplicaAssignmentArg, InvalidValue> {
     let mut assignment = BTreeMap::new();
     for (partition, replicas) in (0..).zip(text.split(',')) {
         let broker_ids: Result<Vec<i32>, _> =
             replicas.split(':').map(|id| id.trim().parse()).collect();
         let Ok(broker_ids) = broker_ids else {
-            return Err("expected broker IDs such as 1:2,2:3".to_owned());
+            return Err(InvalidValue::ReplicaAssignment);
         };
         assignment.insert(partition, broker_ids);
     }

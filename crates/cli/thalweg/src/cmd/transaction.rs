@@ -1,6 +1,7 @@
 //! `thalweg transaction`.
 
 use crate::cmd::group::parse_one_of;
+use crate::invalid_value::InvalidValue;
 use clap::Subcommand;
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
@@ -81,12 +82,12 @@ const TRANSACTION_STATES: [&str; 8] = [
     "PrepareEpochFence",
 ];
 
-fn parse_transaction_state(text: &str) -> Result<String, String> {
+fn parse_transaction_state(text: &str) -> Result<String, InvalidValue> {
     parse_one_of(&TRANSACTION_STATES, text)
 }
 
-fn parse_duration_arg(text: &str) -> Result<i64, String> {
-    parse_duration_millis(text).ok_or_else(|| "expected a duration such as 20m".to_owned())
+fn parse_duration_arg(text: &str) -> Result<i64, InvalidValue> {
+    parse_duration_millis(text).ok_or(InvalidValue::Duration { examples: "20m" })
 }
 
 impl TransactionCommand {

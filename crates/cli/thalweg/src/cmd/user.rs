@@ -6,6 +6,7 @@
 mod password;
 
 use crate::cmd::security::client_files::{ClientSettings, PASSWORD_FILE};
+use crate::invalid_value::InvalidValue;
 use auth::{Mechanism, ScramHash};
 use authorizer::AclFilter;
 use clap::{Args, Subcommand};
@@ -66,18 +67,18 @@ pub(crate) struct CredentialArgs {
     connection: ConnectionArgs,
 }
 
-fn parse_name(text: &str) -> Result<String, String> {
+fn parse_name(text: &str) -> Result<String, InvalidValue> {
     match text.strip_prefix("User:").unwrap_or(text) {
-        "" => Err("the name is empty".to_owned()),
+        "" => Err(InvalidValue::EmptyUserName),
         name => Ok(name.to_owned()),
     }
 }
 
-fn parse_mechanism(text: &str) -> Result<ScramHash, String> {
+fn parse_mechanism(text: &str) -> Result<ScramHash, InvalidValue> {
     ALL_HASHES
         .into_iter()
         .find(|hash| mechanism_name(*hash).eq_ignore_ascii_case(text))
-        .ok_or_else(|| "expected SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())
+        .ok_or(InvalidValue::ScramMechanism)
 }
 
 fn mechanism_name(hash: ScramHash) -> &'static str {

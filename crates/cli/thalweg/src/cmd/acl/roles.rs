@@ -1,6 +1,7 @@
 //! Operations and roles. A role is only a shorthand for a set of operations per resource type. The cluster stores plain
 //! ACLs, so all tools see the same permissions.
 
+use crate::invalid_value::InvalidValue;
 use admin_tools::{ACL_ROLES, AclRole};
 use authorizer::{Operation, ResourceType};
 use cli_common::options::OutputFormat;
@@ -17,9 +18,9 @@ pub(crate) enum PermissionArg {
 }
 
 impl FromStr for PermissionArg {
-    type Err = String;
+    type Err = InvalidValue;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, InvalidValue> {
         let name = text.replace('-', "_");
 
         let operation = Operation::ALL
@@ -36,7 +37,7 @@ impl FromStr for PermissionArg {
             return Ok(PermissionArg::Role(role.name));
         }
 
-        Err("expected an operation, such as read, write or describe, or a role from `thalweg acl roles`".to_owned())
+        Err(InvalidValue::Permission)
     }
 }
 

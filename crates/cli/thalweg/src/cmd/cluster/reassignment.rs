@@ -1,6 +1,7 @@
 //! Commands for replica reassignment and leader election. A reassignment command prints its plan, and executes the plan
 //! only if `--execute` is given.
 
+use crate::invalid_value::InvalidValue;
 use crate::names;
 use admin_tools::plan::{
     ClusterLoad, DISK_CEILING_PERCENT, ExecutionOptions, PlannedReassignment, Reason,
@@ -33,9 +34,9 @@ pub(crate) struct ExecutionArgs {
     batch_size: NonZeroUsize,
 }
 
-fn parse_throttle(text: &str) -> Result<i64, String> {
+fn parse_throttle(text: &str) -> Result<i64, InvalidValue> {
     match parse_size(text.strip_suffix("/s").unwrap_or(text))? {
-        0 => Err("the throttle must be at least 1 byte per second".to_owned()),
+        0 => Err(InvalidValue::ZeroThrottle),
         rate => Ok(rate),
     }
 }

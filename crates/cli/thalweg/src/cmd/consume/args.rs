@@ -3,6 +3,7 @@
 use crate::cmd::consume::print::Layout;
 use crate::cmd::consume::until::{Until, parse_until};
 use crate::cmd::schema::records::DecodeArgs;
+use crate::invalid_value::InvalidValue;
 use crate::position::{OffsetPosition, parse_position};
 use clap::{Args, ValueEnum};
 use cli_common::examples;
@@ -90,17 +91,17 @@ pub(super) enum IsolationArg {
     ReadCommitted,
 }
 
-pub(super) fn parse_filter(text: &str) -> Result<Arc<RecordFilter>, String> {
+pub(super) fn parse_filter(text: &str) -> Result<Arc<RecordFilter>, InvalidValue> {
     RecordFilter::parse(text)
         .map(Arc::new)
-        .map_err(|error| error.to_string())
+        .map_err(InvalidValue::Filter)
 }
 
 /// Parses a record count. Zero is rejected, because it means no limit in rpk.
-pub(super) fn parse_count(text: &str) -> Result<u64, String> {
+pub(super) fn parse_count(text: &str) -> Result<u64, InvalidValue> {
     match text.parse() {
         Ok(count @ 1..) => Ok(count),
-        _ => Err("expected a number of at least 1; omit the option to read all records".to_owned()),
+        _ => Err(InvalidValue::RecordCount),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Where `consume` stops in each partition.
 
-use crate::position::{OffsetPosition, POSITION_FORMATS, parse_position};
+use crate::invalid_value::InvalidValue;
+use crate::position::{OffsetPosition, parse_position};
 use cli_common::time::{now_ms, parse_duration_millis};
 use client::Start;
 
@@ -11,15 +12,13 @@ pub(super) enum Until {
     MillisFromNow(i64),
 }
 
-pub(super) fn parse_until(text: &str) -> Result<Until, String> {
+pub(super) fn parse_until(text: &str) -> Result<Until, InvalidValue> {
     let Some(duration) = text.strip_prefix('+') else {
-        return parse_position(text).map(Until::Position);
+        return Ok(Until::Position(parse_position(text)?));
     };
     parse_duration_millis(duration)
         .map(Until::MillisFromNow)
-        .ok_or_else(|| {
-            format!("expected a duration from now such as +30s, or one of: {POSITION_FORMATS}")
-        })
+        .ok_or(InvalidValue::StopPosition)
 }
 
 /// The first position that is not printed.

@@ -95,22 +95,32 @@ pub(super) async fn move_leader(
     Ok(target)
 }
 
-fn choose_leader(state: &PartitionMetadata, target: Option<i32>) -> Result<i32, String> {
+/// The reason why the leadership of a partition cannot move.
+#[derive(Debug, thiserror::Error)]
+enum NoNewLeader {
+    #[error("node {id} is not among its in-sync replicas {isr:?}")]
+    NotInSync { id: i32, isr: Vec<i32> },
+    #[error(
+        "it has no other in-sync replica; use three nodes and a replication factor of at least 2"
+    )]
+    NoOtherReplica,
+}
+
+/// Returns `target` if it is in sync. Without a target, returns the first in-sync replica that is not the leader.
+fn choose_leader(state: &PartitionMetadata, target: Option<i32>) -> Result<i32, NoNewLeader> {
     if let Some(id) = target {
         if !state.isr.contains(&id) {
-            return Err(format!(
-                "node {id} is not among its in-sync replicas {:?}",
-                state.isr
-            ));
+            return Err(NoNewLeader::NotInSync {
+                id,
+                isr: state.isr.clone(),
+            });
         }
         return Ok(id);
     }
 
     let is_candidate = |id: &i32| *id != state.leader && state.isr.contains(id);
     let candidate = state.replicas.iter().copied().find(is_candidate);
-    candidate.ok_or_else(|| {
-            "it has no other in-sync replica; use three nodes and a replication factor of at least 2".to_owned()
-})
+    candidate.ok_or(NoNewLeader::NoOtherReplica)
 }
 
 async fn describe_partition(

@@ -1,6 +1,7 @@
 //! `thalweg group lag`: shows the lag history and trend that the group coordinator keeps.
 
 use crate::cmd::group::messages::explain_group_error;
+use crate::invalid_value::InvalidValue;
 use clap::Args;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
@@ -30,10 +31,12 @@ pub(crate) struct LagArgs {
     pub(super) connection: ConnectionArgs,
 }
 
-fn parse_since(text: &str) -> Result<i64, String> {
+fn parse_since(text: &str) -> Result<i64, InvalidValue> {
     parse_duration_millis(text)
         .filter(|millis| *millis > 0)
-        .ok_or_else(|| "expected a duration such as 90m, 24h or 7d".to_owned())
+        .ok_or(InvalidValue::Duration {
+            examples: "90m, 24h or 7d",
+        })
 }
 
 /// Parses the coordinator's lag report in a group description. Returns `None` if the coordinator does not track lag, as

@@ -3,6 +3,7 @@
 use super::lag;
 use crate::cmd::group::messages::explain_group_error;
 use crate::cmd::topic::select_partitions;
+use crate::invalid_value::InvalidValue;
 use crate::names;
 use crate::position::{OffsetPosition, parse_position};
 use admin_tools::offset_reset::{self, GroupKind, OffsetResetTarget, PartitionOffsets};
@@ -104,8 +105,10 @@ pub(super) async fn is_share(admin: &Admin, group: &str) -> Result<bool, Failure
 }
 
 /// Parses `TOPIC` or `TOPIC:P,P..`.
-pub(super) fn parse_topic_selection(text: &str) -> Result<TopicSelection, String> {
-    let invalid = || format!("expected TOPIC or TOPIC:P,P.., got `{text}`");
+pub(super) fn parse_topic_selection(text: &str) -> Result<TopicSelection, InvalidValue> {
+    let invalid = || InvalidValue::TopicSelection {
+        text: text.to_owned(),
+    };
 
     let (name, partitions) = match text.split_once(':') {
         Some((name, list)) => (name, parse_partition_list(list).ok_or_else(invalid)?),
@@ -132,14 +135,14 @@ fn parse_partition_list(list: &str) -> Option<Vec<i32>> {
     Some(partitions)
 }
 
-fn parse_time_arg(text: &str) -> Result<i64, String> {
-    parse_millis(text)
-        .ok_or_else(|| "expected a time such as 2026-11-24T10:00Z or @1795514400000".to_owned())
+fn parse_time_arg(text: &str) -> Result<i64, InvalidValue> {
+    parse_millis(text).ok_or(InvalidValue::Time)
 }
 
-fn parse_duration_arg(text: &str) -> Result<i64, String> {
-    parse_duration_millis(text)
-        .ok_or_else(|| "expected a duration such as 90s, 15m, 2h, 7d or P1DT2H".to_owned())
+fn parse_duration_arg(text: &str) -> Result<i64, InvalidValue> {
+    parse_duration_millis(text).ok_or(InvalidValue::Duration {
+        examples: "90s, 15m, 2h, 7d or P1DT2H",
+    })
 }
 
 /// A partition whose offset is being reset.

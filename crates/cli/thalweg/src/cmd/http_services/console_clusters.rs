@@ -3,6 +3,7 @@
 use super::console_settings::{ConsoleOptions, read_console_settings};
 use super::console_sql::ConsoleSqlExecutor;
 use super::console_sql_server::SQL_SERVER_SETTING;
+use crate::invalid_value::InvalidValue;
 use cli_common::options::HttpOptions;
 use cli_common::output::Failure;
 use cli_common::profiles::Profiles;
@@ -22,13 +23,11 @@ pub(super) struct ClusterOption {
 }
 
 impl ClusterOption {
-    pub(super) fn parse(text: &str) -> Result<ClusterOption, String> {
+    pub(super) fn parse(text: &str) -> Result<ClusterOption, InvalidValue> {
         let (name, source) = text.split_once('=').unwrap_or((text, text));
         let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         if !name.starts_with(char::is_alphanumeric) || !name.chars().all(is_legal) {
-            return Err(
-                "a cluster's name has letters, digits, `.`, `_` and `-`, and starts with a letter or digit".into()
-            );
+            return Err(InvalidValue::ClusterName);
         }
 
         Ok(ClusterOption {

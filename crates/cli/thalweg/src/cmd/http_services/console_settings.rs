@@ -1,5 +1,6 @@
 //! The console's settings: `thalweg.console.*` in `server.properties`, and the flags that set them.
 
+use crate::invalid_value::InvalidValue;
 use auth::{Mechanism, Secret};
 use clap::Args;
 use cli_common::output::Failure;
@@ -49,14 +50,14 @@ pub(crate) struct ConsoleOptions {
     console_connect_ca: Option<String>,
 }
 
-fn parse_mask_rule(text: &str) -> Result<String, String> {
+fn parse_mask_rule(text: &str) -> Result<String, InvalidValue> {
     if text.contains(',') {
-        return Err(
-            "a --console-hide value cannot contain a comma; repeat the option instead".to_owned(),
-        );
+        return Err(InvalidValue::CommaInMaskRule);
     }
 
-    MaskingRules::default().add(text)?;
+    MaskingRules::default()
+        .add(text)
+        .map_err(InvalidValue::MaskRule)?;
     Ok(text.to_owned())
 }
 

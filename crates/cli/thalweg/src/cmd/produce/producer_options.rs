@@ -1,5 +1,6 @@
 //! Producer options shared by all commands that send records.
 
+use crate::invalid_value::InvalidValue;
 use clap::{Args, ValueEnum};
 use cli_common::output::Failure;
 use cli_common::units::{parse_millis, parse_size};
@@ -45,15 +46,19 @@ enum AcksArg {
     All,
 }
 
-fn parse_codec(name: &str) -> Result<Codec, String> {
-    Codec::from_name(name)
-        .ok_or_else(|| format!("`{name}` is not one of none, gzip, snappy, lz4, zstd"))
+fn parse_codec(name: &str) -> Result<Codec, InvalidValue> {
+    Codec::from_name(name).ok_or_else(|| InvalidValue::Codec {
+        name: name.to_owned(),
+    })
 }
 
-fn parse_request_size(text: &str) -> Result<usize, String> {
+fn parse_request_size(text: &str) -> Result<usize, InvalidValue> {
     match parse_size(text)? {
         size @ 1..=REQUEST_BYTES_MAX => Ok(size),
-        _ => Err("expected a size from 1 byte to 256MiB".to_owned()),
+        _ => Err(InvalidValue::SizeOutOfRange {
+            min: "1 byte",
+            max: "256MiB",
+        }),
     }
 }
 

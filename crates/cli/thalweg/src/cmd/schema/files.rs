@@ -1,6 +1,7 @@
 //! Schema files: a single schema to register, or a registry export with one schema per line.
 
 use crate::cmd::schema::backend::to_failure;
+use crate::invalid_value::InvalidValue;
 use clap::Args;
 use cli_common::output::{Failure, print_json_line};
 use schema_formats::SchemaType;
@@ -30,15 +31,12 @@ pub(crate) struct SchemaFileArgs {
     pub(super) normalize: bool,
 }
 
-fn parse_schema_type(text: &str) -> Result<SchemaType, String> {
-    SchemaType::from_name(&text.to_ascii_uppercase())
-        .ok_or_else(|| "expected avro, json or protobuf".to_owned())
+fn parse_schema_type(text: &str) -> Result<SchemaType, InvalidValue> {
+    SchemaType::from_name(&text.to_ascii_uppercase()).ok_or(InvalidValue::SchemaType)
 }
 
-fn parse_reference(text: &str) -> Result<Reference, String> {
-    let (name, subject) = text
-        .split_once('=')
-        .ok_or("expected NAME=SUBJECT[:VERSION]")?;
+fn parse_reference(text: &str) -> Result<Reference, InvalidValue> {
+    let (name, subject) = text.split_once('=').ok_or(InvalidValue::SchemaReference)?;
 
     let (subject, version) = if let Some((subject, version)) = subject.rsplit_once(':')
         && let Ok(version) = version.parse()

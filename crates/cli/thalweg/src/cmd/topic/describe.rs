@@ -1,6 +1,7 @@
 //! `thalweg topic describe`.
 
 use crate::cmd::topic::selection::{NO_TOPICS_HINT, resolve_topics};
+use crate::invalid_value::InvalidValue;
 use clap::Args;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes, format_thousands};
@@ -42,10 +43,10 @@ pub(crate) struct StoragePrices {
     disk_price: Option<f64>,
 }
 
-fn parse_price(text: &str) -> Result<f64, String> {
+fn parse_price(text: &str) -> Result<f64, InvalidValue> {
     match text.parse::<f64>() {
         Ok(price) if price.is_finite() && price >= 0.0 => Ok(price),
-        _ => Err("expected a price such as 0.023".to_owned()),
+        _ => Err(InvalidValue::Price),
     }
 }
 

@@ -1,7 +1,8 @@
 //! `thalweg topic offsets`: the equivalent of `kafka-get-offsets`.
 
 use crate::cmd::topic::selection::{resolve_topics, select_partitions};
-use crate::position::{OffsetPosition, POSITION_FORMATS, parse_position};
+use crate::invalid_value::InvalidValue;
+use crate::position::{OffsetPosition, parse_position};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use client::{Admin, Client, Isolation, Start};
@@ -20,7 +21,7 @@ pub(crate) enum OffsetSpec {
 
 /// Parses the value of `--at`: a position in the partition, or one of the special timestamps that `kafka-get-offsets`
 /// accepts, such as -1 for the latest offset.
-pub(super) fn parse_offset_spec(text: &str) -> Result<OffsetSpec, String> {
+pub(super) fn parse_offset_spec(text: &str) -> Result<OffsetSpec, InvalidValue> {
     match text {
         "newest-time" | "max-timestamp" | "-3" => Ok(OffsetSpec::MaxTimestamp),
         "-1" => Ok(OffsetSpec::Position(OffsetPosition::At(Start::Latest))),
@@ -30,9 +31,7 @@ pub(super) fn parse_offset_spec(text: &str) -> Result<OffsetSpec, String> {
             OffsetPosition::At(Start::Offset(millis)) => Ok(OffsetSpec::Position(
                 OffsetPosition::At(Start::Timestamp(millis)),
             )),
-            OffsetPosition::BeforeEnd(_) => {
-                Err(format!("expected one of: newest-time, {POSITION_FORMATS}"))
-            }
+            OffsetPosition::BeforeEnd(_) => Err(InvalidValue::OffsetSpec),
             position => Ok(OffsetSpec::Position(position)),
         },
     }

@@ -3,11 +3,23 @@
 use clap::Args;
 use cli_common::output::Failure;
 use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex};
+use std::fmt::Display;
 use std::io::{self, IsTerminal, Read};
 use std::path::PathBuf;
 
 const PASSWORD_BYTES_MAX: usize = 1024;
 const CTRL_C: u8 = 3;
+
+/// The reason why text cannot be a password.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum InvalidPassword {
+    #[error("it is empty; provide one, or use --generate")]
+    Empty,
+    #[error("it is longer than {PASSWORD_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("it has several lines or a control character")]
+    ControlCharacter,
+}
 
 #[derive(Args)]
 pub(super) struct PasswordArgs {
@@ -37,13 +49,11 @@ impl PasswordArgs {
             _ => ("standard input".to_owned(), read_limited(io::stdin())),
         };
 
-        let password = match text {
-            Ok(text) => single_line(&text),
-            Err(error) => Err(error.to_string()),
-        };
-        password.map_err(|reason| {
+        let cannot_read = |reason: &dyn Display| {
             Failure::msg(format!("cannot read a password from {source}: {reason}"))
-        })
+        };
+        let text = text.map_err(|error| cannot_read(&error))?;
+        single_line(&text).map_err(|error| cannot_read(&error))
     }
 }
 
@@ -52,15 +62,11 @@ fn read_limited(source: impl Read) -> io::Result<String> {
     io::read_to_string(source.take(2 * PASSWORD_BYTES_MAX as u64))
 }
 
-fn single_line(text: &str) -> Result<String, String> {
+fn single_line(text: &str) -> Result<String, InvalidPassword> {
     match text.trim_end_matches(['\r', '\n']) {
-        "" => Err("it is empty; provide one, or use --generate".to_owned()),
-        line if line.len() > PASSWORD_BYTES_MAX => {
-            Err(format!("it is longer than {PASSWORD_BYTES_MAX} bytes"))
-        }
-        line if line.contains(char::is_control) => {
-            Err("it has several lines or a control character".to_owned())
-        }
+        "" => Err(InvalidPassword::Empty),
+        line if line.len() > PASSWORD_BYTES_MAX => Err(InvalidPassword::TooLong),
+        line if line.contains(char::is_control) => Err(InvalidPassword::ControlCharacter),
         line => Ok(line.to_owned()),
     }
 }

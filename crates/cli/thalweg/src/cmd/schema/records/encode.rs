@@ -20,6 +20,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::ErrorCode;
 
+const RAW_COPY_HINT: &str =
+    "to copy records without their schemas, use `thalweg consume --raw --output json`";
+const MISMATCH_HINT: &str = ". Send JSON that matches it, or pass --raw to bypass the schema";
+
 /// Options for encoding keys and values with a schema.
 #[derive(Args, Clone, Default)]
 pub(crate) struct EncodeArgs {
@@ -54,6 +58,50 @@ pub(crate) enum FieldInput<'a> {
         stored: Option<Vec<u8>>,
     },
 }
+
+/// The reason why a key or value cannot be encoded. Each `field` is `key` or `value`.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EncodeError {
+    #[error(
+        "the {field} does not match the {kind} schema {id} of subject {subject}: {reason}{hint}"
+    )]
+    Mismatch {
+        field: &'static str,
+        kind: &'static str,
+        id: i32,
+        subject: String,
+        reason: ValidationError,
+        hint: &'static str,
+    },
+    #[error(transparent)]
+    Edited(EditedField),
+    #[error("cannot encode the {field}: {reason}")]
+    Restore {
+        field: &'static str,
+        reason: RestoreError,
+    },
+}
+
+/// The reason why JSON that `consume` has decoded cannot be turned back into bytes.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RestoreError {
+    #[error("it was decoded, and --raw is given; {RAW_COPY_HINT}")]
+    NoRegistry,
+    #[error("{0}; {RAW_COPY_HINT}")]
+    Lookup(Box<LookupError>),
+    #[error("schema {id}: {reason}")]
+    Mismatch {
+        id: SchemaId,
+        reason: ValidationError,
+    },
+    #[error(transparent)]
+    Edited(EditedField),
+}
+
+/// The name of a field whose JSON no longer matches its stored bytes.
+#[derive(Debug, thiserror::Error)]
+#[error("`{0}` differs from the bytes in `{0}_hex`; if you edited it, remove `{0}_hex`")]
+pub(crate) struct EditedField(&'static str);
 
 /// Encodes JSON in the schema registry wire format.
 #[derive(Default)]
@@ -224,7 +272,7 @@ impl RecordEncoder {
         &self,
         field: Field,
         text: &'t [u8],
-    ) -> Result<Cow<'t, [u8]>, String> {
+    ) -> Result<Cow<'t, [u8]>, EncodeError> {
         let Some(schema) = &self.schemas[field as usize] else {
             return Ok(Cow::Borrowed(text));
         };
@@ -237,7 +285,7 @@ impl RecordEncoder {
         };
         encoded
             .map(Cow::Owned)
-            .map_err(|reason| schema.mismatch_error(field, &reason))
+            .map_err(|reason| schema.mismatch_error(field, reason))
     }
 
     /// Encodes a key or value of JSON input. `header` is the record's schema header for the field. It is set to `None`
@@ -247,59 +295,68 @@ impl RecordEncoder {
         field: Field,
         input: FieldInput<'_>,
         header: &mut Option<&[u8]>,
-    ) -> Result<Option<Vec<u8>>, String> {
+    ) -> Result<Option<Vec<u8>>, EncodeError> {
         let topic_schema = self.schemas[field as usize].as_ref();
         let is_requested = topic_schema.is_some_and(|schema| schema.is_requested);
 
-        let (text, stored) = match input {
+        let encoded = match input {
             FieldInput::Null => return Ok(None),
-            FieldInput::Bytes(bytes) => return Ok(Some(bytes)),
-            // Keep the schema that the record was decoded with, unless an option has requested another one.
+            FieldInput::Bytes(bytes) => bytes,
+            FieldInput::Json(json) => self.encode_for_topic(field, json, None, header)?,
+            FieldInput::Decoded {
+                json,
+                id: None,
+                stored,
+            } => {
+                if let Some(stored) = &stored
+                    && !is_same_json(json, stored)
+                {
+                    return Err(EncodeError::Edited(EditedField(field.name())));
+                }
+                self.encode_for_topic(field, json, stored, header)?
+            }
+            // The requested schema replaces the record's own, so the stored bytes no longer apply.
+            FieldInput::Decoded {
+                json, id: Some(_), ..
+            } if is_requested => self.encode_for_topic(field, json, None, header)?,
             FieldInput::Decoded {
                 json,
                 id: Some(id),
                 stored,
-            } if !is_requested => {
-                let encoded = self.restore(field, json, id, stored, *header).await;
+            } => {
+                let restored = self.restore(field, json, id, stored, *header).await;
                 if let SchemaId::Prefix(_) = id {
                     *header = None;
                 }
-                return encoded
-                    .map(Some)
-                    .map_err(|reason| format!("cannot encode the {}: {reason}", field.name()));
-            }
-            FieldInput::Decoded {
-                json,
-                id: None,
-                stored: Some(stored),
-            } if !is_same_json(json, &stored) => {
-                return Err(edited_error(field));
-            }
-            FieldInput::Decoded {
-                json,
-                id: None,
-                stored,
-            } => (json, stored),
-            // The requested schema replaces the record's own, so the stored bytes no longer apply.
-            FieldInput::Decoded { json, .. } => (json, None),
-            FieldInput::Json(json) => (json, None),
-        };
-
-        // A record with a schema header is encoded already.
-        let needs_encoding = is_requested || header.is_none();
-        let schema = match topic_schema {
-            Some(schema) if needs_encoding => schema,
-            _ => {
-                let bytes = stored.unwrap_or_else(|| json::unquote(text).into_owned().into_bytes());
-                return Ok(Some(bytes));
+                restored.map_err(|reason| EncodeError::Restore {
+                    field: field.name(),
+                    reason,
+                })?
             }
         };
+        Ok(Some(encoded))
+    }
 
-        *header = None;
-        schema
-            .encode_json(text)
-            .map(Some)
-            .map_err(|reason| schema.mismatch_error(field, &reason))
+    /// Encodes `json` with the topic's schema, and clears the schema `header`. If no schema applies, returns the
+    /// `stored` bytes, or else the text that `json` stands for.
+    fn encode_for_topic(
+        &self,
+        field: Field,
+        json: &[u8],
+        stored: Option<Vec<u8>>,
+        header: &mut Option<&[u8]>,
+    ) -> Result<Vec<u8>, EncodeError> {
+        // A record with a schema header is encoded already, so only a requested schema applies to it.
+        if let Some(schema) = &self.schemas[field as usize]
+            && (schema.is_requested || header.is_none())
+        {
+            *header = None;
+            return schema
+                .encode_json(json)
+                .map_err(|reason| schema.mismatch_error(field, reason));
+        }
+
+        Ok(stored.unwrap_or_else(|| json::unquote(json).into_owned().into_bytes()))
     }
 
     /// Returns the bytes from which `consume` decoded `json`, or encodes `json` with the same schema.
@@ -310,25 +367,21 @@ impl RecordEncoder {
         id: SchemaId,
         stored: Option<Vec<u8>>,
         header: Option<&[u8]>,
-    ) -> Result<Vec<u8>, String> {
-        let hint =
-            "to copy records without their schemas, use `thalweg consume --raw --output json`";
-        let source = self
-            .source
-            .as_mut()
-            .ok_or_else(|| format!("it was decoded, and --raw is given; {hint}"))?;
+    ) -> Result<Vec<u8>, RestoreError> {
+        let source = self.source.as_mut().ok_or(RestoreError::NoRegistry)?;
         let schema = find_schema(source, id)
             .await
-            .map_err(|reason| format!("{reason}; {hint}"))?;
+            .map_err(|error| RestoreError::Lookup(Box::new(error)))?;
 
-        match stored {
-            None => encode_json(&schema, id, json, header)
-                .map_err(|ValidationError(reason)| format!("schema {id}: {reason}")),
-            // Use the stored bytes only if they still match the JSON. Otherwise an edit would be silently lost.
-            Some(stored) => match decode_to_json(&schema, &stored, header) {
-                Ok(decoded) if is_same_json(&decoded, json) => Ok(stored),
-                _ => Err(edited_error(field)),
-            },
+        let Some(stored) = stored else {
+            return encode_json(&schema, id, json, header)
+                .map_err(|reason| RestoreError::Mismatch { id, reason });
+        };
+
+        // Use the stored bytes only if they still match the JSON. Otherwise an edit would be silently lost.
+        match decode_to_json(&schema, &stored, header) {
+            Ok(decoded) if is_same_json(&decoded, json) => Ok(stored),
+            _ => Err(RestoreError::Edited(EditedField(field.name()))),
         }
     }
 }
@@ -359,20 +412,15 @@ impl TopicSchema {
         }
     }
 
-    fn mismatch_error(&self, field: Field, ValidationError(reason): &ValidationError) -> String {
-        let name = field.name();
-        let subject = &self.subject;
-        let kind = self.schema.kind().name();
-        let fix = if self.is_requested {
-            ""
-        } else {
-            ". Send JSON that matches it, or pass --raw to bypass the schema"
-        };
-
-        format!(
-            "the {name} does not match the {kind} schema {} of subject {subject}: {reason}{fix}",
-            self.id
-        )
+    fn mismatch_error(&self, field: Field, reason: ValidationError) -> EncodeError {
+        EncodeError::Mismatch {
+            field: field.name(),
+            kind: self.schema.kind().name(),
+            id: self.id,
+            subject: self.subject.clone(),
+            reason,
+            hint: if self.is_requested { "" } else { MISMATCH_HINT },
+        }
     }
 }
 
@@ -388,11 +436,4 @@ fn is_same_json(left: &[u8], right: &[u8]) -> bool {
 
     let parse = serde_json::from_slice::<Value>;
     matches!((parse(left), parse(right)), (Ok(left), Ok(right)) if left == right)
-}
-
-fn edited_error(field: Field) -> String {
-    format!(
-        "`{0}` differs from the bytes in `{0}_hex`; if you edited it, remove `{0}_hex`",
-        field.name()
-    )
 }
