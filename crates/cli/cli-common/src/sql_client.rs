@@ -225,6 +225,8 @@ impl SqlServer {
         }
     }
 
+    /// Converts a response with an error status. A `statement_error` keeps the server's message and position, and any
+    /// other body is reported with the status.
     async fn rejection(&self, response: Response<Incoming>) -> StatementError {
         let status = response.status();
         let text = match self.read_all(response.into_body()).await {
@@ -398,6 +400,7 @@ struct LineReader {
 }
 
 impl LineReader {
+    /// Returns the next line of the body. Fails if the body ends first, or an unfinished line exceeds the limit.
     async fn next(&mut self) -> Result<String, ResultError> {
         loop {
             if let Some(line) = self.buffer.pop_line() {

@@ -113,23 +113,37 @@ impl Layout {
             };
             pieces.retain(|piece| !piece.is_empty());
 
-            let mut line_index = first_line;
-            for (piece_index, piece) in pieces.into_iter().enumerate() {
-                // A piece that would run past the end of the line starts to the left of its column.
-                let last_start_that_fits = self.line_width.saturating_sub(piece.width());
-                let start = column_start.min(last_start_that_fits);
-
-                line_index = find_or_add_line(&mut lines, line_index, start);
-                lines[line_index].append(start, piece, style, self.has_color);
-                if piece_index == 0 {
-                    first_line = line_index;
-                }
-            }
-
+            first_line = self.place_cell(&mut lines, first_line, column_start, &pieces, style);
             column_start += width + GAP;
         }
 
         lines.into_iter().map(|line| line.text).collect()
+    }
+
+    /// Writes the `pieces` of one cell to `lines`, from the line at `first_line` downward. Returns the line of the
+    /// first piece, or `first_line` if there is none.
+    fn place_cell(
+        &self,
+        lines: &mut Vec<Line>,
+        first_line: usize,
+        column_start: usize,
+        pieces: &[&str],
+        style: Option<Style>,
+    ) -> usize {
+        let mut line_of_first_piece = None;
+        let mut line_index = first_line;
+
+        for piece in pieces {
+            // A piece that would run past the end of the line starts to the left of its column.
+            let last_start_that_fits = self.line_width.saturating_sub(piece.width());
+            let start = column_start.min(last_start_that_fits);
+
+            line_index = find_or_add_line(lines, line_index, start);
+            lines[line_index].append(start, piece, style, self.has_color);
+            line_of_first_piece.get_or_insert(line_index);
+        }
+
+        line_of_first_piece.unwrap_or(first_line)
     }
 }
 
@@ -209,6 +223,7 @@ fn cell_style(heading: &str, cell: &str, headings: &[&str], row: &[String]) -> O
     }
 }
 
+/// Returns the color for a state, going by the words in it. The most alarming word decides.
 fn state_style(state: &str) -> Option<Style> {
     let state = state.to_ascii_lowercase();
     let has_any = |words: &[&str]| words.iter().any(|word| state.contains(word));

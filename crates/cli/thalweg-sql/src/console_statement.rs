@@ -36,6 +36,7 @@ pub(crate) async fn run() -> Result<(), Failure> {
     }
 }
 
+/// Authenticates the console's user, and runs one statement with that user's permissions.
 async fn run_statement(request: ConsoleStatement) -> Result<(), Failure> {
     let credentials = request.credentials.map(to_credentials);
     let user = console_users(&request.access)?

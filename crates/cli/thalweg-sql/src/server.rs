@@ -125,14 +125,7 @@ pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
     let auth_config = access.auth_config()?;
     let mut services = Vec::new();
     if let Some(address) = &args.postgres {
-        let postgres_options = ListenerOptions {
-            tls: None,
-            limits: postgres_limits(&options.limits),
-            ..options.clone()
-        };
-        let postgres = Listener::open(address, &postgres_options)?;
-        tracing::info!(address = %postgres.address(), "Postgres");
-
+        let postgres = open_postgres_listener(address, &options)?;
         let gate = postgres_gate(&postgres, &listener, &auth_config);
         let login = PostgresLogin::new(gate, None, options.tls);
         services.push(start_postgres(&engine, postgres, login)?);
@@ -141,6 +134,18 @@ pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
     let url = listener.to_string();
     services.push(start_http(&engine, listener, auth_config)?);
     serve_until_shutdown(&services, || announce_ready(args.connection.output, url))
+}
+
+/// Opens the Postgres listener with the HTTP listener's `options`, but without TLS, which that protocol negotiates.
+fn open_postgres_listener(address: &str, options: &ListenerOptions) -> Result<Listener, Failure> {
+    let postgres_options = ListenerOptions {
+        tls: None,
+        limits: postgres_limits(&options.limits),
+        ..options.clone()
+    };
+    let postgres = Listener::open(address, &postgres_options)?;
+    tracing::info!(address = %postgres.address(), "Postgres");
+    Ok(postgres)
 }
 
 /// Returns the gate of the Postgres port. It serves the same data as the HTTP port, so it requires TLS if that does.

@@ -25,6 +25,8 @@ enum Shell {
     Local(Box<LocalSession>),
 }
 
+/// Runs the given statements, or an interactive shell without any. A local session then serves Postgres clients or
+/// waits for the queries of a script, and finally stops its queries.
 pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {
     let mut shell = Shell::connect(&command).await?;
     let inputs = read_inputs(&command)?;
@@ -97,6 +99,8 @@ fn cancellation(input: &str) -> Failure {
 }
 
 impl Shell {
+    /// Uses the SQL server that `--server` names or the brokers report. Starts a local session instead if an option
+    /// needs one, or if the cluster has no server.
     async fn connect(command: &ShellArgs) -> Result<Shell, Failure> {
         let connection = &command.connection;
         let needs_local_session =

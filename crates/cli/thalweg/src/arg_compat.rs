@@ -36,24 +36,25 @@ const OPTION_ALIASES: [(&str, [&str; 2]); 2] = [
 /// take a name as an option (`--topic rides`) and this CLI takes it as a positional argument, the option is converted
 /// to that argument.
 pub(crate) fn normalize_args(root: &Command, mut words: Vec<OsString>) -> Vec<OsString> {
-    let leading_count = count_leading_options(&words);
-    let (command, subcommand_count) = leaf_subcommand(root, &words[1 + leading_count..]);
-
-    // Afterward, `words` holds only the program's name and the subcommands.
-    let global_options: Vec<OsString> = words.drain(1..=leading_count).collect();
+    // The words are: the program, global options, subcommands, and the rest.
+    let global_option_count = count_leading_options(&words);
+    let global_options: Vec<OsString> = words.drain(1..=global_option_count).collect();
+    let (command, subcommand_count) = leaf_subcommand(root, &words[1..]);
     let mut rest = words.split_off(1 + subcommand_count);
+    let command_path = words;
 
-    match words.get(1).and_then(|word| word.to_str()) {
+    let first_subcommand = command_path.get(1).and_then(|word| word.to_str());
+    match first_subcommand {
         Some("consume") => rest = records::translate_consume(rest),
         // Leave `-t` in place, so that clap rejects it and the hint explains the choice.
         Some("produce") if records::is_ambiguous_file(command, &rest) => {
-            return [words, global_options, rest].concat();
+            return [command_path, global_options, rest].concat();
         }
         _ => {}
     }
 
     let (positionals, others) = translate_options(command, rest);
-    [words, positionals, global_options, others].concat()
+    [command_path, positionals, global_options, others].concat()
 }
 
 /// Expands shorthand options. Returns the values of the options that stand for positional arguments, and the rest.

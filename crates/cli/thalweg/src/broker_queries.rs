@@ -62,25 +62,26 @@ impl<'c> BrokerQueries<'c> {
 
         let mut results = BTreeMap::new();
         for (broker, outcome) in brokers.into_iter().zip(outcomes) {
-            let reason = match outcome {
+            match outcome {
                 Ok(Ok(result)) => {
                     results.insert(broker, result);
-                    continue;
                 }
                 Ok(Err(error)) => {
                     let has_responded = error.code().is_some() || error.is_unsupported();
                     if !has_responded {
                         self.unreachable.borrow_mut().insert(broker);
                     }
-                    error.to_string()
+                    self.warn(subject, format!("broker {broker}: {error}"));
                 }
-                Err(_) => {
+                Err(_elapsed) => {
                     self.unreachable.borrow_mut().insert(broker);
-                    format!("no response within {:?}", self.timeout)
+                    let timeout = self.timeout;
+                    self.warn(
+                        subject,
+                        format!("broker {broker}: no response within {timeout:?}"),
+                    );
                 }
-            };
-
-            self.warn(subject, format!("broker {broker}: {reason}"));
+            }
         }
         results
     }
@@ -170,6 +171,7 @@ impl<'c> BrokerQueries<'c> {
         Ok(ranges)
     }
 
+    /// Returns the offset for `timestamp` in each of `partitions`, which the broker at `channel` leads.
     async fn list_offsets(
         &self,
         channel: &Channel,

@@ -150,21 +150,20 @@ pub async fn check_health(admin: &Admin) -> Result<ClusterHealth, Error> {
     Ok(health)
 }
 
+/// Checks the controllers, brokers and partitions. The problems are sorted by severity, and within one severity, those
+/// of nodes come first.
 async fn check_cluster(admin: &Admin) -> Result<ClusterHealth, Error> {
     let cluster = admin.describe_cluster().await?;
     let topics = admin.list_topics().await?;
 
     let mut problems = Vec::new();
-    let quorum = match tokio::time::timeout(QUORUM_WAIT, admin.describe_quorum()).await {
-        // DescribeQuorum is not available before Kafka 3.3.
-        Ok(Err(error)) if error.is_unsupported() => None,
-        Ok(Err(Error::Deadline { .. })) | Err(_) => {
-            // A broker responds in order, so the abandoned request would block the later ones on its connection.
-            admin.client().reset_shared_channels();
+    let quorum = match query_quorum(admin).await? {
+        QuorumStatus::Described(quorum) => Some(quorum),
+        QuorumStatus::Unsupported => None,
+        QuorumStatus::NoActiveController => {
             problems.push(HealthProblem::no_active_controller());
             None
         }
-        Ok(quorum) => Some(quorum?),
     };
     if let Some(quorum) = &quorum {
         problems.extend(lagging_voter_problems(quorum));
@@ -198,6 +197,28 @@ async fn check_cluster(admin: &Admin) -> Result<ClusterHealth, Error> {
         partitions,
         quorum,
     })
+}
+
+/// The outcome of a request to describe the metadata quorum.
+enum QuorumStatus {
+    Described(QuorumDescription),
+    /// DescribeQuorum is not available before Kafka 3.3.
+    Unsupported,
+    NoActiveController,
+}
+
+/// Describes the quorum. No response within [`QUORUM_WAIT`] means that there is no active controller.
+async fn query_quorum(admin: &Admin) -> Result<QuorumStatus, Error> {
+    match tokio::time::timeout(QUORUM_WAIT, admin.describe_quorum()).await {
+        Ok(Ok(quorum)) => Ok(QuorumStatus::Described(quorum)),
+        Ok(Err(error)) if error.is_unsupported() => Ok(QuorumStatus::Unsupported),
+        Ok(Err(Error::Deadline { .. })) | Err(_) => {
+            // A broker responds in order, so the abandoned request would block the later ones on its connection.
+            admin.client().reset_shared_channels();
+            Ok(QuorumStatus::NoActiveController)
+        }
+        Ok(Err(error)) => Err(error),
+    }
 }
 
 /// Returns the problems with the disks, the reachability and the certificates of the unfenced brokers.

@@ -68,6 +68,7 @@ pub async fn compare_replicas(
     Ok(comparisons)
 }
 
+/// Compares the batches of the follower `node` with the leader's, in `offsets`, up to the first difference.
 async fn compare_replica(
     admin: &Admin,
     topic: &TopicMetadata,

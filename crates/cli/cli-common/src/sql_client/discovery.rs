@@ -74,35 +74,44 @@ pub async fn find_server(
         config,
         credentials,
     };
-    let mut attempts: FuturesUnordered<_> = metadata
-        .brokers
-        .values()
-        .map(|broker| search.try_broker(broker))
-        .collect();
+    search.try_brokers(metadata.brokers.values()).await
+}
 
-    let mut reasons = Vec::new();
-    while let Some(attempt) = attempts.next().await {
-        match attempt {
-            Ok(Some(server)) => return Ok(Some(server)),
-            Ok(None) => {}
-            Err(reason) => reasons.push(reason.to_string()),
+impl ServerSearch<'_> {
+    /// Asks all `brokers` concurrently, and returns the first usable server. Returns `None` if no broker reports a
+    /// server and the cluster has no catalog. Otherwise fails with the reasons.
+    async fn try_brokers(
+        &self,
+        brokers: impl Iterator<Item = &BrokerNode>,
+    ) -> Result<Option<SqlServer>, Failure> {
+        let mut attempts: FuturesUnordered<_> =
+            brokers.map(|broker| self.try_broker(broker)).collect();
+
+        let mut reasons = Vec::new();
+        while let Some(attempt) = attempts.next().await {
+            match attempt {
+                Ok(Some(server)) => return Ok(Some(server)),
+                Ok(None) => {}
+                Err(reason) => reasons.push(reason.to_string()),
+            }
         }
-    }
 
-    if reasons.is_empty() && !has_catalog {
-        return Ok(None);
+        if reasons.is_empty() {
+            if !self.has_catalog {
+                return Ok(None);
+            }
+            reasons.push(format!(
+                "the topic {CATALOG_TOPIC} exists, but no running broker was started with --sql"
+            ));
+        }
+
+        // The attempts finish in any order. Sorting gives the same message every time.
+        reasons.sort();
+        Err(Failure::msg(format!(
+            "cannot use the cluster's SQL server: {}",
+            reasons.join("; ")
+        )))
     }
-    if reasons.is_empty() {
-        reasons.push(format!(
-            "the topic {CATALOG_TOPIC} exists, but no running broker was started with --sql"
-        ));
-    }
-    // The attempts finish in any order. Sorting gives the same message every time.
-    reasons.sort();
-    Err(Failure::msg(format!(
-        "cannot use the cluster's SQL server: {}",
-        reasons.join("; ")
-    )))
 }
 
 /// Returns `None` if the broker is not a Thalweg node, or is too old to report its SQL server.
@@ -219,10 +228,8 @@ fn usable_url(
     // A wildcard address does not identify a machine. The server runs on the broker's, so use that host.
     let listens_on_all_interfaces = parse_ip(host).is_some_and(|ip| ip.is_unspecified());
     let url = match uri.port_u16() {
-        Some(_) if !listens_on_all_interfaces => reported.to_owned(),
-        Some(port) if broker_host.contains(':') => format!("{scheme}://[{broker_host}]:{port}"),
-        Some(port) => format!("{scheme}://{broker_host}:{port}"),
-        None => reported.to_owned(),
+        Some(port) if listens_on_all_interfaces => url_of(scheme, broker_host, port),
+        _ => reported.to_owned(),
     };
 
     // On the client's machine, any user could be listening at the broker's loopback address.
@@ -238,6 +245,15 @@ fn usable_url(
     }
 
     Ok(url)
+}
+
+/// Formats a URL, with an IPv6 address in brackets.
+fn url_of(scheme: &str, host: &str, port: u16) -> String {
+    if host.contains(':') {
+        format!("{scheme}://[{host}]:{port}")
+    } else {
+        format!("{scheme}://{host}:{port}")
+    }
 }
 
 fn parse_ip(host: &str) -> Option<IpAddr> {

@@ -66,6 +66,7 @@ impl LocalSession {
         })
     }
 
+    /// Runs one statement in this process, and prints its result.
     pub(super) async fn execute(&mut self, statement: &Statement<'_>) -> Result<(), Failure> {
         let catalog_before = self.session.catalog.clone();
         let result = match self.session.execute(statement.text.as_str()).await {
@@ -188,6 +189,7 @@ impl LocalSession {
         Ok(queries.stop_all().await?)
     }
 
+    /// Carries out a statement that creates or deletes topics, or that starts, lists or controls persistent queries.
     async fn handle_outcome(&mut self, outcome: StatementOutcome) -> Result<(), Failure> {
         let format = self.format;
         match outcome {

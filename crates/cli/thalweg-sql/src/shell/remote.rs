@@ -67,6 +67,7 @@ impl RemoteSession {
         self.server.url()
     }
 
+    /// Sends one statement to the server, and prints its result and warnings.
     pub(super) async fn execute(&mut self, statement: &Statement<'_>) -> Result<(), Failure> {
         let mut response = self.send_with_failover(statement.text).await?;
 
@@ -172,13 +173,9 @@ impl RemoteSession {
                 rows.pause()?;
             }
 
-            let part = match idle_timeout {
-                Some(timeout) => match tokio::time::timeout(timeout, response.next_part()).await {
-                    Ok(part) => part,
-                    // The idle timeout ends a continuous query normally, but without a last line from the server.
-                    Err(_) => break Json::Null,
-                },
-                None => response.next_part().await,
+            let Some(part) = within(idle_timeout, response.next_part()).await else {
+                // The idle timeout ends a continuous query normally, but without a last line from the server.
+                break Json::Null;
             };
 
             match part {
@@ -244,20 +241,23 @@ fn unexpected_part() -> Failure {
     Failure::msg("the SQL server sent a line that does not belong to this kind of statement")
 }
 
+/// Awaits `future`. Returns `None` if there is a `timeout` and it expires first.
+async fn within<T>(timeout: Option<Duration>, future: impl Future<Output = T>) -> Option<T> {
+    match timeout {
+        Some(timeout) => tokio::time::timeout(timeout, future).await.ok(),
+        None => Some(future.await),
+    }
+}
+
 /// Splits a JSON array into the texts of its elements, which keeps every digit of a number.
 fn json_cells(row: &str) -> Vec<&str> {
     let mut cells = Vec::new();
     let mut cell_start = "[".len();
     let mut depth = 0;
-    let mut is_in_string = false;
-    let mut is_escaped = false;
 
-    for (index, byte) in row.bytes().enumerate() {
+    for (index, byte) in bytes_outside_strings(row) {
         match byte {
-            _ if is_escaped => is_escaped = false,
-            b'\\' => is_escaped = true,
-            b'"' => is_in_string = !is_in_string,
-            _ if is_in_string => {}
+            // At depth 1, these end an element of the row itself.
             b',' | b']' if depth == 1 => {
                 cells.push(&row[cell_start..index]);
                 cell_start = index + 1;
@@ -269,6 +269,24 @@ fn json_cells(row: &str) -> Vec<&str> {
     }
 
     cells
+}
+
+/// Returns the bytes of JSON text that are not part of a string or its quotes, with their indexes.
+fn bytes_outside_strings(json: &str) -> Vec<(usize, u8)> {
+    let mut outside = Vec::new();
+    let mut is_in_string = false;
+
+    let mut bytes = json.bytes().enumerate();
+    while let Some((index, byte)) = bytes.next() {
+        match byte {
+            // Skip the escaped byte, which may be a quote.
+            b'\\' => _ = bytes.next(),
+            b'"' => is_in_string = !is_in_string,
+            _ if is_in_string => {}
+            _ => outside.push((index, byte)),
+        }
+    }
+    outside
 }
 
 #[cfg(test)]

@@ -255,28 +255,18 @@ async fn remove_acls(
     print_removed_acls(&removed, format)
 }
 
-/// Narrows `principal_filter` to each combination of the given operations and resources.
+/// Narrows `principal_filter` to each combination of the given operations and resources. An empty list stands for all
+/// operations, or for all resources.
 fn removal_filters(
     principal_filter: &AclFilter,
     permission_args: &[PermissionArg],
     resources: &[AclResourcePattern],
 ) -> Vec<AclFilter> {
-    if resources.is_empty() && permission_args.is_empty() {
-        return vec![principal_filter.clone()];
+    if resources.is_empty() {
+        return filters_for_all_resources(principal_filter, permission_args);
     }
 
     let mut filters = Vec::new();
-    if resources.is_empty() {
-        // A role stands for different operations on each resource type.
-        for &resource_type in ResourceType::ALL.iter() {
-            let filter = AclFilter {
-                resource_type: Some(resource_type),
-                ..principal_filter.clone()
-            };
-            filters.extend(operation_filters(&filter, permission_args, resource_type));
-        }
-    }
-
     for resource in resources {
         let filter = AclFilter {
             resource_type: Some(resource.resource_type),
@@ -293,6 +283,27 @@ fn removal_filters(
                 resource.resource_type,
             ));
         }
+    }
+    filters
+}
+
+/// Narrows `principal_filter` to the given operations, if there are any, on resources of any name and type.
+fn filters_for_all_resources(
+    principal_filter: &AclFilter,
+    permission_args: &[PermissionArg],
+) -> Vec<AclFilter> {
+    if permission_args.is_empty() {
+        return vec![principal_filter.clone()];
+    }
+
+    let mut filters = Vec::new();
+    // A role stands for different operations on each resource type.
+    for &resource_type in ResourceType::ALL.iter() {
+        let filter = AclFilter {
+            resource_type: Some(resource_type),
+            ..principal_filter.clone()
+        };
+        filters.extend(operation_filters(&filter, permission_args, resource_type));
     }
     filters
 }
@@ -385,6 +396,7 @@ fn print_acls(
     print_acl_rows(merged, format)
 }
 
+/// Prints a JSON line or a table row for each entry of `merged`. A prefixed resource ends in `*`.
 fn print_acl_rows(
     merged: BTreeMap<AclRowKey, BTreeSet<Operation>>,
     format: OutputFormat,

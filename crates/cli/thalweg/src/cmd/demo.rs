@@ -183,9 +183,16 @@ fn run_tiered(command: &DemoArgs, data: &Path) -> Result<(), Failure> {
         return outcome.and(stopped);
     }
 
+    print_tiered_next_steps(&command.topic, &bootstrap)?;
+    super::server::serve(node, || {})
+}
+
+/// Prints commands to try on the tiered node at `bootstrap`.
+fn print_tiered_next_steps(topic: &str, bootstrap: &str) -> Result<(), Failure> {
     let thalweg = shell_command::current_exe_command();
-    let topic = shell_command::shell_quote(&command.topic);
-    let bootstrap = bootstrap_option(&bootstrap);
+    let topic = shell_command::shell_quote(topic);
+    let bootstrap = bootstrap_option(bootstrap);
+
     print_line("\nThe node is still running. Try one of these in another terminal:")?;
     print_line(format_args!(
         "  {thalweg} topic describe {topic}{bootstrap}"
@@ -193,9 +200,7 @@ fn run_tiered(command: &DemoArgs, data: &Path) -> Result<(), Failure> {
     print_line(format_args!(
         "  {thalweg} consume {topic} --count 5 --print-key{bootstrap}"
     ))?;
-    print_line("Press Ctrl-C to stop.")?;
-
-    super::server::serve(node, || {})
+    print_line("Press Ctrl-C to stop.")
 }
 
 /// Runs the surge pricing demo on a new node or an existing cluster.
@@ -218,19 +223,7 @@ fn run_surge(command: &DemoArgs) -> Result<(), Failure> {
         "computing prices from the topics at {bootstrap}; press Ctrl-C to stop\n"
     ))?;
 
-    let mut application = tokio::process::Command::new(&executable);
-    application
-        .arg("surge-demo")
-        .arg(&bootstrap)
-        .arg(&state_dir)
-        .kill_on_drop(true);
-    if command.sql {
-        application.arg("--sql");
-    }
-    if command.once {
-        application.arg("--once");
-    }
-
+    let mut application = surge_command(command, &executable, &bootstrap, &state_dir);
     let log_status = || node.iter().for_each(super::server::log_state);
     let job = run_surge_application(&mut application, &executable);
     let outcome = match super::server::run_until_signal(log_status, job) {
@@ -241,6 +234,29 @@ fn run_surge(command: &DemoArgs) -> Result<(), Failure> {
 
     let stopped = node.map_or(Ok(()), shut_down);
     outcome.and(stopped)
+}
+
+/// Builds the command that runs the surge pricing application. Dropping its child process kills it.
+fn surge_command(
+    command: &DemoArgs,
+    executable: &Path,
+    bootstrap: &str,
+    state_dir: &Path,
+) -> tokio::process::Command {
+    let mut application = tokio::process::Command::new(executable);
+    application
+        .arg("surge-demo")
+        .arg(bootstrap)
+        .arg(state_dir)
+        .kill_on_drop(true);
+
+    if command.sql {
+        application.arg("--sql");
+    }
+    if command.once {
+        application.arg("--once");
+    }
+    application
 }
 
 /// Runs the application until it exits. Ctrl-C does not count as a failure.
@@ -267,6 +283,8 @@ fn run_multi_node(command: &DemoArgs, count: i32, data: &Path) -> Result<(), Fai
     outcome.and(block_on(cluster.stop()))
 }
 
+/// Runs the scenarios on `cluster` while one node is killed, and prints the results. Without `--once`, then serves a
+/// console until a shutdown signal arrives.
 fn run_on_cluster(command: &DemoArgs, cluster: &mut LocalCluster) -> Result<(), Failure> {
     let node_count = cluster.nodes().len();
     let bootstrap = cluster.bootstrap();
@@ -285,8 +303,10 @@ fn run_on_cluster(command: &DemoArgs, cluster: &mut LocalCluster) -> Result<(), 
         let results = thread.await.map_err(nodes::internal_error)??;
         Ok::<_, Failure>((results, killed))
     };
-    let outcome = super::server::run_until_signal(log_status, job)?;
-    let (results, killed) = outcome.ok_or_else(|| Failure::msg(INTERRUPTED_MESSAGE))??;
+    let Some(outcome) = super::server::run_until_signal(log_status, job)? else {
+        return Err(Failure::msg(INTERRUPTED_MESSAGE));
+    };
+    let (results, killed) = outcome?;
 
     print_results(&results, Some(&killed))?;
     if command.once {
@@ -358,6 +378,7 @@ fn start_node(command: &DemoArgs, data: &Path) -> Result<Node, Failure> {
     start_node_with(command, data, |_| {})
 }
 
+/// Formats `data` if it is empty, and starts a single node in it. `set` adds configs, which `--set` overrides.
 fn start_node_with(
     command: &DemoArgs,
     data: &Path,

@@ -117,29 +117,11 @@ async fn run_cluster(args: &DevArgs, is_ready: &mut bool) -> Result<(), Failure>
         Some(args.data.as_path())
     };
     let data = DataDir::new(explicit_dir, "dev")?;
-    let mut specs: Vec<NodeSpec> = ports
-        .into_iter()
-        .map(|port| NodeSpec {
-            port,
-            configs: node_configs(args),
-        })
-        .collect();
-    services.configure(&mut specs[0].configs);
+    let specs = node_specs(args, ports, &mut services);
     let mut cluster = LocalCluster::prepare(&data.path, specs, args.temporary)?;
 
     let serve = async {
-        cluster.start().await?;
-        operations::wait_for_brokers(&cluster).await?;
-        services.wait_until_ready(&cluster).await?;
-        if args.sample_data {
-            sample_data::create(&cluster.bootstrap()).await?;
-        }
-
-        if args.control || args.output == OutputFormat::Json {
-            print_json_line(&describe(&cluster, &services, &data.path))?;
-        } else {
-            print_summary(args, &cluster, &services, &data.path)?;
-        }
+        start_cluster(args, &mut cluster, &mut services, &data.path).await?;
         *is_ready = true;
 
         if args.control {
@@ -162,6 +144,40 @@ async fn run_cluster(args: &DevArgs, is_ready: &mut bool) -> Result<(), Failure>
         stopped = cluster.stop() => outcome.and(stopped),
         () = signals.next() => Err(Failure::msg("killed the nodes on a second signal; the next start recovers them")),
     }
+}
+
+/// Starts the nodes, waits for them and the services, creates the sample data, and prints the addresses.
+async fn start_cluster(
+    args: &DevArgs,
+    cluster: &mut LocalCluster,
+    services: &mut Services,
+    data: &Path,
+) -> Result<(), Failure> {
+    cluster.start().await?;
+    operations::wait_for_brokers(cluster).await?;
+    services.wait_until_ready(cluster).await?;
+    if args.sample_data {
+        sample_data::create(&cluster.bootstrap()).await?;
+    }
+
+    if args.control || args.output == OutputFormat::Json {
+        print_json_line(&describe(cluster, services, data))
+    } else {
+        print_summary(args, cluster, services, data)
+    }
+}
+
+/// Returns a node for each of `ports`. The first one also runs the `services`.
+fn node_specs(args: &DevArgs, ports: Vec<ReservedPort>, services: &mut Services) -> Vec<NodeSpec> {
+    let mut specs: Vec<NodeSpec> = ports
+        .into_iter()
+        .map(|port| NodeSpec {
+            port,
+            configs: node_configs(args),
+        })
+        .collect();
+    services.configure(&mut specs[0].configs);
+    specs
 }
 
 fn check_args(args: &DevArgs) -> Result<(), Failure> {

@@ -65,6 +65,8 @@ pub(crate) async fn run(command: DoctorArgs) -> Result<(), Failure> {
     print_findings(&findings, command.connection.output)
 }
 
+/// Checks the advertised addresses, health, clocks, disks, object stores and configs of a cluster. Stops with a warning
+/// after the addresses if the user may not describe the cluster.
 async fn check_cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>, Failure> {
     let admin = Admin::new(client.clone());
     let security = &client.options().channel.security;

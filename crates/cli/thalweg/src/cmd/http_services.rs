@@ -162,11 +162,12 @@ impl ConsoleArgs {
         Ok((listener, vec![cluster]))
     }
 
+    /// Loads the cluster of each `--cluster` option, and opens the console's listener. There must be at least one.
     fn named_clusters(&self) -> Result<(Listener, Vec<console::Cluster>), Failure> {
         let http = &self.standalone.http;
         let mut names = BTreeSet::new();
         let mut clusters = Vec::new();
-        let mut weakest = None;
+        let mut accesses = Vec::new();
 
         for option in &self.clusters {
             let is_new_name = names.insert(&option.name);
@@ -179,19 +180,20 @@ impl ConsoleArgs {
 
             let (access, cluster) = option.load(&self.options, http)?;
             clusters.push(cluster);
-
-            // The listener counts as authenticated only if every cluster requires a login.
-            if weakest.is_none() || access.logins.is_none() {
-                weakest = Some((&option.name, access));
-            }
+            accesses.push((&option.name, access));
         }
 
-        let (name, access) = weakest.expect("there is at least one cluster");
-        match Listener::open(&self.listen, &http.listener_options(&self.listen, &access)?) {
+        // The listener counts as authenticated only if every cluster requires a login.
+        let without_login = accesses.iter().rfind(|(_, access)| access.logins.is_none());
+        let (name, access) = without_login.unwrap_or(&accesses[0]);
+
+        let options = http.listener_options(&self.listen, access)?;
+        match Listener::open(&self.listen, &options) {
+            Ok(listener) => Ok((listener, clusters)),
             Err(error @ ListenError::Unauthenticated(_)) => {
                 Err(Failure::msg(format!("--cluster {name}: {error}")))
             }
-            listener => Ok((listener?, clusters)),
+            Err(error) => Err(error.into()),
         }
     }
 }

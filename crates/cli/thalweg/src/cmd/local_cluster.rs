@@ -218,7 +218,36 @@ impl LocalCluster {
     /// Waits for the `ready` line of each starting node. Fails as soon as one exits, because the others might then
     /// wait for it forever.
     async fn wait_until_ready(&mut self) -> Result<(), Failure> {
-        let mut lines = tokio::task::JoinSet::new();
+        let mut readiness = self.watch_starting_nodes()?;
+        let deadline = Instant::now() + START_TIMEOUT;
+
+        loop {
+            let Ok(next) = tokio::time::timeout_at(deadline, readiness.join_next()).await else {
+                let seconds = START_TIMEOUT.as_secs();
+                return Err(Failure::msg(format!(
+                    "the nodes were not ready after {seconds} s"
+                )));
+            };
+            let Some(joined) = next else {
+                return Ok(());
+            };
+
+            let (id, is_ready) = joined.map_err(Failure::msg)?;
+            if !is_ready {
+                let node = self.node_mut(id)?;
+                node.kill()?;
+                return Err(Failure::msg(format!(
+                    "node {id} failed to start: {}",
+                    node.last_log_line()
+                )));
+            }
+        }
+    }
+
+    /// Spawns a task for each node whose output has not been read yet. It returns the node's ID and whether the node
+    /// has become ready.
+    fn watch_starting_nodes(&mut self) -> Result<tokio::task::JoinSet<(i32, bool)>, Failure> {
+        let mut readiness = tokio::task::JoinSet::new();
         for node in &mut self.nodes {
             let Some(process) = &mut node.process else {
                 continue;
@@ -230,31 +259,9 @@ impl LocalCluster {
             let output =
                 tokio::process::ChildStdout::from_std(output).map_err(path_error(&node.dir))?;
             let id = node.id;
-            lines.spawn(async move { (id, reports_ready(output).await) });
+            readiness.spawn(async move { (id, reports_ready(output).await) });
         }
-
-        let deadline = Instant::now() + START_TIMEOUT;
-        let late = |_| {
-            Failure::msg(format!(
-                "the nodes were not ready after {} s",
-                START_TIMEOUT.as_secs()
-            ))
-        };
-        while let Some(joined) = tokio::time::timeout_at(deadline, lines.join_next())
-            .await
-            .map_err(late)?
-        {
-            let (id, is_ready) = joined.map_err(Failure::msg)?;
-            if !is_ready {
-                let node = self.node_mut(id)?;
-                node.kill()?;
-                return Err(Failure::msg(format!(
-                    "node {id} failed to start: {}",
-                    node.last_log_line()
-                )));
-            }
-        }
-        Ok(())
+        Ok(readiness)
     }
 }
 
@@ -353,6 +360,7 @@ impl NodeProcess {
         properties
     }
 
+    /// Starts `thalweg server` for this node as a child process, which appends its log to the node's log file.
     fn spawn(&mut self) -> Result<(), Failure> {
         let log = self.log_file();
         let log = File::options()

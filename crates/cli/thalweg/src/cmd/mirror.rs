@@ -305,12 +305,10 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
         } => {
             let mut settings = settings.into_settings()?;
             if failback {
-                let mode = if discard_cutover {
-                    "discard-cutover"
-                } else {
-                    "true"
-                };
-                settings.insert("failback".to_owned(), mode.to_owned());
+                settings.insert(
+                    "failback".to_owned(),
+                    failback_mode(discard_cutover).to_owned(),
+                );
             }
             create(&admin, &name, settings, Mode::new(dry_run, confirm), format).await
         }
@@ -381,16 +379,34 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
             ..
         } => {
             if delete_topics {
-                let mode = Mode::new(dry_run, confirm);
-                return removal::delete_with_topics(&admin, &name, mode, format).await;
+                removal::delete_with_topics(&admin, &name, Mode::new(dry_run, confirm), format)
+                    .await
+            } else {
+                delete_keeping_topics(&admin, &name, format).await
             }
-
-            admin
-                .alter_mirror(&name, &MirrorChange::Delete { delete_topics })
-                .await?;
-            print_done(&name, "deleted", format)
         }
     }
+}
+
+/// Returns the value of the setting `failback` for a new mirror that fails back.
+fn failback_mode(discards_cutover: bool) -> &'static str {
+    if discards_cutover {
+        "discard-cutover"
+    } else {
+        "true"
+    }
+}
+
+async fn delete_keeping_topics(
+    admin: &Admin,
+    name: &str,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let change = MirrorChange::Delete {
+        delete_topics: false,
+    };
+    admin.alter_mirror(name, &change).await?;
+    print_done(name, "deleted", format)
 }
 
 /// Connects to a cluster, and fails unless it can host mirrors.
@@ -436,6 +452,8 @@ fn has_paused(progress: &MirrorProgress<'_>) -> bool {
     progress.state == MirrorState::Paused.name() && !is_copying
 }
 
+/// Sets and unsets settings of a mirror, or only reports the effect in a dry run. Asks for confirmation if the change
+/// may delete records.
 async fn alter(
     admin: &Admin,
     name: &str,
@@ -481,6 +499,7 @@ async fn alter(
     print_done(name, "changed", format)
 }
 
+/// Creates a mirror and reports its first sync, or only previews it in a dry run. A failback needs confirmation.
 async fn create(
     admin: &Admin,
     name: &str,
@@ -511,17 +530,26 @@ async fn create(
         .alter_mirror(name, &MirrorChange::Create(settings))
         .await?;
 
+    let mirror = wait_for_first_sync(admin, name, is_failback).await?;
+    print_created(name, &mirror, &source, removed.as_deref(), format)
+}
+
+/// Describes a new mirror once it has synced its topics and, for a failback, aligned all partitions.
+async fn wait_for_first_sync(
+    admin: &Admin,
+    name: &str,
+    is_failback: bool,
+) -> Result<DescribedMirror<'static>, Failure> {
     let has_started = |progress: &MirrorProgress<'_>| {
         progress.has_synced_topics && (!is_failback || has_aligned_all(progress))
     };
     let first_sync = wait_for_progress(admin, name, has_started);
-    let mirror = match tokio::time::timeout(FIRST_SYNC_TIMEOUT, first_sync).await {
-        Ok(mirror) => mirror?,
-        // The mirror exists already, so a slow start is not an error. It is reported as still starting.
-        Err(_) => find_mirror(admin, name).await?,
-    };
 
-    print_created(name, &mirror, &source, removed.as_deref(), format)
+    match tokio::time::timeout(FIRST_SYNC_TIMEOUT, first_sync).await {
+        Ok(mirror) => mirror,
+        // The mirror exists already, so a slow start is not an error. It is reported as still starting.
+        Err(_elapsed) => find_mirror(admin, name).await,
+    }
 }
 
 /// Asks the user to confirm a failback, and returns the summary of the records that it removes.

@@ -175,6 +175,7 @@ impl ProduceArgs {
     }
 }
 
+/// Sends the input to the topic, in one transaction with `--transaction`. With JSON output, prints the totals.
 pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
     command.check_input_options()?;
     let options = command
@@ -237,22 +238,27 @@ async fn run_in_transaction(
         sent = sending => sent,
         () = signals.next() => Err(Failure::msg("interrupted by a signal; the transaction was not committed")),
     };
-    let committed = match &sent {
+    let outcome = match sent {
         Ok(()) => producer.commit().await.map_err(Failure::from),
-        Err(_) => sent,
+        Err(failure) => Err(failure),
     };
 
-    if committed.is_err() {
-        let aborted = tokio::select! {
-            aborted = producer.abort() => aborted.map_err(|error| error.to_string()),
-            () = signals.next() => Err("interrupted by another signal".to_owned()),
-        };
-        if let Err(error) = aborted {
-            tracing::warn!(%error, "failed to abort the transaction; it may stay open until it times out");
-        }
+    if outcome.is_err() {
+        abort_transaction(producer, &mut signals).await;
     }
+    outcome
+}
 
-    committed
+/// Aborts the open transaction, unless another signal arrives first. Logs a failure.
+async fn abort_transaction(producer: &Producer, signals: &mut ShutdownSignals) {
+    let error = tokio::select! {
+        aborted = producer.abort() => match aborted {
+            Ok(()) => return,
+            Err(error) => error.to_string(),
+        },
+        () = signals.next() => "interrupted by another signal".to_owned(),
+    };
+    tracing::warn!(%error, "failed to abort the transaction; it may stay open until it times out");
 }
 
 /// Returns a transactional ID unique to this process, so that concurrent commands do not fence each other.

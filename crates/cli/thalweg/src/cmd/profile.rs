@@ -226,6 +226,7 @@ enum InvalidProfile {
     Config(#[from] ConfigError),
 }
 
+/// Prints each profile with its protocol and addresses, without any credentials in them.
 fn list(profiles: &Profiles, format: OutputFormat) -> Result<(), Failure> {
     let names = profiles.names()?;
     let current = profiles.current()?;
@@ -239,19 +240,15 @@ fn list(profiles: &Profiles, format: OutputFormat) -> Result<(), Failure> {
     let mut rows = Vec::new();
     for name in names {
         let settings = profiles.load(&name)?;
-        let shown = |name: &str| {
-            settings
-                .get(name)
-                .map(|value| client_config_value(name, value))
-        };
-        let protocol = shown("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
-        let bootstrap = shown(BOOTSTRAP_SERVERS);
+        let redacted = |config: &str| Some(client_config_value(config, settings.get(config)?));
+        let protocol = redacted("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
+        let bootstrap = redacted(BOOTSTRAP_SERVERS);
         let is_current = current.as_ref() == Some(&name);
 
         match format {
             OutputFormat::Json => output::print_json_line(&json!({
                 "profile": name, "current": is_current, "bootstrap": bootstrap, "security_protocol": protocol,
-                "schema_registry": shown(SCHEMA_REGISTRY_URL),
+                "schema_registry": redacted(SCHEMA_REGISTRY_URL),
             }))?,
             OutputFormat::Text => {
                 let current = if is_current { "yes" } else { "no" };

@@ -278,6 +278,7 @@ async fn import(registry: &Backend, file: &Path, format: OutputFormat) -> Result
     )
 }
 
+/// Prints the subjects that start with `prefix`. If `deleted` is true, includes soft-deleted subjects and versions.
 async fn list_subjects(
     registry: &Backend,
     prefix: Option<String>,
@@ -298,34 +299,46 @@ async fn list_subjects(
 
     for subject in subjects {
         registry.load_config(&mut state, Some(subject)).await?;
-        let versions: Vec<_> = state
-            .versions(subject)
-            .filter(|version| deleted || !version.is_deleted)
-            .collect();
-        let Some(last) = versions.last() else {
-            continue;
-        };
-        let numbers: Vec<i32> = versions.iter().map(|version| version.version).collect();
-
-        let kind = last.kind.name();
-        let level = state.compatibility_level(Some(subject)).name();
-        match format {
-            OutputFormat::Text => {
-                let numbers: Vec<String> = numbers.iter().map(i32::to_string).collect();
-                print_line(format_args!(
-                    "{subject}  {kind}  versions {}  id {}  {level}",
-                    numbers.join(","),
-                    last.id
-                ))?;
-            }
-            OutputFormat::Json => output::print_json_line(
-                &json!({"subject": subject, "type": kind, "versions": numbers, "id": last.id, "compatibility": level}),
-            )?,
-        }
+        print_subject(&state, subject, deleted, format)?;
     }
     Ok(())
 }
 
+/// Prints a subject's versions, and the type and ID of the last one. Prints nothing if it has no version to list.
+fn print_subject(
+    state: &RegistryState,
+    subject: &str,
+    includes_deleted: bool,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let versions: Vec<_> = state
+        .versions(subject)
+        .filter(|version| includes_deleted || !version.is_deleted)
+        .collect();
+    let Some(last) = versions.last() else {
+        return Ok(());
+    };
+
+    let numbers: Vec<i32> = versions.iter().map(|version| version.version).collect();
+    let kind = last.kind.name();
+    let level = state.compatibility_level(Some(subject)).name();
+    match format {
+        OutputFormat::Text => {
+            let numbers: Vec<String> = numbers.iter().map(i32::to_string).collect();
+            print_line(format_args!(
+                "{subject}  {kind}  versions {}  id {}  {level}",
+                numbers.join(","),
+                last.id
+            ))
+        }
+        OutputFormat::Json => output::print_json_line(
+            &json!({"subject": subject, "type": kind, "versions": numbers, "id": last.id, "compatibility": level}),
+        ),
+    }
+}
+
+/// Checks the schema in a file against its subject's versions, and fails with the reasons if it is incompatible. JSON
+/// output describes the result in both cases.
 fn check_compatibility(
     state: &RegistryState,
     source: &SchemaFileArgs,
@@ -364,6 +377,7 @@ fn check_compatibility(
     }
 }
 
+/// Sets the compatibility level if one is given, and prints the level in effect for `subject`, or the global one.
 async fn get_or_set_compatibility(
     registry: &Backend,
     subject: Option<String>,

@@ -85,6 +85,8 @@ pub(crate) struct ServerArgs {
     no_sync: bool,
 }
 
+/// Runs a node and its services until a shutdown signal or a failure. The environment overrides the config file, and
+/// the options override both.
 pub(crate) fn run(command: &ServerArgs) -> Result<(), Failure> {
     if let Some(pid) = command.parent_pid {
         exit_with_parent(pid)?;
@@ -455,7 +457,7 @@ fn wait_for_shutdown(
     node: &Node,
     ready: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<Option<String>, Failure> {
-    let failed = async {
+    let until_failure = async {
         while !node.is_ready() {
             tokio::time::sleep(READY_CHECK).await;
             if let Some(reason) = node.failure_reason() {
@@ -473,7 +475,11 @@ fn wait_for_shutdown(
         }
     };
 
-    run_until_signal(|| log_state(node), failed)?.transpose()
+    // A signal ends the wait with `None`.
+    match run_until_signal(|| log_state(node), until_failure)? {
+        Some(failure_reason) => Ok(Some(failure_reason?)),
+        None => Ok(None),
+    }
 }
 
 /// Logs the node's current state.

@@ -322,6 +322,7 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), Failure> {
     }
 }
 
+/// Creates a topic, or only validates it, and prints the result. With `if_not_exists`, an existing topic is no error.
 async fn create_topic(
     admin: &Admin,
     new: &NewTopic,
@@ -372,6 +373,7 @@ async fn create_topic(
     print_result(format, value, text)
 }
 
+/// Prints the topics that `names` select, or all of them, with their statistics unless `only_names` is true.
 async fn list_topics(
     admin: &Admin,
     names: &[String],

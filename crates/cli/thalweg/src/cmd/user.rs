@@ -259,25 +259,41 @@ async fn delete(admin: &Admin, name: &str, format: OutputFormat) -> Result<(), F
     )];
     let value =
         json!({ "deleted": name, "acls": acls.as_ref().ok(), "quotas": quotas.as_ref().ok() });
-    for (title, command, remaining) in [
-        ("ACLs", "thalweg acl remove", acls),
-        ("quotas", "thalweg quota set --unset", quotas),
-    ] {
-        match remaining {
-            Ok(items) if items.is_empty() => {}
-            Ok(items) => {
-                lines.push(format!(
-                    "These {title} remain and would apply to a new user {name}; see `{command}`:"
-                ));
-                for item in &items {
-                    lines.push(format!("  {}", sanitize_for_terminal(item)));
-                }
-            }
-            Err(error) => output::print_warning(format!("{title} of {name} may remain: {error}")),
-        }
-    }
+    lines.extend(describe_remaining(name, "ACLs", "thalweg acl remove", acls));
+    lines.extend(describe_remaining(
+        name,
+        "quotas",
+        "thalweg quota set --unset",
+        quotas,
+    ));
 
     output::print_result(format, value, lines.join("\n"))
+}
+
+/// Returns the lines that list a deleted user's `remaining` items, and name the `command` that removes them. Prints a
+/// warning instead if they could not be looked up.
+fn describe_remaining(
+    name: &str,
+    title: &str,
+    command: &str,
+    remaining: Result<Vec<String>, impl std::fmt::Display>,
+) -> Vec<String> {
+    let items = match remaining {
+        Ok(items) if items.is_empty() => return Vec::new(),
+        Ok(items) => items,
+        Err(error) => {
+            output::print_warning(format!("{title} of {name} may remain: {error}"));
+            return Vec::new();
+        }
+    };
+
+    let mut lines = vec![format!(
+        "These {title} remain and would apply to a new user {name}; see `{command}`:"
+    )];
+    for item in &items {
+        lines.push(format!("  {}", sanitize_for_terminal(item)));
+    }
+    lines
 }
 
 async fn remaining_acls(admin: &Admin, name: &str) -> Result<Vec<String>, client::Error> {

@@ -74,6 +74,7 @@ async fn connect(connection: &ConnectionArgs) -> Result<Option<Client>, Failure>
         .and_then(Result::ok))
 }
 
+/// Returns the cluster's ID, its `metadata.version` and each broker's version as JSON, or `None` without a cluster.
 async fn describe_cluster(connection: &ConnectionArgs) -> Result<Option<Value>, Failure> {
     let Some(client) = connect(connection).await? else {
         return Ok(None);

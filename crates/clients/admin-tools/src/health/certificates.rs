@@ -17,6 +17,8 @@ pub(super) fn diagnose(broker: i32, tags: &UnknownTags) -> Vec<HealthProblem> {
     expiry.into_iter().chain(refusal).collect()
 }
 
+/// Reports a certificate that has expired or soon will. `value` has the milliseconds that remain, as a big-endian
+/// `i64`, followed by the certificate's location.
 fn expiry_problem(broker: i32, value: &[u8]) -> Option<HealthProblem> {
     let (remaining_ms, location) = value.split_first_chunk()?;
     let remaining_ms = i64::from_be_bytes(*remaining_ms);

@@ -160,6 +160,7 @@ pub(super) fn add_progress(a: ReplicaProgress, b: ReplicaProgress) -> ReplicaPro
     }
 }
 
+/// Describes how far replicas are behind and how fast they catch up. Returns `None` if there is nothing to report.
 fn describe_progress(progress: ReplicaProgress) -> Option<String> {
     let ReplicaProgress {
         lag_records,

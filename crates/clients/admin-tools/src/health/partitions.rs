@@ -16,8 +16,10 @@ pub(super) type ReplicaStatuses = BTreeMap<String, BTreeMap<i32, Option<ReplicaS
 pub(super) struct ClusterFacts {
     /// The unfenced brokers.
     pub(super) serving: BTreeSet<i32>,
-    /// For each unfenced broker, the statuses of its out-of-sync and damaged replicas, or why they are unknown.
-    pub(super) statuses: BTreeMap<i32, Result<ReplicaStatuses, String>>,
+    /// For each unfenced broker that has responded, the statuses of its out-of-sync and damaged replicas.
+    pub(super) statuses: BTreeMap<i32, ReplicaStatuses>,
+    /// The unfenced brokers whose status request has failed, each with the error.
+    pub(super) status_errors: BTreeMap<i32, String>,
     /// The unfenced brokers that do not respond, each with the error.
     pub(super) unreachable: BTreeMap<i32, String>,
     /// `min.insync.replicas` of the topics for which it is known.
@@ -103,6 +105,7 @@ impl ClusterFacts {
         })
     }
 
+    /// Explains why a partition has no leader: the replicas that are offline, and whether another one can take over.
     fn diagnose_leaderless(&self, topic: &str, partition: &PartitionMetadata) -> HealthProblem {
         // When eligible leader replicas (KIP-966) are enabled, a leaderless partition has an empty ISR. The controller
         // may then wait for any of the replicas, to compare their logs.
@@ -192,6 +195,7 @@ impl ClusterFacts {
         })
     }
 
+    /// Returns the problem of a partition that has out-of-sync or damaged replicas, or `None` if it has neither.
     fn diagnose_replicas(
         &self,
         topic: &str,
@@ -263,7 +267,7 @@ impl ClusterFacts {
         partition: &PartitionMetadata,
         broker: i32,
     ) -> Option<&ReplicaStatus> {
-        let replicas = self.statuses.get(&broker)?.as_ref().ok()?;
+        let replicas = self.statuses.get(&broker)?;
         replicas.get(topic)?.get(&partition.partition)?.as_ref()
     }
 
@@ -311,18 +315,14 @@ impl ClusterFacts {
         partition: &PartitionMetadata,
         broker: i32,
     ) -> ReplicaCause<'_> {
-        let replicas = match self.statuses.get(&broker) {
-            Some(Ok(replicas)) => replicas,
-            Some(Err(error)) => {
-                return ReplicaCause {
-                    detail: Some(error),
-                    ..ReplicaCause::unexplained(
-                        broker,
-                        "is out of sync and its status request failed",
-                    )
-                };
-            }
-            None => return ReplicaCause::unexplained(broker, NO_REPORTED_CAUSE),
+        if let Some(error) = self.status_errors.get(&broker) {
+            return ReplicaCause {
+                detail: Some(error),
+                ..ReplicaCause::unexplained(broker, "is out of sync and its status request failed")
+            };
+        }
+        let Some(replicas) = self.statuses.get(&broker) else {
+            return ReplicaCause::unexplained(broker, NO_REPORTED_CAUSE);
         };
 
         let partitions = replicas.get(topic);

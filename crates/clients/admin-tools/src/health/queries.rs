@@ -14,6 +14,7 @@ use protocol::custom_tagged_fields::{
 use protocol::messages::describe_log_dirs_request::{
     DescribableLogDirTopic, DescribeLogDirsRequest,
 };
+use protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use protocol::messages::describe_topic_partitions_request::{
     Cursor, DescribeTopicPartitionsRequest, TopicRequest,
 };
@@ -227,6 +228,7 @@ async fn uncounted_replicas(
 }
 
 impl ClusterFacts {
+    /// Records what `broker` has reported, or why it has not.
     fn add_report(&mut self, broker: i32, report: Result<BrokerReport, Error>) {
         let report = match report {
             Ok(report) => report,
@@ -237,7 +239,7 @@ impl ClusterFacts {
                 {
                     self.unreachable.insert(broker, error.to_string());
                 }
-                self.statuses.insert(broker, Err(error.to_string()));
+                self.status_errors.insert(broker, error.to_string());
                 return;
             }
         };
@@ -254,7 +256,7 @@ impl ClusterFacts {
             .extend(report.slow_dirs.into_iter().map(with_broker));
 
         self.slow_replicas.insert(broker, report.slow_replicas);
-        self.statuses.insert(broker, Ok(report.statuses));
+        self.statuses.insert(broker, report.statuses);
     }
 }
 
@@ -298,6 +300,7 @@ async fn query_broker(
     }
 }
 
+/// Sends `request` on a new connection to the broker at `address`, and returns the report in its response.
 async fn query_broker_once(
     address: &str,
     options: ChannelOptions,
@@ -314,19 +317,28 @@ async fn query_broker_once(
         ..BrokerReport::default()
     };
     for dir in &response.results {
-        if dir.unknown_tags.get(FULL_LOG_DIR_TAG).is_some() {
-            report.full_dirs.push(dir.log_dir.to_string());
+        report.add_log_dir(dir);
+    }
+    Ok(report)
+}
+
+impl BrokerReport {
+    /// Records the conditions that a log directory's tags flag, and the statuses of its replicas.
+    fn add_log_dir(&mut self, dir: &DescribeLogDirsResult<'_>) {
+        let has_tag = |tag| dir.unknown_tags.get(tag).is_some();
+        if has_tag(FULL_LOG_DIR_TAG) {
+            self.full_dirs.push(dir.log_dir.to_string());
         }
-        if dir.unknown_tags.get(STALLED_LOG_DIR_TAG).is_some() {
-            report.stalled_dirs.push(dir.log_dir.to_string());
+        if has_tag(STALLED_LOG_DIR_TAG) {
+            self.stalled_dirs.push(dir.log_dir.to_string());
         }
-        let is_slow = dir.unknown_tags.get(SLOW_LOG_DIR_TAG).is_some();
+        let is_slow = has_tag(SLOW_LOG_DIR_TAG);
         if is_slow {
-            report.slow_dirs.push(dir.log_dir.to_string());
+            self.slow_dirs.push(dir.log_dir.to_string());
         }
 
         for topic in &dir.topics {
-            let statuses = report.statuses.entry(topic.name.to_string()).or_default();
+            let statuses = self.statuses.entry(topic.name.to_string()).or_default();
             // A future replica (a move between log directories) must not hide the current one's status.
             for replica in topic
                 .partitions
@@ -338,10 +350,9 @@ async fn query_broker_once(
                 statuses.insert(index, status.and_then(ReplicaStatus::decode));
 
                 if is_slow {
-                    report.slow_replicas.insert((topic.name.to_string(), index));
+                    self.slow_replicas.insert((topic.name.to_string(), index));
                 }
             }
         }
     }
-    Ok(report)
 }

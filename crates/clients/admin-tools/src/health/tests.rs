@@ -27,7 +27,7 @@ fn facts_with(status: Option<&ReplicaStatus>) -> ClusterFacts {
     )]);
     ClusterFacts {
         serving: [1, 2, 3].into(),
-        statuses: [(3, Ok(replicas))].into(),
+        statuses: [(3, replicas)].into(),
         ..ClusterFacts::default()
     }
 }

@@ -161,6 +161,7 @@ struct Execution<'a> {
 }
 
 impl Execution<'_> {
+    /// Executes the schedule batch by batch. Fails at the end if it had to skip partitions.
     async fn run(&mut self, mut schedule: Schedule) -> Result<(), Error> {
         let total = schedule.remaining();
         let mut completed = 0;
@@ -194,6 +195,7 @@ impl Execution<'_> {
             return Ok(());
         }
 
+        // A partition that has no leader is dropped from its batch. One that fits on no disk stays in the schedule.
         let skipped = total - completed;
         let without_space = schedule.remaining();
         let without_leader = skipped - without_space;
@@ -315,15 +317,7 @@ impl Execution<'_> {
                 return Ok(());
             }
 
-            let is_target = |broker: &i32| {
-                in_progress
-                    .iter()
-                    .any(|reassignment| reassignment.adding.contains(broker))
-            };
-            let awaited = offline_brokers(self.admin)
-                .await?
-                .into_iter()
-                .find(is_target);
+            let awaited = first_offline_target(self.admin, &in_progress).await?;
             if let Some(broker) = awaited
                 && awaited != reported
             {
@@ -408,6 +402,19 @@ async fn offline_brokers(admin: &Admin) -> Result<Vec<i32>, Error> {
         .filter(|(_, is_fenced)| *is_fenced)
         .map(|(node, _)| node.id)
         .collect())
+}
+
+/// Returns an offline broker to which one of `reassignments` adds a replica.
+async fn first_offline_target(
+    admin: &Admin,
+    reassignments: &[client::Reassignment],
+) -> Result<Option<i32>, Error> {
+    let is_target = |broker: &i32| {
+        reassignments
+            .iter()
+            .any(|reassignment| reassignment.adding.contains(broker))
+    };
+    Ok(offline_brokers(admin).await?.into_iter().find(is_target))
 }
 
 /// Returns the current metadata of each partition of `batch`, in the same order.

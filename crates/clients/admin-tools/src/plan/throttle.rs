@@ -6,7 +6,6 @@
 
 use balancer::PlannedReassignment;
 use client::{Admin, ConfigEntry, ConfigResource, Error, ListOperation};
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use types::ErrorCode;
 
@@ -24,8 +23,10 @@ pub(super) struct Throttle<'a> {
     admin: &'a Admin,
     bytes_per_second: i64,
     report: &'a dyn Fn(&str),
-    /// The rate configs that were seen, by broker and name. The value is true if this throttle has set the config.
-    rates: BTreeMap<(i32, &'static str), bool>,
+    /// The rate configs that this throttle has set and must still remove, by broker and name.
+    own_rates: BTreeSet<(i32, &'static str)>,
+    /// The rate configs that someone else has set, and that were reported as overriding the throttle.
+    reported_rates: BTreeSet<(i32, &'static str)>,
     /// The entries that this throttle has added and must still remove.
     added: ReplicaLists,
     /// The entries that this throttle has ever added. A broker with lagging metadata may still report removed ones.
@@ -38,7 +39,8 @@ impl<'a> Throttle<'a> {
             admin,
             bytes_per_second,
             report,
-            rates: BTreeMap::new(),
+            own_rates: BTreeSet::new(),
+            reported_rates: BTreeSet::new(),
             added: ReplicaLists::new(),
             history: ReplicaLists::new(),
         }
@@ -111,13 +113,11 @@ impl<'a> Throttle<'a> {
     /// Deletes the rates that this throttle has set. Returns a message for each failure.
     pub(super) async fn remove_from_brokers(&mut self) -> Vec<String> {
         let mut changes: BTreeMap<i32, BTreeMap<String, Option<String>>> = BTreeMap::new();
-        for ((broker, name), is_own) in std::mem::take(&mut self.rates) {
-            if is_own {
-                changes
-                    .entry(broker)
-                    .or_default()
-                    .insert(name.to_owned(), None);
-            }
+        for (broker, name) in std::mem::take(&mut self.own_rates) {
+            changes
+                .entry(broker)
+                .or_default()
+                .insert(name.to_owned(), None);
         }
 
         let mut failures = Vec::new();
@@ -144,15 +144,11 @@ impl<'a> Throttle<'a> {
                 .iter()
                 .any(|entry| entry.name == name && is_dynamic(entry, &resource));
 
-            if !is_set {
-                // `true` marks the rate for removal at the end. An existing rate gets `false`, so that it survives.
-                self.rates.insert((broker, name), true);
+            if is_set {
+                self.report_foreign_rate(broker, name);
+            } else {
+                self.own_rates.insert((broker, name));
                 changes.insert(name.to_owned(), Some(self.bytes_per_second.to_string()));
-            } else if let Entry::Vacant(unseen) = self.rates.entry((broker, name)) {
-                (self.report)(&format!(
-                    "broker {broker} already has {name}, which applies instead of the throttle"
-                ));
-                unseen.insert(false);
             }
         }
 
@@ -160,6 +156,20 @@ impl<'a> Throttle<'a> {
             return Ok(());
         }
         self.admin.alter_configs(&resource, &changes).await
+    }
+
+    /// Reports once that a broker has the rate config `name`, unless this throttle has set it.
+    fn report_foreign_rate(&mut self, broker: i32, name: &'static str) {
+        if self.own_rates.contains(&(broker, name)) {
+            return;
+        }
+
+        let is_first_report = self.reported_rates.insert((broker, name));
+        if is_first_report {
+            (self.report)(&format!(
+                "broker {broker} already has {name}, which applies instead of the throttle"
+            ));
+        }
     }
 
     /// Removes entries from a list. Deletes the config if it has no others, so that no empty override stays behind.

@@ -28,6 +28,13 @@ struct SentBatch {
     send_times: Vec<Instant>,
 }
 
+/// Returns the value of record `number`, given `text` from [`random_letters`] for the same `size`. Each value is
+/// another window into that text, so records differ without being generated one by one.
+pub(super) fn record_value(text: &[u8], number: u64, size: usize) -> &[u8] {
+    let start = number as usize % RANDOM_TEXT_BYTES;
+    &text[start..start + size]
+}
+
 /// Returns `size + RANDOM_TEXT_BYTES` pseudo-random letters.
 pub(super) fn random_letters(size: usize) -> Vec<u8> {
     let mut rng = SeededRng::new(1);
@@ -36,6 +43,7 @@ pub(super) fn random_letters(size: usize) -> Vec<u8> {
         .collect()
 }
 
+/// Sends the records of `load`, at its rate if it has one, and measures the time until each is acknowledged.
 pub(super) async fn run(
     client: Client,
     load: &ProduceWorkload<'_>,
@@ -57,10 +65,8 @@ pub(super) async fn run(
         }
 
         let send_time = Instant::now();
-        // Each value is another window into the same text, so records differ without being generated here.
-        let value_start = number as usize % RANDOM_TEXT_BYTES;
         let record = ProducerRecord {
-            value: Some(&text[value_start..value_start + load.size]),
+            value: Some(record_value(&text, number, load.size)),
             timestamp_ms: Some(now_ms()),
             ..ProducerRecord::default()
         };

@@ -1,7 +1,7 @@
 //! `thalweg bench latency`: the equivalent of `kafka-e2e-latency`.
 
 use super::latencies::LatencyHistogram;
-use super::produce::random_letters;
+use super::produce::{random_letters, record_value};
 use crate::cmd::bench::report::BenchResult;
 use cli_common::output::Failure;
 use cli_common::progress::Progress;
@@ -39,22 +39,21 @@ pub(super) async fn run(
     let started = Instant::now();
     for number in 0..records {
         let send_time = Instant::now();
-        let value_start = number as usize % (text.len() - size);
         let record = ProducerRecord {
             partition: Some(MEASURED_PARTITION),
-            value: Some(&text[value_start..value_start + size]),
+            value: Some(record_value(&text, number, size)),
             timestamp_ms: Some(now_ms()),
             ..ProducerRecord::default()
         };
         let delivery = producer.send(topic, &record).await?;
 
         let read = consume_past(&mut consumer, topic, next_offset);
-        let read = tokio::time::timeout(timeout, read).await;
-        read.map_err(|_| {
-            Failure::msg(format!(
+        let Ok(read) = tokio::time::timeout(timeout, read).await else {
+            return Err(Failure::msg(format!(
                 "timed out waiting to consume a record from {topic} after {timeout:?}"
-            ))
-        })??;
+            )));
+        };
+        read?;
         latencies.add(send_time.elapsed());
 
         // The latency ends when the record is consumed, so wait for the acknowledgement only now.

@@ -80,6 +80,8 @@ impl ClusterOverview {
             .flat_map(|quorum| quorum.voters.iter().chain(&quorum.observers))
     }
 
+    /// Combines what the broker list and the quorum say about node `id`. A node that is neither broker nor voter is an
+    /// observer.
     fn node(&self, id: i32) -> NodeOverview {
         let quorum = self.quorum.as_ref();
         let broker = self.cluster.brokers.iter().find(|(node, _)| node.id == id);

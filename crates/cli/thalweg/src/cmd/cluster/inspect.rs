@@ -74,16 +74,17 @@ pub(super) async fn log_dirs(
 fn select_brokers(cluster: &ClusterDescription, named: &[i32]) -> Result<Vec<i32>, Failure> {
     names::check_brokers_exist(cluster, named)?;
 
-    let mut serving = Vec::new();
-    for (node, is_fenced) in &cluster.brokers {
-        let is_named = named.contains(&node.id);
-        if !is_named && !named.is_empty() {
-            continue;
-        }
+    let is_selected = |id: i32| named.is_empty() || named.contains(&id);
 
+    let mut serving = Vec::new();
+    for (node, is_fenced) in cluster
+        .brokers
+        .iter()
+        .filter(|(node, _)| is_selected(node.id))
+    {
         if !is_fenced {
             serving.push(node.id);
-        } else if is_named {
+        } else if !named.is_empty() {
             return Err(Failure::msg(format!(
                 "broker {} is fenced and does not serve requests; start the broker and try again",
                 node.id

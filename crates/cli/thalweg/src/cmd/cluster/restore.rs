@@ -96,6 +96,7 @@ impl RestoreArgs {
     }
 }
 
+/// Plans the restore of a backup, executes it unless this is a dry run, and prints the plan.
 pub(super) async fn run(
     admin: &Admin,
     args: RestoreArgs,

@@ -14,6 +14,7 @@ use client::{
     GroupConsumerOptions, GroupProtocol, Isolation, OffsetResetPolicy, PartitionRecords, Start,
     TopicPartition,
 };
+use record::RecordView;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
 use std::ops::{ControlFlow, Range};
@@ -31,6 +32,33 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 enum RecordSource {
     Standalone(Box<Consumer>),
     Member(Box<GroupConsumer>),
+}
+
+/// One pass over the fetched records of a partition, which prints them to the output buffer.
+struct PrintPass<'p> {
+    topic_partition: (&'p str, i32),
+    stop: &'p StopPosition,
+    /// The offset at which reading the partition ends.
+    end_offset: &'p mut i64,
+    /// In a second pass, the offset at which the first one has ended to look up schemas.
+    resume_at: Option<i64>,
+    /// The number of records that `--count` still allows.
+    remaining_records: &'p mut u64,
+    printer: &'p mut RecordPrinter,
+    out: &'p mut Vec<u8>,
+    /// The number of records read, including those that do not match the filter.
+    record_count: u64,
+    bytes: u64,
+}
+
+/// The reason why a [`PrintPass`] has ended.
+enum PassEnd {
+    EndOfFetch,
+    /// The record at this offset is past the stop position or `--count`.
+    Stopped(i64),
+    /// The schema of the record at this offset must be looked up first.
+    NeedsSchema(i64),
+    OutputFailed(io::Error),
 }
 
 /// The partitions being consumed, and the progress in each.
@@ -93,46 +121,45 @@ impl<'a> ConsumeLoop<'a> {
         Ok(consume_loop)
     }
 
-    /// Assigns partitions to the consumer manually. Used when it is not in a consumer group.
+    /// Assigns the selected partitions to a consumer that is not in a group. Fails if `--from` is an offset beyond the
+    /// end of all of them.
     async fn assign(&mut self, topics: &[client::TopicMetadata]) -> Result<(), Failure> {
-        let mut partition_count = 0;
-        let mut beyond_end_count = 0;
-
+        let mut highest_end = None;
         for topic in topics {
             for partition in select_partitions(topic, &self.command.partition)? {
-                let name = &topic.name;
-                let (start, end) = self
-                    .client
-                    .offset_range(name, partition, self.isolation)
-                    .await?;
-                let (from, out_of_range) = self.command.from.resolve_in_range(start, end);
-                if let Some(reason) = out_of_range {
-                    eprintln!("thalweg: {name}-{partition} {reason}");
-                }
-
-                partition_count += 1;
-                if let OffsetPosition::At(Start::Offset(offset)) = self.command.from
-                    && offset > end
-                {
-                    beyond_end_count += 1;
-                }
-
-                let RecordSource::Standalone(consumer) = &mut self.source else {
-                    continue;
-                };
-                let position = consumer.assign(name, partition, from).await?;
-                self.set_range((name.clone(), partition), position, end);
+                let end = self.assign_partition(&topic.name, partition).await?;
+                highest_end = highest_end.max(Some(end));
             }
         }
 
         // Partitions differ in length, so an offset is only a mistake if it is beyond the end of all of them.
-        if beyond_end_count > 0 && beyond_end_count == partition_count {
+        if let OffsetPosition::At(Start::Offset(offset)) = self.command.from
+            && highest_end.is_some_and(|end| offset > end)
+        {
             return Err(Failure::msg(format!(
                 "the offset is beyond the end of {}: use an earlier offset, or --from latest with --follow",
                 self.command.topic.join(", ")
             )));
         }
         Ok(())
+    }
+
+    /// Assigns one partition at the position `--from`, with a warning if that is out of range. Returns its end offset.
+    async fn assign_partition(&mut self, topic: &str, partition: i32) -> Result<i64, Failure> {
+        let (start, end) = self
+            .client
+            .offset_range(topic, partition, self.isolation)
+            .await?;
+        let (from, out_of_range) = self.command.from.resolve_in_range(start, end);
+        if let Some(reason) = out_of_range {
+            eprintln!("thalweg: {topic}-{partition} {reason}");
+        }
+
+        if let RecordSource::Standalone(consumer) = &mut self.source {
+            let position = consumer.assign(topic, partition, from).await?;
+            self.set_range((topic.to_owned(), partition), position, end);
+        }
+        Ok(end)
     }
 
     /// Marks a partition that currently ends at `end` to be read from `position` up to the stop position.
@@ -235,46 +262,52 @@ impl<'a> ConsumeLoop<'a> {
             let idle_deadline = self.idle_deadline(last_activity);
             let commit_at = self.next_commit_at();
             let stop_at = self.future_stop_ms.and_then(to_instant);
-            let event = tokio::select! {
-                polled = self.source.poll() => polled?,
+            tokio::select! {
+                polled = self.source.poll() => {
+                    let is_activity = self.handle_poll(polled?, printer).await?;
+                    if is_activity {
+                        last_activity = Instant::now();
+                    }
+                    // With `--follow`, print each record as it arrives.
+                    if follow {
+                        self.flush_output()?;
+                    }
+                }
                 () = &mut stdout_closed => return Err(Failure::BrokenPipe),
                 ended = &mut shutdown => return ended,
-                () = sleep_until_or_forever(commit_at) => {
-                    self.commit().await?;
-                    continue;
-                }
-                () = sleep_until_or_forever(stop_at) => {
-                    self.on_stop_time().await?;
-                    continue;
-                }
-                () = sleep_until_or_forever(idle_deadline) => {
-                    // With `--follow`, the timeout is the requested way to stop. Otherwise records are still unread.
-                    if follow {
-                        break;
-                    }
-                    self.flush_output()?;
-                    return Err(self.idle_timeout_failure());
-                }
-            };
-
-            let records_before = self.progress_bar.records;
-            let was_joining = self.is_joining;
-            self.handle_event(event, printer).await?;
-
-            // With `--follow`, a poll that returns no records (for example, one that only reports a new end offset)
-            // does not reset the idle timeout.
-            let has_read_records = self.progress_bar.records > records_before;
-            if !follow || was_joining || has_read_records {
-                last_activity = Instant::now();
-            }
-
-            // With --follow, print each record as it arrives.
-            if follow {
-                self.flush_output()?;
+                () = sleep_until_or_forever(commit_at) => self.commit().await?,
+                () = sleep_until_or_forever(stop_at) => self.on_stop_time().await?,
+                () = sleep_until_or_forever(idle_deadline) => return self.on_idle_timeout(),
             }
         }
 
         self.flush_output()
+    }
+
+    /// Handles the result of a poll, and returns whether it resets the idle timeout.
+    async fn handle_poll(
+        &mut self,
+        event: GroupConsumerEvent,
+        printer: &mut RecordPrinter,
+    ) -> Result<bool, Failure> {
+        let records_before = self.progress_bar.records;
+        let was_joining = self.is_joining;
+        self.handle_event(event, printer).await?;
+
+        // With `--follow`, a poll that returns no records (for example, one that only reports a new end offset)
+        // does not reset the idle timeout.
+        let has_read_records = self.progress_bar.records > records_before;
+        Ok(!self.command.follow || was_joining || has_read_records)
+    }
+
+    /// Flushes the output, and fails unless `--follow` makes the timeout the requested way to stop.
+    fn on_idle_timeout(&mut self) -> Result<(), Failure> {
+        self.flush_output()?;
+        if self.command.follow {
+            Ok(())
+        } else {
+            Err(self.idle_timeout_failure())
+        }
     }
 
     /// Returns when the idle timeout expires. It does not apply while the member waits for its assignment.
@@ -300,6 +333,7 @@ impl<'a> ConsumeLoop<'a> {
         ))
     }
 
+    /// Prints fetched records, or follows a change of the group's assignment.
     async fn handle_event(
         &mut self,
         event: GroupConsumerEvent,
@@ -405,55 +439,21 @@ impl<'a> ConsumeLoop<'a> {
             return Ok(None);
         };
 
-        let mut count = 0;
-        let mut bytes = 0;
-        let mut next_offset = records.next_offset();
-        let mut interrupted_at = None;
-        let mut flushed = Ok(());
-        records.for_each(&mut |record| {
-            let offset = record.offset.0;
-            // The first pass has handled the records before `resume_at`.
-            if resume_at.is_some_and(|first| offset < first) {
-                return ControlFlow::Continue(());
-            }
+        let mut pass = PrintPass {
+            topic_partition: (&records.topic, records.partition),
+            stop: &self.stop,
+            end_offset: &mut range.end,
+            resume_at,
+            remaining_records: &mut self.remaining_records,
+            printer,
+            out: &mut self.output_buffer,
+            record_count: 0,
+            bytes: 0,
+        };
+        let pass_end = pass.run(records)?;
+        self.progress_bar.add(pass.record_count, pass.bytes);
 
-            // A stop time becomes an end offset at the first record that reaches it.
-            if self.stop.is_reached_by(record.timestamp.0) {
-                range.end = range.end.min(offset);
-            }
-            if offset >= range.end || self.remaining_records == 0 {
-                next_offset = offset;
-                return ControlFlow::Break(());
-            }
-
-            if resume_at.is_none() {
-                let needs_lookup = printer.request_schemas(record);
-                if needs_lookup {
-                    interrupted_at = Some(offset);
-                    next_offset = offset;
-                    return ControlFlow::Break(());
-                }
-            }
-
-            count += 1;
-            bytes += key_and_value_bytes(record);
-            let out = &mut self.output_buffer;
-            let is_printed = printer.print((&records.topic, records.partition), record, out);
-            // `--count` counts only the records that match the filter.
-            if is_printed {
-                self.remaining_records -= 1;
-            }
-
-            if out.len() >= OUTPUT_BUFFER_BYTES {
-                flushed = flush_to_stdout(out);
-                if flushed.is_err() {
-                    return ControlFlow::Break(());
-                }
-            }
-            ControlFlow::Continue(())
-        })?;
-
-        self.progress_bar.add(count, bytes);
+        let next_offset = pass_end.next_offset(records.next_offset());
         range.start = next_offset;
         if range.is_empty() {
             self.stop_partition(&topic_partition);
@@ -463,8 +463,11 @@ impl<'a> ConsumeLoop<'a> {
                 .insert(topic_partition, next_offset);
         }
 
-        flushed?;
-        Ok(interrupted_at)
+        match pass_end {
+            PassEnd::NeedsSchema(offset) => Ok(Some(offset)),
+            PassEnd::OutputFailed(error) => Err(error.into()),
+            PassEnd::EndOfFetch | PassEnd::Stopped(_) => Ok(None),
+        }
     }
 
     fn flush_output(&mut self) -> Result<(), Failure> {
@@ -517,6 +520,64 @@ impl RecordSource {
             }
             RecordSource::Member(member) => member.poll().await?,
         })
+    }
+}
+
+impl PrintPass<'_> {
+    fn run(&mut self, records: &PartitionRecords) -> Result<PassEnd, Failure> {
+        let mut pass_end = PassEnd::EndOfFetch;
+        records.for_each(&mut |record| self.print(record).map_break(|reason| pass_end = reason))?;
+        Ok(pass_end)
+    }
+
+    /// Prints one record and writes out a full buffer, unless the pass ends before that record.
+    fn print(&mut self, record: &RecordView<'_>) -> ControlFlow<PassEnd> {
+        let offset = record.offset.0;
+        // The first pass has handled the records before `resume_at`.
+        if self.resume_at.is_some_and(|first| offset < first) {
+            return ControlFlow::Continue(());
+        }
+
+        // A stop time becomes an end offset at the first record that reaches it.
+        if self.stop.is_reached_by(record.timestamp.0) {
+            *self.end_offset = offset.min(*self.end_offset);
+        }
+        if offset >= *self.end_offset || *self.remaining_records == 0 {
+            return ControlFlow::Break(PassEnd::Stopped(offset));
+        }
+
+        if self.resume_at.is_none() {
+            let needs_lookup = self.printer.request_schemas(record);
+            if needs_lookup {
+                return ControlFlow::Break(PassEnd::NeedsSchema(offset));
+            }
+        }
+
+        self.record_count += 1;
+        self.bytes += key_and_value_bytes(record);
+        let is_printed = self.printer.print(self.topic_partition, record, self.out);
+        // `--count` counts only the records that match the filter.
+        if is_printed {
+            *self.remaining_records -= 1;
+        }
+
+        if self.out.len() < OUTPUT_BUFFER_BYTES {
+            return ControlFlow::Continue(());
+        }
+        match flush_to_stdout(self.out) {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(error) => ControlFlow::Break(PassEnd::OutputFailed(error)),
+        }
+    }
+}
+
+impl PassEnd {
+    /// Returns the offset at which reading continues, given the offset that follows the fetched records.
+    fn next_offset(&self, fetch_end: i64) -> i64 {
+        match self {
+            PassEnd::EndOfFetch | PassEnd::OutputFailed(_) => fetch_end,
+            PassEnd::Stopped(offset) | PassEnd::NeedsSchema(offset) => *offset,
+        }
     }
 }
 

@@ -256,6 +256,7 @@ fn write_headers(record: &RecordView<'_>, out: &mut Vec<u8>) {
     }
 }
 
+/// Writes a record as one line of JSON, in the form that `produce --input json` reads.
 fn write_json(
     (topic, partition): (&str, i32),
     record: &RecordView<'_>,
@@ -294,21 +295,25 @@ fn write_json_field(field: Field, data: &DecodedField<'_>, nests_values: bool, o
         return out.extend_from_slice(b"null");
     };
 
-    let is_lossy = match &data.json {
-        Some(json) => {
-            out.extend_from_slice(json);
-            data.is_lossy()
-        }
-        None if nests_values && can_be_nested(field, stored) => {
-            let line = json_text::to_single_line(stored);
-            out.extend_from_slice(&line);
-            line.len() != stored.len()
-        }
+    if let Some(json) = &data.json {
+        out.extend_from_slice(json);
+        write_restore_fields(name, data, data.is_lossy(), out);
+    } else if nests_values && can_be_nested(field, stored) {
+        let line = json_text::to_single_line(stored);
+        out.extend_from_slice(&line);
+        // Joining the lines only removes whitespace, so the same length means the same bytes.
+        let is_lossy = line.len() != stored.len();
+        write_restore_fields(name, data, is_lossy, out);
+    } else if stored.starts_with(&[0]) {
         // Data that starts like a schema ID is not text, even if it is valid UTF-8.
-        None if stored.starts_with(&[0]) => return write_text(bytes_to_hex_json(stored), out),
-        None => return write_text(bytes_to_json(Some(stored)), out),
-    };
+        write_text(bytes_to_hex_json(stored), out);
+    } else {
+        write_text(bytes_to_json(Some(stored)), out);
+    }
+}
 
+/// Writes `NAME_schema_id` if the field has a schema, and its stored bytes as `NAME_hex` if its JSON `is_lossy`.
+fn write_restore_fields(name: &str, data: &DecodedField<'_>, is_lossy: bool, out: &mut Vec<u8>) {
     match data.schema_id() {
         Some(SchemaId::Prefix(id)) => write_text(format_args!(",\"{name}_schema_id\":{id}"), out),
         Some(SchemaId::Header(guid)) => {
@@ -317,7 +322,7 @@ fn write_json_field(field: Field, data: &DecodedField<'_>, nests_values: bool, o
         None => {}
     }
 
-    if is_lossy {
+    if is_lossy && let Some(stored) = data.stored {
         write_text(
             format_args!(",\"{name}_hex\":{}", bytes_to_hex_json(stored)["hex"]),
             out,

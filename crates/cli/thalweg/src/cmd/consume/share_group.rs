@@ -67,27 +67,18 @@ async fn poll_and_print(
     let mut last_activity = Instant::now();
     while remaining > 0 {
         // Request no more than will be printed, because other members cannot read an acquired record.
-        member.set_max_records(
-            i32::try_from(remaining)
-                .unwrap_or(RECORDS_MAX)
-                .min(RECORDS_MAX),
-        );
+        let max_records = i32::try_from(remaining).unwrap_or(RECORDS_MAX);
+        member.set_max_records(max_records.min(RECORDS_MAX));
+
         let polled = tokio::select! {
             polled = timeout_at(last_activity + idle_timeout, member.poll()) => polled,
             () = &mut stdout_closed => return Err(Failure::BrokenPipe),
             ended = &mut shutdown => return ended,
         };
-        let fetched = match polled {
-            Ok(fetched) => fetched?,
-            // With `--follow`, the timeout is the requested way to stop.
-            Err(_) if follow => return Ok(()),
-            Err(_) => {
-                let seconds = command.connection.timeout().as_secs();
-                return Err(Failure::msg(format!(
-                    "no partitions were assigned to this member within {seconds} s"
-                )));
-            }
+        let Ok(fetched) = polled else {
+            return idle_timeout_outcome(command);
         };
+        let fetched = fetched?;
 
         if !fetched.is_empty() {
             last_activity = Instant::now();
@@ -104,6 +95,18 @@ async fn poll_and_print(
         member.commit().await?;
     }
     Ok(())
+}
+
+/// Fails unless `--follow` makes the idle timeout the requested way to stop.
+fn idle_timeout_outcome(command: &ConsumeArgs) -> Result<(), Failure> {
+    if command.follow {
+        return Ok(());
+    }
+
+    let seconds = command.connection.timeout().as_secs();
+    Err(Failure::msg(format!(
+        "no partitions were assigned to this member within {seconds} s"
+    )))
 }
 
 /// Looks up the schemas of all fetched records together.

@@ -40,6 +40,7 @@ fn accounts_topic(plan: &DemoPlan) -> String {
     format!("{}-accounts", plan.topic)
 }
 
+/// Runs transfers between accounts in transactions, while a `read_committed` consumer checks that their sum holds.
 pub(super) fn run(plan: &DemoPlan) -> Result<TransferReport, Failure> {
     let plan = plan.clone();
     block_on(async move {
@@ -146,16 +147,15 @@ async fn verify_committed_balances(
     let mut check_count = 0;
     let mut sum = 0;
     while records < expected {
-        let polled = tokio::time::timeout(IDLE_TIMEOUT, consumer.poll()).await;
-        let polled = polled.map_err(|_| {
+        let Ok(polled) = tokio::time::timeout(IDLE_TIMEOUT, consumer.poll()).await else {
             let missing = expected - records;
             let seconds = IDLE_TIMEOUT.as_secs();
-            Failure::msg(format!(
+            return Err(Failure::msg(format!(
                 "timed out after {seconds} s waiting for {missing} account updates"
-            ))
-        })??;
+            )));
+        };
 
-        for fetched in polled {
+        for fetched in polled? {
             fetched.for_each(&mut |record| {
                 sum += parse_amount(record.value);
                 records += 1;

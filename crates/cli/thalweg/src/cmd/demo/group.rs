@@ -39,6 +39,7 @@ pub(super) fn run(plan: &DemoPlan) -> Result<RebalanceReport, Failure> {
     block_on(run_rebalance(plan))
 }
 
+/// Gives a group some lag and one member, and measures the rebalance when a second member joins. Both then leave.
 async fn run_rebalance(plan: &DemoPlan) -> Result<RebalanceReport, Failure> {
     let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
     let admin = Admin::new(client.clone());

@@ -121,6 +121,7 @@ fn event_count_for_key(records: u64, keys: usize, key: usize) -> u64 {
     }
 }
 
+/// Runs the producers and consumers on their own threads, and checks that each event has arrived exactly once.
 pub(super) fn run(plan: &DemoPlan) -> Result<RidesReport, Failure> {
     let plan = Arc::new(plan.clone());
     let start_offsets = Arc::new(block_on(prepare_topic(&plan))?);
@@ -211,6 +212,7 @@ pub(super) async fn ensure_topic(
     ensure_topic_with(client, name, partitions, replicas, &[]).await
 }
 
+/// Creates a topic with `configs` and a `min.insync.replicas` of up to 2, unless it exists.
 async fn ensure_topic_with(
     client: &Client,
     name: &str,

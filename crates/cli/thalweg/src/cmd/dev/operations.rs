@@ -185,28 +185,38 @@ async fn wait_for(
     condition: impl Fn(&ClusterMetadata) -> bool,
 ) -> Result<(), Failure> {
     for node in cluster.running_nodes() {
-        let mut last_error = String::new();
-        let mut interval = POLL_STEP;
-        let poll = async {
-            loop {
-                match metadata_of(node.address()).await {
-                    Ok(metadata) if condition(&metadata) => return,
-                    Ok(_) => last_error.clear(),
-                    Err(error) => last_error = format!(": {error}"),
-                }
+        wait_for_node(node.id, node.address(), goal, &condition).await?;
+    }
+    Ok(())
+}
 
-                tokio::time::sleep(interval).await;
-                interval = POLL_INTERVAL_MAX.min(interval + POLL_STEP);
+/// Polls the metadata of node `id` until `condition` holds. After a timeout, fails with the last poll's error, if any.
+async fn wait_for_node(
+    id: i32,
+    address: SocketAddr,
+    goal: &str,
+    condition: impl Fn(&ClusterMetadata) -> bool,
+) -> Result<(), Failure> {
+    let mut last_error = String::new();
+    let mut interval = POLL_STEP;
+    let poll = async {
+        loop {
+            match metadata_of(address).await {
+                Ok(metadata) if condition(&metadata) => return,
+                Ok(_) => last_error.clear(),
+                Err(error) => last_error = format!(": {error}"),
             }
-        };
 
-        if tokio::time::timeout(CHANGE_TIMEOUT, poll).await.is_err() {
-            let id = node.id;
-            let seconds = CHANGE_TIMEOUT.as_secs();
-            return Err(Failure::msg(format!(
-                "node {id} did not report {goal} within {seconds} s{last_error}"
-            )));
+            tokio::time::sleep(interval).await;
+            interval = POLL_INTERVAL_MAX.min(interval + POLL_STEP);
         }
+    };
+
+    if tokio::time::timeout(CHANGE_TIMEOUT, poll).await.is_err() {
+        let seconds = CHANGE_TIMEOUT.as_secs();
+        return Err(Failure::msg(format!(
+            "node {id} did not report {goal} within {seconds} s{last_error}"
+        )));
     }
     Ok(())
 }

@@ -151,6 +151,7 @@ async fn end_offsets(client: &Client, topic: &str) -> Result<BTreeMap<i32, i64>,
     Ok(ends)
 }
 
+/// Sends a topic's sample records, with timestamps spread over the last [`HISTORY_MS`], and waits for them.
 async fn produce(client: &Client, sample: &SampleTopic) -> Result<(), Failure> {
     let schema = match sample.schema {
         Some(text) => Some(register(client, sample.name, text).await?),

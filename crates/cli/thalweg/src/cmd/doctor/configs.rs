@@ -105,6 +105,7 @@ struct TopicConfigs<'a> {
 }
 
 impl TopicConfigs<'_> {
+    /// Warns if `min.insync.replicas` has no effect, or leaves no replica to spare.
     fn check_min_insync_replicas(&self) -> Option<Finding> {
         let in_sync = self.min_insync_replicas();
         let replicas = self.replicas;

@@ -25,10 +25,20 @@ pub(super) fn check_machine(config: Option<&Path>) -> Result<Vec<Finding>, Failu
     let limit = rustix::process::getrlimit(Resource::Nofile).maximum;
     let mut findings: Vec<Finding> = limit.and_then(check_open_file_limit).into_iter().collect();
 
+    findings.extend(check_config_file(path)?);
+    Ok(findings)
+}
+
+/// Checks a node's config file and, if that is valid, the certificates and log directories that it names.
+fn check_config_file(path: &Path) -> Result<Vec<Finding>, Failure> {
     let subject = path.display().to_string();
-    let resolved = network::resolve_placeholders(&load_properties(path)?)
-        .map_err(|error| vec![error.to_string()]);
-    let startup = match resolved.and_then(|properties| NodeConfig::from_properties(&properties)) {
+    let startup = match network::resolve_placeholders(&load_properties(path)?) {
+        Ok(properties) => NodeConfig::from_properties(&properties),
+        Err(error) => Err(vec![error.to_string()]),
+    };
+
+    let mut findings = Vec::new();
+    let startup = match startup {
         Ok(startup) => startup,
         Err(errors) => {
             let fix = "fix this setting; the node will not start until it is valid";
@@ -53,6 +63,7 @@ pub(super) fn check_machine(config: Option<&Path>) -> Result<Vec<Finding>, Failu
     Ok(findings)
 }
 
+/// Warns about each TLS listener whose certificates cannot be loaded, or expire soon.
 fn check_certificates(config: &NodeConfig) -> Vec<Finding> {
     let mut findings = Vec::new();
 

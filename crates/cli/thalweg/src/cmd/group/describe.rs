@@ -317,6 +317,7 @@ fn member_row(member: &GroupMember) -> Vec<String> {
     ]
 }
 
+/// Formats a partition's table row. An unknown value is a dash.
 fn offset_row(row: &PartitionLagRow) -> Vec<String> {
     let (topic, partition) = &row.topic_partition;
     let committed = match row.lag.committed {
@@ -354,60 +355,59 @@ fn offset_row(row: &PartitionLagRow) -> Vec<String> {
 /// Returns a note that explains a partition's lag, if the numbers alone could mislead.
 fn row_note(row: &PartitionLagRow) -> Option<String> {
     let (topic, partition) = &row.topic_partition;
-    let lag = &row.lag;
+    let note = unknown_lag_note(row).or_else(|| position_note(row))?;
+    Some(format!("{topic}-{partition}: {note}"))
+}
 
-    if lag.next == NextRecord::Unreachable {
-        return Some(format!(
-            "{topic}-{partition}: the partition has no leader, so the group's lag is unknown"
-        ));
-    }
-    if lag.next == NextRecord::Unauthorized && lag.log_end < 0 {
-        return Some(format!(
-            "{topic}-{partition}: the group's lag is unknown without Describe on the topic"
-        ));
-    }
-    if lag.next == NextRecord::Unauthorized && row.seconds.is_none() {
-        return Some(format!(
-            "{topic}-{partition}: the time lag is unknown without Read on the topic"
-        ));
-    }
+/// Explains a lag that is unknown because the partition could not be read.
+fn unknown_lag_note(row: &PartitionLagRow) -> Option<String> {
+    let note = match row.lag.next {
+        NextRecord::Unreachable => "the partition has no leader, so the group's lag is unknown",
+        NextRecord::Unauthorized if row.lag.log_end < 0 => {
+            "the group's lag is unknown without Describe on the topic"
+        }
+        NextRecord::Unauthorized if row.seconds.is_none() => {
+            "the time lag is unknown without Read on the topic"
+        }
+        _ => return None,
+    };
+    Some(note.to_owned())
+}
 
+/// Explains a group's position if an open transaction blocks it, nothing is committed, or it is outside the log.
+fn position_note(row: &PartitionLagRow) -> Option<String> {
     if row.open_txn_offsets > 0 {
         let blocked = row.open_txn_offsets;
         return Some(format!(
-            "{topic}-{partition}: {blocked} more offsets are blocked by an open transaction"
+            "{blocked} more offsets are blocked by an open transaction"
         ));
     }
 
-    let Some(committed) = lag.committed else {
+    let Some(committed) = row.lag.committed else {
         return match row.records {
-            Some(1..) => Some(format!(
-                "{topic}-{partition}: nothing is committed, so all records in the log count as lag"
-            )),
+            Some(1..) => {
+                Some("nothing is committed, so all records in the log count as lag".to_owned())
+            }
             _ => None,
         };
     };
 
-    if lag.log_end < 0 {
-        return Some(format!(
-            "{topic}-{partition}: the partition no longer exists"
-        ));
-    }
-    if let NextRecord::Deleted { log_start_offset } = lag.next {
+    let log_end = row.lag.log_end;
+    if log_end < 0 {
+        Some("the partition no longer exists".to_owned())
+    } else if let NextRecord::Deleted { log_start_offset } = row.lag.next {
         let deleted = log_start_offset - committed;
-        return Some(format!(
-            "{topic}-{partition}: the next {deleted} records were deleted before being read, so the time lag is \
-             unknown; the log start offset is {log_start_offset}"
-        ));
+        Some(format!(
+            "the next {deleted} records were deleted before being read, so the time lag is unknown; the log start \
+             offset is {log_start_offset}"
+        ))
+    } else if committed > log_end {
+        Some(format!(
+            "committed offset {committed} is beyond the log end offset {log_end}"
+        ))
+    } else {
+        None
     }
-    if committed > lag.log_end {
-        return Some(format!(
-            "{topic}-{partition}: committed offset {committed} is beyond the log end offset {}",
-            lag.log_end
-        ));
-    }
-
-    None
 }
 
 fn group_to_json(

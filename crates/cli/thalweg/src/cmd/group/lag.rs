@@ -84,6 +84,7 @@ pub(super) fn topic_partition(entry: &Value) -> TopicPartition {
     (topic.to_owned(), partition.unwrap_or(-1))
 }
 
+/// Prints a group's lag and its history. Fails if the coordinator keeps no history.
 pub(super) async fn run(
     admin: &Admin,
     args: &LagArgs,
@@ -261,19 +262,7 @@ struct LagHistory {
 
 /// Returns the lag history summed over all topics: one row per time bucket, with the peak lag in that bucket.
 fn history_rows(report: &Value, since_ms: i64) -> Vec<Vec<String>> {
-    let LagHistory { step_ms, samples } = sum_topic_histories(report);
-
-    // Each output row covers one time bucket. Round the bucket length down to a multiple of the history's sampling
-    // interval.
-    let bucket_ms = (since_ms / HISTORY_ROW_COUNT / step_ms).max(1) * step_ms;
-    let mut peaks: BTreeMap<i64, LagSample> = BTreeMap::new();
-    for (time_ms, sample) in samples {
-        let bucket_start_ms = time_ms.div_euclid(bucket_ms) * bucket_ms;
-        let peak = peaks.entry(bucket_start_ms).or_default();
-        peak.records = peak.records.max(sample.records);
-        peak.seconds = max_seconds(sample.seconds, peak.seconds);
-    }
-
+    let peaks = peaks_by_bucket(sum_topic_histories(report), since_ms);
     let highest_records = peaks.values().map(|peak| peak.records).max().unwrap_or(0);
     let full_bar_records = highest_records.max(1) as f64;
 
@@ -290,6 +279,24 @@ fn history_rows(report: &Value, since_ms: i64) -> Vec<Vec<String>> {
         ]);
     }
     rows
+}
+
+/// Divides `history` into about [`HISTORY_ROW_COUNT`] buckets per `since_ms`. Returns the peak lag of each, by the time
+/// at which it starts.
+fn peaks_by_bucket(history: LagHistory, since_ms: i64) -> BTreeMap<i64, LagSample> {
+    let LagHistory { step_ms, samples } = history;
+    // A bucket is a whole number of sampling intervals, and at least one.
+    let steps_per_bucket = (since_ms / HISTORY_ROW_COUNT / step_ms).max(1);
+    let bucket_ms = steps_per_bucket * step_ms;
+
+    let mut peaks: BTreeMap<i64, LagSample> = BTreeMap::new();
+    for (time_ms, sample) in samples {
+        let bucket_start_ms = time_ms.div_euclid(bucket_ms) * bucket_ms;
+        let peak = peaks.entry(bucket_start_ms).or_default();
+        peak.records = peak.records.max(sample.records);
+        peak.seconds = max_seconds(sample.seconds, peak.seconds);
+    }
+    peaks
 }
 
 /// Merges the histories of all topics in a lag report. Each sample has their total records and their highest time lag.

@@ -93,6 +93,7 @@ pub(super) async fn run(
     Ok(())
 }
 
+/// Prints a JSON line or a table row for each group. Without a summary, its members and lag are unknown.
 fn print_groups<'g>(
     groups: impl Iterator<Item = &'g ListedGroup>,
     summaries: &BTreeMap<String, GroupSummary>,
@@ -146,6 +147,7 @@ fn format_upper_bound(lag: PartialSum) -> String {
     }
 }
 
+/// Lists the groups that one broker coordinates. Empty `states` or `types` select all.
 async fn list_groups(
     channel: &Channel,
     states: &[String],
@@ -186,50 +188,77 @@ async fn describe_groups(
     channel: &Channel,
     groups: &[ListedGroup],
 ) -> Result<Vec<(String, GroupSummary)>, Error> {
-    let mut summaries = Vec::new();
-
-    // The four describe APIs have unrelated message types with the same fields.
-    macro_rules! describe {
-        ($request:ident, $ids:ident, $types:pat, $first_tagged_version:expr) => {
-            let of_type = groups
-                .iter()
-                .filter(|group| matches!(&*group.group_type.to_ascii_lowercase(), $types));
-            let mut request = $request {
-                $ids: of_type.map(|group| Cow::from(&group.id)).collect(),
-                ..Default::default()
-            };
-
-            if !request.$ids.is_empty() {
-                let version = channel.negotiate_version::<$request<'_>>(0..=i16::MAX)?;
-                // The empty tag asks a Thalweg coordinator to add each group's lag. Other brokers ignore it.
-                if version >= $first_tagged_version {
-                    request.unknown_tags = UnknownTags::single(GROUP_LAG, Vec::new());
-                }
-
-                let frame = channel.send(&request, version).await?;
-                for group in frame.decode()?.groups {
-                    if queries.is_ok("members and lags", &group.group_id, group.error_code) {
-                        let summary = summarize(group.members.len(), &group.unknown_tags);
-                        summaries.push((group.group_id.into_owned(), summary));
-                    }
-                }
-            }
-        };
-    }
-
     // Brokers from before KIP-848 report no group type, and have only classic groups.
-    describe!(
-        DescribeGroupsRequest,
-        groups,
-        "classic" | "",
-        TAGGED_FIELDS_MIN_VERSION
+    let mut summaries =
+        describe_classic_groups(queries, channel, ids_of_types(groups, &["classic", ""])).await?;
+    summaries.extend(
+        describe_consumer_groups(queries, channel, ids_of_types(groups, &["consumer"])).await?,
     );
-    describe!(ConsumerGroupDescribeRequest, group_ids, "consumer", 0);
-    describe!(ShareGroupDescribeRequest, group_ids, "share", 0);
-    describe!(StreamsGroupDescribeRequest, group_ids, "streams", 0);
-
+    summaries
+        .extend(describe_share_groups(queries, channel, ids_of_types(groups, &["share"])).await?);
+    summaries.extend(
+        describe_streams_groups(queries, channel, ids_of_types(groups, &["streams"])).await?,
+    );
     Ok(summaries)
 }
+
+/// Returns the IDs of the `groups` that have one of `types`, which are in lowercase.
+fn ids_of_types<'g>(groups: &'g [ListedGroup], types: &[&str]) -> Vec<Cow<'g, str>> {
+    groups
+        .iter()
+        .filter(|group| types.contains(&group.group_type.to_ascii_lowercase().as_str()))
+        .map(|group| Cow::from(&group.id))
+        .collect()
+}
+
+/// Defines a function that returns the summaries of groups of one type, omitting those with an error. The four describe
+/// APIs have unrelated message types with the same fields.
+macro_rules! define_describe {
+    (fn $name:ident, request: $request:ident, ids_field: $ids:ident, tags_since: $tags_since:expr) => {
+        async fn $name(
+            queries: &BrokerQueries<'_>,
+            channel: &Channel,
+            ids: Vec<Cow<'_, str>>,
+        ) -> Result<Vec<(String, GroupSummary)>, Error> {
+            if ids.is_empty() {
+                return Ok(Vec::new());
+            }
+
+            let mut request = $request {
+                $ids: ids,
+                ..Default::default()
+            };
+            let version = channel.negotiate_version::<$request<'_>>(0..=i16::MAX)?;
+            // The empty tag asks a Thalweg coordinator to add each group's lag. Other brokers ignore it.
+            if version >= $tags_since {
+                request.unknown_tags = UnknownTags::single(GROUP_LAG, Vec::new());
+            }
+            let frame = channel.send(&request, version).await?;
+
+            let mut summaries = Vec::new();
+            for group in frame.decode()?.groups {
+                if queries.is_ok("members and lags", &group.group_id, group.error_code) {
+                    let summary = summarize(group.members.len(), &group.unknown_tags);
+                    summaries.push((group.group_id.into_owned(), summary));
+                }
+            }
+            Ok(summaries)
+        }
+    };
+}
+
+define_describe!(
+    fn describe_classic_groups, request: DescribeGroupsRequest, ids_field: groups, tags_since: TAGGED_FIELDS_MIN_VERSION
+);
+define_describe!(
+    fn describe_consumer_groups, request: ConsumerGroupDescribeRequest, ids_field: group_ids, tags_since: 0
+);
+define_describe!(
+    fn describe_share_groups, request: ShareGroupDescribeRequest, ids_field: group_ids, tags_since: 0
+);
+define_describe!(
+    fn describe_streams_groups, request: StreamsGroupDescribeRequest, ids_field: group_ids, tags_since: 0
+);
 
 /// Reads the totals of the coordinator's lag report, if there is a valid one.
 fn summarize(members: usize, tags: &UnknownTags) -> GroupSummary {

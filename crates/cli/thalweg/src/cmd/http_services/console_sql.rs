@@ -123,6 +123,7 @@ fn to_io_error(failure: Failure) -> io::Error {
     io::Error::other(failure.into_message())
 }
 
+/// Runs a statement in a new `thalweg-sql` process with limited memory, and forwards its result to `lines`.
 async fn execute_in_process(
     access: ClusterAccess,
     request: SqlRequest,

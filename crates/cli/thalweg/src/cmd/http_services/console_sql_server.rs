@@ -32,6 +32,7 @@ pub(super) struct SqlServerLocator {
 }
 
 impl SqlServerLocator {
+    /// Creates a locator from the console's `settings`, which have a forwarding secret if its node runs a SQL server.
     pub(super) fn new(access: &ClusterAccess, settings: &Properties) -> SqlServerLocator {
         let forwarding_secret = settings.get(FORWARDING_SECRET_SETTING).map(Secret::new);
         let mut tls_configs = access.service.properties.clone();
@@ -181,28 +182,11 @@ async fn send_line(lines: &BodySender, line: Value) -> io::Result<()> {
 
 /// Checks the topics of a query before it reads anything, because even its error could reveal a masked value.
 async fn check_plan(server: &SqlServer, request: &SqlRequest, body: &Value) -> io::Result<()> {
-    let statement = request.statement.trim_start().to_ascii_uppercase();
-    let could_run_query = statement.contains("ANALYZE") || statement.contains("${");
-    if statement.starts_with("EXPLAIN") && could_run_query {
-        return Err(io::Error::other(
-            "this console masks fields, so EXPLAIN supports neither ANALYZE nor variables",
-        ));
-    }
-
-    let is_query = ["SELECT", "TABLE", "VALUES", "WITH", "("]
-        .iter()
-        .any(|first| statement.starts_with(*first));
-    if !is_query {
+    let Some(prefix) = explain_prefix(&request.statement)? else {
         return Ok(());
-    }
+    };
 
     let mut explain = body.clone();
-    // Directly after EXPLAIN, a parenthesis would start a list of options, and ANALYZE would run the query.
-    let prefix = if statement.starts_with('(') {
-        "EXPLAIN VERBOSE "
-    } else {
-        "EXPLAIN "
-    };
     explain["sql"] = json!(format!("{prefix}{}", request.statement));
 
     let message = match server.execute(&explain, ROW_BYTES_MAX).await {
@@ -220,6 +204,28 @@ async fn check_plan(server: &SqlServer, request: &SqlRequest, body: &Value) -> i
         return Err(io::Error::other(error.message));
     }
     Err(io::Error::other(message))
+}
+
+/// Returns the words that turn a query into an EXPLAIN statement, or `None` if `statement` is not a query. Fails for an
+/// EXPLAIN statement that could run its query.
+fn explain_prefix(statement: &str) -> io::Result<Option<&'static str>> {
+    let statement = statement.trim_start().to_ascii_uppercase();
+    let could_run_query = statement.contains("ANALYZE") || statement.contains("${");
+    if statement.starts_with("EXPLAIN") && could_run_query {
+        return Err(io::Error::other(
+            "this console masks fields, so EXPLAIN supports neither ANALYZE nor variables",
+        ));
+    }
+
+    // Directly after EXPLAIN, a parenthesis would start a list of options, and ANALYZE would run the query.
+    if statement.starts_with('(') {
+        return Ok(Some("EXPLAIN VERBOSE "));
+    }
+
+    let is_query = ["SELECT", "TABLE", "VALUES", "WITH"]
+        .iter()
+        .any(|first| statement.starts_with(*first));
+    Ok(is_query.then_some("EXPLAIN "))
 }
 
 /// Rewrites an error of the form `line 1:COLUMN: ..` for a statement that was sent with `prefix`, so that it refers to

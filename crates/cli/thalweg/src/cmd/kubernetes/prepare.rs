@@ -51,6 +51,8 @@ pub(crate) struct PrepareArgs {
     kubernetes_node: Option<String>,
 }
 
+/// Prepares a pod's volume: writes the rack file, and formats the volume with the cluster's ID unless it is formatted.
+/// Node 0 proposes that ID for a new cluster. Can be repeated after a crash.
 pub(super) async fn run(args: &PrepareArgs) -> Result<(), Failure> {
     let api = KubernetesApi::from_pod()?;
 

@@ -64,6 +64,8 @@ pub(crate) struct FinishArgs {
     password_file: PathBuf,
 }
 
+/// Moves the replicas off the brokers that the new size removes, and then removes the leaving voters. Lifts its cordons
+/// if the replicas cannot be moved.
 pub(super) async fn drain(args: &DrainArgs) -> Result<(), Failure> {
     let admin = connect(&args.size.connection, SETTLE_TIMEOUT).await?;
     if args.require_healthy {
@@ -106,6 +108,7 @@ async fn undo_cordons(admin: &Admin, brokers: &[i32]) {
     }
 }
 
+/// Sets the admin's password, waits until the cluster has the new size, and cleans up after the removed brokers.
 pub(super) async fn finish(args: &FinishArgs) -> Result<(), Failure> {
     let SizeArgs {
         brokers,
@@ -342,31 +345,34 @@ async fn move_replicas_off(
 
 /// Fails if a broker with an ID from `brokers` upward has a replica, including one that is still being moved away.
 async fn check_drained(admin: &Admin, brokers: i32) -> Result<(), Failure> {
-    let moving = admin
-        .reassignments()
-        .await?
-        .into_iter()
-        .map(|reassignment| {
-            (
-                reassignment.topic,
-                reassignment.partition,
-                reassignment.replicas,
-            )
-        });
-    let assigned = admin_tools::plan::replica_assignments(admin)
-        .await?
-        .into_iter()
-        .map(|assignment| (assignment.topic, assignment.partition, assignment.replicas));
-
-    for (topic, partition, replicas) in moving.chain(assigned) {
-        if let Some(broker) = replicas.into_iter().find(|broker| *broker >= brokers) {
-            let fix = format!("run `thalweg cluster drain {broker} --execute`");
-            let reason = format!("it has a replica of {topic}-{partition}; {fix}");
-            return Err(cannot_remove(broker, &reason));
-        }
+    for moving in admin.reassignments().await? {
+        check_replicas_stay(&moving.topic, moving.partition, &moving.replicas, brokers)?;
     }
-
+    for assigned in admin_tools::plan::replica_assignments(admin).await? {
+        check_replicas_stay(
+            &assigned.topic,
+            assigned.partition,
+            &assigned.replicas,
+            brokers,
+        )?;
+    }
     Ok(())
+}
+
+/// Fails if one of a partition's `replicas` is on a broker with an ID from `brokers` upward.
+fn check_replicas_stay(
+    topic: &str,
+    partition: i32,
+    replicas: &[i32],
+    brokers: i32,
+) -> Result<(), Failure> {
+    let Some(&broker) = replicas.iter().find(|broker| **broker >= brokers) else {
+        return Ok(());
+    };
+
+    let fix = format!("run `thalweg cluster drain {broker} --execute`");
+    let reason = format!("it has a replica of {topic}-{partition}; {fix}");
+    Err(cannot_remove(broker, &reason))
 }
 
 fn cannot_remove(broker: i32, reason: &str) -> Failure {

@@ -29,6 +29,7 @@ pub(super) async fn check(
     Ok(failures.into_values().collect())
 }
 
+/// Adds a failure for each Kafka node that has none yet, and whose replica of `topic` starts with a legacy message.
 async fn check_topic(
     admin: &Admin,
     inventory: &ClusterInventory,
@@ -45,24 +46,29 @@ async fn check_topic(
                 continue;
             }
 
-            if let Some(version @ 0..2) =
-                admin_tools::oldest_message_format(admin, topic, index, node).await?
-            {
-                let failure = PreflightFailure {
-                    subject: format!("node {node}"),
-                    reason: format!(
-                        "has records in message format v{version}, which Thalweg does not serve, for example in \
-                         {}-{index}",
-                        topic.name
-                    ),
-                    fix: "stop Kafka on that node, run `thalweg storage convert` on each of its log directories, and \
-                          start Kafka again. All records and offsets are kept"
-                        .to_owned(),
-                };
-                failures.insert(node, failure);
+            let version = admin_tools::oldest_message_format(admin, topic, index, node).await?;
+            if let Some(version @ 0..2) = version {
+                let example = format!("{}-{index}", topic.name);
+                failures.insert(node, legacy_format_failure(node, version, &example));
             }
         }
     }
 
     Ok(())
+}
+
+fn legacy_format_failure(
+    node: i32,
+    version: impl std::fmt::Display,
+    partition: &str,
+) -> PreflightFailure {
+    PreflightFailure {
+        subject: format!("node {node}"),
+        reason: format!(
+            "has records in message format v{version}, which Thalweg does not serve, for example in {partition}"
+        ),
+        fix: "stop Kafka on that node, run `thalweg storage convert` on each of its log directories, and start Kafka \
+              again. All records and offsets are kept"
+            .to_owned(),
+    }
 }

@@ -80,6 +80,7 @@ async fn describe(
     Ok((mirror, stage))
 }
 
+/// Requests a promotion and waits for it. If the wait is interrupted or fails, tries to cancel the promotion.
 pub(super) async fn promote(
     admin: &Admin,
     name: &str,
@@ -119,14 +120,7 @@ pub(super) async fn promote(
         Err(error) => error.into_message(),
     };
 
-    // Cancel the promotion by restoring the earlier state. Otherwise the mirror would promote itself in the
-    // source's next idle moment.
-    let undo = if before.state == MirrorState::Paused.name() {
-        MirrorChange::Pause
-    } else {
-        MirrorChange::Resume
-    };
-    let message = match cancel(admin, name, selection, &undo, connection).await {
+    let message = match cancel(admin, name, selection, &undo_promotion(&before), connection).await {
         Ok(()) => format!("canceled the promotion of {subject}: {reason}"),
         Err(error) => format!(
             "the promotion of {subject} continues in the background: {}",
@@ -134,6 +128,16 @@ pub(super) async fn promote(
         ),
     };
     Err(Failure::msg(message))
+}
+
+/// Returns the change that restores a mirror's state from `before` a promotion. Without it, the mirror would promote
+/// itself in the source's next idle moment.
+fn undo_promotion(before: &DescribedMirror<'_>) -> MirrorChange {
+    if before.state == MirrorState::Paused.name() {
+        MirrorChange::Pause
+    } else {
+        MirrorChange::Resume
+    }
 }
 
 /// Cancels a cutover with `undo`, and fails if that was too late.
@@ -184,23 +188,11 @@ pub(super) async fn fail_over(
 
     // In a later stage, the cutover can no longer be changed, and a repeated command only reports its result.
     if matches!(stage, Stage::NotStarted | Stage::Waiting) {
-        let progress = preview.progress.get_or_insert_default();
-        selection.check(progress, policy.kind())?;
-
-        let removed = preview_failover(progress, selection, policy)?;
-        let summary = format!(
-            "up to {} known to be missing, of which {removed} would be rolled back",
-            format_count(progress.lag().records, "record")
-        );
-        progress.notes.iter().for_each(output::print_warning);
-
+        let summary =
+            summarize_failover(preview.progress.get_or_insert_default(), selection, policy)?;
         let Mode::Apply(confirm) = mode else {
             let headline = format!("dry run of {subject}: {summary}");
-            print_missing(&preview, &headline, Times::Current, connection.output)?;
-            return match (&preview.progress, connection.output) {
-                (Some(progress), OutputFormat::Text) => print_partition_messages(progress),
-                _ => Ok(()),
-            };
+            return print_dry_run(&preview, &headline, connection.output);
         };
 
         let action = match selection {
@@ -223,6 +215,38 @@ pub(super) async fn fail_over(
             "the failover of {subject} continues in the background: {reason}"
         ))),
     }
+}
+
+/// Turns `progress` into a preview of the failover, prints its notes, and summarizes the loss. Fails if the mirror
+/// would refuse the failover.
+fn summarize_failover(
+    progress: &mut MirrorProgress<'_>,
+    selection: &Selection,
+    policy: TransactionPolicy,
+) -> Result<String, Failure> {
+    selection.check(progress, policy.kind())?;
+
+    let removed = preview_failover(progress, selection, policy)?;
+    let summary = format!(
+        "up to {} known to be missing, of which {removed} would be rolled back",
+        format_count(progress.lag().records, "record")
+    );
+    progress.notes.iter().for_each(output::print_warning);
+    Ok(summary)
+}
+
+fn print_dry_run(
+    preview: &DescribedMirror<'_>,
+    headline: &str,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    print_missing(preview, headline, Times::Current, format)?;
+    if format == OutputFormat::Text
+        && let Some(progress) = &preview.progress
+    {
+        print_partition_messages(progress)?;
+    }
+    Ok(())
 }
 
 fn can_roll_back(topic: &str, partition: &MirroredPartition<'_>) -> bool {
@@ -308,24 +332,11 @@ async fn wait_for_cutover(
     connection: &ConnectionArgs,
     signals: &mut ShutdownSignals,
 ) -> Result<WaitResult, Failure> {
-    let mut reason = NO_COORDINATOR.to_owned();
+    let mut reporter = WaitReporter::new();
     let mut stage = Stage::NotStarted;
-    let mut reported_reason = String::new();
-    let mut reported_at = Instant::now();
 
     let ended = wait_for_progress(admin, name, |progress| {
-        reason = match &progress.waiting_for[..] {
-            [] => "the mirror is checking the source and its partitions".to_owned(),
-            [only] => only.to_string(),
-            [first, ..] => format!("{first} (`thalweg mirror describe {name}` shows more)"),
-        };
-
-        let is_news = !progress.waiting_for.is_empty() && reason != reported_reason;
-        if is_news && reported_at.elapsed() >= REPORT_INTERVAL {
-            eprintln!("waiting: {reason}");
-            reported_reason.clone_from(&reason);
-            reported_at = Instant::now();
-        }
+        reporter.update(name, progress);
 
         // A return to `NotStarted` means that the cutover was canceled. Before any other stage was seen, it
         // may only mean that the progress does not show the request yet.
@@ -343,16 +354,50 @@ async fn wait_for_cutover(
     Ok(match mirror {
         Some(mirror) if stage == Stage::Finished => WaitResult::Finished(Box::new(mirror)),
         Some(mirror) => WaitResult::Canceled(mirror.state.into_owned()),
-        None => WaitResult::Interrupted(reason),
+        None => WaitResult::Interrupted(reporter.reason),
     })
 }
 
+/// Tracks what a cutover is waiting for, and prints changes at most once per [`REPORT_INTERVAL`].
+struct WaitReporter {
+    reason: String,
+    reported_reason: String,
+    reported_at: Instant,
+}
+
+impl WaitReporter {
+    fn new() -> WaitReporter {
+        WaitReporter {
+            reason: NO_COORDINATOR.to_owned(),
+            reported_reason: String::new(),
+            reported_at: Instant::now(),
+        }
+    }
+
+    fn update(&mut self, name: &str, progress: &MirrorProgress<'_>) {
+        self.reason = match &progress.waiting_for[..] {
+            [] => "the mirror is checking the source and its partitions".to_owned(),
+            [only] => only.to_string(),
+            [first, ..] => format!("{first} (`thalweg mirror describe {name}` shows more)"),
+        };
+
+        let is_new_reason = !progress.waiting_for.is_empty() && self.reason != self.reported_reason;
+        if is_new_reason && self.reported_at.elapsed() >= REPORT_INTERVAL {
+            eprintln!("waiting: {}", self.reason);
+            self.reported_reason.clone_from(&self.reason);
+            self.reported_at = Instant::now();
+        }
+    }
+}
+
+/// Prints the result of a finished cutover for the selected topics, with the records that they lack.
 fn print_result(
     mut mirror: DescribedMirror<'_>,
     selection: &Selection,
     format: OutputFormat,
 ) -> Result<(), Failure> {
     let mut progress = mirror.progress.take().unwrap_or_default();
+    // These two need the whole mirror, so they come before it is narrowed to the selection.
     let was_promoted = selection.was_promoted(&progress);
     let remaining = progress.current_topics().count();
 

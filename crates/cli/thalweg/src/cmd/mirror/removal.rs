@@ -98,6 +98,7 @@ fn format_total(losses: &[PartitionLoss]) -> String {
     }
 }
 
+/// Prints a table of `losses` in text output. It has a column for expired records only if there are any.
 fn print_losses(losses: &[PartitionLoss], format: OutputFormat) -> Result<(), Failure> {
     if format != OutputFormat::Text || losses.is_empty() {
         return Ok(());
@@ -304,21 +305,7 @@ async fn read_only_partitions(admin: &Admin, mirror: &DescribedMirror<'_>) -> Ve
         .iter()
         .map(|(topic, partition)| (*topic, partition.partition_index))
         .collect();
-    let listing =
-        admin
-            .client()
-            .list_offsets(&names, EARLIEST_TIMESTAMP, Isolation::ReadUncommitted);
-    let starts = match tokio::time::timeout(LIST_TIMEOUT, listing).await {
-        Ok(Ok(starts)) => starts,
-        Ok(Err(error)) => {
-            output::print_warning(format!("cannot count the records: {error}"));
-            Default::default()
-        }
-        Err(_) => {
-            output::print_warning("cannot count the records: a partition is unavailable");
-            Default::default()
-        }
-    };
+    let starts = log_start_offsets(admin, &names).await;
 
     let mut losses = Vec::new();
     for (topic, partition) in read_only {
@@ -332,6 +319,25 @@ async fn read_only_partitions(admin: &Admin, mirror: &DescribedMirror<'_>) -> Ve
         });
     }
     losses
+}
+
+/// Returns the log start offsets of `partitions`. If they cannot be listed, warns and returns none.
+async fn log_start_offsets<'t>(
+    admin: &Admin,
+    partitions: &[(&'t str, i32)],
+) -> BTreeMap<(&'t str, i32), i64> {
+    let listing =
+        admin
+            .client()
+            .list_offsets(partitions, EARLIEST_TIMESTAMP, Isolation::ReadUncommitted);
+    let reason = match tokio::time::timeout(LIST_TIMEOUT, listing).await {
+        Ok(Ok(starts)) => return starts,
+        Ok(Err(error)) => error.to_string(),
+        Err(_elapsed) => "a partition is unavailable".to_owned(),
+    };
+
+    output::print_warning(format!("cannot count the records: {reason}"));
+    BTreeMap::new()
 }
 
 /// Returns whether a partition in `state` is deleted with its mirror.

@@ -146,6 +146,8 @@ pub(super) fn print_field(label: &str, value: impl ToString) -> Result<(), Failu
     ))
 }
 
+/// Prints a mirror's definition and progress. The table lists partitions if requested or after a failover, and
+/// otherwise topics.
 pub(super) fn print_mirror(
     mirror: &DescribedMirror<'_>,
     by_partition: bool,

@@ -23,6 +23,7 @@ pub(super) enum Depth {
     Checksums,
 }
 
+/// Compares a mirror with its source and prints the report. Fails if there is a difference.
 pub(super) async fn verify(
     admin: &Admin,
     name: &str,
@@ -94,21 +95,11 @@ async fn add_checksums(
     Ok(())
 }
 
+/// Prints the counts of each check, and then the findings, of which the broker may have returned only some.
 fn print_text(report: &VerifyMirrorResponse<'_>) -> Result<(), Failure> {
-    let row = |check: &MirrorCheckCount<'_>| {
-        let counts = [
-            check.compared,
-            check.skipped,
-            check.differences,
-            check.warnings,
-        ];
-
-        let mut cells = vec![check.check.to_string()];
-        cells.extend(counts.map(|count| format_thousands(count.unsigned_abs())));
-        cells
-    };
     let headings = ["CHECK", "COMPARED", "SKIPPED", "DIFFERENCES", "WARNINGS"];
-    output::print_table(&headings, &Vec::from_iter(report.checks.iter().map(row)))?;
+    let rows: Vec<_> = report.checks.iter().map(check_row).collect();
+    output::print_table(&headings, &rows)?;
 
     if report.findings.is_empty() {
         return Ok(());
@@ -140,6 +131,19 @@ fn print_text(report: &VerifyMirrorResponse<'_>) -> Result<(), Failure> {
         ))?;
     }
     Ok(())
+}
+
+fn check_row(check: &MirrorCheckCount<'_>) -> Vec<String> {
+    let counts = [
+        check.compared,
+        check.skipped,
+        check.differences,
+        check.warnings,
+    ];
+
+    let mut cells = vec![check.check.to_string()];
+    cells.extend(counts.map(|count| format_thousands(count.unsigned_abs())));
+    cells
 }
 
 fn severity(finding: &MirrorFinding<'_>) -> &'static str {

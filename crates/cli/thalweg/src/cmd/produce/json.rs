@@ -134,6 +134,14 @@ fn take_input<'a>(
         return Ok(FieldInput::Decoded { json, id, stored });
     }
 
+    parse_plain_input(name, json)
+}
+
+/// Parses a key or value that has neither a schema ID nor stored bytes: null, `{"hex": ..}`, or other JSON.
+fn parse_plain_input<'a>(
+    name: &'static str,
+    json: &'a [u8],
+) -> Result<FieldInput<'a>, JsonRecordError> {
     if json == b"null" {
         return Ok(FieldInput::Null);
     }

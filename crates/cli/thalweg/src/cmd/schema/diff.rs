@@ -7,6 +7,8 @@ use cli_common::style::Style;
 use schema_formats::registry::{RegistryState, VersionDiff, VersionSelector};
 use serde_json::json;
 
+/// Prints the difference between two versions of a subject, and whether each can read the other's data. `old` defaults
+/// to the version before `new`.
 pub(super) fn run(
     state: &RegistryState,
     subject: &str,

@@ -4,14 +4,15 @@
 use super::cluster_state::{ClusterState, STATE_FILE};
 use super::files::{self, CONFIG_FILE};
 use super::node_config::write_node_dir;
-use super::nodes::{NodeRole, append_node};
+use super::nodes::{Node, NodeRole, append_node};
 use super::replacement::Replacement;
 use crate::cmd::storage::format_joining_node;
 use clap::Args;
 use cli_common::options::OutputArgs;
+use cli_common::options::OutputFormat;
 use cli_common::output::{Failure, print_result};
 use serde_json::json;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 pub(crate) struct AddNodeArgs {
@@ -28,6 +29,7 @@ pub(crate) struct AddNodeArgs {
     format: OutputArgs,
 }
 
+/// Creates the formatted directory of one more node, records it in the state file, and prints how to start it.
 pub(super) fn run(args: &AddNodeArgs) -> Result<(), Failure> {
     let dir = &args.dir;
     let mut state = ClusterState::load(dir)?;
@@ -42,16 +44,7 @@ pub(super) fn run(args: &AddNodeArgs) -> Result<(), Failure> {
     let node = state.nodes.last().expect("a node was just appended");
 
     let node_dir = dir.join(node.name());
-    for path in [&node_dir, &node_dir.with_extension("pem")] {
-        if path.exists() {
-            return Err(Failure::msg(format!(
-                "cannot create node {}: {} exists, but the node is not in {STATE_FILE}. If an interrupted \
-                 `add-node` left it, delete it and try again",
-                node.id,
-                path.display()
-            )));
-        }
-    }
+    check_is_new(&node_dir, node)?;
 
     let config = write_node_dir(dir, node, &state, &authority)?;
     format_joining_node(&config, &state.cluster_id)?;
@@ -61,6 +54,26 @@ pub(super) fn run(args: &AddNodeArgs) -> Result<(), Failure> {
     replacement.write(STATE_FILE, &state.to_json());
     replacement.apply()?;
 
+    print_created(node, &node_dir, args.format.output)
+}
+
+/// Fails if the directory or the key file of `node` exists already.
+fn check_is_new(node_dir: &Path, node: &Node) -> Result<(), Failure> {
+    for path in [node_dir, &node_dir.with_extension("pem")] {
+        if path.exists() {
+            return Err(Failure::msg(format!(
+                "cannot create node {}: {} exists, but the node is not in {STATE_FILE}. If an interrupted \
+                 `add-node` left it, delete it and try again",
+                node.id,
+                path.display()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Prints where a new node's files are, and how to start it.
+fn print_created(node: &Node, node_dir: &Path, format: OutputFormat) -> Result<(), Failure> {
     let config_path = node_dir.join(CONFIG_FILE);
     let start = if node.is_loopback() {
         format!(
@@ -76,7 +89,7 @@ pub(super) fn run(args: &AddNodeArgs) -> Result<(), Failure> {
     };
 
     print_result(
-        args.format.output,
+        format,
         json!({"id": node.id, "config": config_path}),
         format!(
             "Created node {} in {}. {start}",

@@ -290,17 +290,14 @@ pub(super) fn replace_trusted_certificates(
     trusted_pem: &str,
     replacement: &mut Replacement<'_>,
 ) -> Result<(), Failure> {
-    // Matches a property with its continuation lines.
-    let property =
-        Regex::new(r"(?m)^((?:schema\.registry\.)?ssl\.truststore\.certificates=)(?:.*\\\n)*.*")
-            .expect("the pattern is valid");
-    let value = pem_property_value(trusted_pem);
     let dir = replacement.dir;
 
     for user in files::list(&dir.join(files::CLIENTS_DIR))? {
         let user_dir = Path::new(files::CLIENTS_DIR).join(user);
         let ca_file = user_dir.join(CA_CERT_FILE);
-        if !dir.join(&ca_file).exists() || !files::read(&dir.join(&ca_file))?.contains(ca_pem) {
+        let trusts_cluster =
+            dir.join(&ca_file).exists() && files::read(&dir.join(&ca_file))?.contains(ca_pem);
+        if !trusts_cluster {
             continue;
         }
 
@@ -309,14 +306,25 @@ pub(super) fn replace_trusted_certificates(
         let java_file = user_dir.join(JAVA_FILE);
         if dir.join(&java_file).exists() {
             let text = files::read(&dir.join(&java_file))?;
-            let text = property.replace_all(&text, |found: &Captures<'_>| {
-                format!("{}{value}", &found[1])
-            });
-            replacement.write(java_file, &text);
+            replacement.write(java_file, &with_truststore(&text, trusted_pem));
         }
     }
 
     Ok(())
+}
+
+/// Returns a Java client config with `trusted_pem` as the value of each truststore property that it has.
+fn with_truststore(java_config: &str, trusted_pem: &str) -> String {
+    // Matches a property with its continuation lines. Group 1 is its name and the `=`.
+    let property =
+        Regex::new(r"(?m)^((?:schema\.registry\.)?ssl\.truststore\.certificates=)(?:.*\\\n)*.*")
+            .expect("the pattern is valid");
+    let value = pem_property_value(trusted_pem);
+
+    let replaced = property.replace_all(java_config, |groups: &Captures<'_>| {
+        format!("{}{value}", &groups[1])
+    });
+    replaced.into_owned()
 }
 
 /// Formats PEM text as the value of a Java property, on continuation lines.

@@ -89,6 +89,7 @@ struct Plan<'a> {
     ports: Vec<Port>,
 }
 
+/// Writes the keys, configs and formatted directories of a new cluster, and prints how to start it.
 pub(super) fn run(args: &InitArgs) -> Result<(), Failure> {
     let lacks_sql = args.services.is_none() && cli_common::sql::executable_path().is_err();
     let services = match args.services {

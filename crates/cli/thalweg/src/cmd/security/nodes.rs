@@ -178,6 +178,7 @@ pub(super) fn append_node(
     check_ports(nodes, ports)
 }
 
+/// Fails if one of the `ports` of a node is out of range, or is used twice on one host.
 fn check_ports(nodes: &[Node], ports: &[Port]) -> Result<(), ConfigError> {
     let mut owners = BTreeMap::new();
 

@@ -40,6 +40,7 @@ pub(super) enum Holder<'a> {
     User(String),
 }
 
+/// Reissues the certificates of the named nodes and users, or of all of them. Fails for an unknown name.
 pub(super) fn run(args: &RenewArgs) -> Result<(), Failure> {
     let dir = &args.change.dir;
     let state = ClusterState::load(dir)?;

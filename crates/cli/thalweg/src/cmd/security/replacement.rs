@@ -79,6 +79,7 @@ impl<'a> Replacement<'a> {
         Ok(backup_dir)
     }
 
+    /// Copies the existing files that will change to a new numbered backup directory, and returns it.
     fn back_up(&self) -> Result<PathBuf, Failure> {
         let backup_dir = (1_u64..)
             .map(|number| self.dir.join(BACKUP_DIR).join(number.to_string()))

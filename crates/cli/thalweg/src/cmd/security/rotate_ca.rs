@@ -74,6 +74,7 @@ pub(super) fn run(step: &RotationStep) -> Result<(), Failure> {
     }
 }
 
+/// Runs step 1 of a rotation: creates the next CA, and adds it to all truststores.
 fn start(constraints: &ConstraintArgs, change: &ChangeArgs) -> Result<(), Failure> {
     let mut state = ClusterState::load(&change.dir)?;
     let Rotation::None = state.rotation else {
@@ -98,6 +99,7 @@ fn start(constraints: &ConstraintArgs, change: &ChangeArgs) -> Result<(), Failur
     change.apply(&replacement, &next_steps)
 }
 
+/// Runs step 2 of a rotation: once all nodes trust the next CA, issues all certificates from it.
 fn reissue_all(args: &CheckedStepArgs) -> Result<(), Failure> {
     let dir = &args.change.dir;
     let mut state = ClusterState::load(dir)?;
@@ -126,6 +128,7 @@ fn reissue_all(args: &CheckedStepArgs) -> Result<(), Failure> {
     args.change.apply(&replacement, &next_steps)
 }
 
+/// Runs step 3 of a rotation: once all nodes present certificates from the next CA, stops trusting the old one.
 fn finish(args: &CheckedStepArgs) -> Result<(), Failure> {
     let dir = &args.change.dir;
     let mut state = ClusterState::load(dir)?;
@@ -243,6 +246,7 @@ impl Probe {
         })
     }
 
+    /// Connects to each Kafka port of `node` until it succeeds, and fails if that has not happened by `deadline`.
     async fn await_node(
         &self,
         node: &Node,

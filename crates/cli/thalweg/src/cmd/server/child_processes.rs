@@ -380,16 +380,7 @@ impl ChildProcessKind {
         config: &NodeConfig,
         access: &ClusterAccess,
     ) -> Result<Vec<(ServicePort, Listener)>, Failure> {
-        if access.anonymous == AnonymousAccess::Rejected && access.logins.is_none() {
-            return Err(Failure::msg(
-                "users log in to the services with a password, but no listener accepts passwords. Keep the existing \
-                 listeners, add a SASL_SSL listener to listeners and advertised.listeners, set \
-                 sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256, and run `thalweg user create`. Alternatively, \
-                 `thalweg security init` writes a complete configuration",
-            ));
-        }
-        // Fail now if the child could not load its connection settings, such as a key store.
-        access.cluster()?;
+        check_access(access)?;
 
         let http = ListenerOptions {
             tls: access.tls_server()?,
@@ -457,6 +448,22 @@ fn bind_with_retry(address: &str, options: &ListenerOptions) -> Result<Listener,
         }
     }
     Listener::open(address, options)
+}
+
+/// Fails if users could not log in to the services, or if those could not connect to the node.
+fn check_access(access: &ClusterAccess) -> Result<(), Failure> {
+    if access.anonymous == AnonymousAccess::Rejected && access.logins.is_none() {
+        return Err(Failure::msg(
+            "users log in to the services with a password, but no listener accepts passwords. Keep the existing \
+                 listeners, add a SASL_SSL listener to listeners and advertised.listeners, set \
+                 sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256, and run `thalweg user create`. Alternatively, \
+                 `thalweg security init` writes a complete configuration",
+        ));
+    }
+
+    // Fail now if the child could not load its connection settings, such as a key store.
+    access.cluster()?;
+    Ok(())
 }
 
 /// Returns the settings that the node's services, such as the REST proxy, use to connect to the node. For their own
@@ -528,6 +535,7 @@ fn forwardable_mechanisms(config: &NodeConfig, listener: &config::Listener) -> V
         .collect()
 }
 
+/// Returns the endpoint and mechanisms with which the services log in their users on `listener`.
 fn login_settings(
     host: &ServiceHost,
     config: &NodeConfig,

@@ -34,6 +34,8 @@ struct SegmentSummary {
     unreadable_from: Option<u64>,
 }
 
+/// Converts the legacy messages in all segments of a log directory, or only counts them in a dry run. Fails at the end
+/// if a segment could not be converted.
 pub(super) fn run(log_dir: &Path, mode: Mode, format: OutputFormat) -> Result<(), Failure> {
     let _lock = match mode {
         Mode::DryRun => {
@@ -43,30 +45,12 @@ pub(super) fn run(log_dir: &Path, mode: Mode, format: OutputFormat) -> Result<()
         Mode::Convert => Some(lock_log_dir(log_dir)?),
     };
 
-    let mut segment_count = 0;
-    let mut record_count = 0;
-    let mut failure_count = 0;
-    for segment in list_segments(log_dir)? {
-        let summary = match process_segment(&segment, mode) {
-            Ok(summary) => summary,
-            Err(error) => {
-                eprintln!("thalweg: {}: {error}", segment.display());
-                failure_count += 1;
-                continue;
-            }
-        };
-        if let Some(position) = summary.unreadable_from {
-            eprintln!(
-                "thalweg: {} is incomplete or corrupt from byte {position}; that part stays unchanged",
-                segment.display()
-            );
-        }
-
-        if summary.legacy_records > 0 {
-            segment_count += 1;
-        }
-        record_count += summary.legacy_records;
-    }
+    let totals = process_segments(list_segments(log_dir)?, mode);
+    let ConversionTotals {
+        segment_count,
+        record_count,
+        failure_count,
+    } = totals;
 
     let verb = match mode {
         Mode::DryRun => "would convert",
@@ -88,6 +72,43 @@ pub(super) fn run(log_dir: &Path, mode: Mode, format: OutputFormat) -> Result<()
             "{failure_count} other segments cannot be converted"
         ))),
     }
+}
+
+#[derive(Default)]
+struct ConversionTotals {
+    /// The number of segments with legacy messages.
+    segment_count: u64,
+    record_count: u64,
+    failure_count: usize,
+}
+
+/// Processes each segment, even after a failure, and prints the problems.
+fn process_segments(segments: impl IntoIterator<Item = PathBuf>, mode: Mode) -> ConversionTotals {
+    let mut totals = ConversionTotals::default();
+
+    for segment in segments {
+        let summary = match process_segment(&segment, mode) {
+            Ok(summary) => summary,
+            Err(error) => {
+                eprintln!("thalweg: {}: {error}", segment.display());
+                totals.failure_count += 1;
+                continue;
+            }
+        };
+        if let Some(position) = summary.unreadable_from {
+            eprintln!(
+                "thalweg: {} is incomplete or corrupt from byte {position}; that part stays unchanged",
+                segment.display()
+            );
+        }
+
+        if summary.legacy_records > 0 {
+            totals.segment_count += 1;
+        }
+        totals.record_count += summary.legacy_records;
+    }
+
+    totals
 }
 
 fn list_segments(log_dir: &Path) -> Result<Vec<PathBuf>, Failure> {
@@ -120,6 +141,7 @@ fn list_dir(dir: &Path, is_selected: fn(&str) -> bool) -> Result<Vec<PathBuf>, F
     Ok(paths)
 }
 
+/// Converts a segment without writing, to count its legacy records. Replaces it if it has any, unless in a dry run.
 fn process_segment(segment: &Path, mode: Mode) -> io::Result<SegmentSummary> {
     let summary = match convert(segment, &mut io::sink()) {
         // A dry run takes no lock, so retention may have deleted the segment.
@@ -144,6 +166,8 @@ fn process_segment(segment: &Path, mode: Mode) -> io::Result<SegmentSummary> {
     Ok(summary)
 }
 
+/// Writes the converted segment next to the original, and renames it over that. An interruption at any point leaves
+/// either the old or the new segment.
 fn replace_segment(segment: &Path) -> io::Result<()> {
     // After an interruption, Kafka and Thalweg both remove a file with this suffix at startup.
     let replacement = segment.with_extension("log.cleaned");
@@ -225,6 +249,7 @@ fn read_entry(reader: &mut BufReader<File>, remaining_bytes: u64) -> io::Result<
         .take(BATCH_OVERHEAD as u64)
         .read_to_end(&mut entry)?;
 
+    // The head has the size of either a v2 batch or a legacy message.
     let batch_size = BatchHeader::parse(&entry).ok().map(|header| header.size);
     let Some(size) = batch_size.or(LegacyMessage::declared_size(&entry)) else {
         return Ok(None);
@@ -233,11 +258,13 @@ fn read_entry(reader: &mut BufReader<File>, remaining_bytes: u64) -> io::Result<
         return Ok(None);
     }
 
-    // A legacy message can be shorter than a batch header.
     entry.resize(size, 0);
-    match head_len.checked_sub(size) {
-        Some(excess) => reader.seek_relative(-(excess as i64))?,
-        None => reader.read_exact(&mut entry[head_len..])?,
+    if size <= head_len {
+        // A legacy message can be shorter than a batch header, so the head may include part of the next entry.
+        let excess = head_len - size;
+        reader.seek_relative(-(excess as i64))?;
+    } else {
+        reader.read_exact(&mut entry[head_len..])?;
     }
 
     let is_readable = batch_size.is_some() || LegacyMessage::parse(&entry).is_some();

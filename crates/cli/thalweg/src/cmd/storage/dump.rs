@@ -20,6 +20,7 @@ const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 /// The last offset that is printed for a producer without batches.
 const NO_OFFSET: i64 = -1;
 
+/// Prints the contents of `files`, each in the way that its extension selects.
 pub(super) fn run(
     files: &[PathBuf],
     records: bool,
@@ -196,6 +197,7 @@ fn dump_records(
     Ok(())
 }
 
+/// Prints a batch's header, with its byte `position` and whether its CRC is valid.
 fn print_batch(position: u64, batch: &BatchView<'_>, format: OutputFormat) -> Result<(), Failure> {
     let header = &batch.header;
     let codec = header.codec().map_or("unknown", Codec::name);
@@ -444,6 +446,7 @@ fn txn_index(path: &Path, format: OutputFormat) -> Result<(), Failure> {
     check_no_partial_entry(path, &bytes, TxnEntry::SIZE)
 }
 
+/// Prints one line for each producer in a producer state snapshot.
 fn producer_snapshot(path: &Path, format: OutputFormat) -> Result<(), Failure> {
     let states = ProducerStates::from_snapshot(&read_file(path)?).ok_or_else(|| {
         Failure::msg(format!(

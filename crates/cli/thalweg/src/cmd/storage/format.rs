@@ -63,6 +63,7 @@ pub(crate) struct FormatArgs {
     output: OutputFormat,
 }
 
+/// Validates all arguments, and then formats those of the node's log directories that are not formatted yet.
 pub(super) fn run(args: &FormatArgs) -> Result<(), Failure> {
     let config = load_config(&args.config, &args.set)?;
 
@@ -196,6 +197,7 @@ impl LogDirFormatSpec<'_> {
         self.write_to(&RealDisk::new(), dirs, rng)
     }
 
+    /// Formats each of `dirs`. A controller's metadata directory also gets the bootstrap snapshot.
     fn write_to(
         &self,
         disk: &RealDisk,

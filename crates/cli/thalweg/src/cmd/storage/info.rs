@@ -22,27 +22,13 @@ struct LogDirInfo {
     clean_shutdown: bool,
 }
 
+/// Describes the log directories of the node with the file `config`, or else `dir`. Fails if they have problems.
 pub(super) fn run(
     config: Option<&Path>,
     dir: Option<&Path>,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let paths = match (config, dir) {
-        (Some(config), _) => {
-            let config = load_config(config, &[])?;
-            let mut paths = config.log_dirs;
-            paths.push(config.metadata_log_dir);
-            paths.sort();
-            paths.dedup();
-            paths
-        }
-        (None, Some(dir)) => vec![dir.to_owned()],
-        (None, None) => {
-            return Err(Failure::msg(
-                "no log directories specified; pass --config or a log directory",
-            ));
-        }
-    };
+    let paths = select_paths(config, dir)?;
     super::write_ahead::warn_if_not_replayed(&paths);
 
     let mut problems = Vec::new();
@@ -64,6 +50,24 @@ pub(super) fn run(
     match problems.len() {
         0 => Ok(()),
         count => Err(Failure::msg(format!("found {count} problems"))),
+    }
+}
+
+fn select_paths(config: Option<&Path>, dir: Option<&Path>) -> Result<Vec<PathBuf>, Failure> {
+    if let Some(config) = config {
+        let config = load_config(config, &[])?;
+        let mut paths = config.log_dirs;
+        paths.push(config.metadata_log_dir);
+        paths.sort();
+        paths.dedup();
+        return Ok(paths);
+    }
+
+    match dir {
+        Some(dir) => Ok(vec![dir.to_owned()]),
+        None => Err(Failure::msg(
+            "no log directories specified; pass --config or a log directory",
+        )),
     }
 }
 

@@ -29,6 +29,7 @@ pub(crate) struct RecoverMetadataArgs {
     output: OutputFormat,
 }
 
+/// Describes this node's copy of the metadata. Unless this is a dry run, recovers from it after a confirmation.
 pub(super) fn run(args: &RecoverMetadataArgs) -> Result<(), Failure> {
     let config = load_config(&args.config, &[])?;
     let log_dir = &config.metadata_log_dir;

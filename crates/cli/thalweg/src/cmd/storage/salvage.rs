@@ -49,6 +49,8 @@ pub(crate) struct SalvageArgs {
     output: OutputFormat,
 }
 
+/// Reports the damage in a partition's log. Unless this is a dry run, replaces the damaged segments after a
+/// confirmation, and keeps their old files in a stray directory.
 pub(super) fn run(args: &SalvageArgs) -> Result<(), Failure> {
     let config = load_config(&args.config, &[])?;
     let tp = parse_partition(&args.partition)?;
@@ -72,15 +74,7 @@ pub(super) fn run(args: &SalvageArgs) -> Result<(), Failure> {
     }
 
     let plan = log.plan()?;
-    // Report the first and the last lost offset, whereas the end of a range is exclusive.
-    let lost: Vec<[i64; 2]> = plan
-        .lost
-        .iter()
-        .map(|range| [range.start.0, range.end.0 - 1])
-        .collect();
-    let mut result = json!({
-        "dry_run": args.dry_run, "damaged_segments": plan.damaged.len(), "lost_offsets": lost,
-    });
+    let mut result = plan_to_json(plan.damaged.len(), &plan.lost, args.dry_run);
 
     let description = plan.describe(&tp);
     let locked = match &lock {
@@ -106,6 +100,19 @@ pub(super) fn run(args: &SalvageArgs) -> Result<(), Failure> {
         stray_dir.display()
     );
     output::print_result(args.output, result, &text)
+}
+
+fn plan_to_json(
+    damaged_segments: usize,
+    lost: &[Range<Offset>],
+    dry_run: bool,
+) -> serde_json::Value {
+    // Report the first and the last lost offset, whereas the end of a range is exclusive.
+    let lost: Vec<[i64; 2]> = lost
+        .iter()
+        .map(|range| [range.start.0, range.end.0 - 1])
+        .collect();
+    json!({"dry_run": dry_run, "damaged_segments": damaged_segments, "lost_offsets": lost})
 }
 
 /// Parses the name of the partition to salvage. Refuses the metadata log.
@@ -209,17 +216,19 @@ impl SalvagePlan {
 }
 
 impl DamagedLog {
+    /// Reads a partition's segment list, its leader epochs and its offsets in the checkpoint files. An offset that a
+    /// checkpoint lacks counts as 0.
     fn load(log_dir: &Path, tp: &TopicPartition) -> Result<DamagedLog, Failure> {
         let disk = RealDisk::default();
         let dir = log_dir.join(tp.to_string());
-        let load =
+        let load_checkpoint =
             |name: &str| OffsetCheckpoint::load(&disk, &log_dir.join(name)).map_err(Failure::msg);
-        let entry =
+        let offset_in =
             |checkpoint: &OffsetCheckpoint| checkpoint.0.get(tp).copied().unwrap_or(Offset::ZERO);
 
         let mut bases = segment_bases(&disk, &dir, tp)?;
 
-        let log_start = entry(&load(checkpoint_name::LOG_START)?);
+        let log_start = offset_in(&load_checkpoint(checkpoint_name::LOG_START)?);
         // With every segment lost, the log still needs one to hold the empty batches for the lost offsets.
         if bases.is_empty() {
             bases.insert(log_start);
@@ -231,17 +240,20 @@ impl DamagedLog {
             loaded => loaded.map_err(Failure::msg)?,
         };
 
-        let mut recovery_points = load(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?;
-        let synced_offset = entry(&recovery_points.take_synced_offsets());
-        let synced_end = synced_offset.max(entry(&recovery_points));
-        let high_watermark = entry(&load(checkpoint_name::HIGH_WATERMARK)?);
+        // This file has both the recovery points and the synced offsets. The log was on disk up to the higher one.
+        let mut recovery_points = load_checkpoint(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?;
+        let synced_offsets = recovery_points.take_synced_offsets();
+        let synced_end = offset_in(&synced_offsets).max(offset_in(&recovery_points));
+
+        let high_watermark = offset_in(&load_checkpoint(checkpoint_name::HIGH_WATERMARK)?);
+        let compacted_end = offset_in(&load_checkpoint(checkpoint_name::CLEANER_CHECKPOINT_FILE)?);
 
         Ok(DamagedLog {
             bases: bases.into_iter().collect(),
             log_start,
             synced_end,
             known_end: synced_end.max(high_watermark),
-            compacted_end: entry(&load(checkpoint_name::CLEANER_CHECKPOINT_FILE)?),
+            compacted_end,
             epochs,
             dir,
         })

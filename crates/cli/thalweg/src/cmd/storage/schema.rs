@@ -149,6 +149,7 @@ impl MessageDecoder<'_> {
         self.decode_struct(self.message.name, reader)
     }
 
+    /// Decodes the structure `name` as a JSON object: the version's untagged fields in order, and then any tagged ones.
     fn decode_struct(&self, name: &str, reader: &mut Reader<'_>) -> Result<Value, DecodeError> {
         let version = self.version;
         let fields = &self.message.structs[name];
@@ -165,8 +166,8 @@ impl MessageDecoder<'_> {
         if self.message.flexible.contains(version) {
             reader.tagged(&mut UnknownTags::default(), |reader, tag| {
                 let Some(field) = fields.iter().find(|field| field.tag(version) == Some(tag))
-                // `false` tells the reader that the tag is unknown.
                 else {
+                    // `false` tells the reader that the tag is unknown.
                     return Ok(false);
                 };
 

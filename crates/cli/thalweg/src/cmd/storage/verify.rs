@@ -70,6 +70,8 @@ struct IndexFile {
     bytes: Vec<u8>,
 }
 
+/// Verifies a log directory, a partition directory or a segment, and prints a report. Fails if it finds an error or no
+/// segment.
 pub(super) fn run(path: &Path, format: OutputFormat) -> Result<(), Failure> {
     super::write_ahead::warn_if_not_replayed(&[path]);
 

@@ -102,6 +102,7 @@ impl PartitionStatistics {
 }
 
 impl<'t> TopicStatistics<'t> {
+    /// Lists the offsets and replica sizes of all partitions of `topics`.
     async fn collect(
         admin: &Admin,
         topics: &'t [TopicMetadata],
@@ -208,6 +209,7 @@ impl<'t> TopicStatistics<'t> {
         true
     }
 
+    /// Returns a partition's offsets, its size on the leader, and its records of the last minute, as far as known.
     fn partition_stats(
         &self,
         topic: &'t str,
@@ -280,6 +282,7 @@ struct TopicDetails {
     disk_cost: Option<f64>,
 }
 
+/// Describes the topics that `names` select, with their partitions, configs, costs and schemas.
 pub(super) async fn run(
     admin: &Admin,
     names: &[String],

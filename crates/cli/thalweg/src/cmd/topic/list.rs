@@ -17,6 +17,7 @@ struct TopicSummary {
     under_replicated_partitions: usize,
 }
 
+/// Prints a summary of each topic, and then a warning for what the brokers could not report.
 pub(super) async fn print_topics(
     queries: &BrokerQueries<'_>,
     topics: &[TopicMetadata],
@@ -45,17 +46,7 @@ pub(super) async fn print_topics(
                 "offline_partitions": summary.offline_partitions,
                 "under_replicated_partitions": summary.under_replicated_partitions,
             }))?,
-            OutputFormat::Text => rows.push(vec![
-                topic.name.clone(),
-                topic.partitions.len().to_string(),
-                summary.replication_factor.to_string(),
-                summary.records.format(format_thousands),
-                summary.bytes.format(format_bytes),
-                format_status(
-                    summary.offline_partitions,
-                    summary.under_replicated_partitions,
-                ),
-            ]),
+            OutputFormat::Text => rows.push(topic_row(topic, &summary)),
         }
     }
 
@@ -74,6 +65,20 @@ pub(super) async fn print_topics(
     }
     queries.print_warnings();
     Ok(())
+}
+
+fn topic_row(topic: &TopicMetadata, summary: &TopicSummary) -> Vec<String> {
+    vec![
+        topic.name.clone(),
+        topic.partitions.len().to_string(),
+        summary.replication_factor.to_string(),
+        summary.records.format(format_thousands),
+        summary.bytes.format(format_bytes),
+        format_status(
+            summary.offline_partitions,
+            summary.under_replicated_partitions,
+        ),
+    ]
 }
 
 /// Adds up a topic's partitions. `ranges` holds their log start and end offsets, and `sizes` their sizes in bytes.

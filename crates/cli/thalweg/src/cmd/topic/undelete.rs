@@ -219,7 +219,7 @@ async fn is_restore_in_progress(admin: &Admin, name: &str) -> Result<bool, Failu
     Ok(true)
 }
 
-/// Creates the topic that the deleted one is restored into.
+/// Creates the topic that a deleted one is restored into: the one with `id`, or else the last deleted one of `name`.
 async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> Result<(), Failure> {
     let is_match = |topic: &DeletedTopic| {
         topic.remote_segments.topic == name && id.is_none_or(|id| topic.id == id)
@@ -232,7 +232,6 @@ async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> R
         )));
     };
 
-    let broker_count = i16::try_from(admin.client().metadata().brokers.len()).unwrap_or(i16::MAX);
     let TopicDefinition {
         replicas,
         mut configs,
@@ -244,7 +243,7 @@ async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> R
     };
     configs.insert("remote.storage.enable".to_owned(), "true".to_owned());
     configs.insert(RestoreSource::CONFIG_NAME.to_owned(), origin.to_string());
-    let mut new = NewTopic {
+    let new = NewTopic {
         name: name.to_owned(),
         partitions: Some(topic.partition_count()),
         replication_factor: Some(replicas),
@@ -252,6 +251,16 @@ async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> R
         ..NewTopic::default()
     };
 
+    create_on_available_brokers(admin, new, replicas).await
+}
+
+/// Creates a topic whose replication factor is `replicas`, or with one replica per broker if there are too few.
+async fn create_on_available_brokers(
+    admin: &Admin,
+    mut new: NewTopic,
+    replicas: i16,
+) -> Result<(), Failure> {
+    let broker_count = i16::try_from(admin.client().metadata().brokers.len()).unwrap_or(i16::MAX);
     let Err(error) = admin.create_topic(&new, false).await else {
         return Ok(());
     };
@@ -261,6 +270,7 @@ async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> R
         return Err(error.into());
     }
 
+    let name = &new.name;
     tracing::warn!(
         "reducing the replication factor of {name} from {replicas} to {broker_count}: not enough brokers"
     );

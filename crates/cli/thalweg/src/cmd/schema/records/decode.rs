@@ -185,7 +185,7 @@ impl RecordDecoder {
         let seconds = self.lookup_timeout.as_secs_f32();
         let pending = std::mem::take(&mut self.pending);
 
-        let error = match timeout_at(deadline, self.source.refresh()).await {
+        let unavailable = match timeout_at(deadline, self.source.refresh()).await {
             Ok(Ok(())) => match timeout_at(deadline, self.find_all(pending)).await {
                 Ok(result) => return result,
                 Err(_) => LookupError::RegistryTimedOut { seconds },
@@ -194,8 +194,9 @@ impl RecordDecoder {
             Err(_) => LookupError::TopicTimedOut { seconds },
         };
 
+        // Back off only if the registry as a whole is unavailable, and not after an error that `find_all` has returned.
         self.retry_at = Some(Instant::now() + UNAVAILABLE_BACKOFF);
-        Err(error)
+        Err(unavailable)
     }
 
     /// Looks up schemas. Continues after an error, because a registry may deny access to only some of them.
@@ -229,7 +230,8 @@ impl RecordDecoder {
         }
     }
 
-    /// Decodes a key or value with the schemas that are loaded.
+    /// Decodes a key or value with its schema from a file, or else with the loaded schema that it references. Returns
+    /// it unchanged if it has no schema, and also, with a warning, if its schema is unknown or does not fit.
     pub(crate) fn decode<'r>(
         &mut self,
         tp: (&str, i32),

@@ -48,6 +48,13 @@ const CREDENTIAL_KEYS: [&str; 5] = [
 const INVALID_SYNTAX: &str =
     "expected SCRAM-SHA-256=[name=NAME,password=PASSWORD], or the same with SCRAM-SHA-512";
 
+/// Splits `text` after the known key that it starts with, if there is one.
+fn split_key(text: &str) -> Option<(&'static str, &str)> {
+    CREDENTIAL_KEYS
+        .into_iter()
+        .find_map(|key| Some((key, text.strip_prefix(key)?)))
+}
+
 /// Parses `SCRAM-SHA-256=[name=alice,password=alice-secret,iterations=8192]`. Base64 `salt` and `saltedpassword` may
 /// replace the password.
 pub(super) fn parse_scram_arg(text: &str) -> Result<NewUser, ConfigError> {
@@ -83,27 +90,25 @@ impl<'a> CredentialFields<'a> {
     /// Splits `text` into keys and values. A comma ends a value only if a known key follows, because passwords may
     /// contain commas.
     fn parse(text: &'a str) -> CredentialFields<'a> {
-        let after_commas = text.match_indices(',').map(|(comma, _)| comma + 1);
-        let mut keys = Vec::new();
-        for start in std::iter::once(0).chain(after_commas) {
-            if let Some(key) = CREDENTIAL_KEYS
-                .into_iter()
-                .find(|key| text[start..].starts_with(key))
-            {
-                keys.push((start, key));
+        let mut fields = Vec::new();
+        let mut rest = text;
+
+        loop {
+            let separator = rest
+                .match_indices(',')
+                .map(|(comma, _)| comma)
+                .find(|comma| split_key(&rest[comma + 1..]).is_some());
+            let field = &rest[..separator.unwrap_or(rest.len())];
+            // Only the first field can lack a known key. It is then ignored.
+            if let Some((key, value)) = split_key(field) {
+                fields.push((key, value.trim_matches('"')));
+            }
+
+            match separator {
+                Some(comma) => rest = &rest[comma + 1..],
+                None => return CredentialFields(fields),
             }
         }
-
-        let mut fields = Vec::new();
-        for (index, &(start, key)) in keys.iter().enumerate() {
-            let end = match keys.get(index + 1) {
-                Some((next_start, _)) => next_start - ",".len(),
-                None => text.len(),
-            };
-            fields.push((key, text[start + key.len()..end].trim_matches('"')));
-        }
-
-        CredentialFields(fields)
     }
 
     /// Derives the credential from the password, or from the salted password and its salt.

@@ -49,7 +49,8 @@ impl fmt::Display for LegacyFormatError {
     }
 }
 
-/// Returns the replacement of a segment whose file holds `bytes`, or `None` if the segment is intact.
+/// Returns the replacement of a segment whose file holds `bytes`, or `None` if the segment is intact. The replacement
+/// has the intact batches, and empty batches for the offsets that damage has destroyed.
 pub(super) fn salvage(
     bytes: &[u8],
     bounds: &SegmentBounds<'_>,
@@ -57,25 +58,18 @@ pub(super) fn salvage(
     let mut salvaged = SalvagedSegment::default();
     let mut next_offset = bounds.base;
     let mut last_epoch = LeaderEpoch(0);
-    let mut is_in_damage = false;
 
     let mut rest = bytes;
-    while !rest.is_empty() {
-        let Some(batch) = intact_batch(rest, next_offset, bounds) else {
-            // A v0 or v1 message is not damage, and must not be replaced. Inside damage, `rest` does not start at
-            // a batch boundary, so it is not checked.
-            if !is_in_damage && starts_with_legacy_message(rest) {
-                return Err(LegacyFormatError);
-            }
-
-            // The batch's length may be what is corrupt, so the next one can start at any byte.
-            is_in_damage = true;
-            rest = &rest[1..];
-            continue;
+    let ends_in_damage = loop {
+        if rest.is_empty() {
+            break false;
+        }
+        let Some((damaged_len, batch)) = next_intact_batch(rest, next_offset, bounds)? else {
+            break true;
         };
 
         // A gap between two intact batches is not a loss, because compaction leaves such gaps.
-        if is_in_damage {
+        if damaged_len > 0 {
             salvaged.fill(
                 next_offset..batch.header.base_offset,
                 bounds.epochs,
@@ -91,20 +85,42 @@ pub(super) fn salvage(
         salvaged.bytes.extend(header.to_bytes());
         salvaged.bytes.extend_from_slice(batch.payload());
 
-        is_in_damage = false;
         next_offset = batch.header.next_offset();
         last_epoch = header.leader_epoch;
-        rest = &rest[batch.header.size..];
-    }
+        rest = &rest[damaged_len + batch.header.size..];
+    };
 
     let end = match bounds.end {
         // The file ends cleanly, and compaction may have removed the records after its last batch.
-        SegmentEnd::AtMost(_) if !is_in_damage => next_offset,
+        SegmentEnd::AtMost(_) if !ends_in_damage => next_offset,
         SegmentEnd::Exactly(end) | SegmentEnd::AtMost(end) | SegmentEnd::AtLeast(end) => end,
     };
     salvaged.fill(next_offset..end, bounds.epochs, last_epoch);
 
     Ok((salvaged.bytes != bytes).then_some(salvaged))
+}
+
+/// Returns the first intact batch in `bytes`, and the number of damaged bytes before it. `bytes` must start at a batch
+/// boundary. Fails if it starts with a v0 or v1 message, which is not damage and must not be replaced.
+fn next_intact_batch<'b>(
+    bytes: &'b [u8],
+    next_offset: Offset,
+    bounds: &SegmentBounds<'_>,
+) -> Result<Option<(usize, BatchView<'b>)>, LegacyFormatError> {
+    if let Some(batch) = intact_batch(bytes, next_offset, bounds) {
+        return Ok(Some((0, batch)));
+    }
+    if starts_with_legacy_message(bytes) {
+        return Err(LegacyFormatError);
+    }
+
+    // The batch's length may be what is corrupt, so the next one can start at any byte.
+    for damaged_len in 1..bytes.len() {
+        if let Some(batch) = intact_batch(&bytes[damaged_len..], next_offset, bounds) {
+            return Ok(Some((damaged_len, batch)));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the batch at the start of `bytes`, if it is intact and can follow the records that end at `next_offset`.
@@ -128,21 +144,33 @@ fn intact_batch<'b>(
         return None;
     }
 
-    // The CRC does not cover the base offset. After a gap, it is corrupt if the batch overlaps the next one, or if the
-    // log would have its known end without the gap.
+    if has_corrupt_base_offset(header, rest, next_offset, bounds.end) {
+        return None;
+    }
+    Some(batch)
+}
+
+/// Returns whether the gap between `next_offset` and a batch comes from a corrupt base offset, which the CRC does not
+/// cover. That is so if the batch overlaps the next one in `rest`, or if the log would have its known end without the
+/// gap.
+fn has_corrupt_base_offset(
+    header: &BatchHeader,
+    rest: &[u8],
+    next_offset: Offset,
+    segment_end: SegmentEnd,
+) -> bool {
+    let follows_gap = header.base_offset > next_offset;
     let overlaps_next =
         BatchHeader::parse(rest).is_ok_and(|next| next.base_offset < header.next_offset());
-    let belongs_before_gap = match bounds.end {
-        SegmentEnd::AtLeast(end) => {
-            rest.is_empty() && next_offset.plus(header.last_offset_delta.into()).plus(1) == end
+
+    let belongs_before_gap = match segment_end {
+        SegmentEnd::AtLeast(known_end) => {
+            let end_without_gap = next_offset.plus(header.last_offset_delta.into()).plus(1);
+            rest.is_empty() && end_without_gap == known_end
         }
         SegmentEnd::Exactly(_) | SegmentEnd::AtMost(_) => false,
     };
-    if header.base_offset > next_offset && (overlaps_next || belongs_before_gap) {
-        return None;
-    }
-
-    Some(batch)
+    follows_gap && (overlaps_next || belongs_before_gap)
 }
 
 /// Returns the leader epoch that a batch should have. The CRC does not cover that field.
