@@ -250,17 +250,39 @@ async fn run_command(args: &BundleArgs, words: &[OsString], limit: usize) -> Col
     };
 
     let stderr = String::from_utf8_lossy(&stderr);
-    let messages: Vec<&str> = stderr.lines().chain(failure.as_deref()).collect();
+    let messages: Vec<&str> = without_partial_word(&stderr)
+        .lines()
+        .chain(failure.as_deref())
+        .collect();
     let error = (!messages.is_empty()).then(|| messages.join("; "));
 
-    let mut collected = Collected {
-        content: stdout,
+    Collected {
         error,
-        is_truncated: false,
+        ..redact_output(&stdout, limit)
+    }
+}
+
+/// Redacts the URLs in a command's JSON lines, and then keeps the whole lines that fit in `limit` bytes.
+///
+/// The size limit or the deadline may have ended the output in the middle of a line. That line is dropped first,
+/// because the credentials in a URL are not recognized without the `@` that follows them.
+fn redact_output(stdout: &[u8], limit: usize) -> Collected {
+    let last_newline = stdout.iter().rposition(|byte| *byte == b'\n');
+    let whole_lines = &stdout[..last_newline.map_or(0, |newline| newline + 1)];
+
+    let mut collected = Collected {
+        content: redact_urls(whole_lines),
+        error: None,
+        // The command is stopped once it exceeds the limit, so it may have had more lines.
+        is_truncated: stdout.len() > limit || whole_lines.len() < stdout.len(),
     };
     collected.truncate(limit);
-    collected.content = redact_urls(&collected.content);
     collected
+}
+
+/// Drops the last word of `text` unless whitespace follows it. It may be the start of a URL with credentials.
+fn without_partial_word(text: &str) -> &str {
+    text.trim_end_matches(|c: char| !c.is_whitespace())
 }
 
 /// Runs this executable with the arguments `words` until it exits. `stdout` and `stderr` keep what it has printed even
@@ -358,4 +380,33 @@ fn read_tail(path: &Path, limit: usize, secrets: &[String]) -> io::Result<Collec
         error: None,
         is_truncated,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{redact_output, without_partial_word};
+
+    #[test]
+    fn limit_applies_to_the_redacted_output() {
+        let stdout = b"http://a:b@h\n";
+        let collected = redact_output(stdout, stdout.len());
+        assert!(collected.content.is_empty() && collected.is_truncated);
+
+        let collected = redact_output(stdout, 100);
+        assert_eq!(collected.content, b"http://(hidden)@h\n");
+        assert!(!collected.is_truncated);
+    }
+
+    #[test]
+    fn url_that_ends_inside_its_credentials_is_dropped() {
+        let collected = redact_output(b"ok\nhttp://alice:secr", 100);
+        assert_eq!(collected.content, b"ok\n");
+        assert!(collected.is_truncated);
+
+        assert_eq!(
+            without_partial_word("cannot reach http://alice:secr"),
+            "cannot reach "
+        );
+        assert_eq!(without_partial_word("cannot connect\n"), "cannot connect\n");
+    }
 }
