@@ -6,8 +6,8 @@ use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes};
 use cli_common::time::{format_millis, now_ms};
 use client::{
-    Admin, ClusterDescription, FeatureLevel, LogDirDescription, QuorumDescription, QuorumReplica,
-    SupportedApi,
+    Admin, ClusterDescription, FeatureLevel, LogDirDescription, LogDirReplica, QuorumDescription,
+    QuorumReplica, SupportedApi,
 };
 use metadata::{METADATA_VERSION, MetadataVersion};
 use serde_json::json;
@@ -41,14 +41,14 @@ pub(super) async fn log_dirs(
     let brokers = select_brokers(&admin.describe_cluster().await?, brokers)?;
 
     let mut dir_rows = Vec::new();
-    let mut replica_rows = Vec::new();
+    let mut replicas = Vec::new();
     for &broker in &brokers {
         for dir in admin.describe_log_dirs(broker).await? {
             match format {
                 OutputFormat::Json => output::print_json_line(&log_dir_to_json(broker, &dir))?,
                 OutputFormat::Text => {
                     dir_rows.push(log_dir_row(broker, &dir));
-                    replica_rows.extend(log_dir_replica_rows(broker, &dir));
+                    replicas.extend(dir.replicas.into_iter().map(|replica| (broker, replica)));
                 }
             }
         }
@@ -60,10 +60,9 @@ pub(super) async fn log_dirs(
     output::print_table(&LOG_DIR_HEADINGS, &dir_rows)?;
     if shows_replicas {
         output::print_line("")?;
-        replica_rows.sort();
         output::print_table(
             &["BROKER", "TOPIC", "PARTITION", "SIZE", "LAG"],
-            &replica_rows,
+            &replica_rows(replicas),
         )?;
     }
     Ok(())
@@ -129,12 +128,17 @@ fn log_dir_row(broker: i32, dir: &LogDirDescription) -> Vec<String> {
     ]
 }
 
-fn log_dir_replica_rows(broker: i32, dir: &LogDirDescription) -> Vec<Vec<String>> {
+/// Formats replicas, each with its broker, as rows that are sorted by broker, topic and partition.
+fn replica_rows(mut replicas: Vec<(i32, LogDirReplica)>) -> Vec<Vec<String>> {
+    replicas.sort_by_cached_key(|(broker, replica)| {
+        (*broker, replica.topic.clone(), replica.partition)
+    });
+
     let mut rows = Vec::new();
-    for replica in &dir.replicas {
+    for (broker, replica) in replicas {
         rows.push(vec![
             broker.to_string(),
-            replica.topic.clone(),
+            replica.topic,
             replica.partition.to_string(),
             format_bytes(replica.size_bytes.unsigned_abs()),
             replica.offset_lag.to_string(),
@@ -355,4 +359,25 @@ fn levels_to_set(change: &FeatureChange, features: &[FeatureLevel]) -> BTreeMap<
 
     levels.extend(change.set.iter().cloned());
     levels
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LogDirReplica, replica_rows};
+
+    #[test]
+    fn replicas_are_sorted_by_broker_and_partition_number() {
+        let replica = |partition| LogDirReplica {
+            topic: "rides".to_owned(),
+            partition,
+            size_bytes: 0,
+            offset_lag: 0,
+            is_future: false,
+            is_uncleanable: false,
+        };
+        let rows = replica_rows(vec![(10, replica(0)), (2, replica(10)), (2, replica(2))]);
+
+        let order: Vec<String> = rows.iter().map(|row| row[..3].join(" ")).collect();
+        assert_eq!(order, ["2 rides 2", "2 rides 10", "10 rides 0"]);
+    }
 }
