@@ -453,7 +453,12 @@ impl<'a> ConsumeLoop<'a> {
         let pass_end = pass.run(records)?;
         self.progress_bar.add(pass.record_count, pass.bytes);
 
-        let next_offset = pass_end.next_offset(records.next_offset());
+        let interrupted_at = match pass_end {
+            PassEnd::NeedsSchema(offset) => Some(offset),
+            PassEnd::EndOfFetch | PassEnd::Stopped(_) | PassEnd::OutputFailed(_) => None,
+        };
+        let next_offset = pass_end.next_offset(records.next_offset())?;
+
         range.start = next_offset;
         if range.is_empty() {
             self.stop_partition(&topic_partition);
@@ -463,11 +468,7 @@ impl<'a> ConsumeLoop<'a> {
                 .insert(topic_partition, next_offset);
         }
 
-        match pass_end {
-            PassEnd::NeedsSchema(offset) => Ok(Some(offset)),
-            PassEnd::OutputFailed(error) => Err(error.into()),
-            PassEnd::EndOfFetch | PassEnd::Stopped(_) => Ok(None),
-        }
+        Ok(interrupted_at)
     }
 
     fn flush_output(&mut self) -> Result<(), Failure> {
@@ -572,11 +573,13 @@ impl PrintPass<'_> {
 }
 
 impl PassEnd {
-    /// Returns the offset at which reading continues, given the offset that follows the fetched records.
-    fn next_offset(&self, fetch_end: i64) -> i64 {
+    /// Returns the offset at which reading continues, given the offset that follows the fetched records. Fails
+    /// if the output has failed, because the records were not delivered and their offsets must never be committed.
+    fn next_offset(self, fetch_end: i64) -> io::Result<i64> {
         match self {
-            PassEnd::EndOfFetch | PassEnd::OutputFailed(_) => fetch_end,
-            PassEnd::Stopped(offset) | PassEnd::NeedsSchema(offset) => *offset,
+            PassEnd::EndOfFetch => Ok(fetch_end),
+            PassEnd::Stopped(offset) | PassEnd::NeedsSchema(offset) => Ok(offset),
+            PassEnd::OutputFailed(error) => Err(error),
         }
     }
 }
@@ -662,6 +665,16 @@ pub(super) const OUTPUT_BUFFER_BYTES: usize = 256 * 1024;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failed_output_leaves_no_offset_to_commit() {
+        let failed = PassEnd::OutputFailed(io::ErrorKind::BrokenPipe.into());
+        let next_offset = failed.next_offset(10).map_err(|error| error.kind());
+        assert_eq!(next_offset, Err(io::ErrorKind::BrokenPipe));
+
+        assert_eq!(PassEnd::EndOfFetch.next_offset(10).ok(), Some(10));
+        assert_eq!(PassEnd::Stopped(7).next_offset(10).ok(), Some(7));
+    }
 
     #[test]
     fn out_of_range_offset_is_reset_unless_user_asked_for_it_without_follow() {
