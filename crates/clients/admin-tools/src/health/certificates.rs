@@ -1,6 +1,6 @@
 //! The health problems of a broker's certificates.
 
-use super::{HealthProblem, HealthSeverity};
+use super::problem::{HealthProblem, HealthSeverity};
 use protocol::custom_tagged_fields::{CERTIFICATE_EXPIRY_TAG, REFUSED_SECURITY_CHANGE_TAG};
 use protocol::wire::UnknownTags;
 use types::Timestamp;

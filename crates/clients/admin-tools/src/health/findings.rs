@@ -1,6 +1,6 @@
 //! Groups health problems by cause, so that a report stays short however many partitions are affected.
 
-use super::{HealthProblem, HealthSeverity};
+use super::problem::{HealthProblem, HealthSeverity};
 use protocol::replica_status::ReplicaProgress;
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! The health problems of mirrors. Lag is not one of them, because the acceptable lag depends on a mirror's purpose.
 
-use super::{HealthProblem, HealthSeverity};
+use super::problem::{HealthProblem, HealthSeverity};
 use protocol::messages::describe_mirrors_response::DescribedMirror;
 use protocol::mirror::{MirrorPartitionState, MirrorState};
 

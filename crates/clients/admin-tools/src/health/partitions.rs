@@ -1,7 +1,7 @@
 //! Explains why a partition is offline, under-replicated or damaged. Does no I/O.
 
 use super::findings::add_progress;
-use super::{HealthProblem, HealthSeverity};
+use super::problem::{HealthProblem, HealthSeverity};
 use client::PartitionMetadata;
 use protocol::replica_status::{ReplicaCondition, ReplicaStatus};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,0 +1,91 @@
+//! The problems that a health check reports, and their severities.
+
+use protocol::replica_status::ReplicaProgress;
+
+/// How serious a health problem is. The most serious sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HealthSeverity {
+    /// A partition has no leader or fails requests, a broker does not respond or has a full or stalled disk, or the
+    /// cluster has no active controller.
+    Outage,
+    /// A partition has fewer in-sync replicas than `min.insync.replicas`, so it rejects writes with `acks=all`.
+    UnderMinIsr,
+    /// Clients are served, but a node, replica or mirror needs attention.
+    Degraded,
+    /// Clients are served, and a replica is catching up without help.
+    Recovering,
+    /// Nothing is wrong yet, but will be without action, as when a certificate expires soon.
+    Advisory,
+}
+
+impl HealthSeverity {
+    /// Returns `critical`, `error` or `warning`.
+    #[must_use]
+    pub fn label(self) -> &'static str {
+        match self {
+            HealthSeverity::Outage | HealthSeverity::UnderMinIsr => "critical",
+            HealthSeverity::Degraded => "error",
+            HealthSeverity::Recovering | HealthSeverity::Advisory => "warning",
+        }
+    }
+
+    /// Returns whether the [label](HealthSeverity::label) is `warning`.
+    #[must_use]
+    pub fn is_warning(self) -> bool {
+        self >= HealthSeverity::Recovering
+    }
+}
+
+/// A problem with a broker, controller, partition or mirror, with its cause and a suggested fix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HealthProblem {
+    /// How serious the problem is.
+    pub severity: HealthSeverity,
+    /// The affected entity, such as `broker 3`, `rides-0` or `mirror legacy`.
+    pub subject: String,
+    /// The topic, if the subject is a partition.
+    pub topic: Option<String>,
+    /// A description of the problem, such as "has no leader". Appending it to `subject` gives a complete sentence.
+    pub reason: String,
+    /// The error or setting behind the problem, if known.
+    pub detail: Option<String>,
+    /// The combined progress of the partition's out-of-sync replicas. Apache Kafka brokers do not report it.
+    pub progress: Option<ReplicaProgress>,
+    /// The suggested fix.
+    pub fix: String,
+}
+
+impl HealthProblem {
+    /// Creates a problem without a topic, detail or progress.
+    #[must_use]
+    pub fn new(
+        severity: HealthSeverity,
+        subject: impl Into<String>,
+        reason: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> HealthProblem {
+        HealthProblem {
+            severity,
+            subject: subject.into(),
+            topic: None,
+            reason: reason.into(),
+            detail: None,
+            progress: None,
+            fix: fix.into(),
+        }
+    }
+
+    /// Returns the problem to report when there is no active controller. In that state, the cluster metadata cannot
+    /// change.
+    #[must_use]
+    pub fn no_active_controller() -> HealthProblem {
+        HealthProblem::new(
+            HealthSeverity::Outage,
+            "the metadata quorum",
+            "has no leader: no majority of the controllers is reachable, so the state of brokers and partitions may be \
+             out of date",
+            "start the controllers; each node's log lists the controllers it cannot reach. As a last resort, if a \
+             majority is lost for good, see `thalweg storage recover-metadata --help`",
+        )
+    }
+}
