@@ -23,6 +23,9 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// Looks up a client config, such as `ssl.truststore.location`.
 pub type ConfigLookup<'a> = &'a (dyn Fn(&str) -> Option<String> + Sync);
 
+/// Postgres' error code `syntax_error`.
+const SYNTAX_ERROR_SQLSTATE: &str = "42601";
+
 /// The address of a SQL server, and the identity with which statements are sent to it.
 pub struct SqlServer {
     url: String,
@@ -40,6 +43,8 @@ pub struct StatementError {
     pub position: Option<(usize, String)>,
     /// Whether no connection could be opened. The server has then not received the statement.
     pub is_unreachable: bool,
+    /// Whether the server has rejected a query as malformed, before running it.
+    pub is_syntax_error: bool,
 }
 
 impl StatementError {
@@ -48,6 +53,7 @@ impl StatementError {
             message: message.to_string(),
             position: None,
             is_unreachable: false,
+            is_syntax_error: false,
         }
     }
 }
@@ -245,6 +251,7 @@ impl SqlServer {
             .and_then(|offset| usize::try_from(offset).ok());
         StatementError {
             position: offset.zip(error["reason"].as_str().map(str::to_owned)),
+            is_syntax_error: error["sqlstate"] == SYNTAX_ERROR_SQLSTATE,
             ..StatementError::new(message)
         }
     }

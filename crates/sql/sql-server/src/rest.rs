@@ -167,6 +167,9 @@ impl RestError {
             body["position"] = json!(invalid.pos);
             body["reason"] = json!(invalid.message);
         }
+        if let Error::Query { sqlstate, .. } = error {
+            body["sqlstate"] = json!(sqlstate);
+        }
 
         RestError { status, body }
     }

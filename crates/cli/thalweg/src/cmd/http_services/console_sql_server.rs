@@ -17,8 +17,6 @@ use supervisor::ClusterAccess;
 pub(crate) const SQL_SERVER_SETTING: &str = "sql.server.url";
 /// The maximum size of one result row.
 pub(super) const ROW_BYTES_MAX: usize = 1 << 20;
-/// The start of the message for a query that cannot be parsed.
-const SYNTAX_ERROR: &str = "syntax error";
 const LOGIN_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Selects the SQL server for a statement.
@@ -189,21 +187,25 @@ async fn check_plan(server: &SqlServer, request: &SqlRequest, body: &Value) -> i
     let mut explain = body.clone();
     explain["sql"] = json!(format!("{prefix}{}", request.statement));
 
-    let message = match server.execute(&explain, ROW_BYTES_MAX).await {
+    let explain_error = match server.execute(&explain, ROW_BYTES_MAX).await {
         Ok(plan) => return check_topics(&strings(&plan.header["topics"]), &request.masks),
-        Err(error) => without_prefix(&error.message, prefix).unwrap_or(error.message),
+        Err(error) => error,
     };
 
     // If a query is malformed, the parser takes its first word for the name of a table to explain, and reports the
     // wrong error. Only the query itself gives the right one. Any other outcome is discarded, because it could reveal a
     // value.
-    if message.starts_with(SYNTAX_ERROR)
+    if explain_error.is_syntax_error
         && let Err(error) = server.execute(body, ROW_BYTES_MAX).await
-        && error.message.starts_with(SYNTAX_ERROR)
+        && error.is_syntax_error
     {
         return Err(io::Error::other(error.message));
     }
-    Err(io::Error::other(message))
+
+    let message = explain_error.message;
+    Err(io::Error::other(
+        without_prefix(&message, prefix).unwrap_or(message),
+    ))
 }
 
 /// Returns the words that turn a query into an EXPLAIN statement, or `None` if `statement` is not a query. Fails for an
