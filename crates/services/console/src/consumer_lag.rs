@@ -7,6 +7,7 @@
 use crate::response::{HttpError, to_json_value};
 use crate::snapshots::LagsByGroup;
 use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext, timestamps};
+use admin_tools::partition_owners;
 use client::{
     DescribeGroupOptions, GroupDescription, GroupLag, Isolation, ListedGroup, NextRecord,
     TopicPartition,
@@ -30,7 +31,7 @@ struct Lag {
 
 fn compute_lag(committed: i64, start: i64, end: i64) -> Lag {
     Lag {
-        records: (end - committed.max(start)).max(0),
+        records: admin_tools::offset_lag(committed, start, end),
         deleted_unread_records: (start - committed.max(0)).max(0),
     }
 }
@@ -296,19 +297,6 @@ pub(crate) async fn describe_with_lag(
         }
     };
     Ok((description, lag))
-}
-
-/// Maps each partition to the member that it is assigned to.
-fn partition_owners(group: &GroupDescription) -> BTreeMap<TopicPartition, String> {
-    let mut owners = BTreeMap::new();
-    for member in &group.members {
-        for (topic, partitions) in member.assignment.iter().flatten() {
-            for partition in partitions {
-                owners.insert((topic.clone(), *partition), member.id.clone());
-            }
-        }
-    }
-    owners
 }
 
 /// Returns a group's lag per partition, including partitions without a committed offset. `members` maps partitions to

@@ -9,9 +9,9 @@ use crate::response::{HandlerResult, HttpError, Section, ok_json_response};
 use crate::timestamps::EARLIEST_LOCAL_TIMESTAMP;
 use crate::topic_details::{offsets_at, replica_sizes};
 use crate::{
-    EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, REQUEST_TIMEOUT, UserContext, configs, remote_segments,
-    timestamps,
+    EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, REQUEST_TIMEOUT, UserContext, configs, timestamps,
 };
+use admin_tools::remote_segments;
 use axum::extract::Path;
 use client::{
     ConfigResource, Consumer, ConsumerOptions, Error, Isolation, ListedGroup, Start, TopicMetadata,

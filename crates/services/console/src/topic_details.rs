@@ -8,9 +8,8 @@ use crate::response::{
     HandlerResult, HttpError, JsonInteger, Section, ok_empty_response, ok_json_response,
 };
 use crate::timestamps::{EARLIEST_LOCAL_TIMESTAMP, LATEST_TIERED_TIMESTAMP};
-use crate::{
-    EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext, configs, consumer_lag, remote_segments,
-};
+use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext, configs, consumer_lag};
+use admin_tools::remote_segments;
 use axum::extract::Path;
 use client::{ConfigResource, Error, ErrorCode, Isolation, PartitionMetadata, TopicMetadata};
 use serde::Serialize;

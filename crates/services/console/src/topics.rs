@@ -46,13 +46,12 @@ pub(crate) struct ReplicationSummary {
 impl ReplicationSummary {
     pub(crate) fn new(topic: &TopicMetadata) -> ReplicationSummary {
         let partitions = || topic.partitions.iter();
-        let replica_counts = partitions().map(|partition| partition.replicas.len());
         let under_replicated =
             partitions().filter(|partition| partition.isr.len() < partition.replicas.len());
         let offline = partitions().filter(|partition| partition.leader < 0);
 
         ReplicationSummary {
-            min_replicas: replica_counts.min().unwrap_or(0),
+            min_replicas: admin_tools::replication_factor(topic),
             under_replicated: under_replicated.count(),
             offline: offline.count(),
         }

@@ -59,13 +59,7 @@ pub(super) async fn check_configs(admin: &Admin) -> Result<Vec<Finding>, Failure
         let Some(configs) = config_values(admin, &resource).await? else {
             continue;
         };
-        // A partition has extra replicas while it is being reassigned, so take the minimum.
-        let replicas = topic
-            .partitions
-            .iter()
-            .map(|partition| partition.replicas.len())
-            .min()
-            .unwrap_or(0);
+        let replicas = admin_tools::replication_factor(topic);
         findings.extend(check_topic(&topic.name, &configs, replicas));
     }
 

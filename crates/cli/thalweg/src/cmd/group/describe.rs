@@ -158,15 +158,9 @@ async fn build_lag_rows(
         }
     }
 
-    let mut owners: BTreeMap<TopicPartition, String> = BTreeMap::new();
-    for member in &group.members {
-        for (topic, partitions) in member.assignment.iter().flatten() {
-            for partition in partitions {
-                let topic_partition = (topic.clone(), *partition);
-                requested.entry(topic_partition.clone()).or_default();
-                owners.insert(topic_partition, member.id.clone());
-            }
-        }
+    let mut owners = admin_tools::partition_owners(group);
+    for topic_partition in owners.keys() {
+        requested.entry(topic_partition.clone()).or_default();
     }
 
     let lags = admin.group_lag(&requested).await?;

@@ -345,8 +345,7 @@ async fn consumer_lags(
     for (group, offsets) in offsets_by_group {
         let partition_lags = offsets.iter().map(|(topic_partition, committed)| {
             let (start, end) = ranges.get(topic_partition)?;
-            // Records before the log start offset were deleted and can no longer be read, so they are not lag.
-            Some(end - committed.max(start))
+            Some(admin_tools::offset_lag(*committed, *start, *end))
         });
         lags.push((group, PartialSum::of(partition_lags)));
     }

@@ -164,13 +164,7 @@ async fn collect_topics(admin: &Admin) -> Result<Vec<TopicReplication>, Error> {
             .and_then(|entry| entry.value.as_deref()?.parse().ok())
             .unwrap_or(1);
 
-        // A partition has extra replicas while it is being reassigned, so take the minimum.
-        let replicas = topic
-            .partitions
-            .iter()
-            .map(|partition| partition.replicas.len())
-            .min()
-            .unwrap_or(0);
+        let replicas = admin_tools::replication_factor(&topic);
         topics.push(TopicReplication {
             name: topic.name,
             replicas,

@@ -2,6 +2,7 @@
 
 use crate::cmd::topic::selection::{NO_TOPICS_HINT, resolve_topics};
 use crate::invalid_value::InvalidValue;
+use admin_tools::remote_segments::remote_partition_sizes;
 use clap::Args;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes, format_thousands};
@@ -191,7 +192,7 @@ impl<'t> TopicStatistics<'t> {
     /// internal topic, which most users do not have.
     async fn collect_remote(&mut self, admin: &Admin, topic: &'t TopicMetadata) -> bool {
         let name = topic.name.as_str();
-        let sizes = match console::remote_partition_sizes(admin.client(), topic).await {
+        let sizes = match remote_partition_sizes(admin.client(), topic).await {
             Ok(sizes) => sizes,
             Err(error) => {
                 let reason = Failure::from(error).into_message();

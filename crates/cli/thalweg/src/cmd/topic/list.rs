@@ -103,15 +103,8 @@ fn summarize(
         }
     }
 
-    // A partition has extra replicas while it is being reassigned.
-    let replica_counts = topic
-        .partitions
-        .iter()
-        .map(|partition| partition.replicas.len());
-    let replication_factor = replica_counts.min().unwrap_or(0);
-
     TopicSummary {
-        replication_factor,
+        replication_factor: admin_tools::replication_factor(topic),
         records: PartialSum::of(record_counts.into_iter()),
         bytes: PartialSum::of(byte_counts.into_iter()),
         offline_partitions,

@@ -1,5 +1,6 @@
 //! Lists the remote segments of all topics from `__remote_log_metadata`. This also works on Apache Kafka.
 
+use admin_tools::remote_segments::remote_metadata_partitions;
 use cli_common::output::Failure;
 use client::{Client, Isolation, read_to_end};
 use record::RecordView;
@@ -35,7 +36,7 @@ pub(super) async fn remote_segments_by_topic(
         apply_metadata_record(&mut topics, record);
         ControlFlow::Continue(())
     };
-    for partition in 0..console::remote_metadata_partitions(client).await? {
+    for partition in 0..remote_metadata_partitions(client).await? {
         read_to_end(
             client,
             (METADATA_TOPIC, partition),

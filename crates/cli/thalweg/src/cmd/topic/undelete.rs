@@ -5,6 +5,7 @@
 //! perform the restore on their own, so you can safely interrupt the command and run it again.
 
 use super::remote::{self, TopicRemoteSegments};
+use admin_tools::remote_segments::remote_partition_sizes;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes};
 use cli_common::time::{format_millis, now_ms};
@@ -179,7 +180,7 @@ pub(super) async fn run(
 
     let restored = admin.describe_topic(name).await?;
     let partitions = restored.partitions.len();
-    let sizes = console::remote_partition_sizes(admin.client(), &restored).await?;
+    let sizes = remote_partition_sizes(admin.client(), &restored).await?;
     let bytes = sizes.values().sum();
 
     match format {
