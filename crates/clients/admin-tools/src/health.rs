@@ -303,18 +303,29 @@ fn stale_broker_problem(quorum: &QuorumDescription, broker: i32) -> Option<Healt
         .iter()
         .find(|voter| voter.node_id == quorum.leader_id)?;
 
+    let (severity, reason) = diagnose_observer(quorum, leader, broker)?;
     let fix = format!(
         "check the logs and disks of broker {broker} and controller {}, and the network between them",
         quorum.leader_id
     );
-    let problem = |severity, reason: String| {
-        HealthProblem::new(severity, format!("broker {broker}"), reason, fix)
-    };
+    Some(HealthProblem::new(
+        severity,
+        format!("broker {broker}"),
+        reason,
+        fix,
+    ))
+}
 
+/// Returns how a `broker` that is not a voter fails to follow the quorum's `leader`, or `None` if it keeps up.
+fn diagnose_observer(
+    quorum: &QuorumDescription,
+    leader: &QuorumReplica,
+    broker: i32,
+) -> Option<(HealthSeverity, String)> {
     // A leader does not list a broker whose fetches still have the epoch of its predecessor.
     if !is_replica(quorum, broker) {
         let reason = "has not fetched the metadata log from the active controller".to_owned();
-        return Some(problem(HealthSeverity::Degraded, reason));
+        return Some((HealthSeverity::Degraded, reason));
     }
 
     // A broker whose disk was replaced is listed with both directories for a while.
@@ -331,11 +342,11 @@ fn stale_broker_problem(quorum: &QuorumDescription, broker: i32) -> Option<Healt
     if silence_ms > LAG_MAX_MS {
         let seconds = silence_ms / 1_000;
         let reason = format!("has not fetched the metadata log for {seconds} s");
-        Some(problem(HealthSeverity::Degraded, reason))
+        Some((HealthSeverity::Degraded, reason))
     } else if lag_ms > LAG_MAX_MS {
         // Its requests arrive, but the responses may not.
         let reason = "is behind the metadata log".to_owned();
-        Some(problem(HealthSeverity::Recovering, reason))
+        Some((HealthSeverity::Recovering, reason))
     } else {
         None
     }

@@ -44,21 +44,30 @@ pub async fn cluster_load(admin: &Admin) -> Result<ClusterLoad, Error> {
         assignment.size_bytes = size.map_or(0, |size| size.unsigned_abs());
     }
 
-    let topics: BTreeSet<&str> = assignments
-        .iter()
-        .map(|assignment| assignment.topic.as_str())
-        .collect();
-    let mut segment_bytes = BTreeMap::new();
-    for topics in Vec::from_iter(topics).chunks(MAX_TOPICS_PER_REQUEST) {
-        segment_bytes.extend(topic_limits::<u64>(admin, topics, "segment.bytes").await?);
-    }
-
+    let segment_bytes = segment_bytes_by_topic(admin, &assignments).await?;
     Ok(ClusterLoad {
         brokers,
         assignments,
         segment_bytes,
         ..ClusterLoad::default()
     })
+}
+
+/// Returns `segment.bytes` of those topics in `assignments` whose configs the user may describe.
+async fn segment_bytes_by_topic(
+    admin: &Admin,
+    assignments: &[ReplicaAssignment],
+) -> Result<BTreeMap<String, u64>, Error> {
+    let topics: BTreeSet<&str> = assignments
+        .iter()
+        .map(|assignment| assignment.topic.as_str())
+        .collect();
+
+    let mut segment_bytes = BTreeMap::new();
+    for topics in Vec::from_iter(topics).chunks(MAX_TOPICS_PER_REQUEST) {
+        segment_bytes.extend(topic_limits::<u64>(admin, topics, "segment.bytes").await?);
+    }
+    Ok(segment_bytes)
 }
 
 /// Returns all partition assignments, without their sizes. A partition being reassigned is reported with its target

@@ -103,14 +103,7 @@ impl LocalSession {
                 print_warnings(&copy.warnings());
                 Ok(())
             }
-            StatementResult::Local(outcome) => {
-                // A statement that fails or is canceled must not change the catalog. Otherwise, dropping a rejected
-                // view would delete the topic that caused the rejection.
-                let catalog_after = std::mem::replace(&mut self.session.catalog, catalog_before);
-                self.handle_outcome(outcome).await?;
-                self.session.catalog = catalog_after;
-                Ok(())
-            }
+            StatementResult::Local(outcome) => self.apply_atomically(outcome, catalog_before).await,
         }
     }
 
@@ -144,6 +137,20 @@ impl LocalSession {
                 .map(|view| view.name.clone()),
         );
         names
+    }
+
+    /// Carries out `outcome` with the catalog from before its statement, and keeps the statement's change to the
+    /// catalog only if that succeeds. Otherwise, dropping a rejected view would delete the topic that caused the
+    /// rejection.
+    async fn apply_atomically(
+        &mut self,
+        outcome: StatementOutcome,
+        catalog_before: Catalog,
+    ) -> Result<(), Failure> {
+        let catalog_after = std::mem::replace(&mut self.session.catalog, catalog_before);
+        self.handle_outcome(outcome).await?;
+        self.session.catalog = catalog_after;
+        Ok(())
     }
 
     /// Serves Postgres clients until the process receives a shutdown signal.

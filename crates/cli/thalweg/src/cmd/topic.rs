@@ -343,12 +343,7 @@ async fn create_topic(
     };
 
     if !validate_only {
-        let resource = ConfigResource::Topic(new.name.clone());
-        let configs = new
-            .configs
-            .iter()
-            .map(|(name, value)| (name.as_str(), value.as_str()));
-        unimplemented_configs::warn_if_unimplemented(admin, &resource, configs).await?;
+        warn_about_configs(admin, new).await?;
     }
 
     let value = json!({
@@ -402,6 +397,17 @@ async fn list_topics(
     list::print_topics(&queries, &topics, format).await
 }
 
+/// Warns about each config of a new topic that Thalweg stores but does not implement.
+async fn warn_about_configs(admin: &Admin, new: &NewTopic) -> Result<(), Failure> {
+    let resource = ConfigResource::Topic(new.name.clone());
+    let configs = new
+        .configs
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()));
+    unimplemented_configs::warn_if_unimplemented(admin, &resource, configs).await
+}
+
+/// Changes a topic's configs, and then raises its partition count. Fails if neither is requested.
 async fn alter_topic(
     admin: &Admin,
     topic: &str,

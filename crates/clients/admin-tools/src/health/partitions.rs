@@ -119,27 +119,17 @@ impl ClusterFacts {
             .iter()
             .filter_map(|broker| self.offline_cause(topic, partition, *broker))
             .collect();
-        let (mut reason, mut fix) = join_causes(&causes);
-
-        if let Some(broker) = self.running_eligible_replica(topic, partition) {
-            if causes.is_empty() {
-                "the controller is comparing the logs".clone_into(&mut reason);
-            } else {
-                fix += ", or ";
+        let (reason, fix) = match self.leaderless_remedy(topic, partition) {
+            None => join_causes(&causes),
+            Some(remedy) if causes.is_empty() => (remedy.reason.to_owned(), remedy.fix),
+            Some(remedy) => {
+                let (reason, first_fix) = join_causes(&causes);
+                (
+                    reason,
+                    format!("{first_fix}{}{}", remedy.conjunction, remedy.fix),
+                )
             }
-            fix += &format!(
-                "wait: broker {broker} was in sync at the last commit, and leads after \
-                 thalweg.unclean.recovery.timeout.ms at the latest, unless the active controller logs a reason why not"
-            );
-        } else if self.may_elect_uncleanly(topic, partition) {
-            if causes.is_empty() {
-                "no replica is known to have all records".clone_into(&mut reason);
-            } else {
-                fix += "; if that is impossible, ";
-            }
-            fix += "`thalweg cluster elect --topic TOPIC --unclean --dry-run` shows which replica can lead instead, and \
-                    which records would be lost";
-        }
+        };
 
         HealthProblem {
             detail: first_detail(&causes),
@@ -150,6 +140,36 @@ impl ClusterFacts {
                 fix,
             )
         }
+    }
+
+    /// Returns how a leaderless partition can get a leader without its offline replicas, if it can.
+    fn leaderless_remedy(
+        &self,
+        topic: &str,
+        partition: &PartitionMetadata,
+    ) -> Option<LeaderlessRemedy> {
+        if let Some(broker) = self.running_eligible_replica(topic, partition) {
+            let fix = format!(
+                "wait: broker {broker} was in sync at the last commit, and leads after \
+                 thalweg.unclean.recovery.timeout.ms at the latest, unless the active controller logs a reason why not"
+            );
+            return Some(LeaderlessRemedy {
+                reason: "the controller is comparing the logs",
+                conjunction: ", or ",
+                fix,
+            });
+        }
+
+        if !self.may_elect_uncleanly(topic, partition) {
+            return None;
+        }
+        let fix = "`thalweg cluster elect --topic TOPIC --unclean --dry-run` shows which replica can lead instead, and \
+                   which records would be lost";
+        Some(LeaderlessRemedy {
+            reason: "no replica is known to have all records",
+            conjunction: "; if that is impossible, ",
+            fix: fix.to_owned(),
+        })
     }
 
     /// Returns a broker whose replica is online and known to have all committed records.
@@ -350,6 +370,14 @@ impl ClusterFacts {
     }
 }
 
+/// A way to give a partition a leader, other than bringing its offline replicas back.
+struct LeaderlessRemedy {
+    /// Why the partition has no leader, if no replica is offline.
+    reason: &'static str,
+    /// The words that join `fix` to the fixes for offline replicas.
+    conjunction: &'static str,
+    fix: String,
+}
 /// Returns what a replica in `state` is doing, and the suggested fix.
 fn explain_state(state: ReplicaCondition, broker: i32, leader: i32) -> (String, String) {
     let wait = format!("wait for broker {broker}");

@@ -7,6 +7,7 @@ use cli_common::runtime::block_on;
 use client::{Admin, Client, ClientOptions, Producer, ProducerOptions, ProducerRecord};
 use config::Properties;
 use std::path::Path;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -73,28 +74,16 @@ pub(super) async fn run_with_node_kill(
         let bootstrap = plan.bootstrap.clone();
         run_on_thread("pulse", move || block_on(time_records(&bootstrap, &timing)))?
     };
-    let mut events = {
+    let events = {
         let plan = plan.clone();
         run_on_thread("demo", move || rides::run(&plan))?
     };
 
-    let mut ticker = tokio::time::interval(POLL_INTERVAL);
-    let mut killed = None;
-    let report = loop {
-        tokio::select! {
-            report = &mut events => break report.map_err(internal_error)??,
-            _ = ticker.tick() => {
-                if killed.is_none() && plan.progress.position() >= plan.records / 2 {
-                    killed = Some(kill_a_leader(cluster, plan, &timing).await?);
-                }
-            }
-        }
-    };
-    let (node, events_before_kill) = match killed {
-        Some(killed) => killed,
-        // The events finished before a tick saw the halfway point. The probe can still measure the outage.
-        None => kill_a_leader(cluster, plan, &timing).await?,
-    };
+    let (report, killed) = kill_halfway(cluster, plan, &timing, async {
+        events.await.map_err(internal_error)?
+    })
+    .await?;
+    let (node, events_before_kill) = killed;
 
     timing.is_finished.store(true, Ordering::Release);
     probe.await.map_err(internal_error)??;
@@ -109,6 +98,34 @@ pub(super) async fn run_with_node_kill(
             max_ack_gap,
         },
     ))
+}
+
+/// Waits for `events` to finish, and kills a leader once half of them are sent. Returns their report, and the result
+/// of [`kill_a_leader`].
+async fn kill_halfway(
+    cluster: &mut LocalCluster,
+    plan: &DemoPlan,
+    timing: &AckGapTracker,
+    events: impl Future<Output = Result<RidesReport, Failure>>,
+) -> Result<(RidesReport, (i32, u64)), Failure> {
+    let mut events = pin!(events);
+    let mut ticker = tokio::time::interval(POLL_INTERVAL);
+
+    loop {
+        tokio::select! {
+            report = &mut events => {
+                // The events finished before a tick saw the halfway point. The probe can still measure the outage.
+                let report = report?;
+                return Ok((report, kill_a_leader(cluster, plan, timing).await?));
+            }
+            _ = ticker.tick() => {}
+        }
+
+        if plan.progress.position() >= plan.records / 2 {
+            let killed = kill_a_leader(cluster, plan, timing).await?;
+            return Ok((events.await?, killed));
+        }
+    }
 }
 
 /// Sends SIGKILL to the leader of partition 0. Returns its node ID and the number of events sent so far.
@@ -167,6 +184,7 @@ async fn time_records(bootstrap: &str, timing: &Arc<AckGapTracker>) -> Result<()
     tasks.run_until(run).await
 }
 
+/// Sends records to one partition, one at a time, and records the longest gap between two acknowledgements.
 async fn time_partition(
     producer: Rc<Producer>,
     partition: i32,

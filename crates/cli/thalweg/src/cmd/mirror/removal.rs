@@ -182,6 +182,7 @@ pub(super) fn print_preview(
 }
 
 /// Runs `thalweg mirror delete --delete-topics`.
+/// In a dry run, only prints the records that would be removed.
 pub(super) async fn delete_with_topics(
     admin: &Admin,
     name: &str,

@@ -275,28 +275,36 @@ fn parse_messages(text: &'static str) -> Vec<MessageSchema> {
         let words: Vec<&'static str> = line.split_whitespace().collect();
         owners.truncate(depth);
 
-        if depth == 0 {
+        // A line that starts a message or a structure encloses the more deeply indented lines that follow.
+        let opened_struct = if depth == 0 {
             messages.push(MessageSchema::parse(&words));
-            owners.push(words[1]);
-            continue;
-        }
-
-        let message = messages
-            .last_mut()
-            .expect("a field follows its message header");
-        if words[0] == "struct" {
-            message.structs.entry(words[1]).or_default();
-            owners.push(words[1]);
-            continue;
-        }
-
-        let field = FieldSchema::parse(&words);
-        if let Some(new_struct) = message.add_field(owners[depth - 1], field) {
-            owners.push(new_struct);
-        }
+            Some(words[1])
+        } else {
+            let message = messages
+                .last_mut()
+                .expect("a field follows its message header");
+            add_member(message, &owners, &words)
+        };
+        owners.extend(opened_struct);
     }
 
     messages
+}
+
+/// Adds the line `struct NAME`, or a field of the innermost of `owners`, to `message`. Returns the name of the
+/// structure that the line starts, if any.
+fn add_member(
+    message: &mut MessageSchema,
+    owners: &[&'static str],
+    words: &[&'static str],
+) -> Option<&'static str> {
+    if words[0] == "struct" {
+        message.structs.entry(words[1]).or_default();
+        return Some(words[1]);
+    }
+
+    let owner = owners.last().expect("a field follows its message header");
+    message.add_field(owner, FieldSchema::parse(words))
 }
 
 /// Returns which internal topic stores this kind of coordinator message. The topic is needed to identify a record,

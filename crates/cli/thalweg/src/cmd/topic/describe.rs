@@ -353,12 +353,8 @@ async fn collect_details<'t>(
         overrides,
         mirror,
         local_bytes: is_local_size_known.then_some(local_bytes),
-        remote_cost: if is_remote_size_known {
-            remote_cost
-        } else {
-            None
-        },
-        disk_cost: if is_local_size_known { disk_cost } else { None },
+        remote_cost: remote_cost.filter(|_| is_remote_size_known),
+        disk_cost: disk_cost.filter(|_| is_local_size_known),
     })
 }
 
@@ -485,18 +481,7 @@ fn print_overview<'t>(
         .collect();
     output::print_line(format_summary_line(&partition_stats))?;
 
-    let has_remote_sizes = stats.remote.keys().any(|(name, _)| *name == topic.name);
-    if has_remote_sizes {
-        let [remote_bytes, _] = stats.remote_and_local_bytes(&topic.name);
-        let remote_size = format_bytes(remote_bytes);
-        let local_size = match details.local_bytes {
-            Some(bytes) => format_bytes(bytes),
-            None => "an unknown amount".to_owned(),
-        };
-        output::print_line(format_args!(
-            "{remote_size} in tiered storage, {local_size} on the disks of all replicas"
-        ))?;
-    }
+    print_tiered_sizes(topic, details, stats)?;
 
     for (name, value) in details.overrides.iter().flatten() {
         let value = annotate_config_value(name, value);
@@ -506,6 +491,28 @@ fn print_overview<'t>(
         ))?;
     }
     Ok(())
+}
+
+/// Prints how much of a topic is in tiered storage and on disks, if its remote sizes were collected.
+fn print_tiered_sizes(
+    topic: &TopicMetadata,
+    details: &TopicDetails,
+    stats: &TopicStatistics<'_>,
+) -> Result<(), Failure> {
+    let has_remote_sizes = stats.remote.keys().any(|(name, _)| *name == topic.name);
+    if !has_remote_sizes {
+        return Ok(());
+    }
+
+    let [remote_bytes, _] = stats.remote_and_local_bytes(&topic.name);
+    let remote_size = format_bytes(remote_bytes);
+    let local_size = match details.local_bytes {
+        Some(bytes) => format_bytes(bytes),
+        None => "an unknown amount".to_owned(),
+    };
+    output::print_line(format_args!(
+        "{remote_size} in tiered storage, {local_size} on the disks of all replicas"
+    ))
 }
 
 /// Prints the partition table, followed by a line for each replica that cannot be compacted.

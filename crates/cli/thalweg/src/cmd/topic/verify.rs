@@ -6,7 +6,7 @@ use admin_tools::ReplicaComparison;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use cli_common::progress::Progress;
-use client::{Admin, ConfigResource, TopicMetadata};
+use client::{Admin, ConfigResource, PartitionMetadata, TopicMetadata};
 use serde_json::json;
 
 /// The number of replicas that were compared with their leader, and how many of them differ.
@@ -65,28 +65,42 @@ async fn compare_topics(
         }
 
         for partition in &topic.partitions {
-            if partition.leader < 0 {
-                return Err(Failure::msg(format!(
-                    "{}-{} has no leader to compare with; run `thalweg cluster health` for the cause",
-                    topic.name, partition.partition
-                )));
-            }
-
-            let comparisons = admin_tools::compare_replicas(admin, topic, partition).await?;
-            for (node, comparison) in comparisons {
-                counts.compared += 1;
-                if matches!(comparison, ReplicaComparison::DivergesAt(_)) {
-                    counts.different += 1;
-                }
-                progress.suspend(|| {
-                    print_comparison(&topic.name, partition.partition, node, comparison, format)
-                })?;
-            }
+            compare_partition(admin, topic, partition, &progress, format, &mut counts).await?;
             progress.add(1);
         }
     }
 
     Ok(counts)
+}
+
+/// Compares the followers of one partition with its leader, prints the results and adds them to `counts`. Fails if the
+/// partition has no leader.
+async fn compare_partition(
+    admin: &Admin,
+    topic: &TopicMetadata,
+    partition: &PartitionMetadata,
+    progress: &Progress,
+    format: OutputFormat,
+    counts: &mut ReplicaCounts,
+) -> Result<(), Failure> {
+    if partition.leader < 0 {
+        return Err(Failure::msg(format!(
+            "{}-{} has no leader to compare with; run `thalweg cluster health` for the cause",
+            topic.name, partition.partition
+        )));
+    }
+
+    let comparisons = admin_tools::compare_replicas(admin, topic, partition).await?;
+    for (node, comparison) in comparisons {
+        counts.compared += 1;
+        if matches!(comparison, ReplicaComparison::DivergesAt(_)) {
+            counts.different += 1;
+        }
+        progress.suspend(|| {
+            print_comparison(&topic.name, partition.partition, node, comparison, format)
+        })?;
+    }
+    Ok(())
 }
 
 async fn is_compacted(admin: &Admin, topic: &TopicMetadata) -> Result<bool, Failure> {

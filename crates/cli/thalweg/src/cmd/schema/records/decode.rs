@@ -245,9 +245,7 @@ impl RecordDecoder {
 
         let mut registered = None;
         let decoded = match &self.local_schemas[field as usize] {
-            // Data without a schema ID has no message indexes either, so decode it as the first message type.
-            Some(schema @ Schema::Protobuf(_)) => payload_to_json(schema, &[&[0], bytes].concat()),
-            Some(schema) => payload_to_json(schema, bytes),
+            Some(schema) => unframed_to_json(schema, bytes),
             None => {
                 let Some(id) = SchemaId::detect(bytes, header) else {
                     return DecodedField::unchanged(stored);
@@ -324,4 +322,13 @@ fn read_local_schema(file: &Path) -> Result<Schema, Failure> {
         .expect("the file name should give the schema type");
     Schema::parse(kind, &new.text, &[])
         .map_err(|reason| Failure::msg(format!("{}: {reason}", file.display())))
+}
+
+/// Decodes data that has no schema ID.
+fn unframed_to_json(schema: &Schema, bytes: &[u8]) -> Result<Vec<u8>, ValidationError> {
+    match schema {
+        // Such data has no message indexes either. A 0 in their place selects the first message type.
+        Schema::Protobuf(_) => payload_to_json(schema, &[&[0], bytes].concat()),
+        _ => payload_to_json(schema, bytes),
+    }
 }
