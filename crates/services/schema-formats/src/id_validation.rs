@@ -59,6 +59,8 @@ impl SubjectValidator {
         }
     }
 
+    /// Returns why `data`, the key or value of `record`, is rejected, or `None` if it references one of the subject's
+    /// schemas. A GUID in the record's header takes precedence over an ID prefix.
     fn rejection_reason(
         &mut self,
         state: &RegistryState,
@@ -77,20 +79,21 @@ impl SubjectValidator {
             ));
         }
 
-        let schema_id = wire_format::split_schema_id(data).map(|(id, _)| id);
-        match schema_id {
-            Some(_) if schema_id == self.last_valid_id => None,
-            Some(id) if state.subject_has_id(subject, id) => {
-                self.last_valid_id = Some(id);
-                None
-            }
-            Some(id) => Some(format!(
-                "the {key_or_value} uses schema ID {id}, which is not registered under subject {subject}"
-            )),
-            None => Some(format!(
+        let Some((id, _)) = wire_format::split_schema_id(data) else {
+            return Some(format!(
                 "the {key_or_value} has no schema ID, but must use a schema from subject {subject}"
-            )),
+            ));
+        };
+
+        let is_valid = self.last_valid_id == Some(id) || state.subject_has_id(subject, id);
+        if !is_valid {
+            return Some(format!(
+                "the {key_or_value} uses schema ID {id}, which is not registered under subject {subject}"
+            ));
         }
+
+        self.last_valid_id = Some(id);
+        None
     }
 
     /// Returns the schema GUID in the record's header, if there is one.

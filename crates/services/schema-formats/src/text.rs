@@ -4,7 +4,7 @@
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use serde_json::Value as Json;
 
-/// Writes JSON without whitespace, formatting numbers as Java does.
+/// Writes JSON without whitespace, formatting numbers as Java does. `is_sorted` sorts the keys of each object.
 pub(crate) fn write_json(out: &mut String, value: &Json, is_sorted: bool) {
     match value {
         Json::Number(number) if number.is_f64() => {
@@ -20,25 +20,27 @@ pub(crate) fn write_json(out: &mut String, value: &Json, is_sorted: bool) {
             }
             out.push(']');
         }
-        Json::Object(object) => {
-            let mut entries: Vec<(&String, &Json)> = object.iter().collect();
-            if is_sorted {
-                entries.sort_by_key(|(name, _)| *name);
-            }
-
-            out.push('{');
-            for (index, (name, value)) in entries.into_iter().enumerate() {
-                if index > 0 {
-                    out.push(',');
-                }
-                out.push_str(&Json::String(name.clone()).to_string());
-                out.push(':');
-                write_json(out, value, is_sorted);
-            }
-            out.push('}');
-        }
+        Json::Object(object) => write_object(out, object, is_sorted),
         other => out.push_str(&other.to_string()),
     }
+}
+
+fn write_object(out: &mut String, object: &serde_json::Map<String, Json>, is_sorted: bool) {
+    let mut entries: Vec<(&String, &Json)> = object.iter().collect();
+    if is_sorted {
+        entries.sort_by_key(|(name, _)| *name);
+    }
+
+    out.push('{');
+    for (index, (name, value)) in entries.into_iter().enumerate() {
+        if index > 0 {
+            out.push(',');
+        }
+        out.push_str(&Json::String(name.clone()).to_string());
+        out.push(':');
+        write_json(out, value, is_sorted);
+    }
+    out.push('}');
 }
 
 /// Formats a double as Java does: `1.0`, `0.001`, `1.0E-4`, `1.0E7`.

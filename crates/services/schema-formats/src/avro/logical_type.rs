@@ -54,15 +54,17 @@ const MAX_EXACT_DIGITS: usize = 15;
 impl LogicalType {
     /// Returns the logical type that `node` declares, or `Plain` if it does not apply to the underlying type.
     pub(super) fn from_node(schema: &Schema, node: &TypeNode) -> LogicalType {
-        let (attributes, size) = match &node.kind {
-            TypeKind::Named(index) => match &schema.names[*index].body {
-                NamedTypeBody::Fixed { size } => (&schema.names[*index].attributes, Some(*size)),
-                NamedTypeBody::Record { .. } | NamedTypeBody::Enum { .. } => {
-                    return LogicalType::Plain;
-                }
-            },
-            _ => (&node.attributes, None),
-        };
+        let mut attributes = &node.attributes;
+        let mut size = None;
+        // Of the named types, only `fixed` can have a logical type. Its attributes are part of its definition.
+        if let TypeKind::Named(index) = node.kind {
+            let named = &schema.names[index];
+            let NamedTypeBody::Fixed { size: fixed_size } = named.body else {
+                return LogicalType::Plain;
+            };
+            attributes = &named.attributes;
+            size = Some(fixed_size);
+        }
 
         let name = attributes
             .get("logicalType")
@@ -118,16 +120,11 @@ impl LogicalType {
                     units_per_second: target_units,
                     kind: target_kind,
                 },
-            ) => {
-                if kind.has_date() != target_kind.has_date() {
-                    return Err(mismatch());
-                }
-                rescale(
-                    value,
-                    i128::from(target_units),
-                    i128::from(units_per_second),
-                )
-            }
+            ) if kind.has_date() == target_kind.has_date() => rescale(
+                value,
+                i128::from(target_units),
+                i128::from(units_per_second),
+            ),
             (
                 Date,
                 Time {
@@ -138,8 +135,8 @@ impl LogicalType {
                 let units_per_day = i128::from(units_per_second) * i128::from(SECONDS_PER_DAY);
                 rescale(value, units_per_day, 1)
             }
-            (Decimal { scale, .. }, Decimal { scale: target, .. }) => match value {
-                value if scale == target => Ok(value),
+            (Decimal { scale, .. }, Decimal { scale: target, .. }) if scale == target => Ok(value),
+            (Decimal { scale, .. }, Decimal { .. }) => match value {
                 Value::Bytes(bytes) => to.rescale_decimal(&bytes, scale).map(Value::Bytes),
                 _ => Err(mismatch()),
             },

@@ -290,6 +290,7 @@ fn match_writer_fields(
             continue;
         }
 
+        // An alias that names another writer field competes for this field, unless the reader has that name too.
         let rival = field.aliases.iter().find(|alias| {
             field_index(written, alias).is_some() && field_index(fields, alias).is_none()
         });

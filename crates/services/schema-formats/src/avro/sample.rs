@@ -32,39 +32,55 @@ fn sample_node(schema: &Schema, node: &TypeNode, budget: &mut SampleBudget) -> O
     })
 }
 
-/// Generates a value of a type that has no logical type. An array or map gets one element, if the budget allows.
+/// Generates a value of a type that has no logical type. Returns `None` if the type has no sample. A child without a
+/// sample is left out, which leaves an array or map empty and a union null.
 fn sample_plain(schema: &Schema, node: &TypeNode, budget: &mut SampleBudget) -> Option<Json> {
-    let mut sample_child = |child| sample_node(schema, child, budget);
-
     Some(match &node.kind {
         TypeKind::Null => Json::Null,
         TypeKind::Boolean => json!(false),
         TypeKind::Int | TypeKind::Long => json!(0),
         TypeKind::Float | TypeKind::Double => json!(0.0),
         TypeKind::Bytes | TypeKind::String => json!(""),
-        TypeKind::Array(item) => Json::Array(Vec::from_iter(sample_child(item))),
-        TypeKind::Map(value) => match sample_child(value) {
-            Some(value) => Json::from_iter([("key", value)]),
+        TypeKind::Array(item_type) => match sample_node(schema, item_type, budget) {
+            Some(item) => json!([item]),
+            None => json!([]),
+        },
+        TypeKind::Map(value_type) => match sample_node(schema, value_type, budget) {
+            Some(value) => json!({"key": value}),
             None => json!({}),
         },
-        TypeKind::Union(branches) => {
-            let mut samples = branches.iter().filter_map(sample_child);
-            samples.find(|sample| !sample.is_null()).unwrap_or_default()
-        }
-        TypeKind::Named(index) => match &schema.names[*index].body {
-            NamedTypeBody::Record { fields, .. } => {
-                let mut record = Map::new();
-                for field in fields {
-                    let Some(value) = sample_child(&field.node) else {
-                        break;
-                    };
-                    record.insert(field.name.clone(), value);
-                }
-                Json::Object(record)
-            }
-            NamedTypeBody::Enum { symbols, .. } => json!(symbols.first()?),
-            NamedTypeBody::Fixed { size } if *size > MAX_FIXED_BYTES => return None,
-            NamedTypeBody::Fixed { size } => json!("0".repeat(*size)),
-        },
+        TypeKind::Union(branches) => sample_union(schema, branches, budget),
+        TypeKind::Named(index) => sample_named(schema, &schema.names[*index].body, budget)?,
     })
+}
+
+/// Returns the first sample of a branch that is not null, or else null.
+fn sample_union(schema: &Schema, branches: &[TypeNode], budget: &mut SampleBudget) -> Json {
+    for branch in branches {
+        if let Some(sample) = sample_node(schema, branch, budget)
+            && !sample.is_null()
+        {
+            return sample;
+        }
+    }
+    Json::Null
+}
+
+/// Generates a record, enum or fixed value. A record ends before its first field that has no sample.
+fn sample_named(schema: &Schema, body: &NamedTypeBody, budget: &mut SampleBudget) -> Option<Json> {
+    match body {
+        NamedTypeBody::Record { fields, .. } => {
+            let mut record = Map::new();
+            for field in fields {
+                let Some(value) = sample_node(schema, &field.node, budget) else {
+                    break;
+                };
+                record.insert(field.name.clone(), value);
+            }
+            Some(Json::Object(record))
+        }
+        NamedTypeBody::Enum { symbols, .. } => symbols.first().map(|symbol| json!(symbol)),
+        NamedTypeBody::Fixed { size } if *size > MAX_FIXED_BYTES => None,
+        NamedTypeBody::Fixed { size } => Some(json!("0".repeat(*size))),
+    }
 }

@@ -90,16 +90,7 @@ pub(super) fn to_json(schema: &Schema, node: &TypeNode, value: &Value, form: Jso
             Json::Object(entries.collect())
         }
         (Value::Record(values), TypeKind::Named(index)) => {
-            let NamedTypeBody::Record { fields, .. } = &schema.names[*index].body else {
-                unreachable!("a record value should have a record schema")
-            };
-            let entries = fields.iter().zip(values).map(|(field, value)| {
-                (
-                    field.name.clone(),
-                    to_json(schema, &field.node, value, form),
-                )
-            });
-            Json::Object(entries.collect())
+            record_to_json(schema, &schema.names[*index].body, values, form)
         }
         (Value::Union(index, inner), TypeKind::Union(branches)) => {
             let branch = &branches[*index];
@@ -109,6 +100,26 @@ pub(super) fn to_json(schema: &Schema, node: &TypeNode, value: &Value, form: Jso
             unreachable!("a value should be formatted with the schema that it was read with")
         }
     }
+}
+
+/// Converts the `values` of the fields of `record` to a JSON object.
+fn record_to_json(
+    schema: &Schema,
+    record: &NamedTypeBody,
+    values: &[Value],
+    form: JsonForm,
+) -> Json {
+    let NamedTypeBody::Record { fields, .. } = record else {
+        unreachable!("a record value should have a record schema")
+    };
+
+    let entries = fields.iter().zip(values).map(|(field, value)| {
+        (
+            field.name.clone(),
+            to_json(schema, &field.node, value, form),
+        )
+    });
+    Json::Object(entries.collect())
 }
 
 /// Wraps a union's value in an object that names its branch, if `form` has tags. Null is never tagged.

@@ -114,15 +114,7 @@ impl<'a> CompatibilityChecker<'a> {
             (SchemaShape::Typed(reader, new), SchemaShape::Typed(writer, old))
                 if can_read(*reader, *writer) =>
             {
-                match reader {
-                    Type::String => self.check_string(new.keywords, old.keywords, path),
-                    Type::Integer | Type::Number => {
-                        self.check_number(new.keywords, old.keywords, path)
-                    }
-                    Type::Array => self.check_array(new, old, path),
-                    Type::Object => self.check_object(new, old, path),
-                    Type::Null | Type::Boolean => {}
-                }
+                self.compare_typed(*reader, new, old, path)
             }
             (SchemaShape::Typed(Type::Integer, ..), SchemaShape::Typed(Type::Number, ..)) => {
                 self.add_incompatibility("TYPE_NARROWED", path, "has a narrower type");
@@ -133,6 +125,23 @@ impl<'a> CompatibilityChecker<'a> {
                 self.compare_negations(*new, *old, path)
             }
             _ => self.add_incompatibility("TYPE_CHANGED", path, "has a different type"),
+        }
+    }
+
+    /// Compares the keywords of two schemas whose types are compatible. `reader_type` is the type of `new`.
+    fn compare_typed(
+        &mut self,
+        reader_type: Type,
+        new: &TypedSchema<'a>,
+        old: &TypedSchema<'a>,
+        path: &str,
+    ) {
+        match reader_type {
+            Type::String => self.check_string(new.keywords, old.keywords, path),
+            Type::Integer | Type::Number => self.check_number(new.keywords, old.keywords, path),
+            Type::Array => self.check_array(new, old, path),
+            Type::Object => self.check_object(new, old, path),
+            Type::Null | Type::Boolean => {}
         }
     }
 
@@ -177,31 +186,27 @@ impl<'a> CompatibilityChecker<'a> {
         old: &SchemaShape<'a>,
         path: &str,
     ) {
-        // An `allOf` accepts a value only if every part does. Otherwise, one part that can read is enough.
-        let needs_all_parts = combination == Combination::AllOf;
-        let before = self.incompatibilities.len();
+        // An `allOf` accepts a value only if every part does.
+        if combination == Combination::AllOf {
+            for part in parts {
+                let new = self.reader.part_shape(part);
+                self.compare_shapes(&new, old, path);
+            }
+            return;
+        }
 
+        // For `anyOf` and `oneOf`, one part that can read is enough.
         for part in parts {
             let new = self.reader.part_shape(part);
-            self.compare_shapes(&new, old, path);
-            if needs_all_parts {
-                continue;
-            }
-
-            let part_can_read = self.incompatibilities.len() == before;
-            if part_can_read {
+            if self.is_shape_readable(&new, old, path) {
                 return;
             }
-            self.incompatibilities.truncate(before);
         }
-
-        if !needs_all_parts {
-            self.add_incompatibility(
-                "TYPE_CHANGED",
-                path,
-                "accepts none of the previously allowed types",
-            );
-        }
+        self.add_incompatibility(
+            "TYPE_CHANGED",
+            path,
+            "accepts none of the previously allowed types",
+        );
     }
 
     /// Checks a reader schema that has a single type against a writer schema that uses `anyOf`, `oneOf` or `allOf`.
@@ -212,29 +217,52 @@ impl<'a> CompatibilityChecker<'a> {
         parts: &[CombinationPart<'a>],
         path: &str,
     ) {
-        // A value of an `allOf` satisfies every part, so it is enough that the reader can read one of them.
-        let one_part_suffices = combination == Combination::AllOf;
-        let before = self.incompatibilities.len();
+        let is_readable = if combination == Combination::AllOf {
+            // A value of an `allOf` satisfies every part, so it is enough that the reader can read one of them.
+            parts.iter().any(|part| {
+                let old = self.writer.part_shape(part);
+                self.is_shape_readable(new, &old, path)
+            })
+        } else {
+            self.are_all_parts_readable(new, parts, path)
+        };
 
+        if !is_readable {
+            self.add_incompatibility("TYPE_CHANGED", path, "has a different type");
+        }
+    }
+
+    /// Returns whether `new` accepts all values of each of the writer's `parts`, without reporting incompatibilities.
+    fn are_all_parts_readable(
+        &mut self,
+        new: &SchemaShape<'a>,
+        parts: &[CombinationPart<'a>],
+        path: &str,
+    ) -> bool {
+        let before = self.incompatibilities.len();
         for part in parts {
             let old = self.writer.part_shape(part);
             self.compare_shapes(new, &old, path);
-            if !one_part_suffices {
-                continue;
-            }
-
-            let is_part_readable = self.incompatibilities.len() == before;
-            if is_part_readable {
-                return;
-            }
-            self.incompatibilities.truncate(before);
         }
 
-        let are_all_readable = !one_part_suffices && self.incompatibilities.len() == before;
-        if !are_all_readable {
-            self.incompatibilities.truncate(before);
-            self.add_incompatibility("TYPE_CHANGED", path, "has a different type");
-        }
+        let are_readable = self.incompatibilities.len() == before;
+        self.incompatibilities.truncate(before);
+        are_readable
+    }
+
+    /// Returns whether `new` accepts all values of `old`, without reporting the incompatibilities.
+    fn is_shape_readable(
+        &mut self,
+        new: &SchemaShape<'a>,
+        old: &SchemaShape<'a>,
+        path: &str,
+    ) -> bool {
+        let before = self.incompatibilities.len();
+        self.compare_shapes(new, old, path);
+
+        let is_readable = self.incompatibilities.len() == before;
+        self.incompatibilities.truncate(before);
+        is_readable
     }
 
     /// Compares a reader schema and a writer schema that both use `anyOf`, `oneOf` or `allOf`.
@@ -340,6 +368,9 @@ fn count_pairs(readers_of: &[Vec<usize>], new_count: usize) -> usize {
 }
 
 /// Pairs the subschema `old` with a new one, moving other pairs if necessary. Returns whether that was possible.
+///
+/// This is one step of Kuhn's algorithm for bipartite matching. `readers_of[old]` lists the new subschemas that can
+/// read `old`, `partner[new]` is the old one that `new` is paired with, and `tried` marks the new ones already visited.
 fn find_augmenting_path(
     old: usize,
     readers_of: &[Vec<usize>],

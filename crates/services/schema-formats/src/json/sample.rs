@@ -28,30 +28,42 @@ fn sample_node(
             return Some(value.clone());
         }
 
-        let mut sample_child = |child| sample_node(schema, (document, child), budget);
-        Some(match sampled_type(node) {
-            Some("object") => {
-                let mut object = Map::new();
-                for (name, property) in node["properties"].as_object().into_iter().flatten() {
-                    if let Some(value) = sample_child(property) {
-                        object.insert(name.clone(), value);
-                    }
-                }
-                Json::Object(object)
-            }
-            Some("array") => {
-                let item = node.get("items").and_then(sample_child);
-                Json::Array(Vec::from_iter(item))
-            }
-            Some("string") => json!(""),
-            Some("integer" | "number") => node.get("minimum").cloned().unwrap_or(json!(0)),
-            Some("boolean") => json!(false),
-            _ => {
-                let mut samples = branches(node).filter_map(sample_child);
-                samples.find(|sample| !sample.is_null()).unwrap_or_default()
-            }
-        })
+        Some(sample_by_type(schema, document, node, budget))
     })
+}
+
+/// Generates a value of the node's type. Properties and items without a sample are left out. A node without a type
+/// gets the first non-null sample of its branches.
+fn sample_by_type(
+    schema: &Schema,
+    document: usize,
+    node: &Json,
+    budget: &mut SampleBudget,
+) -> Json {
+    let mut sample_child = |child| sample_node(schema, (document, child), budget);
+
+    match sampled_type(node) {
+        Some("object") => {
+            let mut object = Map::new();
+            for (name, property) in node["properties"].as_object().into_iter().flatten() {
+                if let Some(value) = sample_child(property) {
+                    object.insert(name.clone(), value);
+                }
+            }
+            Json::Object(object)
+        }
+        Some("array") => match node.get("items").and_then(sample_child) {
+            Some(item) => json!([item]),
+            None => json!([]),
+        },
+        Some("string") => json!(""),
+        Some("integer" | "number") => node.get("minimum").cloned().unwrap_or(json!(0)),
+        Some("boolean") => json!(false),
+        _ => {
+            let mut samples = branches(node).filter_map(sample_child);
+            samples.find(|sample| !sample.is_null()).unwrap_or_default()
+        }
+    }
 }
 
 /// Returns the first non-null value that the schema itself gives.

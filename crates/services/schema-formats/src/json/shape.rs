@@ -392,44 +392,48 @@ fn check_subschema(schema: &Schema, subschema: Subschema<'_>) -> Result<(), Vali
     check_limits(object)?;
 
     for (keyword, value) in object {
-        match (keyword.as_str(), value) {
-            (
-                "properties" | "patternProperties" | "definitions" | "$defs" | "dependentSchemas",
-                Json::Object(inner),
-            ) => {
-                for json in inner.values() {
-                    check_subschema(schema, subschema.child(json))?;
-                }
-            }
-            ("allOf" | "anyOf" | "oneOf" | "prefixItems" | "items", Json::Array(inner)) => {
-                for json in inner {
-                    check_subschema(schema, subschema.child(json))?;
-                }
-            }
-            (
-                "items"
-                | "additionalItems"
-                | "additionalProperties"
-                | "not"
-                | "contains"
-                | "propertyNames"
-                | "if"
-                | "then"
-                | "else",
-                json,
-            ) => check_subschema(schema, subschema.child(json))?,
-            (
-                "properties" | "patternProperties" | "definitions" | "$defs" | "allOf" | "anyOf"
-                | "oneOf",
-                other,
-            ) => {
-                return Err(ValidationError(format!("{keyword} is {other}")));
-            }
-            _ => {}
+        for child in keyword_subschemas(keyword, value)? {
+            check_subschema(schema, subschema.child(child))?;
         }
     }
 
     Ok(())
+}
+
+/// Returns the subschemas in the `value` of a keyword. Fails if the keyword needs a map or list, and has another value.
+fn keyword_subschemas<'j>(
+    keyword: &str,
+    value: &'j Json,
+) -> Result<Vec<&'j Json>, ValidationError> {
+    let malformed = || ValidationError(format!("{keyword} is {value}"));
+
+    Ok(match keyword {
+        "properties" | "patternProperties" | "definitions" | "$defs" => {
+            value.as_object().ok_or_else(malformed)?.values().collect()
+        }
+        "allOf" | "anyOf" | "oneOf" => value.as_array().ok_or_else(malformed)?.iter().collect(),
+        "dependentSchemas" => match value {
+            Json::Object(schemas) => schemas.values().collect(),
+            _ => Vec::new(),
+        },
+        "prefixItems" => match value {
+            Json::Array(schemas) => schemas.iter().collect(),
+            _ => Vec::new(),
+        },
+        "items" => match value {
+            Json::Array(schemas) => schemas.iter().collect(),
+            single => vec![single],
+        },
+        "additionalItems"
+        | "additionalProperties"
+        | "not"
+        | "contains"
+        | "propertyNames"
+        | "if"
+        | "then"
+        | "else" => vec![value],
+        _ => Vec::new(),
+    })
 }
 
 fn check_types(object: &Map<String, Json>) -> Result<(), ValidationError> {

@@ -37,6 +37,14 @@ const ANY_VALUE_FIELD: u32 = 2;
 
 type Result<T> = std::result::Result<T, ValidationError>;
 
+/// The decoded payload of an `Any`.
+enum Unpacked {
+    /// The fields of an ordinary message, which are written next to `@type`.
+    Fields(Map<String, Json>),
+    /// The special JSON form of a well-known type, which is written as the field `value`.
+    Value(Json),
+}
+
 pub(super) fn decode_to_json(descriptor: MessageDescriptor, bytes: &[u8]) -> Result<Json> {
     let mut decoder = Decoder {
         memory: MemoryBudget::default(),
@@ -148,27 +156,41 @@ impl Decoder {
         }
         object.insert("@type".to_owned(), url.into());
 
-        if depth < MAX_UNPACKED_DEPTH
-            && let Some(descriptor) = packed_type(any, url)
-        {
-            let is_special = has_special_json_form(&descriptor);
-            match self.unpack(descriptor, payload, depth) {
-                Ok(Json::Object(fields)) if !is_special => {
-                    object.extend(fields);
-                    return Ok(Json::Object(object));
-                }
-                Ok(json) => {
-                    object.insert("value".to_owned(), json);
-                    return Ok(Json::Object(object));
-                }
-                // Exceeding the memory budget fails the whole record. Any other error falls back to base64.
-                Err(error) if self.memory.is_exceeded() => return Err(error),
-                Err(_) => {}
+        let value = match self.try_unpack(any, url, payload, depth)? {
+            Some(Unpacked::Fields(fields)) => {
+                object.extend(fields);
+                return Ok(Json::Object(object));
             }
-        }
-
-        object.insert("value".to_owned(), STANDARD.encode(payload).into());
+            Some(Unpacked::Value(json)) => json,
+            None => STANDARD.encode(payload).into(),
+        };
+        object.insert("value".to_owned(), value);
         Ok(Json::Object(object))
+    }
+
+    /// Decodes the payload of an `Any`. Returns `None` if it is nested too deeply, has an unknown type or is invalid.
+    /// Exceeding the memory budget is an error, which fails the whole record.
+    fn try_unpack(
+        &mut self,
+        any: &DynamicMessage,
+        url: &str,
+        payload: &[u8],
+        depth: usize,
+    ) -> Result<Option<Unpacked>> {
+        if depth >= MAX_UNPACKED_DEPTH {
+            return Ok(None);
+        }
+        let Some(descriptor) = packed_type(any, url) else {
+            return Ok(None);
+        };
+
+        let is_special = has_special_json_form(&descriptor);
+        match self.unpack(descriptor, payload, depth) {
+            Ok(Json::Object(fields)) if !is_special => Ok(Some(Unpacked::Fields(fields))),
+            Ok(json) => Ok(Some(Unpacked::Value(json))),
+            Err(error) if self.memory.is_exceeded() => Err(error),
+            Err(_) => Ok(None),
+        }
     }
 
     fn unpack(

@@ -93,6 +93,8 @@ fn diff_lines<'a>(old: &'a str, new: &'a str) -> Vec<(char, &'a str)> {
     let mut i = 0;
     let mut j = 0;
     if old.len().max(new.len()) <= MAX_DIFF_LINES {
+        // `common[i][j]` is the length of the longest common subsequence of `old[i..]` and `new[j..]`. Where two lines
+        // differ, the one is dropped that leaves the longer subsequence.
         let common = common_subsequence_lengths(&old, &new);
 
         while i < old.len() && j < new.len() {

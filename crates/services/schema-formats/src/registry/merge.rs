@@ -178,6 +178,7 @@ impl Merge<'_> {
         self.records.push(record);
     }
 
+    /// Copies a subject's config from the source if the source owns the subject, or if both do and it is new here.
     fn import_config(&mut self, subject: &str, owner: SubjectOwner) {
         let is_global = subject.is_empty();
         if is_global || subject == ID_RANGE_SUBJECT {
@@ -200,6 +201,7 @@ impl Merge<'_> {
         }
     }
 
+    /// Imports a subject's versions in order, and stops at the first one whose references are still missing.
     fn import_subject(&mut self, subject: &str, owner: SubjectOwner) -> Import {
         let source = self.source;
 
@@ -256,6 +258,7 @@ impl Merge<'_> {
         }));
     }
 
+    /// Adds a version of the source to the local subject, under a free version number. Adds nothing if there is none.
     fn add_version(&mut self, version: &SchemaVersion, owner: SubjectOwner) -> Import {
         let context = context_of(&version.subject);
 

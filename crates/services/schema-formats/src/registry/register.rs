@@ -227,34 +227,54 @@ impl RegistryState {
 
         // An import must keep its ID, even if the subject already has the schema under another one.
         let imports_id = is_import && new.id.is_some();
-        if !imports_id {
-            if let Some(version) = self.find_identical_version(&name, &schema, false) {
-                return Ok(respond_with_existing(version, Timestamps::Omit));
-            }
-            if let Some(version) = self.find_equivalent(&name, &schema, false) {
-                return Ok(respond_with_existing(version, Timestamps::Include));
-            }
+        if !imports_id && let Some(existing) = self.plan_existing_version(&name, &schema) {
+            return Ok(existing);
         }
 
         // The mode is checked only now, so that registering an existing schema succeeds in read-only mode.
         check_mode_allows_registration(&name, mode, new.id)?;
 
-        // Soft-deleted versions count too, because they keep their numbers.
-        let highest = self
-            .versions(&name)
-            .next_back()
-            .map_or(0, |version| version.version);
-        if !is_import {
-            if new.version.is_some_and(|version| version != highest + 1) {
-                return Err(RegistryError::invalid_schema(
-                    "Version is not one more than previous version",
-                ));
-            }
-            self.check_compatibility(&name, &schema)?;
+        let version = self.check_new_version(&name, &schema, new.version, mode)?;
+        self.records_for_new_version(&name, schema, version, new.id)
+    }
+
+    /// Returns the plan that responds with a live version of the subject that is identical or equivalent to `schema`.
+    fn plan_existing_version(&self, name: &str, schema: &CanonicalSchema) -> Option<ChangePlan> {
+        let deleted_too = false;
+        if let Some(version) = self.find_identical_version(name, schema, deleted_too) {
+            return Some(respond_with_existing(version, Timestamps::Omit));
         }
 
-        let version = new.version.unwrap_or(highest + 1);
-        self.records_for_new_version(&name, schema, version, new.id)
+        let version = self.find_equivalent(name, schema, deleted_too)?;
+        Some(respond_with_existing(version, Timestamps::Include))
+    }
+
+    /// Returns the number of a subject's new version. Unless it is imported, it must have the next number and a
+    /// compatible schema.
+    fn check_new_version(
+        &self,
+        name: &str,
+        schema: &CanonicalSchema,
+        requested: Option<i32>,
+        mode: Mode,
+    ) -> Result<i32, RegistryError> {
+        // Soft-deleted versions count too, because they keep their numbers.
+        let highest = self
+            .versions(name)
+            .next_back()
+            .map_or(0, |version| version.version);
+        let version = requested.unwrap_or(highest + 1);
+        if mode == Mode::Import {
+            return Ok(version);
+        }
+
+        if version != highest + 1 {
+            return Err(RegistryError::invalid_schema(
+                "Version is not one more than previous version",
+            ));
+        }
+        self.check_compatibility(name, schema)?;
+        Ok(version)
     }
 
     fn check_compatibility(
@@ -294,8 +314,10 @@ impl RegistryState {
             };
             records.push(key.to_record(&json!({"tenant": DEFAULT_TENANT, "context": context})));
         }
+
         // If the number is the same, the new record has the same key and replaces the old version anyway.
-        if let Some(old) = self.find_identical_version(name, &schema, true)
+        let deleted_too = true;
+        if let Some(old) = self.find_identical_version(name, &schema, deleted_too)
             && old.is_deleted
             && old.version != version
         {

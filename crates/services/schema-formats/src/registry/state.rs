@@ -280,7 +280,7 @@ impl RegistryState {
             })
     }
 
-    /// Removes a version. If it was the last use of its ID, also removes the ID from both indexes.
+    /// Removes a version, and its subject and ID if nothing else uses them.
     fn remove_version(&mut self, subject: &str, version: i32) {
         let Some(versions) = self.subjects.get_mut(subject) else {
             return;
@@ -293,6 +293,11 @@ impl RegistryState {
             self.subjects.remove(subject);
         }
 
+        self.release_id(subject, version, &removed);
+    }
+
+    /// Removes one use of a schema's ID. If it was the last one, removes the ID from both indexes.
+    fn release_id(&mut self, subject: &str, version: i32, removed: &SchemaVersion) {
         let context: Arc<str> = Arc::from(subject::context_of(subject));
         let id_key = (Arc::clone(&context), removed.id);
         let Some(uses) = self.ids.get_mut(&id_key) else {

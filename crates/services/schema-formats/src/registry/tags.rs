@@ -135,11 +135,14 @@ fn pointer_in_object(object: &Map<String, Json>, enclosing: &str, path: &str) ->
         }
     }
 
+    // The path of one of this record's fields is the record's full name, a dot and the field's name.
     let field_name = path
         .strip_prefix(&full_name)
         .and_then(|rest| rest.strip_prefix('.'));
     for (index, field) in object.get("fields")?.as_array()?.iter().enumerate() {
-        if field_name.is_some() && field["name"].as_str() == field_name {
+        if let Some(field_name) = field_name
+            && field["name"] == field_name
+        {
             return Some(format!("/fields/{index}"));
         }
         if let Some(rest) = pointer_in_type(&field["type"], &space, path) {

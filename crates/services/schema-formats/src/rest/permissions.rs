@@ -255,6 +255,12 @@ impl AuthorizationTarget<'_> {
     fn permissions_for_body(&self, path: &[&str]) -> Vec<RequiredPermission> {
         let body = self.request.body_as_json("").unwrap_or_default();
 
+        if let ("POST", ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..]) =
+            (self.request.method, path)
+        {
+            return self.permissions_for_schema(subject, &body);
+        }
+
         // An alias redirects requests to another subject, and imports choose IDs that all subjects of a
         // context share. Both reach beyond one subject, so the ACLs of its topic are not enough.
         let needs_admin = match (self.request.method, path) {
@@ -265,9 +271,6 @@ impl AuthorizationTarget<'_> {
             }
             ("PUT", ["mode", _]) => {
                 body["mode"].as_str().and_then(Mode::parse) == Some(Mode::Import)
-            }
-            ("POST", ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..]) => {
-                return self.permissions_for_schema(subject, &body);
             }
             _ => false,
         };

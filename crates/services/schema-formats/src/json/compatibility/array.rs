@@ -15,6 +15,8 @@ struct Items<'a> {
     additional_items: Option<Subschema<'a>>,
 }
 
+/// Returns the schemas of an array's items. A tuple is written as `prefixItems` followed by `items` since draft
+/// 2020-12, and as a list in `items` followed by `additionalItems` before it.
 fn item_schemas<'a>(schema: &TypedSchema<'a>) -> Items<'a> {
     let (prefix_items, additional_keyword) = match (
         schema.keywords.get("prefixItems"),
@@ -67,8 +69,14 @@ impl<'a> CompatibilityChecker<'a> {
             &child_path(path, "additionalItems"),
         );
 
+        self.check_prefix_items(&readers, &writers, &items_path);
+    }
+
+    /// Compares the items of two tuples by position. An item that only one has is compared with the other's
+    /// additional items.
+    fn check_prefix_items(&mut self, readers: &Items<'a>, writers: &Items<'a>, items_path: &str) {
         for index in 0..readers.prefix_items.len().max(writers.prefix_items.len()) {
-            let path = child_path(&items_path, index);
+            let path = child_path(items_path, index);
             match (
                 readers.prefix_items.get(index),
                 writers.prefix_items.get(index),

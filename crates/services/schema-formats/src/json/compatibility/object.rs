@@ -58,6 +58,11 @@ impl<'a> CompatibilityChecker<'a> {
             &child_path(path, "additionalProperties"),
         );
 
+        self.check_properties(new, old, path);
+    }
+
+    /// Checks each property that either schema declares.
+    fn check_properties(&mut self, new: &TypedSchema<'a>, old: &TypedSchema<'a>, path: &str) {
         for (name, reader) in keyword_entries(new.keywords, "properties") {
             let path = nested_path(path, "properties", name);
             match keyword_entry(old.keywords, "properties", name) {
