@@ -35,6 +35,20 @@ pub struct ConnectWorkers {
     authorization: Option<Secret>,
 }
 
+/// The reason that the settings of Kafka Connect workers are invalid. It quotes no value, which could be a secret.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectWorkersError {
+    /// A URL contains a user name or password.
+    #[error("a URL must not contain credentials; use --console-connect-credentials")]
+    CredentialsInUrl,
+    /// There is no URL, or one is not a plain HTTP or HTTPS URL.
+    #[error("expected URLs such as http://HOST:8083 or https://HOST:8083")]
+    InvalidUrl,
+    /// The credentials have no colon.
+    #[error("the credentials must have the form USER:PASSWORD")]
+    InvalidCredentials,
+}
+
 impl ConnectWorkers {
     /// Creates a client without connecting. `user_info` is `USER:PASSWORD` for basic authentication, and `tls` is
     /// required for `https://` URLs.
@@ -45,20 +59,20 @@ impl ConnectWorkers {
         urls: &[&str],
         user_info: Option<&str>,
         tls: Option<TlsClient>,
-    ) -> Result<ConnectWorkers, &'static str> {
+    ) -> Result<ConnectWorkers, ConnectWorkersError> {
         // Error messages quote the URLs, so they would reveal such credentials to the console's users.
         if urls.iter().any(|url| url.contains('@')) {
-            return Err("a URL must not contain credentials; use --console-connect-credentials");
+            return Err(ConnectWorkersError::CredentialsInUrl);
         }
 
         let is_http =
             |url: Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.query().is_none();
         if urls.is_empty() || !urls.iter().all(|url| url.parse().is_ok_and(is_http)) {
-            return Err("expected URLs such as http://HOST:8083 or https://HOST:8083");
+            return Err(ConnectWorkersError::InvalidUrl);
         }
 
         if user_info.is_some_and(|user_info| !user_info.contains(':')) {
-            return Err("the credentials must have the form USER:PASSWORD");
+            return Err(ConnectWorkersError::InvalidCredentials);
         }
 
         let urls = urls.iter().map(|url| url.trim_end_matches('/').to_owned());

@@ -184,12 +184,13 @@ fn size_before(
 }
 
 /// Returns the offsets and the mean record size of each partition that has a leader, with no records deleted yet.
+/// `assumes_tiered` skips the lookup of whether the topic has tiered storage.
 async fn partition_logs(
     ctx: &UserContext,
     topic: &TopicMetadata,
-    is_tiered: bool,
+    assumes_tiered: bool,
 ) -> Result<BTreeMap<i32, PartitionLog>, Error> {
-    let is_tiered = is_tiered || has_tiered_storage(ctx, &topic.name).await?;
+    let is_tiered = assumes_tiered || has_tiered_storage(ctx, &topic.name).await?;
     let starts = offsets_at(ctx, topic, EARLIEST_TIMESTAMP).await?;
     let local_starts = if is_tiered {
         offsets_at(ctx, topic, EARLIEST_LOCAL_TIMESTAMP).await?
@@ -222,25 +223,32 @@ async fn partition_logs(
             continue;
         };
 
-        // A broker reports the size of the local segments only, so it is divided by the local offsets.
-        let record_bytes = if end > local_start {
-            let leader_bytes = sizes.get(&(index, partition.leader));
-            leader_bytes.map(|bytes| *bytes as f64 / (end - local_start) as f64)
-        } else {
-            let remote_bytes = remote_sizes.get(&index);
-            remote_bytes.map(|bytes| *bytes as f64 / (end - start).max(1) as f64)
-        };
-
-        let log = PartitionLog {
+        let mut log = PartitionLog {
             start,
             local_start,
             end,
-            record_bytes,
+            record_bytes: None,
             new_start: start,
         };
+        let local_bytes = sizes.get(&(index, partition.leader)).copied();
+        log.record_bytes = mean_record_bytes(&log, local_bytes, remote_sizes.get(&index).copied());
         logs.insert(index, log);
     }
     Ok(logs)
+}
+
+/// Returns the mean size of a log's local records, or of its remote records if it has no local ones.
+fn mean_record_bytes(
+    log: &PartitionLog,
+    local_bytes: Option<i64>,
+    remote_bytes: Option<u64>,
+) -> Option<f64> {
+    // A broker reports the size of the local segments only, so it is divided by the local offsets.
+    if log.end > log.local_start {
+        return Some(local_bytes? as f64 / (log.end - log.local_start) as f64);
+    }
+
+    Some(remote_bytes? as f64 / (log.end - log.start).max(1) as f64)
 }
 
 /// Returns whether a topic is tiered. Assumes that it is not if the user may not see its configs.

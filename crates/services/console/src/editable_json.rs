@@ -15,6 +15,17 @@ pub(crate) struct EditableJson {
     pub(crate) is_lossless: bool,
 }
 
+/// The reason that edited JSON cannot be encoded.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(crate) enum EditError {
+    #[error("the original record does not reference a registered schema")]
+    NoSchema,
+    #[error(transparent)]
+    SchemaUnavailable(ValidationError),
+    #[error(transparent)]
+    Mismatch(ValidationError),
+}
+
 /// Converts a key or value to editable JSON. Returns `None` if it references no schema. `header` is the record header
 /// that identifies the schema, if there is one.
 pub(crate) fn to_editable_json(
@@ -57,12 +68,11 @@ pub(crate) fn encode_edited_json(
     text: &str,
     like: &[u8],
     header: Option<&[u8]>,
-) -> Result<Vec<u8>, String> {
-    let named = reader
+) -> Result<Vec<u8>, EditError> {
+    let (schema, data) = reader
         .split_schema_and_payload(like, header)
-        .map_err(|ValidationError(reason)| reason)?;
-    let (schema, data) =
-        named.ok_or("the original record does not reference a registered schema")?;
+        .map_err(EditError::SchemaUnavailable)?
+        .ok_or(EditError::NoSchema)?;
 
     // Only Protobuf data starts with message indexes, which select the message type to encode.
     let message = wire_format::read_message_indexes(&data)
@@ -70,7 +80,7 @@ pub(crate) fn encode_edited_json(
         .unwrap_or_default();
     let encoded = schema
         .encode_json_text(text.as_bytes(), &message)
-        .map_err(|ValidationError(reason)| reason)?;
+        .map_err(EditError::Mismatch)?;
 
     if header.is_none()
         && let Some((id, _)) = wire_format::split_schema_id(like)

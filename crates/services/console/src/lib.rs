@@ -53,7 +53,7 @@ mod user_context;
 use axum::http::HeaderValue;
 use axum::middleware::map_response;
 use axum::response::Response;
-pub use connect_workers::ConnectWorkers;
+pub use connect_workers::{ConnectWorkers, ConnectWorkersError};
 use http_server::{Listener, normalize_path, route_by};
 pub use masking::MaskingRules;
 pub use oidc::OidcConfig;

@@ -187,18 +187,10 @@ fn mask_paths<'a>(paths: &[Vec<PathStep>], bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]
         return Cow::Borrowed(MASK_PLACEHOLDER);
     }
 
-    let mut ranges = Vec::new();
-    for path in paths {
-        json::visit_at_path(&bytes, path, &mut |field| {
-            // `field` is a slice of `bytes`, so the difference of the addresses is its position.
-            let start = field.as_ptr() as usize - bytes.as_ptr() as usize;
-            ranges.push((start, start + field.len()));
-        });
-    }
+    let ranges = field_ranges(paths, &bytes);
     if ranges.is_empty() {
         return bytes;
     }
-    ranges.sort_unstable();
 
     let mut masked = Vec::with_capacity(bytes.len());
     let mut position = 0;
@@ -214,6 +206,21 @@ fn mask_paths<'a>(paths: &[Vec<PathStep>], bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]
     masked.extend_from_slice(&bytes[position..]);
 
     Cow::Owned(masked)
+}
+
+/// Returns the start and end in `json` of each field at `paths`, sorted by start.
+fn field_ranges(paths: &[Vec<PathStep>], json: &[u8]) -> Vec<(usize, usize)> {
+    let mut ranges = Vec::new();
+    for path in paths {
+        json::visit_at_path(json, path, &mut |field| {
+            // `field` is a slice of `json`, so the difference of the addresses is its position.
+            let start = field.as_ptr() as usize - json.as_ptr() as usize;
+            ranges.push((start, start + field.len()));
+        });
+    }
+
+    ranges.sort_unstable();
+    ranges
 }
 
 #[cfg(test)]

@@ -108,37 +108,44 @@ async fn look_up_offsets<'p>(
         .list_offsets(&requested, LATEST_TIMESTAMP, isolation)
         .await?;
 
-    let offsets_at_time = match target {
-        OffsetResetTarget::Time(time) => {
-            ctx.client
-                .list_offsets(&requested, *time, isolation)
-                .await?
-        }
-        _ => BTreeMap::new(),
-    };
-    let other_group_offsets = match target {
-        OffsetResetTarget::Group(other_group) => {
-            let status = group_status(&ctx.admin, other_group).await?;
-            committed_offsets(&ctx.admin, other_group, status.kind).await?
-        }
-        _ => BTreeMap::new(),
-    };
+    let target_offsets = look_up_target_offsets(ctx, &requested, target).await?;
 
     let mut partition_offsets = Vec::new();
     for (topic_partition, key) in partitions.iter().zip(&requested) {
-        let target_offset = match target {
-            OffsetResetTarget::Time(_) => offsets_at_time.get(key),
-            _ => other_group_offsets.get(topic_partition),
-        };
         let offsets = PartitionOffsets {
             start: starts[key],
             end: ends[key],
             committed: committed.get(topic_partition).copied(),
-            target_offset: target_offset.copied(),
+            target_offset: target_offsets.get(topic_partition).copied(),
         };
         partition_offsets.push((topic_partition, offsets));
     }
     Ok(partition_offsets)
+}
+
+/// Returns the offsets at the target's time, or those of the target's group. Other targets need no lookup.
+async fn look_up_target_offsets(
+    ctx: &UserContext,
+    partitions: &[(&str, i32)],
+    target: &OffsetResetTarget,
+) -> Result<BTreeMap<TopicPartition, i64>, HttpError> {
+    match target {
+        OffsetResetTarget::Time(time) => {
+            let offsets = ctx
+                .client
+                .list_offsets(partitions, *time, Isolation::ReadUncommitted)
+                .await?;
+            let owned = offsets
+                .into_iter()
+                .map(|((topic, partition), offset)| ((topic.to_owned(), partition), offset));
+            Ok(owned.collect())
+        }
+        OffsetResetTarget::Group(group) => {
+            let status = group_status(&ctx.admin, group).await?;
+            Ok(committed_offsets(&ctx.admin, group, status.kind).await?)
+        }
+        _ => Ok(BTreeMap::new()),
+    }
 }
 
 /// Returns all partitions of the topics listed in `topics`. If no list is given, uses the topics for which the group

@@ -62,19 +62,32 @@ struct OidcProviderEndpoints {
     token: String,
 }
 
+/// The reason that a provider's discovery document is rejected.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum DiscoveryError {
+    #[error("the discovery document is not valid JSON: {reason}")]
+    InvalidJson { reason: String },
+    #[error("the discovery document has a different issuer: `{issuer}`")]
+    DifferentIssuer { issuer: String },
+    #[error("the discovery document's {field} is not an https:// URL")]
+    NotHttps { field: &'static str },
+}
+
 impl OidcProviderEndpoints {
     fn from_discovery_document(
         document: &[u8],
         issuer: &str,
-    ) -> Result<OidcProviderEndpoints, String> {
-        let document: Value = serde_json::from_slice(document)
-            .map_err(|error| format!("the discovery document is not valid JSON: {error}"))?;
+    ) -> Result<OidcProviderEndpoints, DiscoveryError> {
+        let document: Value =
+            serde_json::from_slice(document).map_err(|error| DiscoveryError::InvalidJson {
+                reason: error.to_string(),
+            })?;
 
         let document_issuer = document["issuer"].as_str().unwrap_or_default();
         if document_issuer.trim_end_matches('/') != issuer.trim_end_matches('/') {
-            return Err(format!(
-                "the discovery document has a different issuer: `{document_issuer}`"
-            ));
+            return Err(DiscoveryError::DifferentIssuer {
+                issuer: document_issuer.to_owned(),
+            });
         }
 
         Ok(OidcProviderEndpoints {
@@ -84,13 +97,11 @@ impl OidcProviderEndpoints {
     }
 }
 
-/// Returns the URL in the field `name` of a discovery document.
-fn https_url(document: &Value, name: &str) -> Result<String, String> {
-    match document[name].as_str() {
+/// Returns the URL in a `field` of a discovery document.
+fn https_url(document: &Value, field: &'static str) -> Result<String, DiscoveryError> {
+    match document[field].as_str() {
         Some(url) if url.starts_with("https://") => Ok(url.to_owned()),
-        _ => Err(format!(
-            "the discovery document's {name} is not an https:// URL"
-        )),
+        _ => Err(DiscoveryError::NotHttps { field }),
     }
 }
 
@@ -246,6 +257,7 @@ impl PendingLogins {
         )
     }
 
+    /// Returns the provider's endpoints. The first successful call reads them from its discovery document.
     async fn endpoints(&self, oidc: &OidcConfig) -> Result<&OidcProviderEndpoints, HttpError> {
         if let Some(endpoints) = self.endpoints.get() {
             return Ok(endpoints);
@@ -264,7 +276,7 @@ impl PendingLogins {
             .await
             .map_err(|error| unavailable(error.to_string()))?;
         let endpoints = OidcProviderEndpoints::from_discovery_document(&document, issuer)
-            .map_err(unavailable)?;
+            .map_err(|error| unavailable(error.to_string()))?;
 
         Ok(self.endpoints.get_or_init(|| endpoints))
     }

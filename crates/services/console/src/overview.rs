@@ -76,12 +76,7 @@ struct EndOffsets {
 pub(crate) async fn get_overview(Caller { ctx, .. }: Caller, query: Query) -> HandlerResult {
     crate::topic_list::prefetch(&ctx);
 
-    let period_ms = query.get_parsed("since")?.unwrap_or(DEFAULT_PERIOD_MS);
-    if !(0..=MAX_PERIOD_MS).contains(&period_ms) {
-        return Err(HttpError::bad_request(format!(
-            "`since` must be between 0 and {MAX_PERIOD_MS} ms"
-        )));
-    }
+    let period_ms = requested_period_ms(&query)?;
 
     let health = admin_tools::check_health_with_mirrors(&ctx.admin).await;
     if let Err(error) = &health
@@ -114,6 +109,7 @@ pub(crate) async fn get_overview(Caller { ctx, .. }: Caller, query: Query) -> Ha
         .filter_map(|broker| broker.status.as_ref()?.history.as_ref())
         .collect();
     let history = history::merge(&histories, period_ms);
+    // Without a history, the page derives the rate of incoming records from the end offsets.
     let end_offsets = match history {
         Some(_) => None,
         None => Some(sum_end_offsets(&ctx).await.into()),
@@ -132,6 +128,17 @@ pub(crate) async fn get_overview(Caller { ctx, .. }: Caller, query: Query) -> Ha
         end_offsets,
         at_ms: timestamps::now_ms(),
     }))
+}
+
+/// Returns the query's `since` parameter, or its default.
+fn requested_period_ms(query: &Query) -> Result<i64, HttpError> {
+    let period_ms = query.get_parsed("since")?.unwrap_or(DEFAULT_PERIOD_MS);
+    if !(0..=MAX_PERIOD_MS).contains(&period_ms) {
+        return Err(HttpError::bad_request(format!(
+            "`since` must be between 0 and {MAX_PERIOD_MS} ms"
+        )));
+    }
+    Ok(period_ms)
 }
 
 /// Requests a broker's status and log directories. The report omits whatever fails or does not arrive in time.

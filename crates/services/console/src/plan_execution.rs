@@ -154,12 +154,7 @@ impl ClusterProgress {
             .map(|reassignment| ((&reassignment.topic, reassignment.partition), reassignment))
             .collect_map();
 
-        let mut current_replicas = BTreeMap::new();
-        for topic in &self.topics {
-            for partition in &topic.partitions {
-                current_replicas.insert((&topic.name, partition.partition), &partition.replicas);
-            }
-        }
+        let current_replicas = self.replicas_by_partition();
 
         let mut progress = PlanProgress {
             partitions: plan.len(),
@@ -181,6 +176,16 @@ impl ClusterProgress {
             }
         }
         progress
+    }
+
+    fn replicas_by_partition(&self) -> BTreeMap<(&String, i32), &Vec<i32>> {
+        let mut replicas = BTreeMap::new();
+        for topic in &self.topics {
+            for partition in &topic.partitions {
+                replicas.insert((&topic.name, partition.partition), &partition.replicas);
+            }
+        }
+        replicas
     }
 }
 

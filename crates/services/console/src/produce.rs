@@ -68,7 +68,8 @@ enum RedriveMode {
     Execute,
 }
 
-/// Produces one record.
+/// Produces the record in the request body. If its `like` field identifies an existing record, the key, value and
+/// headers that the body omits are copied from that record.
 pub(crate) async fn produce_record(
     Caller {
         service,

@@ -77,29 +77,11 @@ struct MovesAccepted {
 pub(crate) async fn get_reassignments(Caller { ctx, .. }: Caller) -> HandlerResult {
     // Read this before querying the cluster. The progress is final only if it was measured after the
     // plan ended.
-    let had_ended = ctx
-        .plan_execution
-        .lock()
-        .as_ref()
-        .is_some_and(|execution| !execution.is_running());
-    let running = ctx.admin.reassignments().await?;
-
-    let needs_topics = ctx
-        .plan_execution
-        .lock()
-        .as_ref()
-        .is_some_and(|execution| !execution.has_final_progress());
-    let topics = if needs_topics || !running.is_empty() {
-        ctx.admin.list_topics().await?
-    } else {
-        Vec::new()
+    let had_ended = match &*ctx.plan_execution.lock() {
+        Some(execution) => !execution.is_running(),
+        None => false,
     };
-    let sizes = moving_replica_sizes(&ctx, &running, &topics).await?;
-    let cluster = ClusterProgress {
-        running,
-        topics,
-        sizes,
-    };
+    let cluster = load_progress(&ctx).await?;
 
     let broker_configs = configs::any_broker_configs(&ctx).await;
     let balancer = broker_configs.map(|entries| balancer_view(&entries));
@@ -118,6 +100,29 @@ pub(crate) async fn get_reassignments(Caller { ctx, .. }: Caller) -> HandlerResu
         execution,
         balancer: balancer.into(),
     }))
+}
+
+/// Loads the reassignments in progress. Loads the topics only if those or the user's plan must be measured.
+async fn load_progress(ctx: &UserContext) -> Result<ClusterProgress, Error> {
+    let running = ctx.admin.reassignments().await?;
+
+    let needs_topics = ctx
+        .plan_execution
+        .lock()
+        .as_ref()
+        .is_some_and(|execution| !execution.has_final_progress());
+    let topics = if needs_topics || !running.is_empty() {
+        ctx.admin.list_topics().await?
+    } else {
+        Vec::new()
+    };
+    let sizes = moving_replica_sizes(ctx, &running, &topics).await?;
+
+    Ok(ClusterProgress {
+        running,
+        topics,
+        sizes,
+    })
 }
 
 /// Returns the replica sizes of the topics that are being reassigned, from the online brokers that are involved.
@@ -275,20 +280,30 @@ pub(crate) async fn execute_reassignment(
         client::PartitionFailure::check(rejected)
             .map_err(|error| HttpError::new(422, error.to_string()))?;
     } else {
-        let cluster = admin_tools::plan::cluster_load(&ctx.admin).await?;
-        let plan = requested_plan(&cluster, &moves)?;
-        admin_tools::plan::check_plan_can_start(&ctx.admin, &cluster, drained)
-            .await
-            .map_err(|error| match error {
-                Error::Invalid(reason) => HttpError::new(409, reason),
-                other => HttpError::from(other),
-            })?;
-
-        let options = execution_options(&body, drained)?;
-        start_execution(Arc::clone(&ctx), &cluster, plan, options)?;
+        start_reassignments(&ctx, &moves, drained, &body).await?;
     }
 
     Ok(ok_json_response(&MovesAccepted { moved: moves.len() }))
+}
+
+/// Validates `moves` against the cluster, and starts to execute them with the options in the request's `body`.
+async fn start_reassignments(
+    ctx: &Arc<UserContext>,
+    moves: &[RequestedMove],
+    drained: Option<i32>,
+    body: &Value,
+) -> Result<(), HttpError> {
+    let cluster = admin_tools::plan::cluster_load(&ctx.admin).await?;
+    let plan = requested_plan(&cluster, moves)?;
+    admin_tools::plan::check_plan_can_start(&ctx.admin, &cluster, drained)
+        .await
+        .map_err(|error| match error {
+            Error::Invalid(reason) => HttpError::new(409, reason),
+            other => HttpError::from(other),
+        })?;
+
+    let options = execution_options(body, drained)?;
+    start_execution(Arc::clone(ctx), &cluster, plan, options)
 }
 
 /// Parses the `moves` of a request. Returns `None` if they are malformed.
@@ -335,11 +350,12 @@ fn requested_plan(
             ));
         };
 
-        let distinct: BTreeSet<&i32> = target_replicas
+        let registered_brokers: BTreeSet<&i32> = target_replicas
             .iter()
             .filter(|id| cluster.brokers.contains_key(*id))
             .collect();
-        if distinct.is_empty() || distinct.len() < target_replicas.len() {
+        let has_unknown_or_duplicate = registered_brokers.len() < target_replicas.len();
+        if target_replicas.is_empty() || has_unknown_or_duplicate {
             let reason = format!(
                 "the replicas of {topic}-{partition} must be one or more distinct, registered brokers"
             );

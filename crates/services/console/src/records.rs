@@ -142,21 +142,33 @@ async fn visit_records(
                 ControlFlow::Continue(())
             })?;
 
-            // An offset that the fetch has passed without finding it has no record, for example because of
-            // compaction. Seek to the next requested offset instead of reading the records in between.
+            // An offset that the fetch has passed without finding it has no record, for example because of compaction.
             offsets.retain(|offset| *offset >= records.next_offset());
-            match offsets.first() {
-                Some(next) if consumer.position(topic, partition) == Some(*next) => {}
-                Some(next) => {
-                    consumer
-                        .assign(topic, partition, Start::Offset(*next))
-                        .await?;
-                }
-                None => consumer.unassign(topic, partition),
-            }
+            seek_to_first(&mut consumer, topic, partition, offsets).await?;
         }
     }
 
+    Ok(())
+}
+
+/// Moves `consumer` to the first of `offsets`, which skips the records in between. Stops fetching the partition if
+/// there are no offsets.
+async fn seek_to_first(
+    consumer: &mut Consumer,
+    topic: &str,
+    partition: i32,
+    offsets: &BTreeSet<i64>,
+) -> Result<(), HttpError> {
+    let Some(&first) = offsets.first() else {
+        consumer.unassign(topic, partition);
+        return Ok(());
+    };
+
+    if consumer.position(topic, partition) != Some(first) {
+        consumer
+            .assign(topic, partition, Start::Offset(first))
+            .await?;
+    }
     Ok(())
 }
 
@@ -212,7 +224,8 @@ pub(crate) async fn get_record(
     let masks = service.settings.masks.for_topic(&topic);
     let mut renderer = RecordRenderer::new(masks, &service.reader, &ctx.user);
 
-    // The record's schemas are known only after it has been read.
+    // The record's schemas are known only after it has been read. If the user's permissions on them change how it
+    // is rendered, it is read again.
     let (mut rendered, schema_ids) = render_record_at(&ctx, &renderer, &topic, position).await?;
     let referenced_ids = schema_ids.into_iter().flatten().collect();
     let must_render_again = renderer.authorize_schema_ids(referenced_ids).await?;

@@ -112,17 +112,16 @@ pub(crate) async fn handle_search(
     query: Query,
 ) -> HandlerResult {
     let criteria = SearchCriteria::from_query(&query)?;
-    let ranges = if criteria.is_tailing {
-        Vec::new()
+
+    let mut ranges = Vec::new();
+    let mut partitions = Vec::new();
+    if criteria.is_tailing {
+        service.refresh_schemas().await;
+        partitions = criteria.partitions(&ctx.client, &topic).await?;
     } else {
-        criteria.offset_ranges(&ctx.client, &topic).await?
-    };
-    service.refresh_schemas().await;
-    let partitions = if criteria.is_tailing {
-        criteria.partitions(&ctx.client, &topic).await?
-    } else {
-        Vec::new()
-    };
+        ranges = criteria.offset_ranges(&ctx.client, &topic).await?;
+        service.refresh_schemas().await;
+    }
 
     let (lines, body) = Body::streamed();
     fair_share::spawn(ctx.user.account(), async move {
@@ -132,15 +131,8 @@ pub(crate) async fn handle_search(
             search(&service, &ctx, &topic, &criteria, ranges, &lines).await
         };
 
-        match result {
-            Ok(()) => {}
-            Err(SearchAbortReason::Disconnected) => {
-                tracing::debug!(topic, "search canceled by the client")
-            }
-            Err(SearchAbortReason::Failed(failure)) => {
-                // Ignore the error if the client has disconnected.
-                drop(send_line(&lines, SearchLine::ErrorMessage(failure.message())).await)
-            }
+        if let Err(reason) = result {
+            report_abort(reason, &topic, &lines).await;
         }
     });
 
@@ -149,6 +141,17 @@ pub(crate) async fn handle_search(
         content_type: Some(NDJSON_CONTENT_TYPE.to_owned()),
         body,
     })
+}
+
+/// Tells the client why its search has ended early, unless the client has canceled it.
+async fn report_abort(reason: SearchAbortReason, topic: &str, lines: &BodySender) {
+    match reason {
+        SearchAbortReason::Disconnected => tracing::debug!(topic, "search canceled by the client"),
+        SearchAbortReason::Failed(failure) => {
+            // Ignore the error if the client has disconnected.
+            drop(send_line(lines, SearchLine::ErrorMessage(failure.message())).await)
+        }
+    }
 }
 
 /// The reason that a search ended early.
@@ -301,6 +304,7 @@ impl Search<'_> {
             return Ok(());
         };
 
+        // If the prefilter rules out all batches, they are not decoded, and only their earliest timestamp counts.
         let earliest_skipped = self
             .prefilter
             .as_ref()
@@ -483,14 +487,7 @@ async fn tail(
 
     loop {
         let Ok(polled) = timeout(KEEPALIVE_INTERVAL, consumer.poll()).await else {
-            // No records have arrived for a while. Describe the topic, so that the client can be told whether the topic
-            // is idle or the brokers are unreachable.
-            match ctx.admin.describe_topic(topic).await {
-                Ok(_) => send_line(lines, SearchLine::Following(partitions.len())).await?,
-                Err(error) => {
-                    send_line(lines, SearchLine::ErrorMessage(&error.to_string())).await?
-                }
-            }
+            send_keepalive(ctx, topic, partitions.len(), lines).await?;
             continue;
         };
 
@@ -508,6 +505,20 @@ async fn tail(
                 send_line(lines, SearchLine::Record(row)).await?;
             }
         }
+    }
+}
+
+/// Tells the client of a tail that has had no records for a while whether the topic is idle or the brokers are
+/// unreachable.
+async fn send_keepalive(
+    ctx: &UserContext,
+    topic: &str,
+    partition_count: usize,
+    lines: &BodySender,
+) -> Result<(), SearchAbortReason> {
+    match ctx.admin.describe_topic(topic).await {
+        Ok(_) => send_line(lines, SearchLine::Following(partition_count)).await,
+        Err(error) => send_line(lines, SearchLine::ErrorMessage(&error.to_string())).await,
     }
 }
 

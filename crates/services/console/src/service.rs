@@ -8,6 +8,7 @@ use crate::{listing, oidc};
 use client::{Client, ClientOptions, Error};
 use parking_lot::Mutex;
 use schema_formats::data::SchemaRecordDecoder;
+use schema_formats::registry::RegistryState;
 use schema_registry::{
     AuthenticatedUsers, ClusterConnectionConfig, LoginConfig, SCHEMAS_TOPIC, SchemaSnapshot,
     SchemaStore, ServicePort, User,
@@ -192,19 +193,22 @@ impl ConsoleService {
         let has_changed = refreshed.map_err(timed_out)?.map_err(failed)?;
 
         if has_changed {
-            // Each context has its own IDs, and `highest_id(None)` covers only the default context.
-            let state = &snapshot.state;
-            let has_contexts = state
-                .contexts_json()
-                .as_array()
-                .is_some_and(|contexts| contexts.len() > 1);
-            self.has_schemas.store(
-                has_contexts || state.highest_id(None) > 0,
-                Ordering::Relaxed,
-            );
-            *self.reader.lock() = SchemaRecordDecoder::new(state.clone());
+            self.use_schemas(&snapshot.state);
         }
 
         Ok(snapshot.clone())
+    }
+
+    /// Makes the record decoder use the schemas in `state`.
+    fn use_schemas(&self, state: &RegistryState) {
+        // Each context has its own IDs, and `highest_id(None)` covers only the default context.
+        let has_contexts = state
+            .contexts_json()
+            .as_array()
+            .is_some_and(|contexts| contexts.len() > 1);
+        let has_schemas = has_contexts || state.highest_id(None) > 0;
+
+        self.has_schemas.store(has_schemas, Ordering::Relaxed);
+        *self.reader.lock() = SchemaRecordDecoder::new(state.clone());
     }
 }

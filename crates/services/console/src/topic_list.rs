@@ -272,13 +272,34 @@ pub(crate) fn prefetch(ctx: &Arc<UserContext>) {
 /// Loads all topics with their sizes. A broker that does not report its sizes only causes a warning.
 async fn load(ctx: &UserContext) -> Result<TopicSnapshot, HttpError> {
     let metadata = ctx.client.refresh_all().await?;
-    let responses = join_all(
-        metadata
-            .brokers
-            .keys()
-            .map(|broker| ctx.admin.describe_log_dirs(*broker)),
-    )
-    .await;
+    let brokers: Vec<i32> = metadata.brokers.keys().copied().collect();
+    let (dirs, size_warning) = describe_log_dirs(ctx, &brokers).await;
+
+    let partition_sizes = largest_replica_sizes(&dirs);
+    let mut topics = Vec::new();
+    for topic in metadata.topics.values() {
+        let sizes = topic.partitions.iter().filter_map(|partition| {
+            partition_sizes.get(&(topic.name.as_str(), partition.partition))
+        });
+        let size = sizes.copied().reduce(i64::saturating_add);
+        topics.push(TopicRow::new(topic, size));
+    }
+
+    Ok(TopicSnapshot {
+        topics,
+        size_warning,
+    })
+}
+
+/// Returns the log directories of those `brokers` that report them, and a warning about the last one that fails.
+async fn describe_log_dirs(
+    ctx: &UserContext,
+    brokers: &[i32],
+) -> (Vec<LogDirDescription>, Option<String>) {
+    let requests = brokers
+        .iter()
+        .map(|broker| ctx.admin.describe_log_dirs(*broker));
+    let responses = join_all(requests).await;
 
     let mut dirs = Vec::new();
     let mut size_warning = None;
@@ -295,20 +316,7 @@ async fn load(ctx: &UserContext) -> Result<TopicSnapshot, HttpError> {
         }
     }
 
-    let partition_sizes = largest_replica_sizes(&dirs);
-    let mut topics = Vec::new();
-    for topic in metadata.topics.values() {
-        let sizes = topic.partitions.iter().filter_map(|partition| {
-            partition_sizes.get(&(topic.name.as_str(), partition.partition))
-        });
-        let size = sizes.copied().reduce(i64::saturating_add);
-        topics.push(TopicRow::new(topic, size));
-    }
-
-    Ok(TopicSnapshot {
-        topics,
-        size_warning,
-    })
+    (dirs, size_warning)
 }
 
 /// Returns the size in bytes of each partition's largest replica.

@@ -116,6 +116,8 @@ impl ConsumerInstance {
         }
     }
 
+    /// Responds with the next records, after waiting for some up to the query's `timeout`. With automatic commits,
+    /// first commits the records of earlier responses.
     async fn handle_get_records(
         &mut self,
         proxy: &UserProxy,
@@ -166,7 +168,23 @@ impl ConsumerInstance {
             })?;
         }
 
-        let deadline = Instant::now() + wait;
+        self.poll_until_buffered(Instant::now() + wait).await?;
+
+        // Concurrent or highly compressed fetches can exceed the budget despite that check. The records cannot be put
+        // back, so the consumer must start again from its committed offsets.
+        if let Err(exhausted) = self.buffer_memory.try_resize(self.buffered_bytes()) {
+            self.stop().await?;
+            return Err(buffer_error(
+                exhausted,
+                "this consumer was stopped; subscribe or assign partitions again",
+            ));
+        }
+
+        Ok(())
+    }
+
+    /// Polls until a record is buffered or `deadline` has passed, and follows any rebalance on the way.
+    async fn poll_until_buffered(&mut self, deadline: Instant) -> Result<(), ProxyError> {
         while self.buffered.is_empty() {
             match self.reader.poll(deadline).await? {
                 None => break,
@@ -184,17 +202,6 @@ impl ConsumerInstance {
                 }
             }
         }
-
-        // Concurrent or highly compressed fetches can exceed the budget despite that check. The records cannot be put
-        // back, so the consumer must start again from its committed offsets.
-        if let Err(exhausted) = self.buffer_memory.try_resize(self.buffered_bytes()) {
-            self.stop().await?;
-            return Err(buffer_error(
-                exhausted,
-                "this consumer was stopped; subscribe or assign partitions again",
-            ));
-        }
-
         Ok(())
     }
 
@@ -235,14 +242,17 @@ impl ConsumerInstance {
                 break;
             }
 
+            let next_offset = record.offset + 1;
             match self.decode(proxy, &record).await {
                 Ok(decoded) => response.push(decoded),
+                // Return the records before this one first.
                 Err(_) if !response.is_empty() => {
                     self.buffered.push_front(record);
                     break;
                 }
+                // The record can never be decoded, so it counts as read.
                 Err(failure) if failure.code() == UNREADABLE_RECORD_CODE => {
-                    self.read.insert(record.topic_partition, record.offset + 1);
+                    self.read.insert(record.topic_partition, next_offset);
                     return Err(failure);
                 }
                 Err(failure) => {
@@ -252,7 +262,7 @@ impl ConsumerInstance {
                 }
             }
 
-            self.read.insert(record.topic_partition, record.offset + 1);
+            self.read.insert(record.topic_partition, next_offset);
             response_bytes += record_bytes;
         }
 
@@ -306,6 +316,7 @@ impl ConsumerInstance {
         Ok(Reply::v2(json!([])))
     }
 
+    /// Commits `offsets` as a member of the group if this consumer has joined it, and otherwise from outside.
     async fn commit_offsets(
         &self,
         proxy: &UserProxy,

@@ -149,14 +149,10 @@ impl UserProxy {
         text: &str,
     ) -> Result<ResolvedSchema, ProxyError> {
         if state.parse_schema(kind, text, &[]).is_err() {
-            let description = format!(
-                "Error when parsing raw schema. format = {}, schema = {text}",
-                kind.name()
-            );
-            return Err(ProxyError::new(
-                42205,
-                format!("Invalid schema: {description}"),
-            ));
+            let format = kind.name();
+            let reason =
+                format!("Error when parsing raw schema. format = {format}, schema = {text}");
+            return Err(ProxyError::new(42205, format!("Invalid schema: {reason}")));
         }
 
         let schemas = self.schemas().await;
@@ -168,11 +164,16 @@ impl UserProxy {
 
         // Register the schema only if the lookup fails. It is usually registered already, and a lookup needs no
         // write to the `_schemas` topic.
-        if state.lookup_schema(subject, &schema, false, false).is_err() {
+        let normalize = false;
+        let deleted_too = false;
+        if state
+            .lookup_schema(subject, &schema, normalize, deleted_too)
+            .is_err()
+        {
             let change = RegistryChange::Register {
                 subject: subject.to_owned(),
                 schema: schema.clone(),
-                normalize: false,
+                normalize,
             };
             if let Err(error) = schemas.apply_change(change).await {
                 let context = "Error serializing message. Error when registering schema.";
@@ -184,7 +185,7 @@ impl UserProxy {
         }
 
         let state = schemas.read().await?;
-        let registered = state.lookup_schema(subject, &schema, false, false)?;
+        let registered = state.lookup_schema(subject, &schema, normalize, deleted_too)?;
         lookup_schema(&state, subject, as_i32(&registered["version"]))
     }
 
@@ -218,17 +219,17 @@ impl UserProxy {
         let unreadable = |reason: &str| unreadable_error(format, reason);
 
         let mut reader = self.shared.reader.lock().await;
-        let (schema, data) = match reader.split_schema_and_payload(bytes, header) {
-            Ok(Some(split)) => split,
+        let mut split = reader.split_schema_and_payload(bytes, header);
+        if !matches!(split, Ok(Some(_))) {
             // The schema may have been registered after the schemas were cached, so reload them and try again.
-            Ok(None) | Err(_) => {
-                *reader = SchemaRecordDecoder::new(self.schemas().await.read().await?);
-                match reader.split_schema_and_payload(bytes, header) {
-                    Ok(Some(split)) => split,
-                    Ok(None) => return Err(unreadable("the record does not reference a schema")),
-                    Err(error) => return Err(unreadable(&error.0)),
-                }
-            }
+            *reader = SchemaRecordDecoder::new(self.schemas().await.read().await?);
+            split = reader.split_schema_and_payload(bytes, header);
+        }
+
+        let (schema, data) = match split {
+            Ok(Some(split)) => split,
+            Ok(None) => return Err(unreadable("the record does not reference a schema")),
+            Err(error) => return Err(unreadable(&error.0)),
         };
 
         if !self.may_decode(reader, bytes, header).await? {

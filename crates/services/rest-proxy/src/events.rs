@@ -21,6 +21,28 @@ use tokio::time::{Instant, timeout};
 /// when a write fails.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
+/// Returns the `requested` partition, or else all partitions of `topic`. Fails if there is none.
+async fn select_partitions(
+    proxy: &UserProxy,
+    topic: &str,
+    requested: Option<i32>,
+) -> Result<Vec<i32>, ProxyError> {
+    let described = proxy.admin.describe_topic(topic).await?;
+    let mut partitions: Vec<i32> = described
+        .partitions
+        .iter()
+        .map(|metadata| metadata.partition)
+        .collect();
+    if let Some(requested) = requested {
+        partitions.retain(|partition| *partition == requested);
+    }
+
+    if partitions.is_empty() {
+        return Err(ProxyError::new(40402, "Partition not found."));
+    }
+    Ok(partitions)
+}
+
 /// Starts streaming a topic. Returns an error response immediately if the topic cannot be read.
 pub(crate) async fn stream_topic(
     ClusterProxy(proxy): ClusterProxy,
@@ -58,6 +80,8 @@ struct BufferedRecord {
 }
 
 impl TopicTailer {
+    /// Assigns the requested partitions of `topic`. Each starts at its offset in the request's `Last-Event-ID`, or else
+    /// at the query's `from`.
     async fn new(
         proxy: &UserProxy,
         topic: &str,
@@ -76,18 +100,7 @@ impl TopicTailer {
             .map(parse_event_id)
             .unwrap_or_default();
 
-        let described = proxy.admin.describe_topic(topic).await?;
-        let mut partitions: Vec<i32> = described
-            .partitions
-            .iter()
-            .map(|metadata| metadata.partition)
-            .collect();
-        if let Some(requested) = requested {
-            partitions.retain(|partition| *partition == requested);
-        }
-        if partitions.is_empty() {
-            return Err(ProxyError::new(40402, "Partition not found."));
-        }
+        let partitions = select_partitions(proxy, topic, requested).await?;
 
         let options = ConsumerOptions {
             isolation: Isolation::ReadCommitted,
@@ -132,6 +145,8 @@ impl TopicTailer {
         }
     }
 
+    /// Sends one event per record, and an error event if the rest cannot be read. Returns `None` if the client has
+    /// disconnected.
     async fn send_records(
         &mut self,
         proxy: &UserProxy,

@@ -50,18 +50,24 @@ impl Format {
             )
         };
 
-        Ok(match (self, data) {
-            (_, Value::Null) => None,
-            (Format::Json, data) => Some(data.to_string().into_bytes()),
-            (Format::Text, Value::String(text)) => Some(text.clone().into_bytes()),
-            (Format::Text, other) => Some(other.to_string().into_bytes()),
-            (_, Value::String(text)) => Some(
+        if data.is_null() {
+            return Ok(None);
+        }
+
+        let bytes = match self {
+            Format::Json => data.to_string().into_bytes(),
+            Format::Text => match data.as_str() {
+                Some(text) => text.as_bytes().to_vec(),
+                None => data.to_string().into_bytes(),
+            },
+            Format::Binary | Format::Schema(_) => {
+                let text = data.as_str().ok_or_else(|| invalid("a base64 string"))?;
                 BASE64_STANDARD
                     .decode(text)
-                    .map_err(|_| invalid("a valid base64 string"))?,
-            ),
-            _ => return Err(invalid("a base64 string")),
-        })
+                    .map_err(|_| invalid("a valid base64 string"))?
+            }
+        };
+        Ok(Some(bytes))
     }
 }
 

@@ -232,18 +232,18 @@ async fn fetch_page(
             wait_until + FETCH_TIMEOUT
         };
 
-        let fetched = match timeout_at(deadline, consumer.poll()).await {
-            Ok(Err(error)) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
+        let Ok(polled) = timeout_at(deadline, consumer.poll()).await else {
+            if has_fetched {
+                break;
+            }
+            let message = format!("timed out reading {topic}-{partition}: try again");
+            return Err(ProxyError::new(50003, message));
+        };
+        let fetched = match polled {
+            Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
                 return Err(out_of_range_error(proxy, topic, partition, page.next_offset).await?);
             }
-            Ok(fetched) => fetched?,
-            Err(_) if has_fetched => break,
-            Err(_) => {
-                return Err(ProxyError::new(
-                    50003,
-                    format!("timed out reading {topic}-{partition}: try again"),
-                ));
-            }
+            polled => polled?,
         };
 
         has_fetched = true;
@@ -314,32 +314,44 @@ async fn format_page(
     let mut list = String::new();
     let mut next_offset = page.next_offset;
 
-    for record in &page.records {
-        match record
+    for (index, record) in page.records.iter().enumerate() {
+        let is_first = index == 0;
+        let json = match record
             .to_json(proxy, topic, partition, options.format)
             .await
         {
-            Ok(text) if list.is_empty() => list = text,
-            Ok(text) if list.len() + text.len() < options.max_bytes => list.extend([",", &text]),
-            Err(error) if list.is_empty() => {
-                return Err(with_recovery_advice(error, record.offset));
-            }
-            Ok(_) | Err(_) => {
+            Ok(json) => json,
+            Err(error) if is_first => return Err(with_recovery_advice(error, record.offset)),
+            Err(_) => {
                 next_offset = record.offset;
                 break;
             }
+        };
+
+        // The first record is returned even if it exceeds `max_bytes`.
+        let separator = if is_first { "" } else { "," };
+        let list_bytes = list.len() + separator.len() + json.len();
+        if list_bytes > options.max_bytes && !is_first {
+            next_offset = record.offset;
+            break;
         }
+        list.extend([separator, &json]);
     }
 
+    Ok(page_json(page, &list, next_offset))
+}
+
+/// Returns the response body for a `list` of records in JSON, which are separated by commas.
+fn page_json(page: &Page, list: &str, next_offset: i64) -> String {
     let Page {
         beginning_offset,
         end_offset,
         ..
     } = page;
-    Ok(format!(
+    format!(
         "{{\"records\":[{list}],\"next_offset\":{next_offset},\"beginning_offset\":{beginning_offset},\
          \"end_offset\":{end_offset}}}"
-    ))
+    )
 }
 
 /// Tells the client how to get past the record at `offset`, if `error` says that it cannot be decoded.

@@ -80,7 +80,7 @@ struct ProduceStream<'a> {
 }
 
 impl ProduceStream<'_> {
-    /// Processes the body to its end. Returns `None` if the client disconnects.
+    /// Processes the body to its end. Returns `None` if the client disconnects or the body is not valid JSON.
     async fn run(&mut self, request: &Request) -> Option<()> {
         let mut buffer: Vec<u8> = Vec::new();
 
@@ -98,29 +98,38 @@ impl ProduceStream<'_> {
 
             // A chunk without a closing brace cannot complete a JSON object. Skip parsing, so that a large object is
             // not reparsed for every chunk.
-            if !is_end && !chunk.contains(&b'}') && buffer.len() < OBJECT_BYTES_MAX {
+            let may_end_object =
+                is_end || chunk.contains(&b'}') || buffer.len() >= OBJECT_BYTES_MAX;
+            if !may_end_object {
                 continue;
             }
 
-            let parsed = parse_complete_objects(&buffer, is_end);
-            buffer.drain(..parsed.consumed_bytes);
-            for object in parsed.objects {
-                self.process_object(&object).await?;
-            }
-            self.flush().await?;
-
-            if let Some(reason) = parsed.syntax_error {
-                let message = format!("the request body is not valid JSON: {reason}");
-                return self
-                    .send_response(ProxyError::new(400, message).json())
-                    .await;
-            }
+            self.produce_complete_objects(&mut buffer, is_end).await?;
 
             request.release_chunk_memory(&buffer);
             if is_end {
                 return Some(());
             }
         }
+    }
+
+    /// Produces the complete objects at the start of `buffer`, and removes them from it. Returns `None` if the stream
+    /// must end, because the client has disconnected or has been sent a syntax error.
+    async fn produce_complete_objects(&mut self, buffer: &mut Vec<u8>, is_end: bool) -> Option<()> {
+        let parsed = parse_complete_objects(buffer, is_end);
+        buffer.drain(..parsed.consumed_bytes);
+        for object in parsed.objects {
+            self.process_object(&object).await?;
+        }
+        self.flush().await?;
+
+        if let Some(reason) = parsed.syntax_error {
+            let message = format!("the request body is not valid JSON: {reason}");
+            self.send_response(ProxyError::new(400, message).json())
+                .await?;
+            return None;
+        }
+        Some(())
     }
 
     async fn process_object(&mut self, object: &Value) -> Option<()> {

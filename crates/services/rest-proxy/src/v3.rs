@@ -256,6 +256,7 @@ impl V3Request {
         )
     }
 
+    /// Creates the topic in the request body and describes it. With `validate_only`, only checks that this is possible.
     pub(crate) async fn create_topic(self) -> HandlerResult {
         let fields = [
             "topic_name",
@@ -274,16 +275,7 @@ impl V3Request {
             Some(Value::Bool(validate_only)) => *validate_only,
             Some(_) => return Err(ProxyError::new(400, "validate_only must be true or false")),
         };
-        let topic = NewTopic {
-            name: name.to_owned(),
-            partitions: parse_number_field(&body, "partitions_count")?,
-            replication_factor: parse_number_field(&body, "replication_factor")?,
-            configs: parse_config_changes(body.get("configs"))?
-                .into_iter()
-                .filter_map(|(name, value)| Some((name, value?)))
-                .collect_map(),
-            ..NewTopic::default()
-        };
+        let topic = Self::parse_new_topic(name, &body)?;
 
         let created = self.proxy.admin.create_topic(&topic, validate_only).await?;
         if !validate_only {
@@ -304,6 +296,20 @@ impl V3Request {
         resource["partitions_count"] = json!(created.partitions);
         resource["replication_factor"] = json!(created.replication_factor);
         Ok(Reply::ok(resource))
+    }
+
+    /// Returns the topic that a request body describes. Configs without a value are ignored.
+    fn parse_new_topic(name: &str, body: &Value) -> Result<NewTopic, ProxyError> {
+        Ok(NewTopic {
+            name: name.to_owned(),
+            partitions: parse_number_field(body, "partitions_count")?,
+            replication_factor: parse_number_field(body, "replication_factor")?,
+            configs: parse_config_changes(body.get("configs"))?
+                .into_iter()
+                .filter_map(|(name, value)| Some((name, value?)))
+                .collect_map(),
+            ..NewTopic::default()
+        })
     }
 
     fn replica_json(&self, topic: &str, partition: &PartitionMetadata, broker: i32) -> Value {

@@ -16,6 +16,23 @@ const MAX_PENDING_REQUESTS: usize = 1_000;
 
 type CatchUpSender = oneshot::Sender<Result<(), RegistryError>>;
 
+/// The reason that the schema cache cannot catch up with the `_schemas` topic.
+#[derive(Debug, thiserror::Error)]
+pub enum CatchUpError {
+    /// The queue of requests is full.
+    #[error("too many pending schema reads")]
+    TooManyRequests,
+    /// The cache's thread has exited, or could not be started.
+    #[error("the schema reader is not running")]
+    NotRunning,
+    /// The cache's thread did not respond in time.
+    #[error("timed out reading schemas")]
+    TimedOut,
+    /// The topic cannot be read.
+    #[error("{}", .0.message)]
+    Read(RegistryError),
+}
+
 /// The schema cache.
 pub struct SchemaCache {
     cluster: ClusterConnectionConfig,
@@ -80,23 +97,23 @@ impl SchemaCache {
     ///
     /// # Errors
     /// Returns an error if the schemas cannot be read.
-    pub fn read_latest_blocking(&self) -> Result<RegistryState, String> {
+    pub fn read_latest_blocking(&self) -> Result<RegistryState, CatchUpError> {
         let (reply, reply_rx) = oneshot::channel();
         if self.worker().requests.try_send(reply).is_err() {
-            return Err("too many pending schema reads".to_owned());
+            return Err(CatchUpError::TooManyRequests);
         }
 
         // Wait on another thread, because the caller may be in an async runtime, which forbids blocking.
         let waited = std::thread::scope(|scope| scope.spawn(|| reply_rx.blocking_recv()).join());
         match waited {
             Ok(Ok(Ok(()))) => Ok(self.state()),
-            Ok(Ok(Err(error))) => Err(error.message),
-            Ok(Err(_)) | Err(_) => Err("the schema reader is not running".to_owned()),
+            Ok(Ok(Err(error))) => Err(CatchUpError::Read(error)),
+            Ok(Err(_)) | Err(_) => Err(CatchUpError::NotRunning),
         }
     }
 
     /// Waits until the cache has every schema that was registered before this call.
-    pub fn catch_up(&self) -> impl Future<Output = Result<(), String>> + 'static {
+    pub fn catch_up(&self) -> impl Future<Output = Result<(), CatchUpError>> + 'static {
         let requests = self.worker().requests.clone();
         async move {
             let (reply, reply_rx) = oneshot::channel();
@@ -108,9 +125,9 @@ impl SchemaCache {
             };
 
             match tokio::time::timeout(REQUEST_TIMEOUT, round_trip).await {
-                Ok(Ok(read)) => read.map_err(|error| error.message),
-                Ok(Err(_)) => Err("the schema reader is not running".to_owned()),
-                Err(_) => Err("timed out reading schemas".to_owned()),
+                Ok(Ok(read)) => read.map_err(CatchUpError::Read),
+                Ok(Err(_)) => Err(CatchUpError::NotRunning),
+                Err(_) => Err(CatchUpError::TimedOut),
             }
         }
     }
@@ -132,6 +149,7 @@ fn run_cache_thread(
     }
 }
 
+/// Keeps `copy` equal to the topic's schemas, and responds to requests to catch up, until their sender is dropped.
 async fn follow_schemas_topic(
     cluster: ClusterConnectionConfig,
     copy: Arc<Mutex<RegistryState>>,

@@ -21,7 +21,7 @@ use axum::{Extension, Router};
 use client::Client;
 pub use cluster::{ClusterConnectionConfig, connect, connect_with_options};
 pub use documented_router::DocumentedRouter;
-pub use follower::SchemaCache;
+pub use follower::{CatchUpError, SchemaCache};
 use http_server::{Listener, Request, Response};
 use response_cache::ResponseCache;
 pub use schema_client::RegistryClient;
@@ -104,6 +104,7 @@ pub async fn serve(
     http_server::serve(listener, users.require_authentication(router)).await
 }
 
+/// Responds from the cache if possible. A request that cannot be cached runs on its user's threads.
 async fn handle_request(
     State(topic): State<Arc<SchemasTopic>>,
     Extension(user): Extension<Arc<User>>,
@@ -111,7 +112,10 @@ async fn handle_request(
 ) -> Result<Response, Response> {
     // Use the response cache only if the user has no Kafka client of their own, which means that they have the same
     // permissions as the registry service. Other users must be authorized on every request.
-    let key = ResponseCache::key(&request).filter(|_| user.client().is_none());
+    let key = match user.client() {
+        None => ResponseCache::key(&request),
+        Some(_) => None,
+    };
     let Some(key) = key else {
         // The request keeps its turn and its memory until its change is written, even if the client disconnects.
         let task = fair_share::spawn(user.account(), respond(topic, user, request));
@@ -154,6 +158,8 @@ async fn respond(topic: Arc<SchemasTopic>, user: Arc<User>, request: Request) ->
     to_http_response(response)
 }
 
+/// Authorizes and executes a request. If it finds no such subject or schema, it is repeated once with the latest
+/// schemas.
 async fn handle_rest_request(
     topic: &Arc<SchemasTopic>,
     user: &User,

@@ -59,16 +59,7 @@ impl SchemaSnapshot {
     /// # Errors
     /// Returns an error if the topic cannot be read. The snapshot is then unchanged.
     pub async fn refresh(&mut self, client: &Client) -> Result<bool, Error> {
-        let end_offset = match client.refresh_topic(SCHEMAS_TOPIC, false).await {
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => 0,
-            Err(error) => return Err(error),
-            Ok(_) => {
-                let (offset, _) = client
-                    .list_offset(SCHEMAS_TOPIC, 0, LATEST_TIMESTAMP, Isolation::ReadCommitted)
-                    .await?;
-                offset
-            }
-        };
+        let end_offset = Self::committed_end_offset(client).await?;
         if end_offset == self.end_offset {
             return Ok(false);
         }
@@ -93,6 +84,20 @@ impl SchemaSnapshot {
 
         *self = next;
         Ok(true)
+    }
+
+    /// Returns the last stable offset of the `_schemas` topic, or 0 if the topic does not exist.
+    async fn committed_end_offset(client: &Client) -> Result<i64, Error> {
+        match client.refresh_topic(SCHEMAS_TOPIC, false).await {
+            Ok(_) => {}
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(0),
+            Err(error) => return Err(error),
+        }
+
+        let (offset, _) = client
+            .list_offset(SCHEMAS_TOPIC, 0, LATEST_TIMESTAMP, Isolation::ReadCommitted)
+            .await?;
+        Ok(offset)
     }
 }
 

@@ -355,12 +355,6 @@ impl AuthenticatedUsers {
         } else {
             "a token"
         };
-        let unavailable = |cause: String| {
-            RegistryError::new(
-                50302,
-                format!("authentication is currently unavailable: {cause}"),
-            )
-        };
 
         let mut last_error = RegistryError::new(
             401,
@@ -373,33 +367,27 @@ impl AuthenticatedUsers {
 
             let security = mechanism
                 .for_credentials(credentials)
-                .map_err(|error| unavailable(error.into()))?;
+                .map_err(|error| authentication_unavailable(error.into()))?;
             let channel = ChannelOptions {
                 security,
                 ..options.clone()
             };
 
-            // Try the next address only if this one gives no verdict on the credentials.
-            for address in logins.bootstrap.split(',') {
-                match Channel::connect(address.trim(), channel.clone()).await {
-                    Ok(_) => {
-                        return Ok(ClusterConnectionConfig {
-                            bootstrap: logins.bootstrap.clone(),
-                            security: channel.security,
-                        });
-                    }
-                    Err(ChannelError::AuthenticationFailed { reason, .. }) => {
-                        tracing::debug!(%reason, "HTTP login rejected");
-                        let cause =
-                            format!("the cluster rejected the login with {credential_kind}");
-                        last_error =
-                            RegistryError::new(401, format!("authentication failed: {cause}"));
-                        // Try the next mechanism, because the user may have credentials for only some of them.
-                        break;
-                    }
-                    Err(error) => last_error = unavailable(error.to_string()),
+            let cause = match try_log_in(&logins.bootstrap, &channel).await {
+                LoginAttempt::Accepted => {
+                    return Ok(ClusterConnectionConfig {
+                        bootstrap: logins.bootstrap.clone(),
+                        security: channel.security,
+                    });
                 }
-            }
+                LoginAttempt::Rejected => {
+                    let cause = format!("the cluster rejected the login with {credential_kind}");
+                    RegistryError::new(401, format!("authentication failed: {cause}"))
+                }
+                LoginAttempt::NoVerdict(cause) => authentication_unavailable(cause),
+            };
+            // Try the next mechanism, because the user may have credentials for only some of them.
+            last_error = cause;
         }
 
         Err(last_error)
@@ -540,6 +528,7 @@ impl User {
         Ok(needed.any_of.iter().any(allows))
     }
 
+    /// Fails with 40301 unless the user has the permission `needed`. Reports the decision to the audit log.
     async fn check_permission(
         &self,
         client_ip: IpAddr,
@@ -621,32 +610,14 @@ impl User {
             }
         }
 
-        let admin = Admin::new(client.clone());
-        let now = Instant::now();
-        let failed = |error: client::Error| {
-            RegistryError::new(
-                50302,
-                format!("failed to look up the user's permissions: {error}"),
-            )
-        };
-
-        let mut fetched = Vec::new();
-        if !stale_topics.is_empty() {
-            let by_topic = admin
-                .topic_authorized_operations(&stale_topics)
-                .await
-                .map_err(failed)?;
-            for (name, operations) in stale_topics.into_iter().zip(by_topic) {
-                fetched.push((AclResource::Topic(name.to_owned()), (operations, now)));
-            }
-        }
-        if is_cluster_stale {
-            let operations = admin
-                .cluster_authorized_operations()
-                .await
-                .map_err(failed)?;
-            fetched.push((AclResource::Cluster, (operations, now)));
-        }
+        let fetched = Self::request_permissions(client, &stale_topics, is_cluster_stale)
+            .await
+            .map_err(|error| {
+                RegistryError::new(
+                    50302,
+                    format!("failed to look up the user's permissions: {error}"),
+                )
+            })?;
 
         let mut permissions = self.permissions.lock();
         if permissions.len() + fetched.len() > MAX_CACHED_PERMISSIONS {
@@ -655,6 +626,61 @@ impl User {
         permissions.extend(fetched);
         Ok(())
     }
+
+    /// Asks the cluster for the user's permissions on `topics`, and on the cluster if `includes_cluster` is true.
+    /// Returns them with the time of the request.
+    async fn request_permissions(
+        client: &Client,
+        topics: &[&str],
+        includes_cluster: bool,
+    ) -> Result<Vec<(AclResource, (AuthorizedOperations, Instant))>, client::Error> {
+        let admin = Admin::new(client.clone());
+        let now = Instant::now();
+
+        let mut fetched = Vec::new();
+        if !topics.is_empty() {
+            let by_topic = admin.topic_authorized_operations(topics).await?;
+            for (name, operations) in topics.iter().zip(by_topic) {
+                fetched.push((AclResource::Topic((*name).to_owned()), (operations, now)));
+            }
+        }
+        if includes_cluster {
+            let operations = admin.cluster_authorized_operations().await?;
+            fetched.push((AclResource::Cluster, (operations, now)));
+        }
+        Ok(fetched)
+    }
+}
+
+/// The cluster's response to a login with one mechanism.
+enum LoginAttempt {
+    Accepted,
+    Rejected,
+    /// No broker has checked the credentials. Holds the reason that the last one did not.
+    NoVerdict(String),
+}
+
+/// Logs in at each address of `bootstrap` in turn, until one accepts or rejects the credentials.
+async fn try_log_in(bootstrap: &str, options: &ChannelOptions) -> LoginAttempt {
+    let mut last_failure = String::new();
+    for address in bootstrap.split(',') {
+        match Channel::connect(address.trim(), options.clone()).await {
+            Ok(_) => return LoginAttempt::Accepted,
+            Err(ChannelError::AuthenticationFailed { reason, .. }) => {
+                tracing::debug!(%reason, "HTTP login rejected");
+                return LoginAttempt::Rejected;
+            }
+            Err(error) => last_failure = error.to_string(),
+        }
+    }
+    LoginAttempt::NoVerdict(last_failure)
+}
+
+fn authentication_unavailable(cause: String) -> RegistryError {
+    RegistryError::new(
+        50302,
+        format!("authentication is currently unavailable: {cause}"),
+    )
 }
 
 /// Attaches the user to a request. Rejects it if the credentials are invalid or the user's memory budget is used up.

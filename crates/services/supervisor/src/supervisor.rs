@@ -134,6 +134,7 @@ impl Supervisor {
 }
 
 impl Drop for Supervisor {
+    /// Stops the child with SIGTERM, or with SIGKILL after [`STOP_TIMEOUT`], and joins the supervising thread.
     fn drop(&mut self) {
         let SupervisorShared {
             name,
@@ -280,31 +281,16 @@ impl SupervisorShared {
         let mut silent_polls = None;
 
         loop {
-            let bytes_left = (MAX_NODE_CALL_BYTES - line.len()) as u64;
-            match reader
-                .by_ref()
-                .take(bytes_left)
-                .read_until(b'\n', &mut line)
-            {
-                Ok(_) if line.ends_with(b"\n") => {
-                    let call = serde_json::from_slice(&line)?;
-                    line.clear();
-
+            match read_call(&mut reader, &mut line)? {
+                ChildInput::Call(call) => {
                     // The child repeats `Ready` as a heartbeat.
                     if matches!(call, NodeCall::Ready) {
                         silent_polls = Some(0);
                     }
                     self.respond(socket, spec.node.as_deref(), call)?;
                 }
-                Ok(_) if line.len() == MAX_NODE_CALL_BYTES => {
-                    return Err(io::Error::other(
-                        "a message from the service process is too large",
-                    ));
-                }
-                // End of file: the child has closed its socket.
-                Ok(_) => return Ok(()),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error),
+                ChildInput::Silent => {}
+                ChildInput::Closed => return Ok(()),
             }
 
             if polled.elapsed() < POLL_INTERVAL {
@@ -319,23 +305,22 @@ impl SupervisorShared {
                 }
             }
 
-            match stop_deadline {
-                Some(deadline) if polled >= deadline => {
+            if let Some(deadline) = stop_deadline {
+                if polled >= deadline {
                     return Err(io::Error::other("the service process did not stop in time"));
                 }
-                None if (spec.launch_config)() != *launch => {
-                    tracing::info!(
-                        service = self.name,
-                        "security settings changed; restarting the service process"
-                    );
-                    self.state.lock().signal(Signal::TERM);
-                    stop_deadline = Some(polled + STOP_TIMEOUT);
-                }
-                _ => {}
+            } else if (spec.launch_config)() != *launch {
+                tracing::info!(
+                    service = self.name,
+                    "security settings changed; restarting the service process"
+                );
+                self.state.lock().signal(Signal::TERM);
+                stop_deadline = Some(polled + STOP_TIMEOUT);
             }
         }
     }
 
+    /// Executes one call of the child, and sends the response. Without a `node`, all authorization is denied.
     fn respond(
         &self,
         socket: &UnixStream,
@@ -421,6 +406,37 @@ impl SupervisorShared {
             (_, None) => "not started".to_owned(),
         }
     }
+}
+
+/// The result of waiting for a call of the child.
+enum ChildInput {
+    Call(NodeCall),
+    /// The socket's read timeout has passed without a complete call.
+    Silent,
+    /// The child has closed its socket.
+    Closed,
+}
+
+/// Reads one call, which is a line of JSON. `line` keeps the start of an incomplete call for the next attempt.
+fn read_call(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<ChildInput> {
+    let bytes_left = (MAX_NODE_CALL_BYTES - line.len()) as u64;
+    match reader.take(bytes_left).read_until(b'\n', line) {
+        Ok(_) => {}
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(ChildInput::Silent),
+        Err(error) => return Err(error),
+    }
+
+    if line.ends_with(b"\n") {
+        let call = serde_json::from_slice(line)?;
+        line.clear();
+        return Ok(ChildInput::Call(call));
+    }
+    if line.len() == MAX_NODE_CALL_BYTES {
+        return Err(io::Error::other(
+            "a message from the service process is too large",
+        ));
+    }
+    Ok(ChildInput::Closed)
 }
 
 /// Returns the node's TLS files, unless they still have the fingerprint that the child knows.

@@ -126,7 +126,7 @@ impl BuiltInRegistry {
         Ok(self
             .follower
             .read_latest_blocking()
-            .map_err(|reason| read_error_message(&reason))?)
+            .map_err(|reason| read_error_message(&reason.to_string()))?)
     }
 }
 

@@ -78,6 +78,16 @@ impl SecretRules {
 
     /// Returns a trace or message without the secrets of `configs`, and without anything that looks like a credential.
     pub(super) fn redact_text(&self, configs: &[&Config], text: &str) -> String {
+        let mut redacted = text.to_owned();
+        for secret in self.secrets_longest_first(configs) {
+            redacted = redacted.replace(secret, HIDDEN);
+        }
+        redact_embedded(&redacted)
+    }
+
+    /// Returns the secret values in `configs`, and the credentials that are embedded in any value. One secret may
+    /// contain another, so the longest must be replaced first.
+    fn secrets_longest_first<'c>(&self, configs: &[&'c Config]) -> Vec<&'c str> {
         let entries = || configs.iter().copied().flatten();
         let mut secrets: Vec<&str> = Vec::new();
         for (name, value) in entries() {
@@ -91,16 +101,10 @@ impl SecretRules {
             }
         }
 
-        // One secret may contain another, so the longest goes first. A secret of only asterisks is skipped, because it
-        // would multiply the earlier replacements.
+        // A secret of only asterisks is skipped, because it would multiply the earlier replacements.
         secrets.retain(|secret| secret.contains(|c| c != '*'));
         secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
-
-        let mut redacted = text.to_owned();
-        for secret in secrets {
-            redacted = redacted.replace(secret, HIDDEN);
-        }
-        redact_embedded(&redacted)
+        secrets
     }
 }
 
@@ -143,10 +147,10 @@ pub(super) fn restore_secrets(
             continue;
         }
 
+        // The value must be the stored one as it was shown, and must stay hidden under the edited rules.
         let is_unchanged = |original: &&String| {
-            [stored_rules, edited_rules]
-                .iter()
-                .all(|rules| rules.redact_value(name, original) == *value)
+            stored_rules.redact_value(name, original) == *value
+                && edited_rules.redact_value(name, original) == *value
         };
         let Some(original) = stored.get(name).filter(is_unchanged) else {
             let message = format!(

@@ -87,18 +87,22 @@ fn latency_ms(counts: &[u64; LATENCY_BUCKETS], bounds_us: &[u64]) -> Option<f64>
         return None;
     }
 
-    let mut rank = total as f64 * LATENCY_PERCENTILE;
+    // The rank of the percentile among the requests in this bucket and all later ones.
+    let mut remaining_rank = total as f64 * LATENCY_PERCENTILE;
     let mut lower_us = 0.0;
     for (count, upper_us) in counts.iter().zip(bounds_us) {
         let count = *count as f64;
         let upper_us = *upper_us as f64;
-        if rank <= count {
-            return Some((lower_us + (upper_us - lower_us) * rank / count) / 1e3);
+        if remaining_rank <= count {
+            let latency_us = lower_us + (upper_us - lower_us) * remaining_rank / count;
+            return Some(latency_us / 1e3);
         }
 
-        rank -= count;
+        remaining_rank -= count;
         lower_us = upper_us;
     }
+
+    // The percentile is above the highest bound, so that bound is reported.
     Some(lower_us / 1e3)
 }
 
@@ -137,28 +141,39 @@ fn steps_in_period(
     step_ms: i64,
     period_ms: i64,
 ) -> RangeInclusive<i64> {
-    let step_of = |sample: &BrokerSample| sample.at_ms / step_ms;
+    let last = last_complete_step(histories, step_ms);
+
     let first_samples = histories
         .iter()
         .filter_map(|history| history.samples.first());
+    let oldest = first_samples
+        .map(|sample| sample.at_ms / step_ms)
+        .min()
+        .unwrap_or(0);
+    // A point is computed from a sample and the one before it, so the oldest sample's step has none.
+    let first_available = oldest + 1;
+
+    let max_points = (period_ms / step_ms).min(MAX_POINTS);
+    let first_in_period = last - max_points + 1;
+
+    first_available.max(first_in_period)..=last
+}
+
+/// Returns the newest step that has a sample. Returns the step before it if a broker is about to sample the newest
+/// one, because the sums would be too low.
+fn last_complete_step(histories: &[&BrokerHistory], step_ms: i64) -> i64 {
     let last_samples = histories
         .iter()
         .filter_map(|history| history.samples.last());
-
-    let last_steps: Vec<i64> = last_samples.map(step_of).collect();
+    let last_steps: Vec<i64> = last_samples.map(|sample| sample.at_ms / step_ms).collect();
     let newest = last_steps.iter().copied().max().unwrap_or(0);
-    // Leave out the newest step if a broker is about to sample it, because the sums would be too low.
-    let last = if last_steps.contains(&(newest - 1)) {
-        newest - 1
+
+    let previous = newest - 1;
+    if last_steps.contains(&previous) {
+        previous
     } else {
         newest
-    };
-
-    let oldest = first_samples.map(step_of).min().unwrap_or(0);
-    let max_points = (period_ms / step_ms).min(MAX_POINTS);
-    // A point is computed from a sample and the one before it, so the oldest sample's step has none.
-    let first = oldest.max(last - max_points) + 1;
-    first..=last
+    }
 }
 
 /// Returns the sum over all brokers for each of `steps`, or `None` for a step that no sample covers.

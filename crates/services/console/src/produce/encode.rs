@@ -197,8 +197,21 @@ impl<'a> TopicEncoder<'a> {
             return Ok(Some(edited));
         }
 
+        self.encode_with_latest(field, input, headers).await
+    }
+
+    /// Encodes `input` with the topic's latest schema for `field`. Returns its plain bytes if the topic has no such
+    /// schema, or if the input is `base64` or `raw`.
+    async fn encode_with_latest(
+        &self,
+        field: RecordField,
+        input: &Value,
+        headers: &mut Headers,
+    ) -> Result<Option<Vec<u8>>, HttpError> {
+        let json = input["json"].as_str();
         let Some(latest) = self.latest(field) else {
-            if json.is_some() || names_message_type {
+            let needs_schema = json.is_some() || !input["message"].is_null();
+            if needs_schema {
                 return Err(self.no_schema_error(field));
             }
             return decode_input_bytes(field.name(), input);

@@ -210,13 +210,7 @@ impl SchemaRequest {
     ) -> HandlerResult {
         self.authorize_listing_versions(&subject).await?;
 
-        let find = |which, deleted_too| self.state.find_version(&subject, which, deleted_too);
-        // Soft-deleted versions can be shown too, but by default only if the subject has no live version.
-        let shown = match query.get_parsed("version")? {
-            Some(number) => find(VersionSelector::Number(number), true),
-            None => find(VersionSelector::Latest, false)
-                .or_else(|_| find(VersionSelector::Latest, true)),
-        }?;
+        let shown = self.version_to_show(&subject, query.get_parsed("version")?)?;
 
         let state = &self.state;
         let name = shown.subject.as_str();
@@ -245,6 +239,24 @@ impl SchemaRequest {
             can_configure: self.is_allowed("PUT", &["config", name]).await?,
             can_delete: self.is_allowed("DELETE", &["subjects", name]).await?,
         }))
+    }
+
+    /// Returns the version `requested`, even if it is soft-deleted. The default is the latest live version, or the
+    /// latest soft-deleted one if the subject has no live version.
+    fn version_to_show(
+        &self,
+        subject: &str,
+        requested: Option<i32>,
+    ) -> Result<&SchemaVersion, HttpError> {
+        let find_live = |which| self.state.find_version(subject, which, false);
+        let find_live_or_deleted = |which| self.state.find_version(subject, which, true);
+
+        let version = match requested {
+            Some(number) => find_live_or_deleted(VersionSelector::Number(number))?,
+            None => find_live(VersionSelector::Latest)
+                .or_else(|_| find_live_or_deleted(VersionSelector::Latest))?,
+        };
+        Ok(version)
     }
 
     async fn authorize_listing_versions(&self, subject: &str) -> Result<(), HttpError> {

@@ -161,23 +161,37 @@ impl SearchCriteria {
         let mut ranges = Vec::new();
         for partition in partitions {
             let key = (topic, partition);
-            let start = starts[&key];
-            let end = ends[&key];
+            let log = starts[&key]..ends[&key];
+            let from_offset = from_offsets.as_ref().map(|offsets| offsets[&key]);
+            let to_offset = to_offsets.as_ref().map(|offsets| offsets[&key]);
 
-            // If a partition has no record at or after the requested timestamp, use its end offset.
-            let or_end = |offset: i64| if offset < 0 { end } else { offset };
-            let from = from_offsets
-                .as_ref()
-                .map_or(start, |offsets| or_end(offsets[&key]));
-            let to = to_offsets
-                .as_ref()
-                .map_or(end, |offsets| or_end(offsets[&key]));
-
-            let from = from.max(self.offset.unwrap_or(start)).max(start);
-            let to = to.min(end).max(from);
-            ranges.push((partition, from..to));
+            ranges.push((partition, self.narrow(log, from_offset, to_offset)));
         }
         Ok(ranges)
+    }
+
+    /// Narrows the offsets of a `log` to the requested start offset, and to the offsets at the requested times. Such
+    /// an offset is negative if the log has no record at or after that time. The result may be empty.
+    fn narrow(
+        &self,
+        log: Range<i64>,
+        from_offset: Option<i64>,
+        to_offset: Option<i64>,
+    ) -> Range<i64> {
+        let mut start = match from_offset {
+            None => log.start,
+            Some(..0) => log.end.max(log.start),
+            Some(offset) => offset.max(log.start),
+        };
+        if let Some(requested) = self.offset {
+            start = start.max(requested);
+        }
+
+        let end = match to_offset {
+            None | Some(..0) => log.end,
+            Some(offset) => offset.min(log.end),
+        };
+        start..end.max(start)
     }
 
     /// Returns each partition's first offset at or after `time_ms`, if a time is given.

@@ -25,6 +25,15 @@ const INITIAL_BACKOFF_MS: u64 = 100;
 /// Maximum backoff, in ms.
 const MAX_BACKOFF_MS: u64 = 1_600;
 
+/// The reason that an attempt to write changes must be retried.
+#[derive(Debug, thiserror::Error)]
+enum WriteError {
+    #[error(transparent)]
+    Produce(#[from] Error),
+    #[error("{}", .0.message)]
+    Read(RegistryError),
+}
+
 /// Starts the tasks that consume the topic and write changes.
 pub(crate) fn open_topic(client: client::Client) -> Arc<SchemasTopic> {
     let (change_sender, change_rx) = mpsc::channel(MAX_QUEUED_CHANGES);
@@ -101,7 +110,10 @@ impl Writer {
                 return vec![Err(error); changes.len()];
             }
 
-            tracing::debug!(reason, "retrying schema registry changes");
+            tracing::debug!(
+                reason = reason.to_string(),
+                "retrying schema registry changes"
+            );
             // The backoff is random, so that competing instances do not keep fencing each other.
             let pause_ms = self.rng.next_u64() % longest_pause_ms;
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
@@ -110,15 +122,17 @@ impl Writer {
     }
 
     /// Validates and writes changes once. Returns the response to each, or the reason why a retry is needed.
-    async fn try_write(&mut self, changes: &[RegistryChange]) -> Result<Vec<ChangeResult>, String> {
+    async fn try_write(
+        &mut self,
+        changes: &[RegistryChange],
+    ) -> Result<Vec<ChangeResult>, WriteError> {
         // Fence the other instances before catching up, so that none can commit after the state is read.
         if self.producer.is_none() {
-            let producer = create_producer(self.topic.client().clone()).await;
-            self.producer = Some(producer.map_err(|error| error.to_string())?);
+            self.producer = Some(create_producer(self.topic.client().clone()).await?);
         }
 
         // If the previous attempt has committed after all, its changes must not be applied again.
-        self.topic.catch_up().await.map_err(|error| error.message)?;
+        self.topic.catch_up().await.map_err(WriteError::Read)?;
         if let Some((offset, replies)) = self.in_doubt_commit.take()
             && self.topic.is_offset_committed(offset)
         {
@@ -128,13 +142,8 @@ impl Writer {
         // Compiling schemas on this thread would delay the requests that only read.
         let state = self.topic.state();
         let to_plan = changes.to_vec();
-        let (records, replies) =
-            fair_share::run(
-                Account::Anonymous,
-                async move { plan_changes(state, &to_plan) },
-            )
-            .await;
-
+        let planning = async move { plan_changes(state, &to_plan) };
+        let (records, replies) = fair_share::run(Account::Anonymous, planning).await;
         if records.is_empty() {
             return Ok(replies);
         }
@@ -145,14 +154,14 @@ impl Writer {
                 self.producer = None;
                 return Ok(reject_writes(&self.topic.state(), changes, &error));
             }
-            written => written.map_err(|error| error.to_string())?,
+            written => written?,
         };
 
         // Respond only when this instance has read the records, so that the client can read its own write.
         self.topic
             .wait_for_offset(last_offset + 1)
             .await
-            .map_err(|error| error.message)?;
+            .map_err(WriteError::Read)?;
         self.in_doubt_commit = None;
         Ok(replies)
     }

@@ -29,6 +29,7 @@ impl RecordSchemas for RegisteredSchemas {
     }
 
     fn refresh(&self) -> Pin<Box<dyn Future<Output = Result<(), String>>>> {
-        Box::pin(self.0.catch_up())
+        let caught_up = self.0.catch_up();
+        Box::pin(async move { caught_up.await.map_err(|error| error.to_string()) })
     }
 }
