@@ -203,6 +203,7 @@ impl Connection {
         }
     }
 
+    /// Handles one message of the type `kind`. Returns a request if the caller must act on it.
     fn handle_message(
         &mut self,
         kind: u8,
@@ -212,6 +213,7 @@ impl Connection {
             // Terminate
             b'X' => self.phase = ConnectionPhase::Terminated,
             b'S' => self.handle_sync(),
+            // After an error in the extended protocol, all messages up to the next Sync are ignored.
             _ if matches!(self.phase, ConnectionPhase::Skip) => {}
             b'Q' => return self.handle_query(body).map(Some),
             b'P' => self.handle_parse(body)?,

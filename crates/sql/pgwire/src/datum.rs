@@ -63,6 +63,16 @@ impl Interval {
         }
     }
 
+    /// Encodes the interval as its microseconds, days and months.
+    fn to_binary(self) -> Vec<u8> {
+        [
+            &self.micros.to_be_bytes()[..],
+            &self.days.to_be_bytes(),
+            &self.months.to_be_bytes(),
+        ]
+        .concat()
+    }
+
     /// Formats the interval as in `P1Y2M3DT4H5M6.5S`. Parts that are zero are omitted, unless all are.
     fn to_iso_8601_text(self) -> String {
         let mut date = String::new();
@@ -265,11 +275,12 @@ impl Datum {
             (Datum::Text(text), to) => return parse_datum(text, to),
             (value, to) if to.is_text() || to == PgType::JSON => Datum::text(value.to_text()),
             (Datum::NamedOid(number, _), to) if to.is_number() => Datum::Int(*number),
+            (
+                Datum::Bool(value),
+                PgType::INT2 | PgType::INT4 | PgType::INT8 | PgType::OID | PgType::XID,
+            ) => Datum::Int(i64::from(*value)),
             (value, PgType::INT2 | PgType::INT4 | PgType::INT8 | PgType::OID | PgType::XID) => {
-                match value {
-                    Datum::Bool(value) => Datum::Int(i64::from(*value)),
-                    other => Datum::Int(other.as_int()?),
-                }
+                Datum::Int(value.as_int()?)
             }
             (value, PgType::FLOAT4 | PgType::FLOAT8) => Datum::Float(value.as_float()?),
             (Datum::Int(number), PgType::NUMERIC) => Datum::Numeric(i128::from(*number), 0),
@@ -346,20 +357,7 @@ impl Datum {
                 .to_be_bytes()
                 .to_vec(),
             (Datum::Time(micros), _) => micros.to_be_bytes().to_vec(),
-            (Datum::Interval(interval), _) => {
-                let Interval {
-                    months,
-                    days,
-                    micros,
-                    ..
-                } = interval;
-                [
-                    &micros.to_be_bytes()[..],
-                    &days.to_be_bytes(),
-                    &months.to_be_bytes(),
-                ]
-                .concat()
-            }
+            (Datum::Interval(interval), _) => interval.to_binary(),
             (Datum::Timestamp(micros) | Datum::LocalTimestamp(micros), _) => micros
                 .saturating_sub(POSTGRES_EPOCH_MICROS)
                 .to_be_bytes()
@@ -683,22 +681,7 @@ fn encode_numeric(text: &str) -> Vec<u8> {
     let is_negative = text.starts_with('-');
     let unsigned = text.strip_prefix('-').unwrap_or(text);
     let (int_part, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
-
-    // Pad with zeros on both sides, so that the decimal point falls between two groups.
-    let int_width = int_part.len().next_multiple_of(4);
-    let fraction_width = fraction.len().next_multiple_of(4);
-    let digits = format!("{int_part:0>int_width$}{fraction:0<fraction_width$}");
-    let mut groups: Vec<i16> = digits.as_bytes().chunks(4).map(digit_group_value).collect();
-
-    // The weight is the power of 10,000 of the first group. Leading and trailing zero groups are not stored.
-    let mut weight = int_part.len().div_ceil(4) as i16 - 1;
-    while groups.first() == Some(&0) {
-        groups.remove(0);
-        weight -= 1;
-    }
-    while groups.last() == Some(&0) {
-        groups.pop();
-    }
+    let (groups, weight) = to_digit_groups(int_part, fraction);
 
     let is_zero = groups.is_empty();
     let weight = if is_zero { 0 } else { weight };
@@ -714,6 +697,27 @@ fn encode_numeric(text: &str) -> Vec<u8> {
         .chain(&groups)
         .flat_map(|word| word.to_be_bytes())
         .collect()
+}
+
+/// Splits the digits before and after a decimal point into groups of four, without leading or trailing zero groups.
+/// Also returns the weight, which is the power of 10,000 of the first group.
+fn to_digit_groups(int_part: &str, fraction: &str) -> (Vec<i16>, i16) {
+    // Pad with zeros on both sides, so that the decimal point falls between two groups.
+    let int_width = int_part.len().next_multiple_of(4);
+    let fraction_width = fraction.len().next_multiple_of(4);
+    let digits = format!("{int_part:0>int_width$}{fraction:0<fraction_width$}");
+    let mut groups: Vec<i16> = digits.as_bytes().chunks(4).map(digit_group_value).collect();
+
+    let mut weight = int_part.len().div_ceil(4) as i16 - 1;
+    while groups.first() == Some(&0) {
+        groups.remove(0);
+        weight -= 1;
+    }
+    while groups.last() == Some(&0) {
+        groups.pop();
+    }
+
+    (groups, weight)
 }
 
 fn digit_group_value(digits: &[u8]) -> i16 {
@@ -952,12 +956,7 @@ fn scalar_to_literal(text: &str, ty: PgType, is_typed: bool) -> Option<String> {
             cast_if(is_typed, number_literal(&number.to_string()), ty)
         }
         PgType::FLOAT4 | PgType::FLOAT8 if is_number && !is_typed => number_literal(text),
-        // A cast to `numeric` has a fixed scale, which would round the value.
-        PgType::NUMERIC if is_number && (!is_typed || text.contains(['.', 'e', 'E'])) => {
-            number_literal(text)
-        }
-        // The added fraction keeps a whole number from being read as an integer.
-        PgType::NUMERIC if is_number => number_literal(&format!("{text}.0")),
+        PgType::NUMERIC if is_number => numeric_literal(text, is_typed),
         PgType::BYTEA => {
             let bytes = parse_datum(text, ty)?.to_text();
             let hex = &bytes["\\x".len()..];
@@ -969,6 +968,16 @@ fn scalar_to_literal(text: &str, ty: PgType, is_typed: bool) -> Option<String> {
         }
         _ => cast_if(is_typed && needs_cast(ty), string_literal(text), ty),
     })
+}
+
+/// Formats a `numeric` without a cast, because a cast has a fixed scale, which would round the value.
+fn numeric_literal(text: &str, is_typed: bool) -> String {
+    let is_whole = !text.contains(['.', 'e', 'E']);
+    if is_typed && is_whole {
+        // The added fraction keeps a whole number from being read as an integer.
+        return number_literal(&format!("{text}.0"));
+    }
+    number_literal(text)
 }
 
 fn cast_if(condition: bool, literal: String, ty: PgType) -> String {

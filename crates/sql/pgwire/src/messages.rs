@@ -12,26 +12,30 @@ pub(crate) fn take_message(
     has_type: bool,
     bytes_max: usize,
 ) -> Result<Option<(u8, Vec<u8>)>, ProtocolError> {
-    let start = if has_type { size_of::<u8>() } else { 0 };
-    let Some(length) = input.get(start..).and_then(<[u8]>::first_chunk) else {
+    const LENGTH_BYTES: usize = size_of::<u32>();
+
+    let type_bytes = if has_type { size_of::<u8>() } else { 0 };
+    let Some(length) = input.get(type_bytes..).and_then(<[u8]>::first_chunk) else {
         return Ok(None);
     };
 
     // The length counts its own four bytes, but not the type.
     let length = u32::from_be_bytes(*length) as usize;
-    if !(4..=bytes_max).contains(&length) {
+    if !(LENGTH_BYTES..=bytes_max).contains(&length) {
         return Err(ProtocolError(
             "invalid message length, or the client is using a different protocol",
         ));
     }
 
-    let Some(body) = input.get(start + 4..start + length) else {
+    let body_start = type_bytes + LENGTH_BYTES;
+    let message_end = type_bytes + length;
+    let Some(body) = input.get(body_start..message_end) else {
         return Ok(None);
     };
     let body = body.to_vec();
     let kind = if has_type { input[0] } else { 0 };
 
-    input.drain(..start + length);
+    input.drain(..message_end);
     Ok(Some((kind, body)))
 }
 

@@ -91,6 +91,8 @@ impl Connection {
         Some(FrontendRequest::Describe(portal.text.clone()))
     }
 
+    /// Handles Describe for a prepared statement. Returns the request to infer its parameter types, or `None` after
+    /// sending an error.
     fn describe_statement(&mut self, name: &str) -> Option<FrontendRequest> {
         let Some(statement) = self.statements.get(name) else {
             self.send_error("26000", "the prepared statement does not exist", None);
@@ -145,6 +147,7 @@ impl Connection {
         filled.unwrap_or_else(|| statement.text.clone())
     }
 
+    /// Handles Execute. Returns the request to run the portal's statement, unless it has already run or cannot.
     pub(super) fn handle_execute(
         &mut self,
         body: &mut Reader<'_>,
@@ -221,33 +224,8 @@ fn bind_parameters(
     values: &[Option<&[u8]>],
     formats: &[i16],
 ) -> Result<String, PgError> {
-    let too_large = || {
-        query_error(
-            "54000",
-            "the statement with its parameters is larger than 1 MiB",
-        )
-    };
     let template = StatementTemplate::new(&statement.text);
-
-    let mut literals = Vec::new();
-    let mut literal_bytes = 0;
-    for (index, value) in values.iter().enumerate() {
-        let ty = statement.parameter_type(index);
-        let is_binary = format_code(formats, index) == BINARY_FORMAT_CODE;
-        let Some(literal) = datum::parameter_to_literal(*value, ty, is_binary, template.is_typed)
-        else {
-            return query_error(
-                "22P03",
-                "a parameter value is invalid for its type, or its binary format is not supported",
-            );
-        };
-
-        literal_bytes += literal.len();
-        if literal_bytes > MESSAGE_BYTES_MAX {
-            return too_large();
-        }
-        literals.push(literal);
-    }
+    let literals = parameter_literals(statement, values, formats, template.is_typed)?;
 
     // OID 0 means that the client did not declare a type. The elements of such an array become untyped
     // literals, which take the type of the value that they are compared with.
@@ -259,8 +237,44 @@ fn bind_parameters(
     };
     match template.fill_with_lists(|index| literals.get(index).cloned(), untyped_list) {
         Some(text) => Ok(text),
-        None => too_large(),
+        None => too_large_error(),
     }
+}
+
+/// Converts the values of a statement's parameters to SQL literals. See [`datum::parameter_to_literal`].
+fn parameter_literals(
+    statement: &PreparedStatement,
+    values: &[Option<&[u8]>],
+    formats: &[i16],
+    is_typed: bool,
+) -> Result<Vec<String>, PgError> {
+    let mut literals = Vec::new();
+    let mut literal_bytes = 0;
+    for (index, value) in values.iter().enumerate() {
+        let ty = statement.parameter_type(index);
+        let is_binary = format_code(formats, index) == BINARY_FORMAT_CODE;
+        let Some(literal) = datum::parameter_to_literal(*value, ty, is_binary, is_typed) else {
+            return query_error(
+                "22P03",
+                "a parameter value is invalid for its type, or its binary format is not supported",
+            );
+        };
+
+        literal_bytes += literal.len();
+        if literal_bytes > MESSAGE_BYTES_MAX {
+            return too_large_error();
+        }
+        literals.push(literal);
+    }
+
+    Ok(literals)
+}
+
+fn too_large_error<T>() -> Result<T, PgError> {
+    query_error(
+        "54000",
+        "the statement with its parameters is larger than 1 MiB",
+    )
 }
 
 /// The text of a prepared statement, with the positions of its parameter references, such as `$1`.
@@ -396,7 +410,9 @@ matches!(pair, [(first, _), (second, _)]
         self.fill_with_lists(literal, |_, _| None)
     }
 
-    /// Works like [`StatementTemplate::fill`], but replaces all of `= ANY($1)` or `<> ALL($1)` if `list` gives a value.
+    /// Returns the text with each reference replaced by the `literal` for its parameter's index. If the reference is
+    /// part of `= ANY($1)` or `<> ALL($1)` and `list` gives a value, that replaces the whole comparison instead.
+    /// Returns `None` if the result is too large.
     fn fill_with_lists(
         &self,
         literal: impl Fn(usize) -> Option<String>,
@@ -406,14 +422,19 @@ matches!(pair, [(first, _), (second, _)]
         let mut copied = 0;
 
         for reference in &self.references {
-            let (range, replacement) = if let Some((range, is_negated)) = &reference.comparison
-                && let Some(comparison) = list(reference.number, *is_negated)
-            {
-                (range, comparison)
-            } else if let Some(value) = literal(reference.number) {
-                (&reference.range, value)
-            } else {
-                continue;
+            let list_replacement = match &reference.comparison {
+                Some((range, is_negated)) => {
+                    list(reference.number, *is_negated).map(|text| (range, text))
+                }
+                None => None,
+            };
+            let (range, replacement) = match list_replacement {
+                Some(replacement) => replacement,
+                None => match literal(reference.number) {
+                    Some(text) => (&reference.range, text),
+                    // A reference without a value stays in the text.
+                    None => continue,
+                },
             };
 
             output.push_str(&self.text[copied..range.start]);

@@ -134,6 +134,7 @@ impl PostgresServer {
         stream.connection().mark_busy()
     }
 
+    /// Performs the handshake of a new connection, and then serves its session or its request to cancel a statement.
     async fn serve(self: Rc<Self>, stream: ConnectionStream) -> io::Result<()> {
         let host = stream.connection().address();
         // Generate the session's cancellation key. Clients treat `id` as a backend process ID and expect it to be
@@ -267,6 +268,7 @@ impl PostgresClient {
         }
     }
 
+    /// Handles the client's requests in order, until it terminates the session or disconnects.
     async fn serve(
         mut self,
         mut reader: ReadHalf<DuplexStream>,
@@ -301,19 +303,7 @@ impl PostgresClient {
                     closed = read_until_closed(&mut reader, &mut pipelined) => return closed,
                 };
 
-                if is_cancelled {
-                    self.wire.connection.send_error(
-                        "57014",
-                        "canceling statement due to user request",
-                        None,
-                    );
-                }
-                // In the extended protocol, ReadyForQuery answers the client's Sync instead.
-                if is_script {
-                    self.wire.connection.send_ready_for_query();
-                }
-                self.wire.flush().await?;
-                self.wire.release_rows();
+                self.finish_request(is_script, is_cancelled).await?;
             }
 
             self.wire.flush().await?;
@@ -334,6 +324,25 @@ impl PostgresClient {
             }
             connection.receive(&bytes[..length]);
         }
+    }
+
+    /// Sends the end of the response to a request. `is_script` says that it was a simple query.
+    async fn finish_request(&mut self, is_script: bool, is_cancelled: bool) -> io::Result<()> {
+        if is_cancelled {
+            self.wire.connection.send_error(
+                "57014",
+                "canceling statement due to user request",
+                None,
+            );
+        }
+        // In the extended protocol, ReadyForQuery answers the client's Sync instead.
+        if is_script {
+            self.wire.connection.send_ready_for_query();
+        }
+
+        self.wire.flush().await?;
+        self.wire.release_rows();
+        Ok(())
     }
 
     async fn handle_request(&mut self, request: FrontendRequest) {

@@ -201,6 +201,7 @@ pub(crate) async fn check_progress_is_complete(
     let offsets = Admin::new(client.clone())
         .group_offsets(application, Isolation::ReadCommitted)
         .await?;
+    let has_offsets = !offsets.is_empty();
 
     // The target of an INSERT INTO has other writers, so its records say nothing about this query.
     if query.kind != "INSERTQUERY" {
@@ -210,8 +211,8 @@ pub(crate) async fn check_progress_is_complete(
 
     for name in names {
         let problem = match metadata.topics.get(name) {
-            None if !offsets.is_empty() => format!("its internal topic {name} does not exist here"),
-            Some(topic) if offsets.is_empty() && has_committed_records(client, topic).await? => {
+            None if has_offsets => format!("its internal topic {name} does not exist here"),
+            Some(topic) if !has_offsets && has_committed_records(client, topic).await? => {
                 format!(
                     "group {application} has no offsets here, so it would repeat the records of topic {name}"
                 )

@@ -86,15 +86,7 @@ impl Engine {
         let clients = UserClients::new(cluster.clone(), identity, CLIENT_ID);
         let threads = QueryThreadPool::start(count, &clients).map_err(Error::other)?;
 
-        // These options have no credentials, because each query gets the client of its author.
-        let mut options = StreamsOptions::with_bootstrap(&cluster.bootstrap);
-        // Give each query at most a sixteenth of the memory, so that several queries fit in a small container.
-        let memory_share =
-            usize::try_from(telemetry::memory_limit_bytes() / 16).unwrap_or(usize::MAX);
-        options.memory_bytes_max = options
-            .memory_bytes_max
-            .min(memory_share.max(MIN_QUERY_MEMORY_BYTES));
-        options.shared_state_dir = Some(state_dir.clone());
+        let options = persistent_query_options(&cluster, &state_dir);
         let queries = QueryRunner::for_engine(threads.spawner(), options);
         let reporter = StatusReporter::new(state_dir.process_id());
 
@@ -249,6 +241,23 @@ async fn report_status(
     }
 }
 
+/// Returns the options of persistent queries. They have no credentials, because each query gets the client of its
+/// author.
+fn persistent_query_options(
+    cluster: &ClusterConnectionConfig,
+    state_dir: &SharedStateDir,
+) -> StreamsOptions {
+    let mut options = StreamsOptions::with_bootstrap(&cluster.bootstrap);
+    options.shared_state_dir = Some(state_dir.clone());
+
+    // Give each query at most a sixteenth of the memory, so that several queries fit in a small container.
+    let memory_share = usize::try_from(telemetry::memory_limit_bytes() / 16).unwrap_or(usize::MAX);
+    options.memory_bytes_max = options
+        .memory_bytes_max
+        .min(memory_share.max(MIN_QUERY_MEMORY_BYTES));
+    options
+}
+
 /// Keeps the running queries in sync with the command topic, and executes the statements that write to that topic.
 async fn run_engine_loop(
     clients: EngineClients,
@@ -259,54 +268,7 @@ async fn run_engine_loop(
 ) {
     let mut reconciler = Reconciler::new(queries, Arc::clone(&shared), clients.server.clone());
     let statements = CommandTopic::new(clients.server, clients.users, shared);
-    let mut positions = statements.watch_position();
-
-    let work = async {
-        let following = tokio::task::spawn_local(Rc::clone(&statements).consume());
-        let mut applying = JoinSet::new();
-        let mut reconcile_at = Instant::now() + RECONCILE_INTERVAL;
-
-        loop {
-            tokio::select! {
-                () = tokio::time::sleep_until(reconcile_at) => {
-                    // The position is negative until the command topic has been loaded.
-                    if *positions.borrow() >= 0 {
-                        reconciler.reconcile().await;
-                    }
-                    reconcile_at = Instant::now() + RECONCILE_INTERVAL;
-                }
-                moved = positions.changed() => {
-                    if moved.is_err() {
-                        break;
-                    }
-                    if *positions.borrow_and_update() >= 0 {
-                        reconciler.reconcile().await;
-                    }
-                }
-                request = requests.recv(), if applying.len() < MAX_QUEUED_STATEMENTS => {
-                    let Some(request) = request else { break };
-
-                    let statements = Rc::clone(&statements);
-                    applying.spawn_local(async move {
-                        let outcome = statements.apply_statement(&request).await;
-                        (request, outcome)
-                    });
-                }
-                Some(applied) = applying.join_next() => match applied {
-                    Ok((request, outcome)) => {
-                        // Reconcile first, so that the response can wait for a replaced query to stop.
-                        if outcome.is_ok() {
-                            reconciler.reconcile().await;
-                        }
-                        respond(&reconciler.queries, request, outcome);
-                    }
-                    Err(error) => tracing::error!(%error, "a statement panicked"),
-                },
-            }
-        }
-
-        following.abort();
-    };
+    let work = execute_and_reconcile(&statements, &mut reconciler, &mut requests);
 
     tokio::select! {
         () = work => {}
@@ -315,6 +277,62 @@ async fn run_engine_loop(
     if let Err(error) = reconciler.queries.stop_all().await {
         tracing::info!(%error, "some queries were in a failed state when the engine stopped");
     }
+}
+
+/// Executes `requests`, and reconciles the queries after each statement, after each change of the command topic, and
+/// at intervals. Returns when all senders of requests have been dropped.
+async fn execute_and_reconcile(
+    statements: &Rc<CommandTopic>,
+    reconciler: &mut Reconciler,
+    requests: &mut mpsc::Receiver<EngineRequest>,
+) {
+    // The position is negative until the command topic has been loaded.
+    let mut positions = statements.watch_position();
+    let following = tokio::task::spawn_local(Rc::clone(statements).consume());
+    let mut applying = JoinSet::new();
+    let mut reconcile_at = Instant::now() + RECONCILE_INTERVAL;
+
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep_until(reconcile_at) => {
+                let is_loaded = *positions.borrow() >= 0;
+                if is_loaded {
+                    reconciler.reconcile().await;
+                }
+                reconcile_at = Instant::now() + RECONCILE_INTERVAL;
+            }
+            moved = positions.changed() => {
+                if moved.is_err() {
+                    break;
+                }
+                let is_loaded = *positions.borrow_and_update() >= 0;
+                if is_loaded {
+                    reconciler.reconcile().await;
+                }
+            }
+            request = requests.recv(), if applying.len() < MAX_QUEUED_STATEMENTS => {
+                let Some(request) = request else { break };
+
+                let statements = Rc::clone(statements);
+                applying.spawn_local(async move {
+                    let outcome = statements.apply_statement(&request).await;
+                    (request, outcome)
+                });
+            }
+            Some(applied) = applying.join_next() => match applied {
+                Ok((request, outcome)) => {
+                    // Reconcile first, so that the response can wait for a replaced query to stop.
+                    if outcome.is_ok() {
+                        reconciler.reconcile().await;
+                    }
+                    respond(&reconciler.queries, request, outcome);
+                }
+                Err(error) => tracing::error!(%error, "a statement panicked"),
+            },
+        }
+    }
+
+    following.abort();
 }
 
 /// Responds to a statement once the query that it has replaced, if any, no longer processes records.

@@ -81,36 +81,9 @@ impl MaterializedTables {
             declaration: table.to_create_statement(),
         };
 
-        let (mut ready, new_sender) = {
-            let mut copies = self.tables.lock();
-            // A closed channel means that the copy is no longer updated, so it is created again.
-            copies.retain(|_, ready| ready.has_changed().is_ok());
-
-            match copies.get(&key) {
-                Some(ready) => (ready.clone(), None),
-                None if !has_room_for(&copies, &key) => return Ok(None),
-                None => {
-                    let (sender, ready) = watch::channel(None);
-                    copies.insert(key.clone(), ready.clone());
-                    (ready, Some(sender))
-                }
-            }
+        let Some(mut ready) = self.subscribe(key, table, reader).await else {
+            return Ok(None);
         };
-
-        if let Some(sender) = new_sender {
-            let task = CopyTask {
-                state_dir: self.state_dir.clone(),
-                store_name: store_name(&key),
-                table: Arc::clone(table),
-                user: reader.cloned().unwrap_or_else(User::anonymous),
-                ready: sender,
-                stopped: self.stopped.clone(),
-            };
-            let account = task.user.account();
-            self.spawner
-                .spawn(&account, move |clients| task.run(clients))
-                .await;
-        }
 
         let opened = ready
             .wait_for(Option::is_some)
@@ -127,6 +100,46 @@ impl MaterializedTables {
             // The copy has been given up. Reading the topic reports the cause, if it persists.
             _ = ready.changed() => Ok(None),
         }
+    }
+
+    /// Returns the channel on which the copy `key` is published, and starts the copy's task if it has none. Returns
+    /// `None` if there is no room for another copy.
+    async fn subscribe(
+        &self,
+        key: CopyKey,
+        table: &Arc<Source>,
+        reader: Option<&User>,
+    ) -> Option<watch::Receiver<MaterializeResult>> {
+        let (sender, ready) = {
+            let mut copies = self.tables.lock();
+            // A closed channel means that the copy is no longer updated, so it is created again.
+            copies.retain(|_, ready| ready.has_changed().is_ok());
+
+            if let Some(ready) = copies.get(&key) {
+                return Some(ready.clone());
+            }
+            if !has_room_for(&copies, &key) {
+                return None;
+            }
+
+            let (sender, ready) = watch::channel(None);
+            copies.insert(key.clone(), ready.clone());
+            (sender, ready)
+        };
+
+        let task = CopyTask {
+            state_dir: self.state_dir.clone(),
+            store_name: store_name(&key),
+            table: Arc::clone(table),
+            user: reader.cloned().unwrap_or_else(User::anonymous),
+            ready: sender,
+            stopped: self.stopped.clone(),
+        };
+        let account = task.user.account();
+        self.spawner
+            .spawn(&account, move |clients| task.run(clients))
+            .await;
+        Some(ready)
     }
 
     /// Stops maintaining the local copies of tables for which `exists` returns false.

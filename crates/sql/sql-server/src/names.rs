@@ -36,6 +36,28 @@ pub(crate) fn restrict_catalog(
     permissions: &Permissions,
     foreign_names: ForeignPrivateNames,
 ) -> BTreeSet<String> {
+    let hidden = hidden_keys(catalog, stored, permissions, foreign_names);
+
+    for key in &hidden {
+        match key.split_once('/') {
+            Some(("source", name)) => catalog.remove_source(name),
+            Some(("type", name)) => catalog.remove_type(name),
+            // A later version has stored a kind of declaration that this version does not load.
+            _ => {}
+        }
+    }
+
+    catalog.replace_schema_lookup(permissions.schema_lookup());
+    hidden
+}
+
+/// Returns the command topic keys of the declarations that the user may not see.
+fn hidden_keys(
+    catalog: &Catalog,
+    stored: &StoredState,
+    permissions: &Permissions,
+    foreign_names: ForeignPrivateNames,
+) -> BTreeSet<String> {
     let mut hidden = BTreeSet::new();
 
     if foreign_names == ForeignPrivateNames::Hidden {
@@ -60,16 +82,6 @@ pub(crate) fn restrict_catalog(
         .collect();
     hidden.extend(dependents.iter().map(|name| format!("source/{name}")));
 
-    for key in &hidden {
-        match key.split_once('/') {
-            Some(("source", name)) => catalog.remove_source(name),
-            Some(("type", name)) => catalog.remove_type(name),
-            // A later version has stored a kind of declaration that this version does not load.
-            _ => {}
-        }
-    }
-
-    catalog.replace_schema_lookup(permissions.schema_lookup());
     hidden
 }
 

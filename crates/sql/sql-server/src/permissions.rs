@@ -206,6 +206,7 @@ impl UserSchemas {
             .map_err(|error| error.to_string())?)
     }
 
+    /// Checks that the user may read the schema `id`. The outcome is reused for [`RECHECK_INTERVAL`].
     fn require_schema(&self, id: i32) -> Result<(), FormatError> {
         let mut checks = self.read_checks_by_id.lock();
 

@@ -80,6 +80,19 @@ pub(crate) struct TransientQueryFeed<'a> {
     processor: Processor,
 }
 
+/// The reason that feeding a partition's fetched records to the processor has ended.
+enum FeedEnd {
+    AllAccepted,
+    /// The processor has no capacity for the record at this offset.
+    Full {
+        rejected_offset: i64,
+    },
+    /// The time slice has ended before the record at this offset.
+    SliceOver {
+        next_offset: i64,
+    },
+}
+
 /// Starts a time slice, and returns a function that tells whether it is over.
 fn time_slice() -> impl Fn() -> bool {
     let end = Instant::now() + TIME_SLICE;
@@ -108,20 +121,7 @@ pub(crate) async fn sample_latest_records(
     };
     let mut consumer = Consumer::new(client.clone(), options);
 
-    let mut end_offsets = BTreeMap::new();
-    for metadata in &topic.partitions {
-        let partition = metadata.partition;
-        let (start, end) = client
-            .offset_range(&topic.name, partition, Isolation::ReadUncommitted)
-            .await?;
-        if start < end {
-            let first_sample = start.max(end - SAMPLES_PER_PARTITION);
-            consumer
-                .assign(&topic.name, partition, Start::Offset(first_sample))
-                .await?;
-            end_offsets.insert(partition, end);
-        }
-    }
+    let mut end_offsets = assign_latest_records(client, &mut consumer, topic).await?;
 
     let mut samples = Vec::new();
     while !end_offsets.is_empty() {
@@ -146,6 +146,30 @@ pub(crate) async fn sample_latest_records(
         }
     }
     Ok(samples)
+}
+
+/// Assigns each non-empty partition of `topic` at its last [`SAMPLES_PER_PARTITION`] offsets, and returns their ends.
+async fn assign_latest_records(
+    client: &Client,
+    consumer: &mut Consumer,
+    topic: &TopicMetadata,
+) -> Result<BTreeMap<i32, i64>, Error> {
+    let mut end_offsets = BTreeMap::new();
+    for metadata in &topic.partitions {
+        let partition = metadata.partition;
+        let (start, end) = client
+            .offset_range(&topic.name, partition, Isolation::ReadUncommitted)
+            .await?;
+        if start < end {
+            let first_sample = start.max(end - SAMPLES_PER_PARTITION);
+            consumer
+                .assign(&topic.name, partition, Start::Offset(first_sample))
+                .await?;
+            end_offsets.insert(partition, end);
+        }
+    }
+
+    Ok(end_offsets)
 }
 
 impl<'a> TransientQueryFeed<'a> {
@@ -240,18 +264,26 @@ impl<'a> TransientQueryFeed<'a> {
 
         if partitions.len() > known_count {
             // Keys have moved, so the unread records of the old partitions must not follow those of the new ones.
-            for ((topic, partition), &index) in &self.partition_indexes {
-                let (_, end) = self
-                    .client
-                    .offset_range(topic, *partition, ISOLATION)
-                    .await?;
-                let position = self.consumer.position(topic, *partition);
-                partitions[index].end = end;
-                partitions[index].is_at_end = position.is_some_and(|position| position >= end);
-            }
+            self.refresh_end_offsets().await?;
         }
 
         self.next_metadata_refresh = Instant::now() + METADATA_INTERVAL;
+        Ok(())
+    }
+
+    /// Extends the range in which records are processed in timestamp order to the current end of each partition.
+    async fn refresh_end_offsets(&mut self) -> Result<(), Error> {
+        for ((topic, partition), &index) in &self.partition_indexes {
+            let (_, end) = self
+                .client
+                .offset_range(topic, *partition, ISOLATION)
+                .await?;
+            let position = self.consumer.position(topic, *partition);
+
+            let state = &mut self.processor.partitions[index];
+            state.end = end;
+            state.is_at_end = position.is_some_and(|position| position >= end);
+        }
         Ok(())
     }
 
@@ -273,11 +305,7 @@ impl<'a> TransientQueryFeed<'a> {
             }
 
             self.advance_watermark()?;
-            // Pause a partition that is ahead, because its records could only be buffered until the others catch up.
-            for ((topic, partition), &index) in &self.partition_indexes {
-                self.consumer
-                    .set_paused(topic, *partition, self.processor.is_ahead(index));
-            }
+            self.pause_partitions_ahead();
 
             if self.query.skipped() != logged {
                 logged = self.query.skipped();
@@ -293,6 +321,14 @@ impl<'a> TransientQueryFeed<'a> {
             .flush(&mut |result| results.push(result))
             .map_err(Error::other)?;
         self.deliver(rows).await.map(drop)
+    }
+
+    /// Pauses the partitions that are ahead, because their records could only be buffered until the others catch up.
+    fn pause_partitions_ahead(&mut self) {
+        for ((topic, partition), &index) in &self.partition_indexes {
+            self.consumer
+                .set_paused(topic, *partition, self.processor.is_ahead(index));
+        }
     }
 
     /// Processes fetched records, and delivers results whenever their buffer is full or a time slice ends. Returns
@@ -356,44 +392,64 @@ impl<'a> TransientQueryFeed<'a> {
             return Ok(None);
         };
 
+        let next_offset = match self.feed_processor(index, records, from_offset)? {
+            FeedEnd::SliceOver { next_offset } => return Ok(Some(next_offset)),
+            FeedEnd::Full { rejected_offset } => {
+                self.consumer
+                    .rewind(&records.topic, records.partition, rejected_offset);
+                rejected_offset
+            }
+            FeedEnd::AllAccepted => records.next_offset(),
+        };
+
+        let state = &mut self.processor.partitions[index];
+        if next_offset >= state.end {
+            state.is_at_end = true;
+        }
+        Ok(None)
+    }
+
+    /// Passes records from `from_offset` on to the processor's partition `index`, and returns why it stopped.
+    fn feed_processor(
+        &mut self,
+        index: usize,
+        records: &PartitionRecords,
+        from_offset: i64,
+    ) -> Result<FeedEnd, Error> {
         let is_slice_over = time_slice();
-        let mut outcome = Ok(None);
-        let mut first_rejected = None;
+        let mut outcome = Ok(FeedEnd::AllAccepted);
+
         records.for_each(&mut |record| {
-            if record.offset.0 < from_offset {
+            let offset = record.offset.0;
+            if offset < from_offset {
                 return ControlFlow::Continue(());
             }
             if !self.processor.has_capacity(index) {
-                first_rejected = Some(record.offset.0);
+                outcome = Ok(FeedEnd::Full {
+                    rejected_offset: offset,
+                });
                 return ControlFlow::Break(());
             }
 
             let event = SourceRecord {
                 partition: records.partition,
-                offset: record.offset.0,
+                offset,
                 timestamp: record.timestamp.0,
                 key: record.key,
                 value: record.value,
                 headers: &headers_of(record),
             };
             outcome = match self.processor.accept(index, &event) {
-                Ok(()) if is_slice_over() => Ok(Some(record.offset.0 + 1)),
+                Ok(()) if is_slice_over() => Ok(FeedEnd::SliceOver {
+                    next_offset: offset + 1,
+                }),
                 Ok(()) => return ControlFlow::Continue(()),
                 Err(error) => Err(error),
             };
             ControlFlow::Break(())
         })?;
-        if let Some(next_offset) = outcome? {
-            return Ok(Some(next_offset));
-        }
 
-        if let Some(offset) = first_rejected {
-            self.consumer
-                .rewind(&records.topic, records.partition, offset);
-        }
-        let state = &mut self.processor.partitions[index];
-        state.is_at_end |= first_rejected.unwrap_or(records.next_offset()) >= state.end;
-        Ok(None)
+        outcome
     }
 
     /// Waits for records, and meanwhile closes the windows that only idle partitions keep open. Returns no records if

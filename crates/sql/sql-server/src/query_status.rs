@@ -196,26 +196,11 @@ impl StatusReporter {
 
                 // The counts continue from those in the topic, so it must have been read first.
                 let is_loaded = *position.borrow() >= 0;
-                let Some(local) = local() else {
-                    continue;
-                };
-                if !is_loaded {
-                    continue;
-                }
-
-                pending.extend(self.updates(cluster, &local, now_millis()));
-                if pending.is_empty() {
-                    continue;
-                }
-
-                match write_updates(&client, producer.take(), &pending).await {
-                    Ok(reusable) => {
-                        producer = Some(reusable);
-                        pending.clear();
-                    }
-                    Err(error) => {
-                        tracing::warn!(%error, "failed to write to {STATUS_TOPIC}; will retry")
-                    }
+                if let Some(local) = local()
+                    && is_loaded
+                {
+                    pending.extend(self.updates(cluster, &local, now_millis()));
+                    flush_updates(&client, &mut producer, &mut pending).await;
                 }
             }
         };
@@ -226,7 +211,8 @@ impl StatusReporter {
         }
     }
 
-    /// Returns the records that bring the topic up to date.
+    /// Returns the records that bring the topic up to date: the changed status of `local` queries, and tombstones for
+    /// other queries whose records are this engine's own or have expired.
     fn updates(
         &mut self,
         cluster: &ClusterQueryStatus,
@@ -278,11 +264,7 @@ fn next_record(
     }
 
     let counts = own.counts();
-    if counts != own.logged_counts && now_ms - own.logged_ms >= LOG_INTERVAL_MS {
-        tracing::warn!(query = id, total = %counts, "query skipped records or failed to evaluate expressions");
-        own.logged_counts = counts;
-        own.logged_ms = now_ms;
-    }
+    log_skipped_records(id, own, now_ms);
 
     let error: Option<String> = match &*status.state.borrow() {
         QueryState::Failed(error) => Some(error.chars().take(ERROR_CHARS_MAX).collect()),
@@ -305,6 +287,37 @@ fn next_record(
         written_ms: now_ms,
     };
     Some(own.written.clone())
+}
+
+/// Logs the query's counts if they have changed, at most once per [`LOG_INTERVAL_MS`].
+fn log_skipped_records(id: &str, own: &mut OwnStatus, now_ms: i64) {
+    let counts = own.counts();
+    if counts != own.logged_counts && now_ms - own.logged_ms >= LOG_INTERVAL_MS {
+        tracing::warn!(query = id, total = %counts, "query skipped records or failed to evaluate expressions");
+        own.logged_counts = counts;
+        own.logged_ms = now_ms;
+    }
+}
+
+/// Writes the `pending` records, if there are any. After a failure they stay pending, and the producer is discarded.
+async fn flush_updates(
+    client: &Client,
+    producer: &mut Option<Producer>,
+    pending: &mut BTreeMap<String, Option<StatusRecord>>,
+) {
+    if pending.is_empty() {
+        return;
+    }
+
+    match write_updates(client, producer.take(), pending).await {
+        Ok(reusable) => {
+            *producer = Some(reusable);
+            pending.clear();
+        }
+        Err(error) => {
+            tracing::warn!(%error, "failed to write to {STATUS_TOPIC}; will retry")
+        }
+    }
 }
 
 /// Writes records to the status topic. Creates a producer if there is none, and returns it for the next call.

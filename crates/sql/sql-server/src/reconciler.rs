@@ -69,6 +69,8 @@ impl Reconciler {
         *self.shared.states.lock() = Some(self.queries.states());
     }
 
+    /// Describes the topics of the stored and the applied queries. Returns `None` on failure, which is logged unless it
+    /// repeats the previous one.
     async fn describe_topics(&mut self, stored: &StoredState) -> Option<TopicOrigins> {
         let applied = self.applied.values().map(|applied| &*applied.query);
         let queries: Vec<&StoredQuery> = stored
@@ -110,6 +112,8 @@ impl Reconciler {
         }
     }
 
+    /// Brings one query into line with its definition and `clearance`. It is restarted unless nothing has changed, or
+    /// it has only been paused or resumed.
     async fn apply(&mut self, query: &Arc<StoredQuery>, clearance: Clearance) {
         let id = &query.id;
         let before = match self.applied.get(id) {
@@ -148,6 +152,7 @@ impl Reconciler {
         }
     }
 
+    /// Starts a query if it has clearance to run, and otherwise lists it with the reason that it does not run.
     async fn start_or_hold(&mut self, query: &StoredQuery, clearance: &Clearance) {
         let identity = QueryIdentity {
             id: query.id.clone(),
@@ -172,6 +177,7 @@ impl Reconciler {
         }
     }
 
+    /// Plans and starts a query. A query that cannot be planned is listed as failed.
     async fn start(&mut self, identity: QueryIdentity, query: &StoredQuery, origin: QueryOrigin) {
         let plan = match query.plan(&self.shared.planning_services(&identity.user)) {
             Ok(plan) => plan,

@@ -28,6 +28,9 @@ pub(crate) struct Assignment {
 }
 
 impl Assignment {
+    /// Parses `SET [SESSION | LOCAL] name {= | TO} value`, `SET TIME ZONE value` or `RESET name`. The value is `None`
+    /// for `RESET` and `DEFAULT`.
+    ///
     /// Returns `None` for any other statement, including the `SET` of a property of continuous queries.
     pub(crate) fn parse(tokens: &Tokens<'_>) -> Option<Assignment> {
         let mut tokens = tokens.clone();

@@ -15,6 +15,7 @@ mod topic_deletion;
 
 use crate::cutover::TopicOrigins;
 use crate::error::Error;
+use crate::permissions::Permissions;
 use crate::registry::SchemaRegistrar;
 use crate::shared_state::{
     CATCH_UP_TIMEOUT, CatchUpRequests, CommandResult, EngineRequest, SharedEngineState,
@@ -184,7 +185,8 @@ impl CommandTopic {
         Ok(change.result)
     }
 
-    /// Makes one attempt to apply a statement.
+    /// Makes one attempt to apply a statement. It is planned before this attempt takes its turn to write.
+    /// `unconfirmed` holds the write of an earlier attempt whose commit may or may not have taken effect.
     async fn try_apply(
         &self,
         request: &EngineRequest,
@@ -266,41 +268,50 @@ impl CommandTopic {
         let stored = self.state.borrow().clone();
         let permissions = self.shared.permissions(request.user.clone());
 
-        let plan = async {
-            let origins = TopicOrigins::describe(self.log.client(), &[])
-                .await
-                .map_err(ApplyChangeError::retriable)?;
-            origins.check_catalog_is_writable()?;
-
-            let client = self
-                .user_clients
-                .get(&request.user)
-                .await
-                .map_err(ApplyChangeError::retriable)?;
-            // The names decide whether a new declaration is private, which it can be only with ACLs.
-            let topic_names = match permissions {
-                Some(_) => self.all_topic_names().await?,
-                None => Vec::new(),
-            };
-
-            let planner = ChangePlanner {
-                stored: &stored,
-                bounded: &self.shared.bounded,
-                client: &client,
-                permissions: permissions.as_ref(),
-                services: self.shared.planning_services(&request.user),
-                registrar: SchemaRegistrar::built_in(self.log.client()),
-                topic_names: &topic_names,
-                number: end,
-                catalog_generation: origins.catalog_generation(),
-            };
-            Ok(planner.plan(request).await?)
-        };
+        let plan = self.plan_against(&stored, permissions.as_ref(), request, end);
 
         tokio::time::timeout_at(deadline, plan).await.unwrap_or_else(|_| {
             let reason = "timed out preparing the statement's topics; check the cluster's health and your quotas";
             Err(ApplyChangeError::Retriable(Error::other(reason)))
         })
+    }
+
+    /// Plans a statement against `stored` with its user's client, if the command topic is writable.
+    async fn plan_against(
+        &self,
+        stored: &StoredState,
+        permissions: Option<&Permissions>,
+        request: &EngineRequest,
+        end: i64,
+    ) -> Result<PlannedChange, ApplyChangeError> {
+        let origins = TopicOrigins::describe(self.log.client(), &[])
+            .await
+            .map_err(ApplyChangeError::retriable)?;
+        origins.check_catalog_is_writable()?;
+
+        let client = self
+            .user_clients
+            .get(&request.user)
+            .await
+            .map_err(ApplyChangeError::retriable)?;
+        // The names decide whether a new declaration is private, which it can be only with ACLs.
+        let topic_names = match permissions {
+            Some(_) => self.all_topic_names().await?,
+            None => Vec::new(),
+        };
+
+        let planner = ChangePlanner {
+            stored,
+            bounded: &self.shared.bounded,
+            client: &client,
+            permissions,
+            services: self.shared.planning_services(&request.user),
+            registrar: SchemaRegistrar::built_in(self.log.client()),
+            topic_names: &topic_names,
+            number: end,
+            catalog_generation: origins.catalog_generation(),
+        };
+        Ok(planner.plan(request).await?)
     }
 
     /// Returns the names of all topics, including those that the user of a statement may not describe.

@@ -33,6 +33,19 @@ const COPY_DEAD_LETTERS: &str = "errors.deadletterqueue.copy.record.enable";
 /// The key and value of a command topic record. A value of `None` is a tombstone.
 pub(crate) type CommandRecord = (String, Option<String>);
 
+/// The reason that a record of the command topic cannot be stored or loaded.
+#[derive(Debug, thiserror::Error)]
+enum RecordError {
+    #[error("the record is {bytes} bytes; the limit is {RECORD_BYTES_MAX}")]
+    TooLarge { bytes: usize },
+    #[error("unknown record key")]
+    UnknownKey,
+    #[error(transparent)]
+    InvalidQuery(#[from] serde_json::Error),
+    #[error(transparent)]
+    InvalidDeclaration(#[from] sql_planner::SqlError),
+}
+
 /// The stored definition of a persistent query, which runs until it is terminated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredQuery {
@@ -360,9 +373,7 @@ impl StoredState {
         for (key, value) in records {
             let bytes = key.len() + value.as_ref().map_or(0, String::len);
             let loaded = if bytes > RECORD_BYTES_MAX {
-                Err(format!(
-                    "the record is {bytes} bytes; the limit is {RECORD_BYTES_MAX}"
-                ))
+                Err(RecordError::TooLarge { bytes })
             } else {
                 next.load_record(key, value.as_deref())
             };
@@ -386,7 +397,8 @@ impl StoredState {
         }
     }
 
-    fn load_record(&mut self, key: &str, value: Option<&str>) -> Result<(), String> {
+    /// Adds, replaces or, without a `value`, removes the object that `key` names.
+    fn load_record(&mut self, key: &str, value: Option<&str>) -> Result<(), RecordError> {
         match value {
             Some(value) => self
                 .record_sizes
@@ -418,30 +430,26 @@ impl StoredState {
                 };
                 Ok(())
             }
-            _ => Err("unknown record key".to_owned()),
+            _ => Err(RecordError::UnknownKey),
         }
     }
 
-    fn load_query(&mut self, id: &str, json: Option<&str>) -> Result<(), String> {
+    fn load_query(&mut self, id: &str, json: Option<&str>) -> Result<(), RecordError> {
         let Some(json) = json else {
             self.queries.remove(id);
             return Ok(());
         };
 
-        let query: StoredQuery = serde_json::from_str(json).map_err(|error| error.to_string())?;
+        let query: StoredQuery = serde_json::from_str(json)?;
         self.queries.insert(id.to_owned(), Arc::new(query));
         Ok(())
     }
 
-    fn apply_declaration(&mut self, declaration: Option<&str>) -> Result<(), String> {
-        match declaration {
-            Some(declaration) => self
-                .catalog
-                .restore(declaration)
-                .map(drop)
-                .map_err(|error| error.to_string()),
-            None => Ok(()),
+    fn apply_declaration(&mut self, declaration: Option<&str>) -> Result<(), RecordError> {
+        if let Some(declaration) = declaration {
+            self.catalog.restore(declaration)?;
         }
+        Ok(())
     }
 }
 

@@ -263,6 +263,7 @@ impl TopicPreparer<'_> {
         Ok(retention)
     }
 
+    /// Checks that an existing topic has each setting that the statement specifies.
     async fn check_existing(
         &self,
         metadata: &ClusterMetadata,

@@ -186,6 +186,13 @@ impl Compiler<'_> {
             }
             Expr::UnaryOp { op, expr } => self.compile_unary(op, expr, scope),
             Expr::BinaryOp { left, op, right } => self.compile_binary(left, op, right, scope),
+            _ => self.compile_predicate_expr(expr, scope),
+        }
+    }
+
+    /// Compiles `IS` predicates, and passes other expressions on.
+    fn compile_predicate_expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
+        match expr {
             Expr::IsNull(operand) => {
                 self.compile_is_predicate(operand, scope, |value| value.is_null())
             }
@@ -210,6 +217,13 @@ impl Compiler<'_> {
             Expr::IsNotDistinctFrom(left, right) => {
                 self.compile_distinct_from(left, right, scope, false)
             }
+            _ => self.compile_matching_expr(expr, scope),
+        }
+    }
+
+    /// Compiles `BETWEEN`, `LIKE`, `IN`, `ANY`, `ALL` and `CASE`, and passes other expressions on.
+    fn compile_matching_expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
+        match expr {
             Expr::Between {
                 expr,
                 negated,
@@ -629,6 +643,8 @@ impl Compiler<'_> {
         }))
     }
 
+    /// Compiles `IS DISTINCT FROM` if `is_distinct` is true, or else `IS NOT DISTINCT FROM`. Both treat `NULL` as a
+    /// value.
     fn compile_distinct_from(
         &mut self,
         left: &Expr,
@@ -762,6 +778,8 @@ impl Compiler<'_> {
         Ok(items.cast(element_type.array_type()))
     }
 
+    /// Compiles `CASE`. With an `operand`, each condition is a value that is compared with it. All results are cast to
+    /// the first known type among them.
     fn compile_case(
         &mut self,
         operand: Option<&Expr>,

@@ -463,6 +463,7 @@ impl Compiler<'_> {
         Ok(keys)
     }
 
+    /// Compiles a call of the aggregate `name`, with its `DISTINCT`, `ORDER BY` and `FILTER`.
     fn compile_aggregate(
         &mut self,
         name: &str,
@@ -753,28 +754,30 @@ fn datum_to_json(value: &Datum) -> String {
     }
 }
 
-/// Compiles functions that return one of their arguments, such as COALESCE.
+/// Compiles `nullif`, or else `coalesce`. All arguments are cast to the first known type among them.
 fn compile_conditional(name: &str, arguments: Vec<CompiledExpr>) -> CompiledExpr {
     let ty = PgType::first_known(arguments.iter().map(|argument| argument.ty));
     let arguments: Vec<CompiledExpr> = arguments
         .into_iter()
         .map(|argument| argument.cast(ty))
         .collect();
-    let is_nullif = name == "nullif";
+
+    if name == "nullif" {
+        return CompiledExpr::new(ty, move |env| {
+            let values = evaluate_all(&arguments, env)?;
+            let are_equal = values[0] == values[1];
+            Ok(if are_equal {
+                Datum::Null
+            } else {
+                values[0].clone()
+            })
+        });
+    }
 
     CompiledExpr::new(ty, move |env| {
         let values = evaluate_all(&arguments, env)?;
-
-        Ok(if !is_nullif {
-            values
-                .into_iter()
-                .find(|value| !value.is_null())
-                .unwrap_or_default()
-        } else if values[0] == values[1] {
-            Datum::Null
-        } else {
-            values[0].clone()
-        })
+        let first_non_null = values.into_iter().find(|value| !value.is_null());
+        Ok(first_non_null.unwrap_or_default())
     })
 }
 

@@ -158,6 +158,7 @@ impl Compiler<'_> {
         }))
     }
 
+    /// Joins `left` with the table `right`, which may refer to its columns. Without an operator, this is a cross join.
     fn compile_join(
         &mut self,
         left: PlanNode,
@@ -165,14 +166,7 @@ impl Compiler<'_> {
         join_operator: Option<&JoinOperator>,
         outer: Option<&Scope<'_>>,
     ) -> Result<PlanNode> {
-        let (kind, constraint) = match join_operator {
-            None | Some(JoinOperator::CrossJoin(_)) => (JoinKind::Inner, &JoinConstraint::None),
-            Some(JoinOperator::Join(on) | JoinOperator::Inner(on)) => (JoinKind::Inner, on),
-            Some(JoinOperator::Left(on) | JoinOperator::LeftOuter(on)) => (JoinKind::Left, on),
-            Some(JoinOperator::Right(on) | JoinOperator::RightOuter(on)) => (JoinKind::Right, on),
-            Some(JoinOperator::FullOuter(on)) => (JoinKind::Full, on),
-            Some(other) => return unsupported_error(format!("unsupported join type: {other:?}")),
-        };
+        let (kind, constraint) = join_kind_and_constraint(join_operator)?;
 
         let left_scope = Scope::new(&left.columns, outer);
         let right = self.compile_table_factor(right, &left_scope)?;
@@ -242,6 +236,7 @@ impl Compiler<'_> {
         }
     }
 
+    /// Compiles one item of a `FROM` clause. `around` has the columns to which a lateral reference can refer.
     fn compile_table_factor(
         &mut self,
         factor: &TableFactor,
@@ -537,6 +532,19 @@ enum JoinKind {
     Full,
 }
 
+fn join_kind_and_constraint(
+    operator: Option<&JoinOperator>,
+) -> Result<(JoinKind, &JoinConstraint)> {
+    Ok(match operator {
+        None | Some(JoinOperator::CrossJoin(_)) => (JoinKind::Inner, &JoinConstraint::None),
+        Some(JoinOperator::Join(on) | JoinOperator::Inner(on)) => (JoinKind::Inner, on),
+        Some(JoinOperator::Left(on) | JoinOperator::LeftOuter(on)) => (JoinKind::Left, on),
+        Some(JoinOperator::Right(on) | JoinOperator::RightOuter(on)) => (JoinKind::Right, on),
+        Some(JoinOperator::FullOuter(on)) => (JoinKind::Full, on),
+        Some(other) => return unsupported_error(format!("unsupported join type: {other:?}")),
+    })
+}
+
 /// A compiled join.
 struct NestedLoopJoin {
     kind: JoinKind,
@@ -554,6 +562,7 @@ impl NestedLoopJoin {
     /// Returns the pairs of rows that meet the conditions. An outer join adds its unmatched rows, padded with `NULL`.
     fn run(&self, env: &EvalContext<'_>) -> Result<Rows> {
         let left_rows = (self.left)(env)?;
+        // A right input that does not refer to the left row is evaluated only once.
         let fixed_right_rows = if self.is_lateral {
             None
         } else {
@@ -586,17 +595,30 @@ impl NestedLoopJoin {
 
         let keeps_right = matches!(self.kind, JoinKind::Right | JoinKind::Full);
         if keeps_right && let Some(right_rows) = &fixed_right_rows {
-            env.data
-                .budget
-                .charge_rows(right_rows.len(), self.left_width + self.right_width)?;
-            for (right_row, is_matched) in right_rows.iter().zip(is_right_matched) {
-                if !is_matched {
-                    joined.push([&vec![Datum::Null; self.left_width][..], right_row].concat());
-                }
-            }
+            self.add_unmatched_right_rows(env, right_rows, &is_right_matched, &mut joined)?;
         }
 
         Ok(Rc::new(joined))
+    }
+
+    /// Appends the right rows that no left row has matched, padded with `NULL`.
+    fn add_unmatched_right_rows(
+        &self,
+        env: &EvalContext<'_>,
+        right_rows: &[Row],
+        is_right_matched: &[bool],
+        joined: &mut Vec<Row>,
+    ) -> Result<()> {
+        env.data
+            .budget
+            .charge_rows(right_rows.len(), self.left_width + self.right_width)?;
+
+        for (right_row, is_matched) in right_rows.iter().zip(is_right_matched) {
+            if !is_matched {
+                joined.push([&vec![Datum::Null; self.left_width][..], right_row].concat());
+            }
+        }
+        Ok(())
     }
 
     /// Appends the result rows for one left row, and marks the right rows that match it.

@@ -60,6 +60,7 @@ impl Compiler<'_> {
         output
     }
 
+    /// Compiles a query's body, and applies its `ORDER BY`, `OFFSET` and `LIMIT` to the rows.
     fn compile_ordered_query(
         &mut self,
         query: &Query,
@@ -189,6 +190,7 @@ impl Compiler<'_> {
         }
     }
 
+    /// Compiles a `SELECT`. Its rows are not sorted yet, but each has its keys for `order_by`.
     fn compile_select(
         &mut self,
         select: &Select,
@@ -269,16 +271,16 @@ impl Compiler<'_> {
         let mut keys = Vec::new();
 
         for key in group_by {
-            let mut expr = key;
-            if let Ok(Some(index)) = self.result_column(key, result) {
-                // A name that matches both an input column and a result column refers to the input column.
-                let is_input_column =
-                    matches!(key, Expr::Identifier(_)) && self.compile_expr(key, row_scope).is_ok();
-                if !is_input_column {
+            let expr = match self.result_column(key, result) {
+                Ok(Some(index)) => {
+                    // A name that matches both an input column and a result column refers to the input column.
+                    let is_input_column = matches!(key, Expr::Identifier(_))
+                        && self.compile_expr(key, row_scope).is_ok();
                     let (_, item_expr) = &items[index];
-                    expr = item_expr;
+                    if is_input_column { key } else { item_expr }
                 }
-            }
+                Ok(None) | Err(_) => key,
+            };
 
             keys.push(self.compile_expr(expr, row_scope)?);
         }
@@ -600,12 +602,34 @@ fn window_row_numbers(
     env: &EvalContext<'_>,
     rows: &[Row],
 ) -> Result<Vec<i64>> {
+    let partition_by = &window.partition_by;
+    let keyed = sort_for_window(window, env, rows)?;
+
+    let mut numbers = vec![0; rows.len()];
+    let partitions = keyed.chunk_by(|(left, _), (right, _)| {
+        left[..partition_by.len()] == right[..partition_by.len()]
+    });
+    for partition in partitions {
+        for (number, (_, row_index)) in (1..).zip(partition) {
+            numbers[*row_index] = number;
+        }
+    }
+
+    Ok(numbers)
+}
+
+/// Returns the partition keys and order keys of each row with its index in `rows`, sorted by those keys. The rows of
+/// each partition are therefore adjacent.
+fn sort_for_window(
+    window: &WindowSpec,
+    env: &EvalContext<'_>,
+    rows: &[Row],
+) -> Result<Vec<(Vec<Datum>, usize)>> {
     let WindowSpec {
         partition_by,
         order_by,
     } = window;
 
-    // Sorting by the partition keys first makes the rows of each partition adjacent.
     let mut keyed = Vec::new();
     for (row_index, row) in rows.iter().enumerate() {
         let row_env = env.with_row(row);
@@ -619,16 +643,5 @@ fn window_row_numbers(
     let mut orders = vec![SortOrder::default(); partition_by.len()];
     orders.extend(order_by.iter().map(|key| key.order));
     keyed.sort_by(|(left, _), (right, _)| compare_sort_keys(left, right, &orders));
-
-    let mut numbers = vec![0; rows.len()];
-    let partitions = keyed.chunk_by(|(left, _), (right, _)| {
-        left[..partition_by.len()] == right[..partition_by.len()]
-    });
-    for partition in partitions {
-        for (number, (_, row_index)) in (1..).zip(partition) {
-            numbers[*row_index] = number;
-        }
-    }
-
-    Ok(numbers)
+    Ok(keyed)
 }

@@ -69,19 +69,15 @@ impl PostgresLogin {
         PostgresLogin::new(gate, None, None)
     }
 
-    /// Negotiates TLS and authenticates the client.
+    /// Negotiates TLS and authenticates the client. Each iteration reads from the client, sends the handshake's
+    /// response, and then takes the step that the handshake asks for.
     pub(super) async fn perform_handshake(
         &self,
         mut stream: ConnectionStream,
         key: CancelKey,
     ) -> io::Result<HandshakeOutcome> {
         let address = stream.connection().address();
-        let accounts = self.accounts.as_deref().map(|accounts| accounts as _);
-
-        let mut handshake = Handshake::new(key, accounts, self.tls.is_some());
-        if self.gate.requires_tls() {
-            handshake = handshake.requiring_tls();
-        }
+        let mut handshake = self.start_handshake(key);
 
         let mut login = None;
         let mut bytes = vec![0; 4096];
@@ -115,7 +111,7 @@ impl PostgresLogin {
                     next
                 }
                 // The user was deleted during the exchange.
-                HandshakeStep::Ready(_) if accounts.is_some() && login.is_none() => {
+                HandshakeStep::Ready(_) if self.accounts.is_some() && login.is_none() => {
                     return Ok(HandshakeOutcome::Closed);
                 }
                 HandshakeStep::Ready(connection) => {
@@ -126,6 +122,17 @@ impl PostgresLogin {
                     return Ok(HandshakeOutcome::Closed);
                 }
             };
+        }
+    }
+
+    fn start_handshake(&self, key: CancelKey) -> Handshake<'_> {
+        let accounts = self.accounts.as_deref().map(|accounts| accounts as _);
+        let handshake = Handshake::new(key, accounts, self.tls.is_some());
+
+        if self.gate.requires_tls() {
+            handshake.requiring_tls()
+        } else {
+            handshake
         }
     }
 

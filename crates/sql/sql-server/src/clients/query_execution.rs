@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::routing::Tokens;
 use crate::session::{Query, StatementResult};
 use pgwire::{Column, CopyFormat, Datum, PgType};
-use sql_planner::{Catalog, ScriptToken, ScriptTokenKind};
+use sql_planner::{Catalog, ScriptToken, ScriptTokenKind, Source};
 
 /// Maximum number of columns in a result, as in PostgreSQL.
 const MAX_COLUMNS: usize = 1664;
@@ -146,22 +146,8 @@ impl PostgresClient {
 
         writer.write(ready).await?;
         let warnings = match query {
+            Some(query) => write_query_rows(query, &mut writer).await?,
             None => Vec::new(),
-            Some(query) if query.is_continuous() => {
-                let mut sink = ContinuousRows {
-                    writer: &mut writer,
-                    types: query.columns(),
-                    pending: Vec::new(),
-                };
-                query.run(&mut sink).await?
-            }
-            Some(query) => {
-                let mut batches = query.into_batches()?;
-                while let Some(batch) = batches.next_batch().await? {
-                    writer.write(batch_to_rows(&batch, is_iso_8601)?).await?;
-                }
-                batches.warnings()
-            }
         };
 
         let row_count = writer.row_count;
@@ -186,25 +172,12 @@ impl PostgresClient {
         // PostgreSQL's forms of CREATE TABLE do not parse, so they count as changes by their first words.
         let is_change = sql_planner::is_change(&resolved)
             || tokens.clone().eat_any(&["INSERT", "COPY", "CREATE TABLE"]);
-        if is_change {
+        let result = if is_change {
             self.check_change_allowed(&tokens)?;
-        }
-
-        // The change is counted first, because it can take effect even if the client cancels the statement.
-        if is_change && let Some(transaction) = &mut self.transaction {
-            transaction.change_count += 1;
-        }
-        let result = self.session.execute(text).await;
-        let is_rejected = matches!(
-            result,
-            Err(Error::InvalidStatement(_) | Error::Query { .. })
-        );
-        if is_change
-            && is_rejected
-            && let Some(transaction) = &mut self.transaction
-        {
-            transaction.change_count -= 1;
-        }
+            self.execute_change(text).await
+        } else {
+            self.session.execute(text).await
+        };
 
         let StatementResult::Done {
             tag,
@@ -226,6 +199,25 @@ impl PostgresClient {
         Ok(tag)
     }
 
+    /// Executes a change, and counts it in the open transaction block unless it is rejected.
+    async fn execute_change(&mut self, text: &str) -> Result<StatementResult, Error> {
+        // The change is counted first, because it can take effect even if the client cancels the statement.
+        if let Some(transaction) = &mut self.transaction {
+            transaction.change_count += 1;
+        }
+
+        let result = self.session.execute(text).await;
+        let is_rejected = matches!(
+            result,
+            Err(Error::InvalidStatement(_) | Error::Query { .. })
+        );
+        if is_rejected && let Some(transaction) = &mut self.transaction {
+            transaction.change_count -= 1;
+        }
+        result
+    }
+
+    /// Runs `COPY`, and returns its command tag. Only PostgreSQL's own formats are sent to the client row by row.
     async fn run_copy(&mut self, copy: &CopyStatement, text: &str) -> Result<String, Error> {
         if copy.object.is_some() {
             return self.run_command(text).await;
@@ -315,6 +307,7 @@ impl PostgresClient {
         types
     }
 
+    /// Returns the parameter types of a query, a cursor's query or an `INSERT`, or none if they cannot be inferred.
     async fn infer_parameter_types(&mut self, text: &str, declared: &[PgType]) -> Vec<PgType> {
         let text = match SessionStatement::parse(&Tokens::new(text)) {
             Ok(Some(SessionStatement::Declare { query, .. })) => query,
@@ -367,6 +360,26 @@ impl PostgresClient {
 /// Returns the index of a parameter, which is 0 for `$1`.
 fn parameter_index(name: &str) -> Option<usize> {
     name[1..].parse::<usize>().ok()?.checked_sub(1)
+}
+
+/// Runs a query, passes its rows to `writer`, and returns its warnings.
+async fn write_query_rows(query: Query, writer: &mut RowWriter<'_>) -> Result<Vec<String>, Error> {
+    if query.is_continuous() {
+        let mut sink = ContinuousRows {
+            writer,
+            types: query.columns(),
+            pending: Vec::new(),
+        };
+        return query.run(&mut sink).await;
+    }
+
+    let mut batches = query.into_batches()?;
+    while let Some(batch) = batches.next_batch().await? {
+        writer
+            .write(batch_to_rows(&batch, writer.is_iso_8601)?)
+            .await?;
+    }
+    Ok(batches.warnings())
 }
 
 /// Rewrites a query so that DataFusion can infer its parameters: `x = ANY($1)` becomes `x = ($1)`, and `EMIT` clauses
@@ -428,18 +441,30 @@ fn insert_parameter_types(
 
     let mut types = vec![PgType::TEXT; count];
     while let Some(row) = tokens.eat_parenthesized().map(Tokens::new) {
-        for (value, column) in split_values(row.rest()).zip(&columns) {
-            if let [parameter] = value
-                && parameter.kind == ScriptTokenKind::Parameter
-                && let Some((_, ty, _)) = source.fields().find(|(field, ..)| field == column)
-            {
-                let index = parameter_index(parameter.text)?;
-                *types.get_mut(index)? = pg_type_of(&sql_batch::arrow_type(ty));
-            }
-        }
+        set_parameter_types(&mut types, row.rest(), &columns, source)?;
         tokens.eat(",");
     }
     Some(types)
+}
+
+/// Sets the type of each parameter that is a whole value of `row` to that of its column in `source`. Returns `None` if
+/// a parameter has no entry in `types`.
+fn set_parameter_types(
+    types: &mut [PgType],
+    row: &[ScriptToken<'_>],
+    columns: &[String],
+    source: &Source,
+) -> Option<()> {
+    for (value, column) in split_values(row).zip(columns) {
+        if let [parameter] = value
+            && parameter.kind == ScriptTokenKind::Parameter
+            && let Some((_, ty, _)) = source.fields().find(|(field, ..)| field == column)
+        {
+            let index = parameter_index(parameter.text)?;
+            *types.get_mut(index)? = pg_type_of(&sql_batch::arrow_type(ty));
+        }
+    }
+    Some(())
 }
 
 /// Consumes a name and returns it in its stored spelling: in uppercase, unless it is quoted.

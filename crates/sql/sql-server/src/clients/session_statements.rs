@@ -18,6 +18,11 @@ use std::time::Duration;
 const MAX_SAVEPOINTS: usize = 10_000;
 /// PostgreSQL truncates longer names, in bytes.
 const MAX_NAME_BYTES: usize = 63;
+/// The first words of the PostgreSQL statements that are not supported in any form.
+const UNSUPPORTED_STATEMENTS: [&str; 10] = [
+    "LISTEN", "NOTIFY", "MOVE", "PREPARE", "EXECUTE", "UPDATE", "DELETE", "TRUNCATE", "GRANT",
+    "REVOKE",
+];
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SessionStatement<'a> {
@@ -66,7 +71,8 @@ pub(super) struct TransactionModes {
 }
 
 impl<'a> SessionStatement<'a> {
-    /// Returns `None` for a statement that the session executes.
+    /// Parses a statement of the Postgres port. Returns `None` for any other, which the session executes. Fails for a
+    /// PostgreSQL statement, or a form of one, that is not supported.
     pub(super) fn parse(tokens: &Tokens<'a>) -> Result<Option<SessionStatement<'a>>, Error> {
         if let Some(sleep) = parse_sleep(tokens.clone()) {
             return Ok(Some(sleep));
@@ -79,11 +85,22 @@ impl<'a> SessionStatement<'a> {
         let Some(first) = rest.advance().map(|token| token.text.to_uppercase()) else {
             return Ok(None);
         };
-        let is_name_quoted = rest
-            .rest()
-            .first()
-            .is_some_and(|name| name.kind == ScriptTokenKind::Text);
+        if UNSUPPORTED_STATEMENTS.contains(&first.as_str()) {
+            return Err(Error::query("0A000", format!("{first} is not supported")));
+        }
 
+        // Only `SET TRANSACTION`, `SET SESSION CHARACTERISTICS` and `RESET ALL` are not assignments.
+        let is_assignment = matches!(first.as_str(), "SET" | "RESET")
+            && !tokens.clone().eat_any(&[
+                "RESET ALL",
+                "SET TRANSACTION",
+                "SET SESSION CHARACTERISTICS AS TRANSACTION",
+            ]);
+        if is_assignment {
+            return Self::parse_assignment(tokens, &first);
+        }
+
+        // `None` means that the statement is known, but that this form of it is not.
         let statement = match first.as_str() {
             "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" => {
                 parse_transaction(&first, &mut rest)
@@ -93,23 +110,8 @@ impl<'a> SessionStatement<'a> {
                 .filter(|name| name.len() <= MAX_NAME_BYTES)
                 .map(SessionStatement::Savepoint),
             "RELEASE" => parse_savepoint_name(&mut rest).map(SessionStatement::Release),
-            "RESET" if rest.eat("ALL") => Some(SessionStatement::ResetAll),
-            "SET" if rest.eat("TRANSACTION") => Some(SessionStatement::SetTransaction {
-                is_session_default: false,
-                modes: parse_modes(&mut rest),
-            }),
-            "SET" if rest.eat("SESSION CHARACTERISTICS AS TRANSACTION") => {
-                Some(SessionStatement::SetTransaction {
-                    is_session_default: true,
-                    modes: parse_modes(&mut rest),
-                })
-            }
-            "SET" | "RESET" => match Assignment::parse(tokens) {
-                Some(assignment) => return Ok(Some(SessionStatement::Set(assignment))),
-                // The session handles the properties of continuous queries, whose names are quoted.
-                None if is_name_quoted => return Ok(None),
-                None => None,
-            },
+            "RESET" => rest.eat("ALL").then_some(SessionStatement::ResetAll),
+            "SET" => Some(parse_set_transaction(&mut rest)),
             "DISCARD" => rest.eat("ALL").then_some(SessionStatement::DiscardAll),
             "DEALLOCATE" => {
                 rest.eat("PREPARE");
@@ -119,20 +121,29 @@ impl<'a> SessionStatement<'a> {
             "DECLARE" => parse_declare(&mut rest),
             "FETCH" => parse_fetch(&mut rest),
             "CLOSE" => parse_name_or_all(&mut rest, SessionStatement::Close),
-            "LISTEN" | "NOTIFY" | "MOVE" | "PREPARE" | "EXECUTE" | "UPDATE" | "DELETE"
-            | "TRUNCATE" | "GRANT" | "REVOKE" => {
-                return Err(Error::query("0A000", format!("{first} is not supported")));
-            }
             _ => return Ok(None),
         };
 
-        if statement.is_none() || !rest.is_at_end() {
-            return Err(Error::query(
-                "0A000",
-                format!("this form of {first} is not supported"),
-            ));
+        match statement {
+            Some(statement) if rest.is_at_end() => Ok(Some(statement)),
+            _ => Err(unsupported_form(&first)),
         }
-        Ok(statement)
+    }
+
+    /// Parses the `SET` or `RESET` of a setting. `verb` is the statement's first word.
+    fn parse_assignment(
+        tokens: &Tokens<'a>,
+        verb: &str,
+    ) -> Result<Option<SessionStatement<'a>>, Error> {
+        if let Some(assignment) = Assignment::parse(tokens) {
+            return Ok(Some(SessionStatement::Set(assignment)));
+        }
+
+        // The session handles the properties of continuous queries, whose names are quoted.
+        match tokens.rest() {
+            [_, name, ..] if name.kind == ScriptTokenKind::Text => Ok(None),
+            _ => Err(unsupported_form(verb)),
+        }
     }
 
     /// Returns the column of a statement that returns one value.
@@ -224,6 +235,22 @@ fn parse_savepoint_name(tokens: &mut Tokens<'_>) -> Option<String> {
     tokens.eat_name()
 }
 
+fn unsupported_form(verb: &str) -> Error {
+    Error::query("0A000", format!("this form of {verb} is not supported"))
+}
+
+/// Parses what follows `SET` in `SET [SESSION CHARACTERISTICS AS] TRANSACTION modes`.
+fn parse_set_transaction<'a>(tokens: &mut Tokens<'_>) -> SessionStatement<'a> {
+    let is_session_default = tokens.eat("SESSION CHARACTERISTICS AS");
+    tokens.eat("TRANSACTION");
+
+    SessionStatement::SetTransaction {
+        is_session_default,
+        modes: parse_modes(tokens),
+    }
+}
+
+/// Consumes transaction modes, up to the first token that is not part of one.
 fn parse_modes(tokens: &mut Tokens<'_>) -> TransactionModes {
     let snapshot_levels = [
         "ISOLATION LEVEL REPEATABLE READ",
@@ -251,6 +278,7 @@ fn parse_modes(tokens: &mut Tokens<'_>) -> TransactionModes {
     }
 }
 
+/// Parses what follows `DECLARE`: `name [options] CURSOR [WITH | WITHOUT HOLD] FOR query`. Consumes all tokens.
 fn parse_declare<'a>(tokens: &mut Tokens<'a>) -> Option<SessionStatement<'a>> {
     let cursor = tokens.eat_name()?;
     while tokens.eat_any(&["NO SCROLL", "INSENSITIVE", "ASENSITIVE"]) {}
@@ -543,6 +571,8 @@ impl PostgresClient {
         })
     }
 
+    /// Runs `COMMIT` or `ROLLBACK`, and returns the command tag. A commit undoes `SET LOCAL`, and a rollback undoes all
+    /// settings. A rollback fails if the transaction has made changes, which cannot be undone.
     fn end_transaction(&mut self, commits: bool) -> Result<&'static str, Error> {
         self.wire.connection.end_transaction();
         match self.transaction.take() {

@@ -81,7 +81,20 @@ impl PostgresClient {
             return Arc::clone(catalog);
         }
 
+        let relations = self.relations().await;
+        let catalog = Arc::new(Catalog::new(
+            relations,
+            sql_batch::DATABASE,
+            sql_batch::VERSION,
+        ));
+        self.catalog = Some((declared, Arc::clone(&catalog)));
+        catalog
+    }
+
+    /// Describes the session's streams, tables and views.
+    async fn relations(&self) -> Vec<Relation> {
         let queries = self.session.queries().await;
+
         let mut relations = Vec::new();
         for source in self.session.catalog.sources() {
             let writer = queries.iter().find(|(query, _)| query.into == source.name);
@@ -93,14 +106,7 @@ impl PostgresClient {
                 .plain_views()
                 .map(|view| view_relation(view)),
         );
-
-        let catalog = Arc::new(Catalog::new(
-            relations,
-            sql_batch::DATABASE,
-            sql_batch::VERSION,
-        ));
-        self.catalog = Some((declared, Arc::clone(&catalog)));
-        catalog
+        relations
     }
 
     /// Returns the result columns of a query on the system catalogs, or `None` if the session must run the statement.

@@ -55,8 +55,10 @@ pub(super) fn is_system_query(tokens: &Tokens<'_>) -> bool {
 /// Returns whether a `FROM` clause names a table of the system catalogs.
 pub(super) fn reads_system_table(tokens: &Tokens<'_>) -> bool {
     let all = tokens.rest();
-    let mut enclosing_is_in_from = Vec::new();
+    // Whether the current token is in a `FROM` clause, and the same for each open parenthesis around it.
     let mut is_in_from = false;
+    let mut enclosing_is_in_from = Vec::new();
+    // Whether the previous token is one that the name of a table can follow.
     let mut expects_table = false;
 
     for (at, token) in all.iter().enumerate() {
@@ -77,8 +79,8 @@ pub(super) fn reads_system_table(tokens: &Tokens<'_>) -> bool {
             is_in_from = false;
         }
 
-        expects_table =
-            token.is("JOIN") || is_in_from && is_any(token, &["FROM", "ONLY", ",", "("]);
+        let starts_from_item = is_in_from && is_any(token, &["FROM", "ONLY", ",", "("]);
+        expects_table = starts_from_item || token.is("JOIN");
     }
 
     false
@@ -118,7 +120,9 @@ fn is_system_call(tokens: &[ScriptToken<'_>], at: usize) -> bool {
         return precedes(&["."]);
     }
     if OID_TYPES.contains(&name) {
-        return follows(&[":"]) || follows(&["AS"]) && precedes(&[")", "["]);
+        let follows_cast_operator = follows(&[":"]);
+        let is_cast_call = follows(&["AS"]) && precedes(&[")", "["]);
+        return follows_cast_operator || is_cast_call;
     }
     // A name after AS is an alias or a type, even if a parenthesis follows.
     if follows(&["AS"]) {

@@ -263,20 +263,25 @@ impl RowResponseWriter {
                 limit_reached.then(|| json!({ "finalMessage": "Limit Reached" }))
             }
             // The server logs what a push query skipped.
-            _ if !has_warnings || self.is_continuous => None,
-            // A ksqlDB client takes an object after the rows for an error, so the warnings go in the header
-            // unless that has been sent.
-            RowOutputFormat::Lines | RowOutputFormat::Array => match &mut self.header {
-                Some(header) => {
-                    header["warnings"] = summary["warnings"].take();
-                    None
-                }
-                None => {
-                    summary["message"] = summary["warnings"][0].clone();
-                    Some(summary)
-                }
-            },
+            RowOutputFormat::Lines | RowOutputFormat::Array
+                if has_warnings && !self.is_continuous =>
+            {
+                self.report_warnings(summary)
+            }
+            RowOutputFormat::Lines | RowOutputFormat::Array => None,
         }
+    }
+
+    /// Moves the warnings of `summary` to the header, because a ksqlDB client takes an object after the rows for an
+    /// error. If the header has already been sent, returns that object anyway.
+    fn report_warnings(&mut self, mut summary: Json) -> Option<Json> {
+        if let Some(header) = &mut self.header {
+            header["warnings"] = summary["warnings"].take();
+            return None;
+        }
+
+        summary["message"] = summary["warnings"][0].clone();
+        Some(summary)
     }
 }
 
@@ -291,6 +296,8 @@ impl RowSink for RowResponseWriter {
         Ok(())
     }
 
+    /// Sends the buffered items, preceded by the header the first time. While rows are held back for the header's
+    /// warnings, sends nothing until [`MAX_HELD_BYTES`] are buffered.
     async fn flush(&mut self) -> Result<(), Error> {
         if let Some(header) = &self.header {
             if self.holds_rows && self.buffer.len() < MAX_HELD_BYTES {

@@ -55,38 +55,25 @@ impl SqlRestServer {
         format: RowOutputFormat,
     ) -> Result<Response, Error> {
         let principal = user.to_string();
-        let mut id = None;
-        let mut limit = None;
-        if let StatementResult::Rows(query) = &result
-            && query.is_continuous()
-        {
-            let number = self.queries.fetch_add(1, Ordering::Relaxed) + 1;
-            id = Some(format!("transient_{number}"));
-            limit = query.continuous_limit();
-        }
+        let (id, limit) = match &result {
+            StatementResult::Rows(query) if query.is_continuous() => {
+                (Some(self.next_push_query_id()), query.continuous_limit())
+            }
+            _ => (None, None),
+        };
 
         let (mut rows, response) =
             RowResponseWriter::new(format, &result_header(&result), id.as_deref());
         let (started_tx, started_rx) = oneshot::channel();
         rows.notify_on_start(started_tx);
 
-        let (close, closed) = oneshot::channel::<()>();
+        let mut closed = None;
         if let Some(id) = &id {
             // Send the result header immediately, because a push query may not produce its first row for a long time.
             rows.flush().await?;
-            self.push_queries
-                .lock()
-                .insert((principal.clone(), id.clone()), close);
+            closed = Some(self.register_push_query(&principal, id));
         }
-
-        let disconnected = rows.wait_for_disconnect();
-        let is_closable = id.is_some();
-        let stopped = async move {
-            tokio::select! {
-                () = disconnected => Err(Error::Disconnected),
-                _ = closed, if is_closable => Ok(json!({ "warnings": [] })),
-            }
-        };
+        let stopped = wait_until_stopped(rows.wait_for_disconnect(), closed);
 
         fair_share::spawn(user.account(), async move {
             let summary =
@@ -104,6 +91,36 @@ impl SqlRestServer {
             Ok(Err(error)) => Err(error),
             Ok(Ok(())) | Err(_) => Ok(response),
         }
+    }
+
+    fn next_push_query_id(&self) -> String {
+        let number = self.queries.fetch_add(1, Ordering::Relaxed) + 1;
+        format!("transient_{number}")
+    }
+
+    /// Lets `principal` close the push query `id`. The returned channel completes when that happens.
+    fn register_push_query(&self, principal: &str, id: &str) -> oneshot::Receiver<()> {
+        let (close, closed) = oneshot::channel();
+        self.push_queries
+            .lock()
+            .insert((principal.to_owned(), id.to_owned()), close);
+        closed
+    }
+}
+
+/// Returns an error when the client disconnects, or an empty summary when the push query is `closed`.
+async fn wait_until_stopped(
+    disconnected: impl Future<Output = ()>,
+    closed: Option<oneshot::Receiver<()>>,
+) -> Result<Json, Error> {
+    let Some(closed) = closed else {
+        disconnected.await;
+        return Err(Error::Disconnected);
+    };
+
+    tokio::select! {
+        () = disconnected => Err(Error::Disconnected),
+        _ = closed => Ok(json!({ "warnings": [] })),
     }
 }
 

@@ -106,6 +106,18 @@ fn eat_select_list(tokens: &mut Tokens<'_>) -> Option<Vec<String>> {
     }
 }
 
+/// Returns whether the remaining tokens are none, or `LIMIT n` with a positive `n`. A lookup returns at most one row,
+/// so only `LIMIT 0` would change the result.
+fn is_end_or_positive_limit(mut tokens: Tokens<'_>) -> bool {
+    if tokens.eat("LIMIT") {
+        let digits = tokens.eat_kind(ScriptTokenKind::Number).unwrap_or_default();
+        if !matches!(digits.parse::<u32>(), Ok(1..)) {
+            return false;
+        }
+    }
+    tokens.is_at_end()
+}
+
 /// Consumes `WHERE key = literal [AND key = literal ..]`, which must name each key column once. Returns the values in
 /// the order of `key_columns`.
 fn eat_key_conditions(
@@ -163,6 +175,7 @@ fn visible_columns(table: &Source) -> Option<Vec<String>> {
 }
 
 impl KeyLookup {
+    /// Recognizes `SELECT columns FROM table WHERE key = literal [AND ..] [LIMIT n]` on a table that supports lookups.
     fn recognize(catalog: &Catalog, text: &str) -> Option<KeyLookup> {
         let mut tokens = Tokens::new(text);
         let selected = eat_select_list(&mut tokens)?;
@@ -181,17 +194,26 @@ impl KeyLookup {
             .collect();
         let key = eat_key_conditions(&mut tokens, &key_columns)?;
 
-        // A lookup returns at most one row, so only `LIMIT 0` would change the result.
-        if tokens.eat("LIMIT") {
-            let limit: u32 = tokens.eat_kind(ScriptTokenKind::Number)?.parse().ok()?;
-            if limit == 0 {
-                return None;
-            }
-        }
-        if !tokens.is_at_end() {
+        if !is_end_or_positive_limit(tokens) {
             return None;
         }
 
+        let columns = Self::result_columns(table, &key_columns, selected)?;
+
+        Some(KeyLookup {
+            table: Arc::clone(table),
+            columns,
+            key,
+        })
+    }
+
+    /// Returns the names and types of the `selected` columns, or of all visible ones if none is selected. Returns
+    /// `None` if a key column is not visible or a selected one does not exist.
+    fn result_columns(
+        table: &Source,
+        key_columns: &[(&str, &Type)],
+        selected: Vec<String>,
+    ) -> Option<Vec<(String, Type)>> {
         let visible = visible_columns(table)?;
         let is_key_visible = key_columns
             .iter()
@@ -210,15 +232,11 @@ impl KeyLookup {
             let (_, ty, _) = table.fields().find(|(field, ..)| *field == name)?;
             columns.push((name, ty.clone()));
         }
-
-        Some(KeyLookup {
-            table: Arc::clone(table),
-            columns,
-            key,
-        })
+        Some(columns)
     }
 
-    /// Returns the selected columns of a stored row, or `None` if the row is unreadable.
+    /// Returns the selected columns of a stored row, or `None` if the row is unreadable. The row is decoded by passing
+    /// it through a `SELECT *` on its table.
     fn decode(&self, catalog: &mut Catalog, row: &TableRow) -> Result<Option<Vec<Value>>, Error> {
         let select_all = format!("SELECT * FROM `{}` EMIT CHANGES", self.table.name);
         let StatementOutcome::RunTransientQuery(query) = catalog.execute(&select_all)? else {

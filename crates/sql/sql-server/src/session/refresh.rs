@@ -154,6 +154,7 @@ impl Session {
         }
     }
 
+    /// Waits until the committed offsets of `view` have reached all `targets`. Fails if the view stops running.
     async fn wait_until_read(
         &self,
         view: &StoredQuery,
@@ -188,6 +189,8 @@ impl Session {
         }
     }
 
+    /// Returns whether a view at the offset `committed` has read all records of `target`. The remaining offsets are
+    /// searched for records only if the position has not moved since the previous call.
     async fn has_reached(
         &self,
         target: &mut Target,

@@ -107,6 +107,8 @@ impl Session {
         })
     }
 
+    /// Determines what kind of statement this is, and plans it. `REFRESH`, settings and statements that change only the
+    /// session's catalog take effect here.
     pub(crate) async fn plan(&mut self, statement: &str) -> Result<PlannedStatement, Error> {
         check_statement_size(statement)?;
         let text = self.catalog.substitute_variables(statement)?;
@@ -216,6 +218,8 @@ impl Session {
         ))))
     }
 
+    /// Executes a statement in the session's catalog. If it names an undeclared topic, infers a stream from that topic
+    /// and tries again.
     async fn execute_in_catalog(&mut self, statement: &str) -> Result<StatementOutcome, Error> {
         loop {
             let executed = self.catalog.execute(statement);

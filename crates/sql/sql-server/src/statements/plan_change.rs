@@ -117,25 +117,53 @@ impl ChangePlanner<'_> {
             outcome => outcome,
         };
 
-        // The catalog lacks the names that are hidden from this user, so it has not rejected them as taken.
         let records = catalog_diff_records(&before, &catalog);
-        if let Some((key, _)) = records.iter().find(|(key, _)| hidden.contains(key)) {
-            return Err(names::name_is_taken(key));
-        }
-
-        // A rename rewrites the plain views that read the relation, but does not change their rows.
-        if !matches!(outcome, StatementOutcome::Renamed { .. }) {
-            check_sources_of_views(self.stored, &records)?;
-        }
+        self.check_declarations(&records, &hidden, &outcome)?;
 
         let outcome = self.with_partitioning(&before, &statement, outcome).await?;
         let mut change = self
             .plan_outcome(&outcome, &statement, &before, &catalog, records)
             .await?;
 
+        let next = self.authorize_and_complete(&outcome, &mut change)?;
+
+        // Topics are created last, so that a statement that fails a check above leaves none behind.
+        self.prepare_topics(&outcome).await?;
+        if let StatementOutcome::StartPersistentQuery(query) = &outcome {
+            self.record_topic_ids(query, &next, &mut change).await?;
+        }
+        Ok(change)
+    }
+
+    /// Checks that `records` neither take one of the `hidden` names nor change what a materialized view reads.
+    fn check_declarations(
+        &self,
+        records: &[CommandRecord],
+        hidden: &BTreeSet<String>,
+        outcome: &StatementOutcome,
+    ) -> Result<(), Error> {
+        // The catalog lacks the names that are hidden from this user, so it has not rejected them as taken.
+        if let Some((key, _)) = records.iter().find(|(key, _)| hidden.contains(key)) {
+            return Err(names::name_is_taken(key));
+        }
+
+        // A rename rewrites the plain views that read the relation, but does not change their rows.
+        if !matches!(outcome, StatementOutcome::Renamed { .. }) {
+            check_sources_of_views(self.stored, records)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the user's permissions and quota for `change`, and adds its ownership records. Returns the state after
+    /// it.
+    fn authorize_and_complete(
+        &self,
+        outcome: &StatementOutcome,
+        change: &mut PlannedChange,
+    ) -> Result<StoredState, Error> {
         if let Some(permissions) = self.permissions {
-            authorize_change(self.stored, permissions, &change)?;
-            self.record_new_names(permissions, &outcome, &mut change)?;
+            authorize_change(self.stored, permissions, change)?;
+            self.record_new_names(permissions, outcome, change)?;
         }
         change
             .records
@@ -145,13 +173,7 @@ impl ChangePlanner<'_> {
         if let Some(permissions) = self.permissions {
             check_quota(self.stored, &next, permissions)?;
         }
-
-        // Topics are created last, so that a statement that fails a check above leaves none behind.
-        self.prepare_topics(&outcome).await?;
-        if let StatementOutcome::StartPersistentQuery(query) = &outcome {
-            self.record_topic_ids(query, &next, &mut change).await?;
-        }
-        Ok(change)
+        Ok(next)
     }
 
     /// Returns the change for a statement's outcome. `records` turn the catalog `before` into `after`.
@@ -532,9 +554,9 @@ fn authorize_change(
     let principal = &permissions.user.principal;
 
     let mut changed_keys = change.records.iter().map(|(key, _)| key);
-    let foreign_key =
+    let key_of_other_user =
         changed_keys.find(|key| stored.contains(key) && stored.owner(key) != Some(principal));
-    if let Some(key) = foreign_key {
+    if let Some(key) = key_of_other_user {
         let denied = |error| {
             Error::Forbidden(format!(
                 "{} belongs to another user: {error}",
@@ -546,7 +568,21 @@ fn authorize_change(
             .map_err(denied)?;
     }
 
-    // The owner of a private name chose its topic, which an administrator's script may not expect.
+    check_private_topics_are_kept(stored, principal, change)?;
+
+    for topic in &change.topic_deletion.topics {
+        permissions.require(Operation::Delete, Resource::topic(topic))?;
+    }
+    Ok(())
+}
+
+/// Rejects the deletion of a topic through another user's private name, unless the topic has that name too. The owner
+/// of a private name chose its topic, which an administrator's script may not expect.
+fn check_private_topics_are_kept(
+    stored: &StoredState,
+    principal: &str,
+    change: &PlannedChange,
+) -> Result<(), Error> {
     for (key, _) in &change.records {
         let name = names::name_in(key);
         if stored.is_private_to_another(key, principal)
@@ -559,10 +595,6 @@ fn authorize_change(
                  then delete topic {topic} if you intend to"
             )));
         }
-    }
-
-    for topic in &change.topic_deletion.topics {
-        permissions.require(Operation::Delete, Resource::topic(topic))?;
     }
     Ok(())
 }
@@ -612,6 +644,7 @@ impl StoredQuery {
     }
 }
 
+/// Plans `TERMINATE`, `PAUSE` or `RESUME` of the query `id`, or of all queries. `number` is the sequence number.
 fn plan_query_control(
     stored: &StoredState,
     action: QueryControl,

@@ -77,9 +77,20 @@ impl ApplicationChooser<'_> {
             return self.unused_id(&default, &groups).await;
         }
 
-        match self.find_predecessors(&groups).await?.as_slice() {
+        self.resume_predecessor(&default, &groups, choice).await
+    }
+
+    /// Returns the only group among `groups` that has written the copied results, if the session allows resuming it.
+    /// An `INSERT INTO` query without such a group gets an unused ID that starts with `default`.
+    async fn resume_predecessor(
+        &self,
+        default: &str,
+        groups: &BTreeSet<String>,
+        choice: ResumeChoice,
+    ) -> Result<String, Error> {
+        match self.find_predecessors(groups).await?.as_slice() {
             // The target of an INSERT INTO has other writers, so its records say nothing about this query.
-            [] if self.query.kind == "INSERTQUERY" => self.unused_id(&default, &groups).await,
+[] if self.query.kind == "INSERTQUERY" => self.unused_id(default, groups).await,
             [] => Err(self.repeated_results("use another KAFKA_TOPIC")),
             [group] if choice == ResumeChoice::Resume => {
                 self.check_can_resume(group).await?;
