@@ -451,7 +451,7 @@ pub(crate) fn parse_datum(text: &str, ty: PgType) -> Option<Datum> {
             .or_else(|| Datum::parse_numeric(&trimmed.parse::<f64>().ok()?.to_string()))?,
         PgType::DATE => Datum::Date(read_date(trimmed)?),
         PgType::TIMESTAMP | PgType::TIMESTAMPTZ => Datum::Timestamp(read_timestamp(trimmed)?),
-        PgType::TIME => Datum::Time(read_time(trimmed)?),
+        PgType::TIME => Datum::Time(read_time_and_zone(trimmed)?.micros),
         PgType::BYTEA => Datum::Bytes(parse_hex(trimmed.strip_prefix("\\x")?)?.into()),
         _ => Datum::text(text),
     })
@@ -551,9 +551,9 @@ fn read_time(text: &str) -> Option<i64> {
     let seconds = read_clock_field(parts.next().unwrap_or("0"))?;
     let micros: i64 = format!("{fraction:0<6}").get(..6)?.parse().ok()?;
 
-    let after_fraction = fraction.trim_start_matches(|ch: char| ch.is_ascii_digit());
-    let has_extra_part = parts.next().is_some() || after_fraction.starts_with(':');
-    if has_extra_part {
+    let has_trailing_text =
+        parts.next().is_some() || !fraction.bytes().all(|byte| byte.is_ascii_digit());
+    if has_trailing_text {
         return None;
     }
 
@@ -567,23 +567,37 @@ fn read_clock_field(text: &str) -> Option<i64> {
 /// Parses a date with an optional time and zone into microseconds since the Unix epoch.
 fn read_timestamp(text: &str) -> Option<i64> {
     let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
-    let zone_start = time.find(['Z', 'z', '+', '-']).unwrap_or(time.len());
-    let (clock, zone) = time.split_at(zone_start);
+    let time = read_time_and_zone(time)?;
+    let local_micros = i64::from(read_date(date)?) * MICROS_PER_DAY + time.micros;
 
-    let offset_minutes = read_zone_offset_minutes(zone)?;
-    let local_micros = i64::from(read_date(date)?) * MICROS_PER_DAY + read_time(clock.trim())?;
+    Some(local_micros - time.offset_minutes * MICROS_PER_MINUTE)
+}
 
-    Some(local_micros - offset_minutes * MICROS_PER_MINUTE)
+/// A local time of day, and its zone. The type `time` ignores the zone, as in PostgreSQL.
+struct ZonedTime {
+    micros: i64,
+    /// Minutes east of UTC.
+    offset_minutes: i64,
+}
+
+/// Parses a time with an optional zone, such as `12:30:05+02`.
+fn read_time_and_zone(text: &str) -> Option<ZonedTime> {
+    let zone_start = text.find(['Z', 'z', '+', '-']).unwrap_or(text.len());
+    let (clock, zone) = text.split_at(zone_start);
+
+    Some(ZonedTime {
+        micros: read_time(clock.trim())?,
+        offset_minutes: read_zone_offset_minutes(zone)?,
+    })
 }
 
 /// Parses a zone such as `Z`, `+02` or `-03:30` into minutes east of UTC. An empty zone is UTC.
 fn read_zone_offset_minutes(zone: &str) -> Option<i64> {
-    let zone = zone.trim_start_matches(['Z', 'z']);
-    if zone.is_empty() {
+    if matches!(zone, "" | "Z" | "z") {
         return Some(0);
     }
 
-    let offset = zone.get(1..)?;
+    let offset = zone.strip_prefix(['+', '-'])?;
     let (hours, minutes) = offset.split_once(':').unwrap_or((offset, "0"));
     let minutes = read_clock_field(hours)? * 60 + read_clock_field(minutes)?;
 
@@ -1100,6 +1114,27 @@ mod tests {
             ("2026-12-01 10:20:30:40", PgType::TIMESTAMP),
         ] {
             assert_eq!(parse_datum(text, ty), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_zone_may_follow_a_time() {
+        for suffix in ["abc", " abc", ".7", "Zzz", "Z!5"] {
+            let time = format!("10:20:30.123456{suffix}");
+            assert_eq!(parse_datum(&time, PgType::TIME), None, "{time}");
+            assert_eq!(
+                parse_datum(&format!("2026-12-01 {time}"), PgType::TIMESTAMP),
+                None,
+                "{time}"
+            );
+        }
+
+        for text in ["00:00:01.500000+02", "00:00:01.5Z", "00:00:01.5 -03:30"] {
+            assert_eq!(
+                parse_datum(text, PgType::TIME),
+                Some(Datum::Time(1_500_000)),
+                "{text}"
+            );
         }
     }
 

@@ -641,3 +641,46 @@ fn substring_without_from_starts_at_the_first_character() {
     assert_eq!(query_value("SELECT SUBSTRING('abc' FROM 2)"), "bc");
     assert_eq!(query_value("SELECT SUBSTRING('abc' FROM 2 FOR 1)"), "b");
 }
+
+#[test]
+fn substring_counts_the_positions_before_the_first_character() {
+    assert_eq!(query_value("SELECT SUBSTRING('abc' FROM 0 FOR 2)"), "a");
+    assert_eq!(query_value("SELECT SUBSTRING('abc' FROM -1 FOR 2)"), "");
+    assert_eq!(query_value("SELECT SUBSTRING('abc' FROM -1)"), "abc");
+}
+
+#[test]
+fn like_evaluates_its_escape_for_each_row() {
+    let text = "SELECT array_agg('a%' LIKE 'a#%' ESCAPE c) FROM (VALUES ('#'), (''), (NULL)) t (c)";
+    assert_eq!(query_value(text), "{t,f,NULL}");
+
+    let text = "SELECT 'a' LIKE 'a' ESCAPE '##'";
+    assert_eq!(run_query(text.to_owned()), Err("22025"));
+}
+
+#[test]
+fn null_divided_by_zero_is_null() {
+    assert_eq!(query_value("SELECT (NULL / 0) IS NULL"), "t");
+    assert_eq!(query_value("SELECT (NULL % 0) IS NULL"), "t");
+    assert_eq!(run_query("SELECT 1 / 0".to_owned()), Err("22012"));
+}
+
+#[test]
+fn power_of_integers_is_a_double() {
+    assert_eq!(query_value("SELECT 2 ^ 3"), "8");
+    assert_eq!(query_value("SELECT 2 ^ (-1)"), "0.5");
+    assert_eq!(query_value("SELECT (3 ^ 1) / 2"), "1.5");
+
+    assert_eq!(run_query("SELECT 0 ^ (-1)".to_owned()), Err("2201F"));
+    assert_eq!(run_query("SELECT 10 ^ 400".to_owned()), Err("22003"));
+}
+
+#[test]
+fn recursive_union_removes_duplicates_of_its_first_term() {
+    for (union, expected) in [("UNION", 2), ("UNION ALL", 4)] {
+        let body =
+            format!("SELECT 1 FROM generate_series(1, 2) {union} SELECT n + 1 FROM q WHERE n < 2");
+        let text = format!("WITH RECURSIVE q (n) AS ({body}) SELECT n FROM q");
+        assert_eq!(run_query(text), Ok(expected), "{union}");
+    }
+}

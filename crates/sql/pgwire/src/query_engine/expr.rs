@@ -5,7 +5,8 @@ use super::functions::{compile_scalar_call, is_called_without_parens, record_fie
 use super::names::{normalize_ident, resolve_type, unqualified_name};
 use super::plan::{CompiledExpr, EvalContext, ScopeColumn, evaluate_all};
 use super::scalar::{
-    arithmetic_result_type, eval_arithmetic, eval_predicate, is_test, matches_like,
+    arithmetic_result_type, escape_character, eval_arithmetic, eval_predicate, is_test,
+    matches_like,
 };
 use crate::catalog::PG_CLASS_OID;
 use crate::datum::{Datum, format_vector};
@@ -669,6 +670,7 @@ impl Compiler<'_> {
         }))
     }
 
+    /// Compiles `LIKE` or `ILIKE`. The default escape character is a backslash.
     fn compile_like(
         &mut self,
         expr: &Expr,
@@ -680,20 +682,20 @@ impl Compiler<'_> {
     ) -> Result<CompiledExpr> {
         let value = self.compile_expr(expr, scope)?;
         let pattern = self.compile_expr(pattern, scope)?;
-
-        let escape = self.compile_optional(escape, scope)?;
-        let escape = match escape.and_then(|escape| escape.constant) {
-            Some(escape) => escape.to_text().chars().next(),
-            None => Some('\\'),
+        let escape = match escape {
+            Some(escape) => self.compile_expr(escape, scope)?,
+            None => CompiledExpr::constant(PgType::TEXT, Datum::text("\\")),
         };
 
         Ok(CompiledExpr::new(PgType::BOOL, move |env| {
             let value = value.evaluate(env)?;
             let pattern = pattern.evaluate(env)?;
-            if value.is_null() || pattern.is_null() {
+            let escape = escape.evaluate(env)?;
+            if value.is_null() || pattern.is_null() || escape.is_null() {
                 return Ok(Datum::Null);
             }
 
+            let escape = escape_character(&escape.to_text())?;
             let is_match = matches_like(&case.fold(&value), &case.fold(&pattern), escape);
             Ok(Datum::Bool(is_match != negated))
         }))
@@ -903,7 +905,7 @@ fn concatenation(left: CompiledExpr, right: CompiledExpr) -> CompiledExpr {
 }
 
 fn arithmetic_operator(left: CompiledExpr, operator: String, right: CompiledExpr) -> CompiledExpr {
-    let ty = arithmetic_result_type(left.ty, right.ty);
+    let ty = arithmetic_result_type(&operator, left.ty, right.ty);
     let (left, right) = coerce_operands(left, right);
 
     CompiledExpr::new(ty, move |env| {

@@ -126,6 +126,27 @@ fn trim(arguments: &[Datum], ends: TrimEnds) -> Option<Datum> {
     })
 }
 
+/// Implements `substring(text, pattern)` and `substring(text, start [, count])`. Positions start at 1. Those before
+/// the first character are part of `count`, so `substring('abc', 0, 2)` is `a`.
+fn substring(arguments: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
+    let text = arguments[0].to_text();
+    if let Datum::Text(pattern) = &arguments[1] {
+        let captures = regex::Regex::new(pattern).ok()?.captures(&text)?;
+        return some_text_datum(captures.get(1).or(captures.get(0))?.as_str());
+    }
+
+    let start = arguments[1].as_int()?;
+    let end = match arguments.get(2) {
+        Some(count) => start.saturating_add(count.as_int()?),
+        None => i64::MAX,
+    };
+
+    let selected = (1..)
+        .zip(text.chars())
+        .filter(|(position, _)| (start..end).contains(position));
+    some_text_datum(selected.map(|(_, ch)| ch).collect::<String>())
+}
+
 fn generate_series(arguments: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     let start = arguments[0].as_int()?;
     let stop = arguments[1].as_int()?;
@@ -291,16 +312,7 @@ const SCALAR_FUNCTIONS: &[FunctionDef] = &[
     ("ltrim", PgType::TEXT, |a, _| trim(a, TrimEnds::Leading)),
     ("rtrim", PgType::TEXT, |a, _| trim(a, TrimEnds::Trailing)),
     ("replace", PgType::TEXT, |a, _| some_text_datum(a[0].to_text().replace(&a[1].to_text(), &a[2].to_text()))),
-    ("substring", PgType::TEXT, |a, _| {
-        let value = a[0].to_text();
-        if let Datum::Text(pattern) = &a[1] {
-            let found = regex::Regex::new(pattern).ok()?.captures(&value)?;
-            return some_text_datum(found.get(1).or(found.get(0))?.as_str());
-        }
-        let from = usize::try_from(a[1].as_int()?.max(1) - 1).ok()?;
-        let most = a.get(2).map_or(Some(i64::MAX), Datum::as_int)?;
-        some_text_datum(value.chars().skip(from).take(usize::try_from(most).unwrap_or(0)).collect::<String>())
-    }),
+    ("substring", PgType::TEXT, substring),
     ("string_to_array", PgType(1009), |a, _| {
         let text = a[0].to_text();
         let delimiter = a[1].to_text();

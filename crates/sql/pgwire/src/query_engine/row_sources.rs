@@ -809,7 +809,8 @@ fn wrap_in_query(body: SetExpr) -> Query {
     }
 }
 
-/// Evaluates a recursive CTE: runs `next` on the previous iteration's rows until it yields none.
+/// Evaluates a recursive CTE: runs `next` on the previous iteration's rows until it yields none. Unless `is_all` is
+/// true, a row that equals an earlier one is discarded.
 fn eval_recursive_cte(
     env: &EvalContext<'_>,
     first: &PlanNode,
@@ -818,6 +819,10 @@ fn eval_recursive_cte(
     is_all: bool,
 ) -> Result<Rows> {
     let mut all_rows = (first.rows_fn)(env)?.to_vec();
+    if !is_all {
+        let is_first = first_occurrence_flags(all_rows.iter());
+        retain_flagged(&mut all_rows, is_first);
+    }
     let mut previous_rows = Rc::new(all_rows.clone());
 
     for _ in 0..MAX_RECURSION_ITERATIONS {

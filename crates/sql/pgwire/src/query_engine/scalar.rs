@@ -10,7 +10,17 @@ use std::cmp::Ordering;
 const QUOTIENT_SCALE: u32 = 16;
 
 /// Returns the result type of an arithmetic operator.
-pub(super) fn arithmetic_result_type(left: PgType, right: PgType) -> PgType {
+pub(super) fn arithmetic_result_type(operator: &str, left: PgType, right: PgType) -> PgType {
+    let common_type = common_number_type(left, right);
+
+    // PostgreSQL has `^` only for `numeric` and `double precision`.
+    if operator == "^" && common_type != PgType::NUMERIC {
+        return PgType::FLOAT8;
+    }
+    common_type
+}
+
+fn common_number_type(left: PgType, right: PgType) -> PgType {
     match (left, right) {
         (PgType::UNKNOWN, other) | (other, PgType::UNKNOWN) => other,
         (PgType::FLOAT4 | PgType::FLOAT8, _) | (_, PgType::FLOAT4 | PgType::FLOAT8) => {
@@ -55,21 +65,23 @@ fn decimal_parts(value: &Datum) -> Option<(i128, u32)> {
     }
 }
 
-/// Evaluates `+`, `-`, `*`, `/`, `%` and the bitwise operators.
+/// Evaluates `+`, `-`, `*`, `/`, `%`, `^` and the bitwise operators. Returns `NULL` if either operand is `NULL`.
 pub(super) fn eval_arithmetic(
     operator: &str,
     left: &Datum,
     right: &Datum,
     ty: PgType,
 ) -> Result<Datum> {
-    if matches!(operator, "/" | "%") && right.as_float() == Some(0.0) {
-        return query_error("22012", "division by zero");
-    }
     if left.is_null() || right.is_null() {
         return Ok(Datum::Null);
     }
+    if matches!(operator, "/" | "%") && right.as_float() == Some(0.0) {
+        return query_error("22012", "division by zero");
+    }
 
-    if let (Datum::Int(left), Datum::Int(right)) = (left, right) {
+    if let (Datum::Int(left), Datum::Int(right)) = (left, right)
+        && operator != "^"
+    {
         return match integer_arithmetic(operator, *left, *right) {
             Some(number) => Ok(Datum::Int(number)),
             None => out_of_range_error(),
@@ -143,11 +155,30 @@ fn float_arithmetic(operator: &str, left: f64, right: f64) -> Result<f64> {
         "*" => Ok(left * right),
         "/" => Ok(left / right),
         "%" => Ok(left % right),
-        "^" => Ok(left.powf(right)),
+        "^" => power(left, right),
         _ => query_error(
             "42883",
             format!("operator {operator} does not exist for these types"),
         ),
+    }
+}
+
+/// Evaluates `^`. Fails if the result is undefined, complex or too large.
+fn power(base: f64, exponent: f64) -> Result<f64> {
+    let result = base.powf(exponent);
+    if result.is_finite() || !base.is_finite() || !exponent.is_finite() {
+        return Ok(result);
+    }
+
+    if base == 0.0 {
+        query_error("2201F", "zero raised to a negative power is undefined")
+    } else if result.is_nan() {
+        query_error(
+            "2201F",
+            "a negative number raised to a non-integer power yields a complex result",
+        )
+    } else {
+        out_of_range_error()
     }
 }
 
@@ -231,6 +262,17 @@ fn matches_regex(text: &str, pattern: &str, ignores_case: bool) -> Result<bool> 
         Ok(regex) => Ok(regex.is_match(text)),
         Err(error) => query_error("2201B", format!("invalid regular expression: {error}")),
     }
+}
+
+/// Returns the character that the operand of `ESCAPE` selects. An empty string selects none.
+pub(super) fn escape_character(text: &str) -> Result<Option<char>> {
+    if text.chars().count() > 1 {
+        return query_error(
+            "22025",
+            "invalid escape string: it must be empty or one character",
+        );
+    }
+    Ok(text.chars().next())
 }
 
 /// Evaluates `LIKE`, where `%` matches any string and `_` any character.
