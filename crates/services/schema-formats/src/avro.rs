@@ -13,120 +13,17 @@ mod parse;
 mod print;
 mod resolve;
 mod sample;
+mod schema;
+mod to_json;
 mod value;
 
 use crate::parsing::{ReferencedSchema, ValidationError};
 pub(crate) use compatibility::find_incompatibilities;
 pub(crate) use sample::sample;
-use serde_json::{Map, Value as Json};
+pub use schema::Schema;
+use schema::TypeKind;
+use serde_json::Value as Json;
 pub use value::{JsonForm, Value};
-
-/// Maximum nesting depth of values. Each level of a recursive type can be encoded in one byte, so without a limit a
-/// small input could overflow the stack.
-const MAX_DEPTH: usize = 100;
-
-/// A parsed Avro schema, including the named types that it defines and those that it imports from referenced schemas.
-#[derive(Clone, Debug)]
-pub struct Schema {
-    names: Vec<NamedType>,
-    /// The number of types at the start of `names` that were imported from referenced schemas.
-    imported_type_count: usize,
-    root: TypeNode,
-}
-
-/// A type as it appears at one place in a schema, together with the custom attributes specified at that place.
-#[derive(Clone, Debug)]
-struct TypeNode {
-    kind: TypeKind,
-    attributes: Map<String, Json>,
-}
-
-#[derive(Clone, Debug)]
-enum TypeKind {
-    Null,
-    Boolean,
-    Int,
-    Long,
-    Float,
-    Double,
-    Bytes,
-    String,
-    Array(Box<TypeNode>),
-    Map(Box<TypeNode>),
-    Union(Vec<TypeNode>),
-    /// A reference to a named type, as an index into [`Schema::names`]. The indirection allows types to be recursive.
-    Named(usize),
-}
-
-#[derive(Clone, Debug)]
-struct NamedType {
-    name: Name,
-    doc: Option<String>,
-    aliases: Vec<Name>,
-    attributes: Map<String, Json>,
-    body: NamedTypeBody,
-}
-
-#[derive(Clone, Debug)]
-enum NamedTypeBody {
-    Record {
-        is_error: bool,
-        fields: Vec<Field>,
-    },
-    Enum {
-        symbols: Vec<String>,
-        default: Option<String>,
-    },
-    Fixed {
-        size: usize,
-    },
-}
-
-#[derive(Clone, Debug)]
-struct Field {
-    name: String,
-    doc: Option<String>,
-    node: TypeNode,
-    default: Option<Json>,
-    /// The field's sort order: `descending` or `ignore`. `None` means the default, ascending.
-    order: Option<String>,
-    aliases: Vec<String>,
-    attributes: Map<String, Json>,
-}
-
-/// The name of a type, with its namespace.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Name {
-    namespace: Option<String>,
-    name: String,
-}
-
-impl Name {
-    /// Parses a name within the namespace `space`. A dotted name specifies its own namespace.
-    fn new(text: &str, space: Option<&str>) -> Name {
-        match text.rsplit_once('.') {
-            Some((space, name)) => Name {
-                namespace: non_empty(space),
-                name: name.to_owned(),
-            },
-            None => Name {
-                namespace: space.and_then(non_empty),
-                name: text.to_owned(),
-            },
-        }
-    }
-
-    fn full_name(&self) -> String {
-        match &self.namespace {
-            Some(space) => format!("{space}.{}", self.name),
-            None => self.name.clone(),
-        }
-    }
-}
-
-fn non_empty(text: &str) -> Option<String> {
-    (!text.is_empty()).then(|| text.to_owned())
-}
 
 impl Schema {
     /// Parses a schema. It may refer to the types in `imports` by name.
@@ -184,7 +81,7 @@ impl Schema {
     /// Converts a value to JSON.
     #[must_use]
     pub fn to_json(&self, value: &Value, form: JsonForm) -> Json {
-        value::to_json(self, &self.root, value, form)
+        to_json::to_json(self, &self.root, value, form)
     }
 
     /// Returns whether the schema is just the primitive type `bytes`. Records with this schema contain the bytes
@@ -192,34 +89,6 @@ impl Schema {
     #[must_use]
     pub fn is_plain_bytes(&self) -> bool {
         matches!(self.root.kind, TypeKind::Bytes)
-    }
-}
-
-impl TypeNode {
-    /// Creates a node without custom attributes.
-    fn plain(kind: TypeKind) -> TypeNode {
-        TypeNode {
-            kind,
-            attributes: Map::new(),
-        }
-    }
-
-    /// Returns the type name used in error messages and as the JSON tag of a union branch.
-    fn name(&self, schema: &Schema) -> String {
-        match &self.kind {
-            TypeKind::Null => "null".to_owned(),
-            TypeKind::Boolean => "boolean".to_owned(),
-            TypeKind::Int => "int".to_owned(),
-            TypeKind::Long => "long".to_owned(),
-            TypeKind::Float => "float".to_owned(),
-            TypeKind::Double => "double".to_owned(),
-            TypeKind::Bytes => "bytes".to_owned(),
-            TypeKind::String => "string".to_owned(),
-            TypeKind::Array(_) => "array".to_owned(),
-            TypeKind::Map(_) => "map".to_owned(),
-            TypeKind::Union(_) => "union".to_owned(),
-            TypeKind::Named(index) => schema.names[*index].name.full_name(),
-        }
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod compatibility;
 mod sample;
+mod schema;
 mod shape;
 mod validate;
 
@@ -13,33 +14,9 @@ use crate::parsing::{ReferencedSchema, ValidationError};
 use crate::text;
 pub(crate) use compatibility::find_incompatibilities;
 pub(crate) use sample::sample;
+use schema::Document;
+pub use schema::Schema;
 use serde_json::Value as Json;
-
-/// A schema, with the documents that it refers to.
-#[derive(Clone, Debug)]
-pub struct Schema {
-    /// The documents, starting with the schema itself.
-    documents: Vec<Document>,
-}
-
-#[derive(Clone, Debug)]
-struct Document {
-    /// The name by which `$ref` refers to this document.
-    name: String,
-    json: Json,
-}
-
-impl Document {
-    fn parse(name: &str, source: &str) -> Result<Document, ValidationError> {
-        let json = serde_json::from_str(source)
-            .map_err(|error| ValidationError(format!("the schema is not valid JSON: {error}")))?;
-
-        Ok(Document {
-            name: name.to_owned(),
-            json,
-        })
-    }
-}
 
 impl Schema {
     /// Parses a JSON Schema. A `$ref` in the schema can refer to a document in `imports` by its name.

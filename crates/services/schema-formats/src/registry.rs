@@ -7,34 +7,44 @@
 
 mod associations;
 mod compatibility;
+mod compatibility_level;
+mod config;
 mod delete;
 mod diff;
 mod error;
 mod guid;
+mod id_assignment;
 mod id_range;
 mod merge;
 mod metadata;
+mod mode;
 mod record;
+mod reference;
 mod register;
 mod settings;
 mod state;
+mod stored_association;
 mod subject;
 mod tags;
+mod version;
 mod view;
 
 pub use associations::NewAssociation;
-pub use compatibility::{CompatibilityLevel, IncompatibleVersion};
+pub use compatibility::IncompatibleVersion;
+pub use compatibility_level::CompatibilityLevel;
 pub use diff::VersionDiff;
 pub use error::RegistryError;
 pub use guid::Guid;
 pub use id_range::IdRange;
 pub use merge::{SubjectOwner, VersionMatch};
 pub use metadata::SchemaMetadata;
-pub use record::Record;
+pub use mode::Mode;
+pub use record::{ChangePlan, Record};
+pub use reference::Reference;
 pub use register::{CanonicalSchema, NewSchema};
-pub use settings::Mode;
-pub use state::{Reference, RegistryState, SchemaVersion, VersionSelector};
+pub use state::RegistryState;
 pub use subject::{ALL_CONTEXTS, DEFAULT_CONTEXT, context_of, is_context, qualify, topic_of};
+pub use version::{SchemaVersion, VersionSelector};
 pub use view::{ListFilter, SchemaTextFormat, SchemaWithIds};
 
 use serde_json::{Map, Value as Json};
@@ -123,15 +133,6 @@ pub enum RegistryChange {
         /// `tagsToAdd` and `tagsToRemove`, in the REST API's format.
         tags: Map<String, Json>,
     },
-}
-
-/// The records that implement a change, and the response to send once they are written.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ChangePlan {
-    /// The records to write together; empty if nothing changes.
-    pub records: Vec<Record>,
-    /// The REST response body; `null` for no body.
-    pub response: Json,
 }
 
 impl RegistryState {

@@ -2,7 +2,7 @@
 //! Resolution" rules of the Avro specification. As in Avro's Java library, it compares only the two schemas and does
 //! not look at any data.
 
-use super::{Field, MAX_DEPTH, Name, NamedType, NamedTypeBody, Schema, TypeKind, TypeNode};
+use super::schema::{Field, MAX_DEPTH, Name, NamedType, NamedTypeBody, Schema, TypeKind, TypeNode};
 use crate::incompatibility::{Incompatibility, ReaderWriterLabels};
 use std::collections::BTreeMap;
 

@@ -3,7 +3,8 @@
 //! The input is untrusted: lengths are checked against the remaining bytes, and nesting depth, value count and
 //! memory are bounded.
 
-use super::{MAX_DEPTH, NamedTypeBody, Schema, TypeKind, TypeNode, Value};
+use super::schema::{MAX_DEPTH, NamedTypeBody, Schema, TypeKind, TypeNode};
+use super::value::Value;
 use crate::memory_budget::{MemoryBudget, VALUE_BYTES};
 use crate::parsing::ValidationError;
 

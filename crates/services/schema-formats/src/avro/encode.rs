@@ -2,7 +2,8 @@
 //! which case the first matching branch is used.
 
 use super::logical_type::LogicalType;
-use super::{Field, JsonForm, MAX_DEPTH, Name, NamedTypeBody, Schema, TypeKind, TypeNode};
+use super::schema::{Field, MAX_DEPTH, Name, NamedTypeBody, Schema, TypeKind, TypeNode};
+use super::value::JsonForm;
 use crate::parsing::ValidationError;
 use serde_json::{Map, Value as Json};
 

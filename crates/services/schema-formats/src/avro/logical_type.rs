@@ -1,7 +1,8 @@
 //! Avro logical types: times, dates, decimals and UUIDs. A logical type says how to interpret the underlying number or
 //! bytes, for example with which time unit or decimal scale.
 
-use super::{NamedTypeBody, Schema, TypeKind, TypeNode, Value};
+use super::schema::{NamedTypeBody, Schema, TypeKind, TypeNode};
+use super::value::Value;
 use crate::parsing::ValidationError;
 use decimal::twos_complement;
 use jiff::SignedDuration;

@@ -1,6 +1,6 @@
 //! Parses Avro schema text. The JSON parser bounds the nesting depth.
 
-use super::{Field, Name, NamedType, NamedTypeBody, Schema, TypeKind, TypeNode};
+use super::schema::{Field, Name, NamedType, NamedTypeBody, Schema, TypeKind, TypeNode};
 use crate::parsing::{ReferencedSchema, ValidationError};
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Prints a schema byte for byte as Avro's Java library does, because registries look up schemas by this text.
 
-use super::{Field, MAX_DEPTH, Name, NamedType, NamedTypeBody, Schema, TypeKind, TypeNode};
+use super::schema::{Field, MAX_DEPTH, Name, NamedType, NamedTypeBody, Schema, TypeKind, TypeNode};
 use crate::text::write_json;
 use serde_json::{Map, Value as Json};
 

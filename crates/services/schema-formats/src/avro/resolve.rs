@@ -5,7 +5,8 @@
 
 use super::compatibility::names_match;
 use super::logical_type::LogicalType;
-use super::{Field, Name, NamedTypeBody, Schema, TypeKind, TypeNode, Value};
+use super::schema::{Field, Name, NamedTypeBody, Schema, TypeKind, TypeNode};
+use super::value::Value;
 use crate::parsing::ValidationError;
 use std::cell::Cell;
 

@@ -1,7 +1,7 @@
 //! Generates a sample value for an Avro schema, in the human-readable JSON form.
 
 use super::logical_type::{LogicalType, TimeKind};
-use super::{NamedTypeBody, Schema, TypeKind, TypeNode};
+use super::schema::{NamedTypeBody, Schema, TypeKind, TypeNode};
 use crate::sample_budget::SampleBudget;
 use serde_json::{Map, Value as Json, json};
 

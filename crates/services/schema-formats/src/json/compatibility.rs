@@ -4,7 +4,7 @@ mod array;
 mod limits;
 mod object;
 
-use super::Schema;
+use super::schema::Schema;
 use super::shape::{Combination, CombinationPart, SchemaShape, Subschema, Type, TypedSchema};
 use crate::incompatibility::{Incompatibility, ReaderWriterLabels};
 use serde_json::Value as Json;

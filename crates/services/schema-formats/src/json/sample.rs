@@ -1,6 +1,6 @@
 //! Generates a sample value for a JSON Schema.
 
-use super::Schema;
+use super::schema::Schema;
 use crate::sample_budget::SampleBudget;
 use serde_json::{Map, Value as Json, json};
 

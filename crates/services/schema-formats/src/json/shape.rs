@@ -1,7 +1,7 @@
 //! Reduces a JSON subschema to the form used in compatibility checks: a single type, a list of values, or a combination
 //! (`anyOf`, `oneOf` or `allOf`).
 
-use super::Schema;
+use super::schema::Schema;
 use crate::parsing::ValidationError;
 use crate::text::percent_decode;
 use serde_json::{Map, Value as Json};
@@ -254,7 +254,7 @@ impl Schema {
     /// Returns the index of the document whose name is a suffix of the `$ref` target `name`. An exact match is not
     /// enough, because resolving a `$ref` against `$id` puts a base URI in front of the document name.
     fn find_document_by_suffix(&self, name: &str) -> Option<usize> {
-        let is_match = |document: &super::Document| {
+        let is_match = |document: &super::schema::Document| {
             !document.name.is_empty()
                 && name.ends_with(&format!("/{}", document.name.trim_start_matches('/')))
         };

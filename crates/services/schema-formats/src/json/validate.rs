@@ -6,7 +6,7 @@
 //! Like most validators, this module does not check `format`. Any other unsupported keyword is an error, so that no
 //! value passes unchecked.
 
-use super::Schema;
+use super::schema::Schema;
 use super::shape::Subschema;
 use serde_json::{Map, Value as Json};
 

@@ -1,10 +1,11 @@
 //! Associations, which map a topic to subjects other than `TOPIC-value` and `TOPIC-key`. Newer Confluent clients query
 //! them before producing or consuming.
 
-use super::record::{DEFAULT_TENANT, Record, RecordKey};
+use super::record::{AssociationKey, ChangePlan, DEFAULT_TENANT, Record, RecordKey};
 use super::state::RegistryState;
-use super::{ChangePlan, Guid, RegistryError, subject};
-use serde_json::{Map, Value as Json, json};
+use super::stored_association::Association;
+use super::{Guid, RegistryError, subject};
+use serde_json::{Value as Json, json};
 use std::sync::Arc;
 use types::Timestamp;
 
@@ -97,79 +98,6 @@ fn string_property(
             42212,
             format!("The association specified an invalid value for property: '{name}'"),
         )),
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct AssociationKey {
-    name: String,
-    namespace: String,
-    resource_type: String,
-    association_type: String,
-    subject: String,
-}
-
-impl AssociationKey {
-    pub(super) fn from_json(json: &Json) -> Option<AssociationKey> {
-        let text = |name: &str| json.get(name).and_then(Json::as_str).map(str::to_owned);
-        Some(AssociationKey {
-            name: text("resourceName")?,
-            namespace: text("resourceNamespace")?,
-            resource_type: text("resourceType")?,
-            association_type: text("associationType")?,
-            subject: text("subject")?,
-        })
-    }
-
-    pub(super) fn to_json(&self) -> Json {
-        json!({"keytype": "ASSOC", "tenant": DEFAULT_TENANT, "resourceName": self.name, "resourceNamespace": self.namespace,
-            "resourceType": self.resource_type, "associationType": self.association_type, "subject": self.subject, "magic": 0})
-    }
-}
-
-/// An association's value as stored in the `_schemas` topic.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) struct Association {
-    value: Map<String, Json>,
-    created_at: Timestamp,
-    updated_at: Timestamp,
-}
-
-impl Association {
-    fn string_field(&self, name: &str) -> &str {
-        self.value
-            .get(name)
-            .and_then(Json::as_str)
-            .unwrap_or_default()
-    }
-
-    pub(super) fn subject(&self) -> &str {
-        self.string_field("subject")
-    }
-
-    fn to_response_json(&self) -> Json {
-        let names = [
-            "subject",
-            "guid",
-            "resourceName",
-            "resourceNamespace",
-            "resourceId",
-            "resourceType",
-            "associationType",
-            "lifecycle",
-        ];
-        let mut view: Map<String, Json> = names
-            .iter()
-            .map(|name| ((*name).to_owned(), json!(self.string_field(name))))
-            .collect();
-
-        if self.value.get("frozen") == Some(&Json::Bool(true)) {
-            view.insert("frozen".to_owned(), Json::Bool(true));
-        }
-        view.insert("createTs".to_owned(), json!(self.created_at.0));
-        view.insert("updateTs".to_owned(), json!(self.updated_at.0));
-
-        Json::Object(view)
     }
 }
 

@@ -1,10 +1,11 @@
 //! Two-step deletion. A soft delete hides a version, but data with its ID stays readable. A permanent delete then
 //! removes it.
 
-use super::record::{Record, RecordKey, version_record};
-use super::settings::Mode;
-use super::state::{RegistryState, SchemaVersion, VersionSelector};
-use super::{ChangePlan, RegistryError, subject};
+use super::mode::Mode;
+use super::record::{ChangePlan, Record, RecordKey, version_record};
+use super::state::RegistryState;
+use super::version::{SchemaVersion, VersionSelector};
+use super::{RegistryError, subject};
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
 

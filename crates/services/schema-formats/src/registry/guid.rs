@@ -1,7 +1,7 @@
 //! Content-based schema GUIDs, which are the same in every registry.
 
 use super::metadata::SchemaMetadata;
-use super::state::Reference;
+use super::reference::Reference;
 use std::fmt;
 
 /// The MD5 of a schema's text, references and metadata, written as a UUID.

@@ -7,8 +7,10 @@
 
 use super::id_range::ID_RANGE_SUBJECT;
 use super::record::{DEFAULT_TENANT, Record, RecordKey, version_record};
-use super::state::{Reference, RegistryState, SchemaVersion};
+use super::reference::Reference;
+use super::state::RegistryState;
 use super::subject::{DEFAULT_CONTEXT, canonical_name, context_of};
+use super::version::SchemaVersion;
 use serde_json::json;
 use std::sync::Arc;
 use types::Timestamp;

@@ -1,8 +1,7 @@
 //! Records of the `_schemas` topic, in Confluent Schema Registry's format. Each key must always serialize to the same
 //! bytes, because log compaction compares keys byte by byte.
 
-use super::associations::AssociationKey;
-use super::state::SchemaVersion;
+use super::version::SchemaVersion;
 use serde_json::{Map, Value as Json, json};
 
 /// The tenant name of a single-tenant registry.
@@ -136,4 +135,40 @@ pub(super) fn version_record(version: &SchemaVersion) -> Record {
         version: version.version,
     };
     key.to_record(&Json::Object(value))
+}
+
+/// The records that implement a change, and the response to send once they are written.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ChangePlan {
+    /// The records to write together; empty if nothing changes.
+    pub records: Vec<Record>,
+    /// The REST response body; `null` for no body.
+    pub response: Json,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct AssociationKey {
+    pub(super) name: String,
+    pub(super) namespace: String,
+    pub(super) resource_type: String,
+    pub(super) association_type: String,
+    pub(super) subject: String,
+}
+
+impl AssociationKey {
+    pub(super) fn from_json(json: &Json) -> Option<AssociationKey> {
+        let text = |name: &str| json.get(name).and_then(Json::as_str).map(str::to_owned);
+        Some(AssociationKey {
+            name: text("resourceName")?,
+            namespace: text("resourceNamespace")?,
+            resource_type: text("resourceType")?,
+            association_type: text("associationType")?,
+            subject: text("subject")?,
+        })
+    }
+
+    pub(super) fn to_json(&self) -> Json {
+        json!({"keytype": "ASSOC", "tenant": DEFAULT_TENANT, "resourceName": self.name, "resourceNamespace": self.namespace,
+            "resourceType": self.resource_type, "associationType": self.association_type, "subject": self.subject, "magic": 0})
+    }
 }

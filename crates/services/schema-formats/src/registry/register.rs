@@ -3,10 +3,12 @@
 use super::compatibility::IncompatibleVersion;
 use super::guid::Guid;
 use super::metadata::SchemaMetadata;
-use super::record::{DEFAULT_TENANT, RecordKey, version_record};
-use super::settings::Mode;
-use super::state::{LATEST_VERSION, Reference, RegistryState, SchemaVersion, VersionSelector};
-use super::{ChangePlan, RegistryError, subject};
+use super::mode::Mode;
+use super::record::{ChangePlan, DEFAULT_TENANT, RecordKey, version_record};
+use super::reference::{LATEST_VERSION, Reference};
+use super::state::RegistryState;
+use super::version::{SchemaVersion, VersionSelector};
+use super::{RegistryError, subject};
 use crate::schema::{Schema, SchemaType};
 use serde_json::{Value as Json, json};
 use std::sync::Arc;

@@ -1,128 +1,13 @@
 //! Configs and modes at the subject, context and global levels. The most specific level applies.
 
-use super::compatibility::CompatibilityLevel;
+use super::compatibility_level::CompatibilityLevel;
+use super::config::{COMPATIBILITY_LEVEL_CONFIG, CONFIG_NAMES, Config};
 use super::metadata::SchemaMetadata;
-use super::record::{Record, RecordKey};
+use super::mode::Mode;
+use super::record::{ChangePlan, RecordKey};
 use super::state::RegistryState;
-use super::{ChangePlan, RegistryError, subject};
+use super::{RegistryError, subject};
 use serde_json::{Map, Value as Json, json};
-
-/// The names of the configs that the registry stores, in serialization order. Configs for Confluent's data contract
-/// rules are left out, because this registry does not enforce rules and storing them would suggest that it does.
-const CONFIG_NAMES: [&str; 6] = [
-    "alias",
-    "normalize",
-    "compatibilityLevel",
-    "compatibilityGroup",
-    "defaultMetadata",
-    "overrideMetadata",
-];
-const COMPATIBILITY_LEVEL_CONFIG: &str = "compatibilityLevel";
-
-/// A subject's mode, which determines the changes that are allowed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
-    /// All changes except imports.
-    ReadWrite,
-    /// No registrations or deletions.
-    ReadOnly,
-    /// Read-only, overriding the modes of individual subjects.
-    ReadOnlyOverride,
-    /// Schemas are registered with their existing IDs.
-    Import,
-    /// Writes must go to another registry.
-    Forward,
-}
-
-impl Mode {
-    const ALL: [Mode; 5] = [
-        Mode::ReadWrite,
-        Mode::ReadOnly,
-        Mode::ReadOnlyOverride,
-        Mode::Import,
-        Mode::Forward,
-    ];
-
-    /// Returns the name used in the REST API.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Mode::ReadWrite => "READWRITE",
-            Mode::ReadOnly => "READONLY",
-            Mode::ReadOnlyOverride => "READONLY_OVERRIDE",
-            Mode::Import => "IMPORT",
-            Mode::Forward => "FORWARD",
-        }
-    }
-
-    /// Parses a mode name, ignoring case.
-    #[must_use]
-    pub fn parse(name: &str) -> Option<Mode> {
-        Mode::ALL
-            .into_iter()
-            .find(|mode| mode.name().eq_ignore_ascii_case(name))
-    }
-}
-
-/// The configs that are explicitly set for one subject, for one context, or globally.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Config(Map<String, Json>);
-
-impl Config {
-    /// Parses configs as stored in the topic.
-    pub(super) fn from_stored(value: &Json) -> Config {
-        let mut configs = Map::new();
-        for name in CONFIG_NAMES {
-            if !value[name].is_null() {
-                configs.insert(name.to_owned(), value[name].clone());
-            }
-        }
-
-        Config(configs)
-    }
-
-    fn string_field(&self, name: &str) -> Option<&str> {
-        self.0.get(name)?.as_str()
-    }
-
-    pub(super) fn compatibility_level(&self) -> Option<CompatibilityLevel> {
-        self.string_field(COMPATIBILITY_LEVEL_CONFIG)
-            .and_then(CompatibilityLevel::parse)
-    }
-
-    pub(super) fn compatibility_group(&self) -> Option<&str> {
-        self.string_field("compatibilityGroup")
-    }
-
-    pub(super) fn default_metadata(&self) -> Option<SchemaMetadata> {
-        SchemaMetadata::from_json(self.0.get("defaultMetadata")?)
-    }
-
-    /// Returns the record that gives a subject these configs.
-    pub(super) fn to_record(&self, subject: &str) -> Record {
-        let key = RecordKey::Config {
-            subject: Some(subject.to_owned()),
-        };
-
-        key.settings_record(Some(subject), self.0.clone())
-    }
-
-    /// Formats the configs for the response to a config update. That response uses the name `compatibility` instead of
-    /// `compatibilityLevel`.
-    fn to_update_response(&self) -> Json {
-        let mut response = Map::new();
-        for (name, value) in &self.0 {
-            let name = if name == COMPATIBILITY_LEVEL_CONFIG {
-                "compatibility"
-            } else {
-                name.as_str()
-            };
-            response.insert(name.to_owned(), value.clone());
-        }
-
-        Json::Object(response)
-    }
-}
 
 /// Returns the keys under which a subject's configs are looked up, most specific first: the subject, its context, and
 /// the global level.

@@ -3,124 +3,26 @@
 //! The state is cheap to clone, so a reader can keep a consistent copy while later records are applied. Records are
 //! untrusted input, and a malformed record is skipped, as in Confluent Schema Registry.
 
-use super::associations::{Association, AssociationKey};
+use super::config::Config;
 use super::guid::Guid;
 use super::id_range::IdRange;
 use super::metadata::SchemaMetadata;
-use super::record::RecordKey;
-use super::settings::{Config, Mode};
+use super::mode::Mode;
+use super::record::{AssociationKey, RecordKey};
+use super::reference::{Reference, SubjectVersion};
+use super::stored_association::Association;
+use super::version::SchemaVersion;
 use super::{RegistryError, subject};
 use crate::parsing::ReferencedSchema;
 use crate::schema::SchemaType;
 use imbl::{OrdMap, OrdSet};
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::Timestamp;
 
 /// Maximum number of direct and transitive references of a schema.
 const MAX_IMPORTS: usize = 1000;
-/// The version number that stands for the latest version in a request.
-pub(super) const LATEST_VERSION: i32 = -1;
-
-/// A version of a subject.
-#[derive(Clone, Debug, PartialEq)]
-pub struct SchemaVersion {
-    /// The subject name. It has a context prefix unless the subject is in the default context.
-    pub subject: String,
-    /// The version number, starting at 1.
-    pub version: i32,
-    /// The schema ID, unique within the context.
-    pub id: i32,
-    /// The schema type.
-    pub kind: SchemaType,
-    /// The schema's references.
-    pub references: Vec<Reference>,
-    /// The schema's metadata.
-    pub metadata: Option<SchemaMetadata>,
-    /// The schema text.
-    pub text: String,
-    /// Whether the version is soft-deleted.
-    pub is_deleted: bool,
-    /// The hash of the schema's content.
-    pub guid: Guid,
-    /// The timestamp of the version's record.
-    pub timestamp: Timestamp,
-}
-
-/// A schema that another one refers to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reference {
-    /// The name that the schema text uses for the reference.
-    pub name: String,
-    /// The referenced subject.
-    pub subject: String,
-    /// The referenced version; -1 in a request means the latest.
-    pub version: i32,
-}
-
-impl Reference {
-    /// Parses a reference from JSON.
-    #[must_use]
-    pub fn from_json(json: &Json) -> Option<Reference> {
-        let text = |name: &str| json.get(name).and_then(Json::as_str).map(str::to_owned);
-        let version = match json.get("version") {
-            Some(version) => i32::try_from(version.as_i64()?).ok()?,
-            None => LATEST_VERSION,
-        };
-
-        Some(Reference {
-            name: text("name")?,
-            subject: text("subject")?,
-            version,
-        })
-    }
-
-    /// Converts the reference to JSON.
-    #[must_use]
-    pub fn to_json(&self) -> Json {
-        json!({"name": self.name, "subject": self.subject, "version": self.version})
-    }
-
-    fn version_key(&self) -> SubjectVersion {
-        (
-            Arc::from(subject::canonical_name(&self.subject)),
-            self.version,
-        )
-    }
-}
-
-/// A version selector in a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum VersionSelector {
-    /// The highest version that is not deleted.
-    Latest,
-    /// A specific version number.
-    Number(i32),
-}
-
-impl VersionSelector {
-    /// Parses `latest`, -1 or a positive number.
-    ///
-    /// # Errors
-    /// Returns an error for anything else.
-    pub fn parse(text: &str) -> Result<VersionSelector, RegistryError> {
-        match text.parse() {
-            _ if text == "latest" => Ok(VersionSelector::Latest),
-            Ok(LATEST_VERSION) => Ok(VersionSelector::Latest),
-            Ok(number @ 1..) => Ok(VersionSelector::Number(number)),
-            _ => Err(RegistryError::new(
-                42202,
-                format!(
-                    "The specified version '{text}' is not a valid version id. Allowed values are between [1, 2^31-1] and the string \"latest\""
-                ),
-            )),
-        }
-    }
-}
-
-/// A subject and a version number.
-type SubjectVersion = (Arc<str>, i32);
 
 /// The complete state of a registry.
 #[derive(Clone, Debug, Default)]

@@ -1,8 +1,10 @@
 //! Tags on Avro records and fields. Changing them registers a new version of the schema.
 
+use super::RegistryError;
+use super::record::ChangePlan;
 use super::register::{NewSchema, VERSION_PROPERTY};
-use super::state::{RegistryState, VersionSelector};
-use super::{ChangePlan, RegistryError};
+use super::state::RegistryState;
+use super::version::VersionSelector;
 use crate::schema::SchemaType;
 use serde_json::{Map, Value as Json};
 

@@ -1,6 +1,7 @@
 //! Responses to the REST API's read requests.
 
-use super::state::{RegistryState, SchemaVersion, VersionSelector};
+use super::state::RegistryState;
+use super::version::{SchemaVersion, VersionSelector};
 use super::{ALL_CONTEXTS, DEFAULT_CONTEXT, Guid, RegistryError, subject};
 use crate::schema::Schema;
 use serde::ser::{Serialize, SerializeMap, Serializer};
