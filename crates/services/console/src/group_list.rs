@@ -161,7 +161,9 @@ pub(crate) async fn list_groups(Caller { ctx, .. }: Caller, query: Query) -> Han
         failure = load_members(&ctx, &matching).await.err();
     }
     let page = request.page(&matching, |row| row.sort_key(request.sort));
-    let failure = load_members(&ctx, &page).await.err().or(failure);
+    if let Err(error) = load_members(&ctx, &page).await {
+        failure = Some(error);
+    }
     let warning = failure.map(|error| format!("Member counts are incomplete: {}", error.message()));
 
     let internal = all.iter().filter(|row| is_internal_group(&row.group));

@@ -90,6 +90,7 @@ async fn start_login(
     Ok(redirect_to(&page, ("set-cookie", cookie)))
 }
 
+/// Handles the identity provider's redirect: exchanges its code for a token, and creates a session for that token.
 async fn finish_login(
     service: &ConsoleService,
     request: &Request,
@@ -97,28 +98,7 @@ async fn finish_login(
 ) -> Result<Response, HttpError> {
     let oidc = oidc_config(service)?;
 
-    if let Some(error) = query.get("error") {
-        let reason = query.get("error_description").unwrap_or(error);
-        return Err(HttpError::new(
-            403,
-            format!("the identity provider denied the login: {reason}"),
-        ));
-    }
-
-    let missing =
-        |name| HttpError::bad_request(format!("the identity provider's response has no `{name}`"));
-    let state = query.get("state").ok_or_else(|| missing("state"))?;
-    let code = query.get("code").ok_or_else(|| missing("code"))?;
-
-    // The `state` parameter must match the cookie set when this browser started the login. This prevents login CSRF, in
-    // which an attacker's link logs the victim in to the attacker's account so that the attacker can see the victim's
-    // activity.
-    if request.cookie(STATE_COOKIE) != Some(state) {
-        return Err(HttpError::new(
-            403,
-            "this login was started in another browser",
-        ));
-    }
+    let (state, code) = checked_state_and_code(request, query)?;
 
     let (token, then) = service
         .pending_logins
@@ -142,6 +122,40 @@ async fn finish_login(
         request.is_secure(),
     );
     Ok(redirect_to(&then, cookie))
+}
+
+/// Returns the `state` and `code` of the provider's redirect, if it completes a login that this browser has started.
+fn checked_state_and_code<'q>(
+    request: &Request,
+    query: &'q Query,
+) -> Result<(&'q str, &'q str), HttpError> {
+    if let Some(error) = query.get("error") {
+        let reason = query.get("error_description").unwrap_or(error);
+        return Err(HttpError::new(
+            403,
+            format!("the identity provider denied the login: {reason}"),
+        ));
+    }
+
+    let state = callback_parameter(query, "state")?;
+    let code = callback_parameter(query, "code")?;
+
+    // The `state` parameter must match the cookie set when this browser started the login. This prevents login CSRF, in
+    // which an attacker's link logs the victim in to the attacker's account so that the attacker can see the victim's
+    // activity.
+    if request.cookie(STATE_COOKIE) != Some(state) {
+        return Err(HttpError::new(
+            403,
+            "this login was started in another browser",
+        ));
+    }
+    Ok((state, code))
+}
+
+fn callback_parameter<'q>(query: &'q Query, name: &str) -> Result<&'q str, HttpError> {
+    let missing =
+        || HttpError::bad_request(format!("the identity provider's response has no `{name}`"));
+    query.get(name).ok_or_else(missing)
 }
 
 /// Refreshes a session's token shortly before it expires. Without a refresh token, the user must log in again.

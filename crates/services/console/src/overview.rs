@@ -87,10 +87,7 @@ pub(crate) async fn get_overview(Caller { ctx, .. }: Caller, query: Query) -> Ha
         return Err(error.clone().into());
     }
 
-    let nodes = ctx.admin.describe_cluster().await?.brokers.into_iter();
-    let brokers =
-        join_all(nodes.map(|(node, is_fenced)| query_broker(&ctx, node, is_fenced, period_ms)))
-            .await;
+    let brokers = query_brokers(&ctx, period_ms).await?;
 
     let mut notices = health.as_ref().map(health_notices).unwrap_or_default();
     notices.extend(brokers.iter().flat_map(disk_notices));
@@ -139,6 +136,14 @@ fn requested_period_ms(query: &Query) -> Result<i64, HttpError> {
         )));
     }
     Ok(period_ms)
+}
+
+/// Queries all brokers concurrently.
+async fn query_brokers(ctx: &UserContext, period_ms: i64) -> Result<Vec<BrokerReport>, Error> {
+    let nodes = ctx.admin.describe_cluster().await?.brokers.into_iter();
+    let queries = nodes.map(|(node, is_fenced)| query_broker(ctx, node, is_fenced, period_ms));
+
+    Ok(join_all(queries).await)
 }
 
 /// Requests a broker's status and log directories. The report omits whatever fails or does not arrive in time.

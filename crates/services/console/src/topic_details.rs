@@ -284,8 +284,12 @@ impl TieredLogs {
         let last_uploaded = offset_in(&self.last_uploaded);
         let end = offset_in(&self.ends);
 
-        // `None` is less than any `Some`, so all local records are pending if nothing has been uploaded.
-        let first_pending = last_uploaded.map(|offset| offset + 1).max(local_start);
+        let first_pending = match (last_uploaded, local_start) {
+            (Some(last_uploaded), Some(local_start)) => Some(local_start.max(last_uploaded + 1)),
+            (Some(last_uploaded), None) => Some(last_uploaded + 1),
+            // Nothing has been uploaded, so all local records are pending.
+            (None, local_start) => local_start,
+        };
         let upload_lag = match (first_pending, end) {
             (Some(first_pending), Some(end)) => Some((end - first_pending).max(0)),
             _ => None,

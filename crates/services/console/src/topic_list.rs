@@ -189,15 +189,7 @@ pub(crate) async fn list_topics(Caller { ctx, .. }: Caller, query: Query) -> Han
     };
 
     let all = &snapshot.value.topics;
-    let shown: Vec<&TopicRow> = all
-        .iter()
-        .filter(|topic| request.shows(topic.is_internal))
-        .collect();
-    let matching: Vec<&TopicRow> = shown
-        .iter()
-        .copied()
-        .filter(|topic| request.matches(&topic.lowercase_name))
-        .collect();
+    let (shown, matching) = filter_topics(all, &request);
 
     // Sorting by policy needs the policy of every matching topic, so a failure is an error here. For
     // the page alone, it is only a warning.
@@ -217,6 +209,24 @@ pub(crate) async fn list_topics(Caller { ctx, .. }: Caller, query: Query) -> Han
         warnings,
         age_ms: snapshot.at.elapsed().as_millis(),
     }))
+}
+
+/// Returns the topics that the request shows, and those of them that also match its search text.
+fn filter_topics<'t>(
+    all: &'t [TopicRow],
+    request: &ListRequest<Column>,
+) -> (Vec<&'t TopicRow>, Vec<&'t TopicRow>) {
+    let shown: Vec<&TopicRow> = all
+        .iter()
+        .filter(|topic| request.shows(topic.is_internal))
+        .collect();
+    let matching: Vec<&TopicRow> = shown
+        .iter()
+        .copied()
+        .filter(|topic| request.matches(&topic.lowercase_name))
+        .collect();
+
+    (shown, matching)
 }
 
 /// Returns record rates sampled no earlier than `oldest`. A request that accepts cached data never loads them.

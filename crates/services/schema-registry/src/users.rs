@@ -253,6 +253,7 @@ impl AuthenticatedUsers {
         }
     }
 
+    /// Starts to verify the credentials of `user` periodically. Only a rejection revokes the login, not an outage.
     fn watch_login(
         &self,
         user: String,
@@ -300,6 +301,7 @@ impl AuthenticatedUsers {
             }
             (Some(login), Some(node)) => {
                 let client = self.connect_on_behalf_of(node, login, host).await?;
+                // The broker reports the principal as which it treats the connection.
                 let channel = client.any_channel().await.map_err(unreachable_error)?;
                 principal = channel
                     .principal()

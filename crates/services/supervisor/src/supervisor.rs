@@ -277,15 +277,14 @@ impl SupervisorShared {
         let mut line = Vec::new();
         let mut polled = Instant::now();
         let mut stop_deadline = None;
-        // A child may take long to start, so the count begins when it is ready.
-        let mut silent_polls = None;
+        let mut heartbeat = Heartbeat::Starting;
 
         loop {
             match read_call(&mut reader, &mut line)? {
                 ChildInput::Call(call) => {
                     // The child repeats `Ready` as a heartbeat.
                     if matches!(call, NodeCall::Ready) {
-                        silent_polls = Some(0);
+                        heartbeat = Heartbeat::Ready { silent_polls: 0 };
                     }
                     self.respond(socket, spec.node.as_deref(), call)?;
                 }
@@ -298,12 +297,7 @@ impl SupervisorShared {
             }
             polled = Instant::now();
 
-            if let Some(count) = &mut silent_polls {
-                *count += 1;
-                if *count > MAX_SILENT_POLLS {
-                    return Err(io::Error::other("stopped responding"));
-                }
-            }
+            heartbeat.count_poll()?;
 
             if let Some(deadline) = stop_deadline {
                 if polled >= deadline {
@@ -405,6 +399,28 @@ impl SupervisorShared {
             (_, Some(Err(error))) => error.to_string(),
             (_, None) => "not started".to_owned(),
         }
+    }
+}
+
+/// Tracks whether the child still repeats that it is ready.
+enum Heartbeat {
+    /// A child may take long to start, so its silence does not count yet.
+    Starting,
+    Ready {
+        silent_polls: u32,
+    },
+}
+
+impl Heartbeat {
+    /// Counts one poll interval. Fails if the child has been silent for more than [`MAX_SILENT_POLLS`] of them.
+    fn count_poll(&mut self) -> io::Result<()> {
+        if let Heartbeat::Ready { silent_polls } = self {
+            *silent_polls += 1;
+            if *silent_polls > MAX_SILENT_POLLS {
+                return Err(io::Error::other("stopped responding"));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -329,6 +329,21 @@ fn locate_tokens<'t>(text: &str, tokens: &'t [TokenWithSpan]) -> Vec<(&'t Token,
     located
 }
 
+/// Returns whether a statement is an `INSERT`, a `CREATE` or a continuous query. Those are in ksqlDB's dialect, which
+/// requires plain literals.
+fn needs_plain_literals(located: &[(&Token, usize)]) -> bool {
+    let is_change = matches!(
+        located.first(),
+        Some((Token::Word(word), _)) if matches!(word.keyword, Keyword::INSERT | Keyword::CREATE)
+    );
+    let is_continuous = located.windows(2).any(|pair| {
+matches!(pair, [(first, _), (second, _)]
+                if is_word(first, "EMIT") && (is_word(second, "CHANGES") || is_word(second, "FINAL")))
+});
+
+    is_change || is_continuous
+}
+
 /// Returns the parameter reference at `index` in `tokens`, if that token is one.
 fn parameter_reference(
     text: &str,
@@ -388,20 +403,10 @@ impl<'a> StatementTemplate<'a> {
             .filter_map(|index| parameter_reference(text, &located, index))
             .collect();
 
-        // `INSERT`, `CREATE` and continuous queries get plain literals, which ksqlDB's dialect requires.
-        let is_change = matches!(
-            located.first(),
-            Some((Token::Word(word), _)) if matches!(word.keyword, Keyword::INSERT | Keyword::CREATE)
-        );
-        let is_continuous = located.windows(2).any(|pair| {
-matches!(pair, [(first, _), (second, _)]
-                if is_word(first, "EMIT") && (is_word(second, "CHANGES") || is_word(second, "FINAL")))
-});
-
         StatementTemplate {
             text,
             references,
-            is_typed: !is_change && !is_continuous,
+            is_typed: !needs_plain_literals(&located),
         }
     }
 

@@ -41,31 +41,41 @@ pub struct Query {
 /// Replaces `OPERATOR(pg_catalog.=)` with `=`, because the parser rejects the long form before `ANY` and `ALL`.
 fn unqualify_equality(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     const LONG_FORM_TOKENS: usize = 6;
-    const EQUALS_INDEX: usize = 4;
 
     let mut output: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
     for token in tokens {
         output.push(token);
 
         if let Some(last) = output.last_chunk::<LONG_FORM_TOKENS>()
-            && let [
-                Token::Word(word),
-                Token::LParen,
-                Token::Word(schema),
-                Token::Period,
-                Token::Eq,
-                Token::RParen,
-            ] = last.each_ref().map(|token| &token.token)
-            && word.keyword == Keyword::OPERATOR
-            && schema.value == "pg_catalog"
+            && let Some(equals) = qualified_equals_sign(last)
         {
-            let equals = last[EQUALS_INDEX].clone();
             output.truncate(output.len() - LONG_FORM_TOKENS);
             output.push(equals);
         }
     }
 
     output
+}
+
+/// Returns the token `=` if `tokens` are `OPERATOR(pg_catalog.=)`.
+fn qualified_equals_sign(tokens: &[TokenWithSpan; 6]) -> Option<TokenWithSpan> {
+    let [
+        Token::Word(word),
+        Token::LParen,
+        Token::Word(schema),
+        Token::Period,
+        Token::Eq,
+        Token::RParen,
+    ] = tokens.each_ref().map(|token| &token.token)
+    else {
+        return None;
+    };
+    if word.keyword != Keyword::OPERATOR || schema.value != "pg_catalog" {
+        return None;
+    }
+
+    let [.., equals, _right_parenthesis] = tokens;
+    Some(equals.clone())
 }
 
 /// Parses Postgres-dialect SQL. Returns `None` if it is valid but not a single query.

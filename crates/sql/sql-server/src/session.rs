@@ -354,14 +354,7 @@ impl Session {
         let topic = &metadata.name;
         self.require_read(std::slice::from_ref(topic))?;
 
-        let samples =
-            query_feed::sample_latest_records(&self.client, &metadata, INFERENCE_TIMEOUT).await?;
-        let samples: Vec<sql_planner::SampleRecord<'_>> = samples
-            .iter()
-            .map(|(key, value)| (key.as_deref(), value.as_deref()))
-            .collect();
-        let mut catalog = self.catalog.clone();
-        catalog.infer_stream(topic, topic, &samples)?;
+        let mut catalog = self.catalog_with_inferred_stream(&metadata).await?;
 
         let offset_reset = if from_beginning { "earliest" } else { "latest" };
         catalog.set_property("auto.offset.reset", offset_reset);
@@ -381,6 +374,20 @@ impl Session {
                 "internal error: SELECT did not return a result set",
             )),
         }
+    }
+
+    /// Returns a copy of the session's catalog with a stream over `topic`, whose columns come from its latest records.
+    async fn catalog_with_inferred_stream(&self, topic: &TopicMetadata) -> Result<Catalog, Error> {
+        let samples =
+            query_feed::sample_latest_records(&self.client, topic, INFERENCE_TIMEOUT).await?;
+        let samples: Vec<sql_planner::SampleRecord<'_>> = samples
+            .iter()
+            .map(|(key, value)| (key.as_deref(), value.as_deref()))
+            .collect();
+
+        let mut catalog = self.catalog.clone();
+        catalog.infer_stream(&topic.name, &topic.name, &samples)?;
+        Ok(catalog)
     }
 
     /// Produces the records of one `INSERT`, in order.

@@ -120,13 +120,7 @@ impl StoredQuery {
         query: &PersistentQuery,
         catalog: &Catalog,
     ) -> Result<StoredQuery, Error> {
-        if let Some(value) = catalog.setting_value(COPY_DEAD_LETTERS)
-            && value.parse::<bool>().is_err()
-        {
-            return Err(Error::other(format!(
-                "{COPY_DEAD_LETTERS} is '{value}', but must be 'true' or 'false'"
-            )));
-        }
+        check_dead_letter_setting(catalog)?;
 
         let relations = query.named_relations();
         let mut declarations = catalog.referenced_types(statement);
@@ -451,6 +445,17 @@ impl StoredState {
         }
         Ok(())
     }
+}
+
+fn check_dead_letter_setting(catalog: &Catalog) -> Result<(), Error> {
+    if let Some(value) = catalog.setting_value(COPY_DEAD_LETTERS)
+        && value.parse::<bool>().is_err()
+    {
+        return Err(Error::other(format!(
+            "{COPY_DEAD_LETTERS} is '{value}', but must be 'true' or 'false'"
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the records that turn the declarations of `before` into those of `after`.

@@ -142,6 +142,7 @@ impl Workers {
         Ok(())
     }
 
+    /// Spawns a worker thread, waits until its runtime has been built, and returns its queue.
     fn start_thread(&mut self) -> io::Result<WorkerQueue> {
         let (jobs, waiting) = mpsc::channel(MAX_QUEUED_JOBS);
         let clients = self.clients.for_another_runtime(CLIENT_ID);
@@ -229,6 +230,8 @@ impl Drop for QueryThreadPool {
     }
 }
 
+/// Runs `jobs` concurrently until `stop` is set or the queue is closed. Then waits up to [`SHUTDOWN_TIMEOUT`] for the
+/// running ones to end.
 async fn run_worker(
     clients: UserClients,
     mut jobs: mpsc::Receiver<Job>,

@@ -10,6 +10,7 @@ use client::{
 };
 use sql_planner::{PersistentQuery, Source, TopicSettings};
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 use types::ErrorCode;
 
 /// Kafka's default retention. Results often summarize a source that is kept only briefly.
@@ -65,21 +66,7 @@ impl TopicPreparer<'_> {
         self.authorize_query(query)?;
         self.authorize_schemas(&query.into)?;
 
-        let sources = query.topics();
-        let names: Vec<&str> = sources
-            .iter()
-            .chain([&query.into.topic])
-            .map(String::as_str)
-            .collect();
-        let metadata = self.client.refresh_topics(&names).await?;
-        if let Some(missing) = sources
-            .iter()
-            .find(|name| !metadata.topics.contains_key(*name))
-        {
-            return Err(Error::other(format!(
-                "source topic {missing} does not exist; create it first"
-            )));
-        }
+        let metadata = self.describe_query_topics(query).await?;
 
         let result_topic_exists = metadata.topics.contains_key(&query.into.topic);
         if result_topic_exists {
@@ -102,6 +89,30 @@ impl TopicPreparer<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Describes the sources and the result topic of a query. Fails if a source does not exist.
+    async fn describe_query_topics(
+        &self,
+        query: &PersistentQuery,
+    ) -> Result<Arc<ClusterMetadata>, Error> {
+        let sources = query.topics();
+        let names: Vec<&str> = sources
+            .iter()
+            .chain([&query.into.topic])
+            .map(String::as_str)
+            .collect();
+        let metadata = self.client.refresh_topics(&names).await?;
+
+        if let Some(missing) = sources
+            .iter()
+            .find(|name| !metadata.topics.contains_key(*name))
+        {
+            return Err(Error::other(format!(
+                "source topic {missing} does not exist; create it first"
+            )));
+        }
+        Ok(metadata)
     }
 
     /// Fails if the query creates a view whose topic already has records, which dropping the view would delete. The

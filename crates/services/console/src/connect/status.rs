@@ -97,14 +97,7 @@ pub(super) async fn describe_connector(
     let topics = active_topics(workers, name).await;
     let mut summary = summarize(name, &status, &json!(config.values), topics);
 
-    // A task keeps its earlier config until the changed connector has started, so its trace can contain
-    // secrets that are no longer in `config`.
-    let has_task_trace = array_items(&status["tasks"]).any(|task| task["trace"].is_string());
-    let task_configs = if has_task_trace {
-        workers.get(&format!("{path}/tasks")).await?
-    } else {
-        Value::Null
-    };
+    let task_configs = load_task_configs(workers, &path, &status).await?;
 
     let is_masked = may_read_masked_topic(&summary, &config.values, masks);
     let visible_trace = |status: &Value, task_config: &Value| match status["trace"].as_str() {
@@ -123,6 +116,22 @@ pub(super) async fn describe_connector(
         trace: visible_trace(&status["connector"], &Value::Null),
         config: config.redacted(),
     })
+}
+
+/// Returns the configs of the tasks of the connector at `path`, or null if `status` has no trace of a task.
+///
+/// A task keeps its earlier config until the changed connector has started, so its trace can contain secrets that are
+/// no longer in the connector's config.
+async fn load_task_configs(
+    workers: &ConnectWorkers,
+    path: &str,
+    status: &Value,
+) -> Result<Value, HttpError> {
+    let has_task_trace = array_items(&status["tasks"]).any(|task| task["trace"].is_string());
+    if !has_task_trace {
+        return Ok(Value::Null);
+    }
+    workers.get(&format!("{path}/tasks")).await
 }
 
 fn may_read_masked_topic(connector: &ConnectorView, config: &Config, masks: &MaskingRules) -> bool {

@@ -433,46 +433,52 @@ fn has_type(value: &Json, type_name: &Json) -> bool {
 
 /// Checks a number against the schema's limits and `multipleOf`, and reports the first violation.
 fn check_number(schema: &Object, number: f64, at: &str) -> JsonValidationResult {
+    let Some(keyword) = violated_number_keyword(schema, number) else {
+        return Ok(());
+    };
+
+    Err(Rejection::Mismatch(format!(
+        "{} violates {keyword} {}",
+        path_label(at),
+        schema[keyword]
+    )))
+}
+
+/// Returns the first numeric keyword of `schema` that `number` violates.
+fn violated_number_keyword(schema: &Object, number: f64) -> Option<&'static str> {
     let limit = |keyword: &str| schema.get(keyword).and_then(Json::as_f64);
     // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are booleans that modify `minimum` and `maximum`.
     let is_exclusive = |keyword: &str| schema.get(keyword) == Some(&Json::Bool(true));
-    let violation = |keyword: &str| {
-        Err(Rejection::Mismatch(format!(
-            "{} violates {keyword} {}",
-            path_label(at),
-            schema[keyword]
-        )))
-    };
 
     if let Some(min) = limit("minimum")
         && (number < min || (number == min && is_exclusive("exclusiveMinimum")))
     {
-        return violation("minimum");
+        return Some("minimum");
     }
     if let Some(max) = limit("maximum")
         && (number > max || (number == max && is_exclusive("exclusiveMaximum")))
     {
-        return violation("maximum");
+        return Some("maximum");
     }
 
     if let Some(min) = limit("exclusiveMinimum")
         && number <= min
     {
-        return violation("exclusiveMinimum");
+        return Some("exclusiveMinimum");
     }
     if let Some(max) = limit("exclusiveMaximum")
         && number >= max
     {
-        return violation("exclusiveMaximum");
+        return Some("exclusiveMaximum");
     }
 
     if let Some(factor) = limit("multipleOf")
         && distance_to_integer(number / factor) > MULTIPLE_OF_TOLERANCE
     {
-        return violation("multipleOf");
+        return Some("multipleOf");
     }
 
-    Ok(())
+    None
 }
 
 /// Returns the distance to the nearest integer. Rounding can leave a quotient on either side: 0.3 / 0.1 is below 3.

@@ -199,16 +199,7 @@ impl CompatibilityChecker {
         } else if let Some(new_entry) = map_entry(new)
             && let Some(old_entry) = map_entry(old)
         {
-            self.check_field_types(
-                &new_entry.map_entry_key_field(),
-                &old_entry.map_entry_key_field(),
-                path,
-            );
-            self.check_field_types(
-                &new_entry.map_entry_value_field(),
-                &old_entry.map_entry_value_field(),
-                path,
-            );
+            self.check_map_entries(&new_entry, &old_entry, path);
         } else {
             self.check_field_types(new, old, path);
         }
@@ -220,6 +211,25 @@ impl CompatibilityChecker {
                 "has a different field label",
             );
         }
+    }
+
+    /// Compares the key types and the value types of two map fields.
+    fn check_map_entries(
+        &mut self,
+        new_entry: &MessageDescriptor,
+        old_entry: &MessageDescriptor,
+        path: &str,
+    ) {
+        self.check_field_types(
+            &new_entry.map_entry_key_field(),
+            &old_entry.map_entry_key_field(),
+            path,
+        );
+        self.check_field_types(
+            &new_entry.map_entry_value_field(),
+            &old_entry.map_entry_value_field(),
+            path,
+        );
     }
 
     /// Checks that two fields have the same message type, or scalar types with the same wire encoding.

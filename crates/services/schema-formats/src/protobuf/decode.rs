@@ -230,20 +230,27 @@ impl Decoder {
                     .map(|item| self.value_to_json(item, kind, depth));
                 Json::Array(items.collect::<Result<_>>()?)
             }
-            Value::Map(entries) => {
-                let value_kind = map_value_kind(kind);
-                let mut entries: Vec<(&MapKey, &Value)> = entries.iter().collect();
-                // The entries come from a hash map, so sort them to make the output deterministic.
-                entries.sort_unstable_by_key(|(key, _)| *key);
-
-                let mut object = Map::new();
-                for (key, value) in entries {
-                    let json = self.value_to_json(value, &value_kind, depth)?;
-                    object.insert(map_key_to_string(key), json);
-                }
-                Json::Object(object)
-            }
+            Value::Map(entries) => self.map_to_json(entries.iter().collect(), kind, depth)?,
         })
+    }
+
+    /// Converts the entries of a map field of the type `kind` to a JSON object.
+    fn map_to_json(
+        &mut self,
+        mut entries: Vec<(&MapKey, &Value)>,
+        kind: &Kind,
+        depth: usize,
+    ) -> Result<Json> {
+        let value_kind = map_value_kind(kind);
+        // The entries come from a hash map, so sort them to make the output deterministic.
+        entries.sort_unstable_by_key(|(key, _)| *key);
+
+        let mut object = Map::new();
+        for (key, value) in entries {
+            let json = self.value_to_json(value, &value_kind, depth)?;
+            object.insert(map_key_to_string(key), json);
+        }
+        Ok(Json::Object(object))
     }
 
     fn enum_to_json(&mut self, number: i32, kind: &Kind) -> Result<Json> {

@@ -274,14 +274,7 @@ impl Compiler<'_> {
                 array_exprs,
                 with_ordinality,
                 ..
-            } => {
-                let mut sets = Vec::new();
-                for array in self.compile_exprs(array_exprs, around)? {
-                    sets.push((array.ty.element_type().unwrap_or(PgType::TEXT), array));
-                }
-
-                Ok(set_rows("unnest", sets, alias.as_ref(), *with_ordinality))
-            }
+            } => self.compile_unnest_factor(array_exprs, alias.as_ref(), *with_ordinality, around),
             TableFactor::Derived {
                 subquery, alias, ..
             } => {
@@ -305,6 +298,22 @@ impl Compiler<'_> {
             }
             other => unsupported_error(format!("{other} is not supported as a row source")),
         }
+    }
+
+    /// Compiles `UNNEST(arrays)`, which has one column per array.
+    fn compile_unnest_factor(
+        &mut self,
+        array_exprs: &[Expr],
+        alias: Option<&TableAlias>,
+        with_ordinality: bool,
+        around: &Scope<'_>,
+    ) -> Result<PlanNode> {
+        let mut sets = Vec::new();
+        for array in self.compile_exprs(array_exprs, around)? {
+            sets.push((array.ty.element_type().unwrap_or(PgType::TEXT), array));
+        }
+
+        Ok(set_rows("unnest", sets, alias, with_ordinality))
     }
 
     /// Compiles a reference to a CTE or, if there is none of that name, to a system table.
@@ -414,16 +423,9 @@ impl Compiler<'_> {
         rename_columns(&mut initial.columns, column_names);
         let columns = initial.columns.clone();
 
-        // Inside the recursive term, the CTE's name refers to the rows of the previous iteration.
         let table_index = self.recursive_cte_count;
         self.recursive_cte_count += 1;
-        let working_table = PlanNode::new(columns.clone(), move |env| {
-            Ok(env.data.working_tables.borrow()[table_index].clone())
-        });
-        self.ctes
-            .push(NamedCte::compiled(name.clone(), working_table, 0));
-        let recursive = self.compile_set_expr(recursive, None)?;
-        self.ctes.pop();
+        let recursive = self.compile_recursive_term(recursive, &name, &columns, table_index)?;
         check_same_width(&initial, &recursive)?;
 
         let depth = self.max_depth - self.depth;
@@ -434,6 +436,26 @@ impl Compiler<'_> {
             eval_recursive_cte(env, &initial, &recursive, table_index, is_all)
         });
         Ok(NamedCte::compiled(name, node, depth))
+    }
+
+    /// Compiles the recursive term of the CTE `name`. In it, that name refers to the working table at `table_index`,
+    /// which holds the rows of the previous iteration.
+    fn compile_recursive_term(
+        &mut self,
+        term: &SetExpr,
+        name: &str,
+        columns: &[ScopeColumn],
+        table_index: usize,
+    ) -> Result<PlanNode> {
+        let working_table = PlanNode::new(columns.to_vec(), move |env| {
+            Ok(env.data.working_tables.borrow()[table_index].clone())
+        });
+
+        self.ctes
+            .push(NamedCte::compiled(name.to_owned(), working_table, 0));
+        let node = self.compile_set_expr(term, None)?;
+        self.ctes.pop();
+        Ok(node)
     }
 
     /// Compiles a set operation, a `VALUES` list or a parenthesized query.

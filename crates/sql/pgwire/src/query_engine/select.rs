@@ -199,13 +199,8 @@ impl Compiler<'_> {
     ) -> Result<CompiledSelect> {
         reject_unsupported_clauses(select)?;
 
-        let mut tests = Vec::new();
-        if let Some(condition) = &select.selection {
-            collect_conjuncts(condition, &mut tests);
-        }
-        let from = self.compile_from(&select.from, &mut tests, outer)?;
+        let (from, tests) = self.compile_from_and_where(select, outer)?;
         let row_scope = Scope::new(&from.columns, outer);
-        let tests = self.compile_exprs(tests, &row_scope)?;
 
         let GroupByExpr::Expressions(group_by, _) = &select.group_by else {
             return unsupported_error("GROUP BY ALL is not supported; list the columns");
@@ -239,6 +234,22 @@ impl Compiler<'_> {
             columns,
             rows_fn: Rc::new(move |env| steps.run(env)),
         })
+    }
+
+    /// Compiles `FROM`, and returns it with those conditions of `WHERE` that could not be pushed down into it.
+    fn compile_from_and_where(
+        &mut self,
+        select: &Select,
+        outer: Option<&Scope<'_>>,
+    ) -> Result<(PlanNode, Vec<CompiledExpr>)> {
+        let mut tests = Vec::new();
+        if let Some(condition) = &select.selection {
+            collect_conjuncts(condition, &mut tests);
+        }
+
+        let from = self.compile_from(&select.from, &mut tests, outer)?;
+        let tests = self.compile_exprs(tests, &Scope::new(&from.columns, outer))?;
+        Ok((from, tests))
     }
 
     /// Compiles the select list. Marks `scope` as grouped if the list has an aggregate.

@@ -271,20 +271,7 @@ fn parse_name(mut tokens: Tokens<'_>) -> Result<String, Error> {
     // Readers are never blocked.
     tokens.eat("CONCURRENTLY");
 
-    let mut qualifiers = Vec::new();
-    let mut name = tokens.eat_name().ok_or_else(invalid)?;
-    while tokens.eat(".") {
-        qualifiers.push(name);
-        name = tokens.eat_name().ok_or_else(invalid)?;
-    }
-
-    let qualifiers: Vec<&str> = qualifiers.iter().map(String::as_str).collect();
-    if ![sql_batch::DATABASE, "public"].ends_with(&qualifiers) {
-        return Err(Error::query(
-            "3F000",
-            format!("schema {} does not exist", qualifiers.join(".")),
-        ));
-    }
+    let name = parse_qualified_name(&mut tokens)?.ok_or_else(invalid)?;
 
     tokens.eat("WITH DATA");
     if tokens.is_at_end() {
@@ -292,4 +279,29 @@ fn parse_name(mut tokens: Tokens<'_>) -> Result<String, Error> {
     } else {
         Err(invalid())
     }
+}
+
+/// Consumes `[[database.]schema.]name` and returns the name, or `None` on a syntax error. Fails if the database or the
+/// schema does not exist.
+fn parse_qualified_name(tokens: &mut Tokens<'_>) -> Result<Option<String>, Error> {
+    let mut parts = Vec::new();
+    loop {
+        let Some(part) = tokens.eat_name() else {
+            return Ok(None);
+        };
+        parts.push(part);
+        if !tokens.eat(".") {
+            break;
+        }
+    }
+
+    let name = parts.pop();
+    let qualifiers: Vec<&str> = parts.iter().map(String::as_str).collect();
+    if ![sql_batch::DATABASE, "public"].ends_with(&qualifiers) {
+        return Err(Error::query(
+            "3F000",
+            format!("schema {} does not exist", qualifiers.join(".")),
+        ));
+    }
+    Ok(name)
 }

@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::stored_state::{CommandRecord, StoredQuery, StoredState};
 use sql_planner::{Catalog, Source};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Adds the inputs of the materialized views in `catalog`, which only their stored queries know.
 pub(super) fn load_materialized_inputs(catalog: &mut Catalog, stored: &StoredState) {
@@ -60,31 +61,47 @@ pub(super) fn terminate_queries_of_dropped(
         .filter_map(|(key, _)| key.strip_prefix("source/"))
         .collect();
 
+    // A query ends with the relation that it has created, so it does not keep any relation from being dropped.
     let is_terminated =
         |query: &StoredQuery| dropped.contains(&*query.into) && query.creates_output(&query.into);
 
     for name in &dropped {
         check_views_are_changed(stored, records, name)?;
 
-        let mut users = Vec::new();
-        for query in stored.queries.values() {
-            let inserts = query.into == *name && can_refer_to(stored, query, name);
-            if !is_terminated(query) && (inserts || reads(stored, query, name)) {
-                users.push(query.id.as_str());
-            }
-        }
-        if !users.is_empty() {
-            let users = users.join(", ");
-            return Err(Error::other(format!(
-                "{name} is used by {users}; first TERMINATE those queries, or DROP the views that they maintain"
-            )));
-        }
+        let remaining = stored
+            .queries
+            .values()
+            .filter(|query| !is_terminated(query));
+        check_is_unused(stored, remaining, name)?;
     }
 
     let terminated = stored.queries.values().filter(|query| is_terminated(query));
     Ok(terminated
         .map(|query| (format!("query/{}", query.id), None))
         .collect())
+}
+
+/// Fails if one of `queries` reads the relation `name` or inserts into it.
+fn check_is_unused<'q>(
+    stored: &StoredState,
+    queries: impl Iterator<Item = &'q Arc<StoredQuery>>,
+    name: &str,
+) -> Result<(), Error> {
+    let mut users = Vec::new();
+    for query in queries {
+        let inserts = query.into == name && can_refer_to(stored, query, name);
+        if inserts || reads(stored, query, name) {
+            users.push(query.id.as_str());
+        }
+    }
+
+    if !users.is_empty() {
+        let users = users.join(", ");
+        return Err(Error::other(format!(
+            "{name} is used by {users}; first TERMINATE those queries, or DROP the views that they maintain"
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the records that update the queries which read or write a renamed relation.
