@@ -102,22 +102,28 @@ impl GroupCommit {
 
     /// Removes and returns the members that the sync did not make fully durable, each with what is left to sync.
     fn take_unfinished(&mut self) -> Vec<(Member, PendingLogSync)> {
-        let are_writes_durable = match self.outcome {
-            Ok(SyncMethod::Declined) => false,
-            Ok(SyncMethod::WalSyncedExceptDirs) => true,
+        match self.outcome {
             Ok(SyncMethod::NothingToSync | SyncMethod::Files | SyncMethod::WalSynced) | Err(_) => {
-                return Vec::new();
+                Vec::new()
             }
-        };
+            Ok(SyncMethod::Declined) => self.take_members().collect(),
+            Ok(SyncMethod::WalSyncedExceptDirs) => self.take_members_with_unsynced_dirs(),
+        }
+    }
 
+    /// Removes and returns all members, each with its pending sync.
+    fn take_members(&mut self) -> impl Iterator<Item = (Member, PendingLogSync)> + use<> {
         let members = std::mem::take(&mut self.selected.members);
         let tickets = std::mem::take(&mut self.selected.pending_syncs);
+        members.into_iter().zip(tickets)
+    }
 
+    /// Removes and returns the members that have directories to sync, after a sync of the write-ahead file.
+    fn take_members_with_unsynced_dirs(&mut self) -> Vec<(Member, PendingLogSync)> {
         let mut unfinished = Vec::new();
-        for (member, mut ticket) in members.into_iter().zip(tickets) {
-            if !are_writes_durable {
-                unfinished.push((member, ticket));
-            } else if ticket.dirs.is_empty() {
+
+        for (member, mut ticket) in self.take_members() {
+            if ticket.dirs.is_empty() {
                 self.selected.members.push(member);
                 self.selected.pending_syncs.push(ticket);
             } else {
@@ -519,7 +525,8 @@ impl Committer {
         self.finish(commit, lost, FinishingThread::Other);
     }
 
-    /// Implements [`Committer::finish_commit`].
+    /// Ends `commit`, and notifies its members of the result. Members that it left unfinished are queued again instead.
+    /// Calls `lost` if no earlier commit has reported the log directory's disk error.
     fn finish(&self, mut commit: GroupCommit, lost: &dyn Fn(&DiskError), thread: FinishingThread) {
         let unfinished = commit.take_unfinished();
 
@@ -527,9 +534,9 @@ impl Committer {
         if let Err(error) = &commit.outcome {
             queue.failure.get_or_insert_with(|| error.clone());
         }
+
         let failure = queue.failure.clone();
-        let was_reported = queue.is_failure_reported;
-        queue.is_failure_reported = failure.is_some();
+        let was_reported = std::mem::replace(&mut queue.is_failure_reported, failure.is_some());
 
         self.record_duration(&mut queue, &commit);
         end_commit(&mut queue, &commit, unfinished, thread);
@@ -581,8 +588,10 @@ fn end_commit(
 
     if commit.selected.kind == CommitKind::Shared {
         if commit.bytes >= HEAVY_COMMIT_BYTES {
+            // Such a load can use every sync thread.
             queue.threads.wanted = usize::MAX;
         } else if thread == FinishingThread::SyncThread && unfinished.is_empty() {
+            // This thread is about to inspect the queue, so no other needs to be woken.
             queue.threads.is_inspection_pending = true;
         }
     }

@@ -50,10 +50,7 @@ impl PendingDeletions {
     /// for the next startup.
     pub fn remove_due(&self, dir: &LogDir, has_space: bool, should_continue: &dyn Fn() -> bool) {
         let started_at = self.clock.monotonic();
-        let is_due = |(due_at, deletion): &mut (MonotonicTime, DelayedDeletion)| {
-            *due_at <= started_at || (!has_space && !deletion.is_read())
-        };
-        let due: Vec<_> = self.pending.lock().extract_if(.., is_due).collect();
+        let due = self.take_due(started_at, has_space);
 
         // The removals are not synced to disk here. The next sync of a partition makes the completed removals durable.
         // If a crash undoes a removal, the next startup removes the files again.
@@ -70,10 +67,23 @@ impl PendingDeletions {
             let should_pause =
                 has_space && self.clock.monotonic().since(started_at) >= MAX_REMOVAL_BURST;
             if should_pause {
+                // The rest goes to the front, so that the next call starts with it.
                 self.pending.lock().splice(..0, due);
                 return;
             }
         }
+    }
+
+    /// Removes and returns the deletions that are due at `now`. On a full disk, so is each that has no reader.
+    fn take_due(
+        &self,
+        now: MonotonicTime,
+        has_space: bool,
+    ) -> Vec<(MonotonicTime, DelayedDeletion)> {
+        let is_due = |(due_at, deletion): &mut (MonotonicTime, DelayedDeletion)| {
+            *due_at <= now || (!has_space && !deletion.is_read())
+        };
+        self.pending.lock().extract_if(.., is_due).collect()
     }
 }
 

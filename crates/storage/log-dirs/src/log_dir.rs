@@ -177,7 +177,8 @@ impl LogDirHandle {
         self.purge_checkpoints_if(|_| true)
     }
 
-    /// Purges each checkpoint file for whose removed partitions `is_needed` returns true.
+    /// Deletes the entries of removed partitions from the checkpoint files. `is_needed` is given the partitions that
+    /// were removed since a file was last written, and decides whether to purge that file now.
     fn purge_checkpoints_if(
         &self,
         is_needed: impl Fn(&BTreeSet<TopicPartition>) -> bool,
@@ -185,21 +186,33 @@ impl LogDirHandle {
         let mut all_removed = self.removed_partitions.lock();
 
         for name in CHECKPOINTS_WITHOUT_TOPIC_ID {
-            let removed = match all_removed.get(name) {
-                Some(removed) if is_needed(removed) => removed,
-                _ => continue,
-            };
-
-            let mut checkpoint = self.load_checkpoint(name)?;
-            let len_before = checkpoint.0.len();
-            checkpoint.0.retain(|tp, _| !removed.contains(tp));
-            if checkpoint.0.len() < len_before {
-                *self.high_watermark_delta.lock() = None;
-                self.dir.store_checkpoint(name, &checkpoint)?;
+            if let Some(removed) = all_removed.get(name)
+                && is_needed(removed)
+            {
+                self.purge_checkpoint(name, removed)?;
+                all_removed.remove(name);
             }
-            all_removed.remove(name);
         }
         Ok(())
+    }
+
+    /// Rewrites the checkpoint file `name` without the `removed` partitions, if it lists any of them. The caller must
+    /// hold the lock of `removed_partitions`.
+    fn purge_checkpoint(
+        &self,
+        name: &str,
+        removed: &BTreeSet<TopicPartition>,
+    ) -> Result<(), LogError> {
+        let mut checkpoint = self.load_checkpoint(name)?;
+        let len_before = checkpoint.0.len();
+        checkpoint.0.retain(|tp, _| !removed.contains(tp));
+        if checkpoint.0.len() == len_before {
+            return Ok(());
+        }
+
+        // The delta may extend the file that is about to be replaced, so the next checkpoint must be a full one.
+        *self.high_watermark_delta.lock() = None;
+        Ok(self.dir.store_checkpoint(name, &checkpoint)?)
     }
 
     /// Durably lowers the entry of `tp` in the checkpoint file `name` to `offset`, if it is higher. A synced offset is

@@ -168,16 +168,19 @@ impl DiskSpaceBudget {
             - self.reserved_inodes.load(Ordering::Relaxed) / divisor
     }
 
-    /// Updates the budget from a new measurement of free disk space.
+    /// Updates the budget from a new measurement of free disk space, and decides whether the disk is full. Does nothing
+    /// if the reserve is disabled.
     pub fn update(&self, usable_bytes: u64) {
         if self.reserve_bytes == 0 {
             return;
         }
 
+        // The measurement does not include the bytes that are yet to be written.
         let free_bytes =
             to_signed(usable_bytes).saturating_sub(self.unwritten_bytes.load(Ordering::Relaxed));
         self.free_bytes.store(free_bytes, Ordering::Relaxed);
 
+        // A full disk must regain a margin beyond its reserve, so that it does not alternate between the two states.
         let mut margin_bytes = 0;
         let mut margin_inodes = 0;
         if self.is_full() {

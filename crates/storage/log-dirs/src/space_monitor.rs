@@ -22,7 +22,7 @@ pub(crate) struct SpaceMonitor {
 }
 
 impl SpaceMonitor {
-    /// Passes a measurement of `dir` to its `budget`.
+    /// Passes a measurement of `dir` to its `budget`, and logs the resulting changes.
     pub(crate) fn on_measured(
         &mut self,
         now: MonotonicTime,
@@ -41,17 +41,23 @@ impl SpaceMonitor {
             self.log_full(now, dir, budget, space);
         }
 
-        let dir = dir.path().display();
         if self.is_logged_as_full && !budget.is_full() {
             self.is_logged_as_full = false;
             tracing::info!(
-                %dir,
+                dir = %dir.path().display(),
                 usable_bytes = space.usable_bytes,
                 "disk space available again; accepting produce requests and resuming replication"
             );
         }
 
+        Self::log_paused_writers(dir, budget);
+    }
+
+    /// Logs the writers that `budget` has paused since the previous call.
+    fn log_paused_writers(dir: &LogDir, budget: &DiskSpaceBudget) {
+        let dir = dir.path().display();
         let reserve_bytes = budget.reserve_bytes();
+
         for writer in budget.take_paused_writers() {
             // Omit the free space, so that the log limiter recognizes repeated lines.
             tracing::warn!(

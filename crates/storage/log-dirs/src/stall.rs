@@ -107,7 +107,8 @@ impl StallDetector {
         self.state == DiskState::Stalled
     }
 
-    /// Processes a sample that was taken `elapsed` after the previous one.
+    /// Processes a sample that was taken `elapsed` after the previous one. The disk is slow while an operation has
+    /// lasted a quarter of the timeout, and stalls once one has lasted all of it.
     pub fn observe(&mut self, elapsed: Duration, operations: DiskOperations) -> Option<StallEvent> {
         let slow_threshold = self.timeout / 4;
 
@@ -125,6 +126,11 @@ impl StallDetector {
             self.since_previous_stall = self.since_previous_stall.saturating_add(elapsed);
         }
 
+        self.advance_state(is_slow, longest)
+    }
+
+    /// Makes at most one state transition, and returns its event. `longest` is the duration of the oldest operation.
+    fn advance_state(&mut self, is_slow: bool, longest: Duration) -> Option<StallEvent> {
         match self.state {
             DiskState::Healthy if is_slow => {
                 self.state = DiskState::Slow;

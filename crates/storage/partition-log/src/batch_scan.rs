@@ -1,7 +1,7 @@
 //! Reads and validates the batches of a segment file one by one, for recovery.
 
 use crate::disk::DiskFile;
-use crate::error::DiskError;
+use crate::error::{DiskError, LogError};
 use record::{BATCH_OVERHEAD, BatchError, BatchHeader, BatchView, LegacyMessage};
 use std::path::Path;
 
@@ -15,6 +15,20 @@ pub(crate) enum InvalidBatchReason {
     Bytes(String),
     /// The data is an intact message in this format, v0 or v1. It must never be removed as corrupt.
     LegacyFormat(u8),
+}
+
+impl InvalidBatchReason {
+    /// Returns the description of corrupt data in the segment file `log`. Fails with any other reason.
+    pub(crate) fn into_corruption(self, log: &Path) -> Result<String, LogError> {
+        match self {
+            InvalidBatchReason::Bytes(reason) => Ok(reason),
+            InvalidBatchReason::Disk(error) => Err(error.into()),
+            InvalidBatchReason::LegacyFormat(version) => Err(LogError::LegacyFormat {
+                path: log.to_owned(),
+                version,
+            }),
+        }
+    }
 }
 
 impl From<DiskError> for InvalidBatchReason {
@@ -94,13 +108,14 @@ impl ScanBuffer {
         let parsed_header = BatchHeader::parse(head);
 
         // A legacy message has no valid batch header, so look for one before reporting the parse error.
-        // Corrupt data can resemble its header; only a valid checksum proves the format.
         if let Some(legacy_size) = LegacyMessage::declared_size(head)
             && legacy_size <= left
         {
             let bytes = self
                 .read_at(file, position, legacy_size, left)
                 .map_err(disk_error)?;
+
+            // Corrupt data can resemble the header; only a valid checksum proves the format.
             if let Some(message) = LegacyMessage::parse(bytes) {
                 return Err(InvalidBatchReason::LegacyFormat(message.version));
             }

@@ -230,20 +230,25 @@ impl<'a> CompactionRun<'a> {
         };
 
         cleaning.build_key_map()?;
-        cleaning.latest_offsets = cleaning.keys.latest_offsets_before(cleaning.key_map_end);
+        cleaning.prepare_rewrite();
+        Ok(cleaning)
+    }
+
+    /// Selects the segments to rewrite, once the key map is complete.
+    fn prepare_rewrite(&mut self) {
+        self.latest_offsets = self.keys.latest_offsets_before(self.key_map_end);
 
         // Rewrite every segment that starts before `key_map_end`. If the key map filled up partway through a segment,
         // that whole segment is still rewritten.
-        let sources = &cleaning.plan.source_segments;
-        let rewritten_count = sources.partition_point(|source| source.base < cleaning.key_map_end);
-        cleaning.remaining_segments = 0..rewritten_count;
+        let sources = &self.plan.source_segments;
+        let rewritten_count = sources.partition_point(|source| source.base < self.key_map_end);
+        self.remaining_segments = 0..rewritten_count;
         if let Some(last) = sources[..rewritten_count].last() {
-            cleaning.rewritten_end = last.end;
+            self.rewritten_end = last.end;
         }
 
         // The rewrite starts at the first segment, so it needs a fresh state with all aborted transactions.
-        cleaning.transactions = CleanerTxnState::new(cleaning.plan.aborted.clone());
-        Ok(cleaning)
+        self.transactions = CleanerTxnState::new(self.plan.aborted.clone());
     }
 
     /// Adds the keys of the dirty records to the key map, until the map is full.
@@ -478,12 +483,52 @@ impl<'a> CompactionRun<'a> {
             return Ok(false);
         }
 
+        let expiry = self.deletion_expiry(header);
+        let is_removable = expiry == DeletionExpiry::Removable;
+
+        let mut filtered = Vec::new();
+        let has_tombstone = self.filter_batch(batch, kind, is_removable, &mut filtered)?;
+
+        let is_deletion = has_tombstone || kind == BatchKind::ObsoleteMarker;
+        if is_deletion && expiry == DeletionExpiry::Blocked {
+            self.stats.blocked_batches += 1;
+        }
+
+        new.add_batch(&filtered)?;
+        Ok(is_deletion && is_removable)
+    }
+
+    /// Decides whether the tombstones or the obsolete marker in a batch may be removed.
+    fn deletion_expiry(&self, header: &BatchHeader) -> DeletionExpiry {
+        // The base timestamp of such a batch holds its delete horizon.
+        let is_past_horizon = header.has_delete_horizon() && header.base_timestamp <= self.plan.now;
+        if !is_past_horizon {
+            return DeletionExpiry::Pending;
+        }
+
         // A batch copied from another replica can be expired on arrival. It must still pass through one compaction of
         // this log, which removes the records that it deletes or aborts.
-        let is_expired = header.has_delete_horizon()
-            && header.base_timestamp <= self.plan.now
-            && header.next_offset() <= self.plan.first_dirty_offset;
-        let is_removable = is_expired && header.next_offset() <= self.plan.removal_bound;
+        if header.next_offset() > self.plan.first_dirty_offset {
+            return DeletionExpiry::Pending;
+        }
+
+        if header.next_offset() <= self.plan.removal_bound {
+            DeletionExpiry::Removable
+        } else {
+            DeletionExpiry::Blocked
+        }
+    }
+
+    /// Writes what compaction retains of a batch to `filtered`. Tombstones and obsolete markers are dropped only if
+    /// `is_removable`. Returns whether the filter has found a tombstone.
+    fn filter_batch(
+        &mut self,
+        batch: &BatchView<'_>,
+        kind: BatchKind,
+        is_removable: bool,
+        filtered: &mut Vec<u8>,
+    ) -> Result<bool, ReadError> {
+        let header = &batch.header;
         let is_obsolete_marker = kind == BatchKind::ObsoleteMarker;
 
         let horizon = DeleteHorizon {
@@ -505,26 +550,20 @@ impl<'a> CompactionRun<'a> {
             pending_lookups: Vec::new(),
         };
 
-        let mut filtered = Vec::new();
         let bytes_max = self.plan.config.max_decompressed_bytes;
         let result = batch.filter_into(
             &mut self.scratch_buffers,
             bytes_max,
             horizon,
             &mut filter,
-            &mut filtered,
+            filtered,
         )?;
-
-        let is_deletion = filter.has_tombstone || is_obsolete_marker;
-        if is_deletion && is_expired && !is_removable {
-            self.stats.blocked_batches += 1;
-        }
+        let has_tombstone = filter.has_tombstone;
 
         if result == FilterResult::Empty && self.must_retain_header(header) {
-            batch.write_empty_batch(&mut filtered);
+            batch.write_empty_batch(filtered);
         }
-        new.add_batch(&filtered)?;
-        Ok(is_deletion && is_removable)
+        Ok(has_tombstone)
     }
 
     /// Updates the transaction state with a batch and classifies it. If it is an abort marker whose transaction still
@@ -560,6 +599,16 @@ impl<'a> CompactionRun<'a> {
         let ends_range = header.next_offset() == self.rewritten_end;
         ends_range || is_needed_for_producer_state(&self.plan, header)
     }
+}
+
+/// Whether the tombstones or the obsolete transaction marker in a batch may be removed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DeletionExpiry {
+    /// The batch has not reached a delete horizon, or has not been compacted in this log yet.
+    Pending,
+    /// The batch has expired, but a replica may not have fetched it.
+    Blocked,
+    Removable,
 }
 
 /// What the state of its transaction means for a batch that is compacted.
@@ -765,29 +814,39 @@ impl SourceBatches<'_> {
         let read_len = READ_BUFFER_BYTES.max(len - buffered_len).min(unread_bytes);
         self.buffer.resize(buffered_len + read_len, 0);
 
-        // Leave the page cache as it was before this read. Data that was already cached stays cached, because the
-        // cleaner reads it twice and disk reads delay producers' syncs. Data that had to be read from disk is evicted
-        // afterward, because nothing else is reading it and it would displace recent records.
-        self.throttle.before_disk_io();
-        let is_cold = !self.file.is_in_page_cache(self.position, read_len);
-        let read = self
-            .file
-            .read_at(&mut self.buffer[buffered_len..], self.position)
-            .map_err(DiskError::context("read", &self.path))?;
-        self.buffer.truncate(buffered_len + read);
-        if is_cold {
-            self.file.evict_from_cache(self.position, read);
-        }
+        let read_bytes = self.read_into_buffer(buffered_len)?;
+        self.throttle.maybe_throttle(read_bytes as u64);
 
-        self.throttle.maybe_throttle(read as u64);
-
-        if read == 0 {
+        if read_bytes == 0 {
             // The file is shorter than expected.
             self.position = self.bytes;
         } else {
-            self.position += read as u64;
+            self.position += read_bytes as u64;
         }
         Ok(())
+    }
+
+    /// Fills the buffer from index `start` onward from the file, and cuts off the part that the read did not reach.
+    /// Returns the number of bytes read.
+    fn read_into_buffer(&mut self, start: usize) -> Result<usize, DiskError> {
+        self.throttle.before_disk_io();
+        let is_cold = !self
+            .file
+            .is_in_page_cache(self.position, self.buffer.len() - start);
+
+        let read_bytes = self
+            .file
+            .read_at(&mut self.buffer[start..], self.position)
+            .map_err(DiskError::context("read", &self.path))?;
+        self.buffer.truncate(start + read_bytes);
+
+        // Leave the page cache as it was before this read. Data that was already cached stays cached, because the
+        // cleaner reads it twice and disk reads delay producers' syncs. Data that had to be read from disk is evicted
+        // afterward, because nothing else is reading it and it would displace recent records.
+        if is_cold {
+            self.file.evict_from_cache(self.position, read_bytes);
+        }
+        Ok(read_bytes)
     }
 }
 

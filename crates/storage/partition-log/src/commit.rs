@@ -134,6 +134,7 @@ fn sync_writes_through_wal(
 
 /// Returns whether one sync of the write-ahead file is possible, and cheaper than a sync of each segment.
 fn should_use_wal(write_ahead: &WriteAheadLog, tickets: &[PendingLogSync]) -> bool {
+    // Only the logs that have a key can be replayed from the write-ahead file.
     let mut files = 0;
     let mut bytes = 0;
     for ticket in tickets.iter().filter(|ticket| ticket.key.is_some()) {
@@ -162,6 +163,7 @@ fn distinct_dirs<'a>(dirs: impl Iterator<Item = &'a PathBuf>) -> Vec<&'a PathBuf
     dirs
 }
 
+/// Syncs each segment file that `tickets` have written to. Skips the files that no longer exist.
 fn sync_individually<'a>(
     disk: &dyn Disk,
     root: &Path,
@@ -197,6 +199,7 @@ fn write_back_growing_file(
     let end_max = end + MAX_WRITE_BACK_GROWTH_BYTES;
     file.start_write_back(from, write_back_chunk_end(from, end) - from)?;
 
+    // At the start of each iteration, the slice at `from` is already being written.
     while from < end {
         let chunk_end = write_back_chunk_end(from, end);
         if chunk_end == end {

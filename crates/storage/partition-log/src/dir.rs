@@ -14,6 +14,23 @@ const META_PROPERTIES_FILE: &str = "meta.properties";
 const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 const LOCK_FILE: &str = ".lock";
 
+/// The reason why the text of a `meta.properties` file is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum MetaPropertiesError {
+    /// The named property is missing.
+    #[error("{0} is missing")]
+    Missing(&'static str),
+    /// The file has this version, which is not 1.
+    #[error("unsupported version {0}; only version 1 (KRaft) is supported")]
+    UnsupportedVersion(String),
+    /// The node ID is missing or is not an integer.
+    #[error("node.id is missing or invalid")]
+    InvalidNodeId,
+    /// The directory ID is not a UUID.
+    #[error("directory.id: {0}")]
+    InvalidDirectoryId(<Uuid as std::str::FromStr>::Err),
+}
+
 /// The identity of a log directory, stored in `meta.properties` (version 1).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaProperties {
@@ -43,28 +60,25 @@ impl MetaProperties {
     ///
     /// # Errors
     ///
-    /// Returns a message that names the missing or invalid property.
-    pub fn parse(text: &str) -> Result<MetaProperties, String> {
-        match find_property(text, "version") {
-            Some("1") => {}
-            Some(other) => {
-                return Err(format!(
-                    "unsupported version {other}; only version 1 (KRaft) is supported"
-                ));
-            }
-            None => return Err("version is missing".into()),
+    /// Fails if a property is missing or invalid.
+    pub fn parse(text: &str) -> Result<MetaProperties, MetaPropertiesError> {
+        let version =
+            find_property(text, "version").ok_or(MetaPropertiesError::Missing("version"))?;
+        if version != "1" {
+            return Err(MetaPropertiesError::UnsupportedVersion(version.to_owned()));
         }
 
         let node_id = find_property(text, "node.id")
             .and_then(|id| id.parse().ok())
-            .ok_or("node.id is missing or invalid")?;
+            .ok_or(MetaPropertiesError::InvalidNodeId)?;
 
         let directory_id = find_property(text, "directory.id")
             .map(str::parse::<Uuid>)
             .transpose()
-            .map_err(|error| format!("directory.id: {error}"))?;
+            .map_err(MetaPropertiesError::InvalidDirectoryId)?;
 
-        let cluster_id = find_property(text, "cluster.id").ok_or("cluster.id is missing")?;
+        let cluster_id =
+            find_property(text, "cluster.id").ok_or(MetaPropertiesError::Missing("cluster.id"))?;
 
         Ok(MetaProperties {
             cluster_id: cluster_id.to_owned(),
@@ -89,7 +103,10 @@ impl MetaProperties {
 
         match MetaProperties::parse(&String::from_utf8_lossy(&bytes)) {
             Ok(meta) => Ok(Some(meta)),
-            Err(reason) => Err(LogError::Malformed { path, reason }),
+            Err(error) => Err(LogError::Malformed {
+                path,
+                reason: error.to_string(),
+            }),
         }
     }
 

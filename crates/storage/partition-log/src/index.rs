@@ -385,16 +385,20 @@ impl<E: IndexEntry> SparseIndex<E> {
         if let Some(entry) = last_matching(&self.buffered_entries, &predicate) {
             return Ok(Some(entry));
         }
+
+        // Without buffered entries, `last` is the last entry of the file, so a match needs no read.
         if let Some(last) = self.last
             && self.buffered_entries.is_empty()
             && predicate(last)
         {
             return Ok(Some(last));
         }
+
         if self.entries_on_disk == 0 {
             return Ok(None);
         }
 
+        // The cached page decides the search if it has the result, or if no entry precedes it.
         let is_first_page_cached = self.page.as_ref().is_some_and(|page| page.first_index == 0);
         match self.search_page(&predicate) {
             PageSearchResult::Found(entry) => Ok(Some(entry)),

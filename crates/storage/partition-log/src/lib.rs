@@ -50,8 +50,8 @@ pub use commit::{
 };
 pub use deletion::{DelayedDeletion, ReleasedFiles};
 pub use dir::{
-    CleanShutdownMarker, LogDir, LogDirState, MetaProperties, PartitionDir, is_empty_dir,
-    parse_partition_dir,
+    CleanShutdownMarker, LogDir, LogDirState, MetaProperties, MetaPropertiesError, PartitionDir,
+    is_empty_dir, parse_partition_dir,
 };
 pub use disk::{
     DirEntry, Disk, DiskFile, DiskFileWrapper, DiskLock, DiskSpace, DiskWrapper, Inodes, OpenFile,

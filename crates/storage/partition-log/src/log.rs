@@ -433,30 +433,8 @@ impl Log {
         header: &BatchHeader,
         write: BatchWrite,
     ) -> Result<(), DiskError> {
-        if self.should_roll(now, header)? {
-            self.roll_at(self.log_end)?;
-        }
-
-        // If compaction on the leader left an offset gap too large for the active segment's 32-bit relative offsets,
-        // start a new segment at this batch.
-        let follows_gap = header.base_offset > self.log_end;
-        if follows_gap
-            && !self
-                .active_segment()
-                .segment
-                .can_hold_offset(header.last_offset())
-        {
-            self.roll_at(header.base_offset)?;
-        }
-
-        // Update the leader epochs in memory only. After a crash, the epoch's start offset is recovered either from the
-        // checkpoint or from the epoch's first batch.
-        let starts_epoch = self.epochs.assign(header.leader_epoch, header.base_offset);
-        // If `start_epoch` has already added the entry, its checkpoint was put off until this first batch.
-        if starts_epoch || self.epoch_pending {
-            self.epochs_dirty = true;
-        }
-        self.epoch_pending = false;
+        self.roll_if_needed(now, header)?;
+        self.record_batch_epoch(header);
         self.set_unflushed(true);
 
         let segment = self
@@ -480,6 +458,38 @@ impl Log {
 
         self.log_end = header.next_offset();
         self.update_producer_state(header, bytes, now)
+    }
+
+    /// Rolls the active segment if it is too large or too old for the batch, or cannot hold its offsets.
+    fn roll_if_needed(&mut self, now: Timestamp, header: &BatchHeader) -> Result<(), DiskError> {
+        if self.should_roll(now, header)? {
+            self.roll_at(self.log_end)?;
+        }
+
+        // If compaction on the leader left an offset gap too large for the active segment's 32-bit relative offsets,
+        // start a new segment at this batch.
+        let follows_gap = header.base_offset > self.log_end;
+        if follows_gap
+            && !self
+                .active_segment()
+                .segment
+                .can_hold_offset(header.last_offset())
+        {
+            self.roll_at(header.base_offset)?;
+        }
+        Ok(())
+    }
+
+    /// Updates the leader epochs with a batch that is being appended, in memory only. After a crash, the epoch's start
+    /// offset is recovered either from the checkpoint or from the epoch's first batch.
+    fn record_batch_epoch(&mut self, header: &BatchHeader) {
+        let starts_epoch = self.epochs.assign(header.leader_epoch, header.base_offset);
+
+        // If `start_epoch` has already added the entry, its checkpoint was put off until this first batch.
+        if starts_epoch || self.epoch_pending {
+            self.epochs_dirty = true;
+        }
+        self.epoch_pending = false;
     }
 
     /// Applies a written batch to the producer state. If the batch is an abort marker, also adds the aborted
@@ -514,12 +524,17 @@ impl Log {
         } else {
             None
         };
-        let first_offset = self.producers.apply(header, marker, now)?;
+        let ended_txn_start = self.producers.apply(header, marker, now);
 
-        let (_, is_commit) = marker?;
-        if is_commit {
+        let is_abort_marker = match marker {
+            Some((_coordinator_epoch, is_commit)) => !is_commit,
+            None => false,
+        };
+        if !is_abort_marker {
             return None;
         }
+        // A marker of a transaction that wrote nothing to this log aborts no records.
+        let first_offset = ended_txn_start?;
 
         // Passing the marker's end as the high watermark counts every marker so far as replicated, so only
         // open transactions hold the offset back.

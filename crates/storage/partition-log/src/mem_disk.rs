@@ -147,27 +147,24 @@ impl DiskState {
         }
     }
 
-    /// Returns the pending fault that triggers on the current operation, if any. `kinds` lists the kinds of fault that
-    /// can apply to this operation.
+    /// Counts the current operation against each pending fault of one of the `kinds`. Removes and returns the first
+    /// of them that had no operations left to wait for.
     fn take_triggered_fault(&mut self, kinds: &[DiskFault]) -> Option<DiskFault> {
-        let mut triggered = None;
+        let due = self
+            .faults
+            .iter()
+            .position(|(kind, remaining)| kinds.contains(kind) && *remaining == 0);
+        let triggered = due.map(|index| self.faults.remove(index));
 
-        self.faults.retain_mut(|(kind, remaining)| {
-            if !kinds.contains(kind) {
-                return true;
+        for (kind, remaining) in &mut self.faults {
+            if kinds.contains(kind) {
+                *remaining = remaining.saturating_sub(1);
             }
-            if *remaining == 0 && triggered.is_none() {
-                triggered = Some(*kind);
-                return false;
-            }
-            *remaining = remaining.saturating_sub(1);
-            true
-        });
-
-        if triggered.is_some() {
-            self.faults_triggered += 1;
         }
-        triggered
+
+        let (fault, _) = triggered?;
+        self.faults_triggered += 1;
+        Some(fault)
     }
 
     /// Returns a new disk with the files and directories that would survive a power loss now.
@@ -202,11 +199,13 @@ impl DiskState {
 
         let growth_bytes =
             (position + bytes.len()).saturating_sub(self.files[inode].cached.len()) as u64;
+        // The write must fit both in the free space and in what the capacity leaves unused.
         let unused_bytes = self.make_space_for(growth_bytes);
         let lacking_bytes = growth_bytes.saturating_sub(self.free_bytes.min(unused_bytes));
 
         let written_len = match fault {
             Some(DiskFault::Write) => 0,
+            // A short write stores a random prefix.
             Some(_) => self.rng.below(bytes.len() as u64 + 1) as usize,
             None => bytes.len().saturating_sub(lacking_bytes as usize),
         };

@@ -84,6 +84,20 @@ impl ProducerEntry {
         }
     }
 
+    /// Records that the producer has written a batch at `now`, and adopts the epoch of that batch.
+    fn record_activity(&mut self, header: &BatchHeader, now: Timestamp) {
+        if header.producer_epoch != self.epoch {
+            // Sequence numbers restart with each epoch, so no earlier batch can be retried.
+            self.epoch = header.producer_epoch;
+            self.batches.clear();
+            self.has_partial_dedup_window = false;
+        }
+
+        self.last_timestamp = header.max_timestamp;
+        self.last_active = now;
+        self.idle_since = None;
+    }
+
     /// Returns the sequence number of the last record, or -1 if there is none.
     #[must_use]
     pub fn last_sequence(&self) -> i32 {
@@ -256,17 +270,16 @@ impl ProducerStates {
             return Err(ProducerStateError::NotTransactional { id });
         }
 
-        let base_sequence = header.base_sequence;
         if header.producer_epoch > entry.epoch {
             // A new epoch must start at sequence 0. As in Kafka, an entry without an epoch is exempt.
-            let is_sequence_reset = base_sequence == 0 || entry.epoch.0 < 0;
+            let is_sequence_reset = header.base_sequence == 0 || entry.epoch.0 < 0;
             if is_sequence_reset {
                 return Ok(None);
             }
             return Err(ProducerStateError::OutOfOrderSequence {
                 id,
                 last_sequence: -1,
-                base_sequence,
+                base_sequence: header.base_sequence,
             });
         }
 
@@ -274,11 +287,11 @@ impl ProducerStates {
             return Ok(Some(original));
         }
 
-        if !entry.is_next_sequence(base_sequence) {
+        if !entry.is_next_sequence(header.base_sequence) {
             return Err(ProducerStateError::OutOfOrderSequence {
                 id,
                 last_sequence: entry.last_sequence(),
-                base_sequence,
+                base_sequence: header.base_sequence,
             });
         }
         Ok(None)
@@ -300,16 +313,7 @@ impl ProducerStates {
             .producers
             .entry(header.producer_id)
             .or_insert_with(|| ProducerEntry::new(header.producer_epoch));
-        if header.producer_epoch != entry.epoch {
-            // Sequence numbers restart with each epoch, so no earlier batch can be retried.
-            entry.epoch = header.producer_epoch;
-            entry.batches.clear();
-            entry.has_partial_dedup_window = false;
-        }
-
-        entry.last_timestamp = header.max_timestamp;
-        entry.last_active = now;
-        entry.idle_since = None;
+        entry.record_activity(header, now);
 
         if let Some((coordinator_epoch, _)) = marker {
             entry.coordinator_epoch = coordinator_epoch;

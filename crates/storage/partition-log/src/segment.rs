@@ -125,6 +125,34 @@ pub(crate) fn fits_relative_offset(base: Offset, offset: Offset) -> bool {
     }
 }
 
+/// Checks that the batches around an offset gap are in order, as a scan passes them.
+struct GapOrderCheck {
+    /// An offset in the gap.
+    offset: Offset,
+    /// The end offset of the segment.
+    end: Offset,
+    previous_end: Offset,
+    batches_after_gap: usize,
+    is_in_order: bool,
+}
+
+impl GapOrderCheck {
+    fn observe(&mut self, header: &BatchHeader) {
+        self.is_in_order =
+            header.base_offset >= self.previous_end && header.next_offset() <= self.end;
+        self.previous_end = header.next_offset();
+        if header.base_offset > self.offset {
+            self.batches_after_gap += 1;
+        }
+    }
+
+    /// Returns whether the scan can stop. That takes two batches past the gap, because a base offset that is too high
+    /// shows only as an overlap with the batch after it.
+    fn is_decided(&self) -> bool {
+        !self.is_in_order || self.batches_after_gap == 2
+    }
+}
+
 impl Segment {
     /// Creates an empty segment with its index files, and keeps its `.log` file open.
     pub(crate) fn create(
@@ -510,27 +538,25 @@ impl Segment {
         offset: Offset,
         end: Offset,
     ) -> Result<(), ReadError> {
+        // Start at the batch that the index has before the gap.
         let before_gap = offset.plus(-1).max(self.base);
         let Some(first) = self.search_batches(disk, dir, before_gap, |_| true)? else {
             return Ok(());
         };
 
-        let mut previous_end = self.base;
-        let mut batches_after_gap = 0;
-        let mut is_in_order = true;
+        let mut order = GapOrderCheck {
+            offset,
+            end,
+            previous_end: self.base,
+            batches_after_gap: 0,
+            is_in_order: true,
+        };
         self.scan_for_batch(disk, dir, first.position, |header| {
-            is_in_order = header.base_offset >= previous_end && header.next_offset() <= end;
-            previous_end = header.next_offset();
-            if header.base_offset > offset {
-                batches_after_gap += 1;
-            }
-
-            // Read two batches past the gap, because a base offset that is too high shows only as an overlap
-            // with the batch after it.
-            !is_in_order || batches_after_gap == 2
+            order.observe(header);
+            order.is_decided()
         })?;
 
-        if is_in_order {
+        if order.is_in_order {
             Ok(())
         } else {
             Err(ReadError::corrupt_base_offset())
@@ -546,18 +572,10 @@ impl Segment {
         dir: &PartitionDirPath,
         offset: Offset,
     ) -> Result<Option<LocatedBatch>, ReadError> {
-        let Some((previous, entry)) = self.offsets.cached_neighbors(offset.0 - self.base.0) else {
+        let Some(entry) = self.large_batch_entry(offset) else {
             return Ok(None);
         };
-        let Ok(previous_position) = u64::try_from(previous.position) else {
-            return Ok(None);
-        };
-        let Ok(position) = u64::try_from(entry.position) else {
-            return Ok(None);
-        };
-        if position.saturating_sub(previous_position) < LARGE_BATCH_BYTES {
-            return Ok(None);
-        }
+        let position = entry.file_position();
 
         let indexed_offset = Offset(self.base.0 + i64::from(entry.relative_offset));
         let batch = match self.scan_headers(disk, dir, position, |_| true) {
@@ -574,6 +592,17 @@ impl Segment {
         }
     }
 
+    /// Returns the cached index entry for `offset`, if it is so far from the previous entry that its batch is large.
+    /// The position of the returned entry is not negative.
+    fn large_batch_entry(&self, offset: Offset) -> Option<OffsetEntry> {
+        let (previous, entry) = self.offsets.cached_neighbors(offset.0 - self.base.0)?;
+        let previous_position = u64::try_from(previous.position).ok()?;
+        let position = u64::try_from(entry.position).ok()?;
+
+        let is_large = position.saturating_sub(previous_position) >= LARGE_BATCH_BYTES;
+        is_large.then_some(entry)
+    }
+
     /// Returns the first batch for which `predicate` is true. `predicate` must be false for all batches before the one
     /// that contains `offset`.
     ///
@@ -586,24 +615,19 @@ impl Segment {
         offset: Offset,
         predicate: impl Fn(&BatchHeader) -> bool,
     ) -> Result<Option<LocatedBatch>, ReadError> {
-        let indexed = self.indexed_position_for_offset(disk, dir, offset)?;
+        let from = self.search_start_position(disk, dir, offset)?;
 
-        // The index entry may be older than the tail. Starting there would read the file.
-        let tail_start = self.open_file().and_then(|file| file.tail_start());
-        let from = match tail_start {
-            Some(start) if start.base_offset <= offset => indexed.max(start.position),
-            _ => indexed,
-        };
-
-        let mut starts_too_late = None;
+        // The scan stops at its first batch if that one starts too late.
+        let mut first_base_offset = None;
         let scanned = self.scan_for_batch(disk, dir, from, |header| {
-            let is_start_wrong = *starts_too_late.get_or_insert(header.base_offset > offset);
-            is_start_wrong || predicate(header)
+            let scan_start = *first_base_offset.get_or_insert(header.base_offset);
+            scan_start > offset || predicate(header)
         });
 
         let is_index_confirmed = match scanned {
-            Ok(_) => starts_too_late == Some(false),
+            Ok(_) => first_base_offset.is_some_and(|scan_start| scan_start <= offset),
             Err(ReadError::Disk(error)) => return Err(error.into()),
+            // A corrupt index entry can point into the middle of a batch.
             Err(_) => false,
         };
         if is_index_confirmed || from == 0 {
@@ -611,6 +635,23 @@ impl Segment {
         }
 
         self.scan_for_batch(disk, dir, 0, predicate)
+    }
+
+    /// Returns the position from which to scan for `offset`, according to the offset index and the tail.
+    fn search_start_position(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+        offset: Offset,
+    ) -> Result<u64, ReadError> {
+        let indexed = self.indexed_position_for_offset(disk, dir, offset)?;
+
+        // The index entry may be older than the tail. Starting there would read the file.
+        let tail_start = self.open_file().and_then(|file| file.tail_start());
+        match tail_start {
+            Some(start) if start.base_offset <= offset => Ok(indexed.max(start.position)),
+            _ => Ok(indexed),
+        }
     }
 
     /// Returns the position of the first batch whose base offset is at least `offset`, or the segment size if there is

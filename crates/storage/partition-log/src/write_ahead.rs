@@ -445,7 +445,8 @@ impl WriteAheadLog {
         self.overflows.swap(0, Ordering::Relaxed)
     }
 
-    /// Implements [`WriteAheadLog::append`].
+    /// Copies the writes of `tickets` into one block, and syncs it. Returns false without writing if a ticket is stale,
+    /// or if the active region or the disk has no room for the block.
     fn append_locked(
         &self,
         inner: &mut WalState,
@@ -468,12 +469,7 @@ impl WriteAheadLog {
             return Ok(false);
         }
 
-        let mut buffer = inner.active.start_block(std::mem::take(&mut inner.buffer));
-        for (key, write) in keyed_writes(tickets) {
-            put_data_record(&mut buffer, key, write, |bytes| {
-                write.read(self.disk.as_ref(), &self.root, key, bytes)
-            })?;
-        }
+        let mut buffer = self.build_block(inner, tickets)?;
 
         // With its headers and padding, the block is larger than its data.
         if !self.fits_in_active_region(inner, aligned_block_bytes(buffer.len())) {
@@ -490,11 +486,27 @@ impl WriteAheadLog {
             inner.active.cover(key, write);
         }
 
+        // The next block reuses the buffer, unless this one was unusually large.
         buffer.clear();
         if buffer.capacity() <= MAX_REUSED_BUFFER_BYTES {
             inner.buffer = buffer;
         }
         Ok(true)
+    }
+
+    /// Returns an unsealed block with the writes of `tickets`, in the reused buffer of `inner`.
+    fn build_block(
+        &self,
+        inner: &mut WalState,
+        tickets: &[PendingLogSync],
+    ) -> Result<Vec<u8>, DiskError> {
+        let mut buffer = inner.active.start_block(std::mem::take(&mut inner.buffer));
+        for (key, write) in keyed_writes(tickets) {
+            put_data_record(&mut buffer, key, write, |bytes| {
+                write.read(self.disk.as_ref(), &self.root, key, bytes)
+            })?;
+        }
+        Ok(buffer)
     }
 
     /// Returns whether the active region can take `bytes` more, without using the space reserved for truncations.

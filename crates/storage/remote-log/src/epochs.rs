@@ -102,24 +102,24 @@ impl LeaderEpochHistory {
         let (_, known_from) = self.0.first()?;
         let from = segment.first_offset.max(*known_from);
 
-        // Two histories can only begin to differ where one of them starts an epoch.
         let segment_history = LeaderEpochHistory(segment.epochs.clone());
+        let differs_at = |offset: &Offset| {
+            self.epoch_for_offset(*offset) != segment_history.epoch_for_offset(*offset)
+        };
+
+        // The histories differ from the start, or begin to differ where one of them starts an epoch.
         let epoch_starts = self
             .0
             .iter()
             .chain(&segment.epochs)
             .map(|(_, start)| *start);
+        let first_difference = epoch_starts
+            .chain([from])
+            .filter(|offset| (from..=segment.last_offset).contains(offset))
+            .filter(differs_at)
+            .min();
 
-        let mut end = segment.end_offset();
-        for offset in epoch_starts.chain([from]) {
-            let is_compared = (from..=segment.last_offset).contains(&offset);
-            if is_compared
-                && self.epoch_for_offset(offset) != segment_history.epoch_for_offset(offset)
-            {
-                end = end.min(offset);
-            }
-        }
-
+        let end = first_difference.unwrap_or(segment.end_offset());
         if end > from { Some(end) } else { None }
     }
 }

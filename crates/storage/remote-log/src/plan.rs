@@ -118,12 +118,27 @@ fn log_start_after_retention(
         max_timestamp: segment.max_timestamp,
     }));
 
-    let mut surplus_bytes = match u64::try_from(policy.retention_bytes) {
+    let surplus_bytes = match u64::try_from(policy.retention_bytes) {
         Ok(limit) => (local.bytes + remote_only_bytes).saturating_sub(limit),
         Err(_unlimited) => 0,
     };
 
-    let mut log_start = local.log_start;
+    match end_of_expired_prefix(now, policy, candidates, surplus_bytes) {
+        Some(end) => local.log_start.max(end),
+        None => local.log_start,
+    }
+}
+
+/// Returns the highest end offset among the leading `candidates` that exceed a retention limit, if there are any.
+/// `surplus_bytes` is the amount by which the log exceeds `retention.bytes`.
+fn end_of_expired_prefix(
+    now: Timestamp,
+    policy: &TieringPolicy,
+    candidates: Vec<RetentionCandidate>,
+    mut surplus_bytes: u64,
+) -> Option<Offset> {
+    let mut end = None;
+
     for segment in candidates {
         // As with local retention, `retention.bytes` deletes a segment only if the log exceeds the limit by at least
         // the segment's size.
@@ -135,9 +150,10 @@ fn log_start_after_retention(
         }
 
         surplus_bytes = surplus_bytes.saturating_sub(segment.bytes);
-        log_start = log_start.max(segment.end);
+        end = end.max(Some(segment.end));
     }
-    log_start
+
+    end
 }
 
 /// Returns the `readable` segments that start before the local log.

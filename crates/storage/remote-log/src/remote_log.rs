@@ -251,11 +251,13 @@ impl RemoteLog {
         let mut end = from;
 
         loop {
+            // Take whole segments for as long as they belong to this log.
             for segment in self.covering_segments(end, epoch_history) {
                 end = segment.end_offset();
                 prefixes.push(SegmentPrefix { segment, end });
             }
 
+            // A segment that diverges from this log can still continue it, up to the offset at which they differ.
             let Some(divergent) = self.find_segment_for_offset(end, epoch_history) else {
                 return prefixes;
             };
@@ -371,6 +373,7 @@ fn shortest_cover<'a>(
     let mut candidate: Option<&RemoteSegment> = None;
 
     for segment in segments {
+        // No later segment starts early enough to compete with the candidate, so it joins the cover.
         if segment.first_offset > end
             && let Some(chosen) = candidate.take()
         {
@@ -383,7 +386,8 @@ fn shortest_cover<'a>(
             break;
         }
 
-        if segment.end_offset() > candidate.map_or(end, RemoteSegment::end_offset) {
+        let best_end = candidate.map_or(end, RemoteSegment::end_offset);
+        if segment.end_offset() > best_end {
             candidate = Some(segment);
         }
     }

@@ -77,6 +77,7 @@ fn open_local_dir(path: &Path) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     Ok(Arc::new(dir.with_fsync(true).with_automatic_cleanup(true)))
 }
 
+/// Opens an S3 backend. The configs take precedence over the environment.
 fn open_s3(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClient, ConfigError> {
     let Backend::S3 {
         bucket,
@@ -121,24 +122,35 @@ fn open_s3(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClient
         None => s3_endpoint_from_environment(&builder)?,
     };
     if let Some(endpoint) = &endpoint {
-        // With a custom endpoint, `object_store` expects a virtual-hosted URL to include the bucket. An IP
-        // address cannot, so it falls back to path style.
-        let bucket_url = if *path_style {
-            None
-        } else {
-            endpoint::virtual_hosted_url(endpoint, bucket)?
-        };
-        builder = builder
-            .with_allow_http(endpoint.starts_with("http://"))
-            .with_virtual_hosted_style_request(bucket_url.is_some())
-            .with_config(
-                AmazonS3ConfigKey::S3Endpoint,
-                bucket_url.as_ref().unwrap_or(endpoint),
-            );
+        builder = with_s3_endpoint(builder, endpoint, bucket, *path_style)?;
     }
 
     let connector = HttpClientConnector::new(settings, endpoint.as_deref())?;
     BackendClient::for_service(builder.with_http_connector(connector).build())
+}
+
+/// Directs the requests for `bucket` to a custom endpoint.
+fn with_s3_endpoint(
+    builder: AmazonS3Builder,
+    endpoint: &str,
+    bucket: &str,
+    is_path_style: bool,
+) -> Result<AmazonS3Builder, ConfigError> {
+    // With a custom endpoint, `object_store` expects a virtual-hosted URL to include the bucket. An IP
+    // address cannot, so it falls back to path style.
+    let bucket_url = if is_path_style {
+        None
+    } else {
+        endpoint::virtual_hosted_url(endpoint, bucket)?
+    };
+
+    Ok(builder
+        .with_allow_http(endpoint.starts_with("http://"))
+        .with_virtual_hosted_style_request(bucket_url.is_some())
+        .with_config(
+            AmazonS3ConfigKey::S3Endpoint,
+            bucket_url.as_deref().unwrap_or(endpoint),
+        ))
 }
 
 /// Returns the validated endpoint that `builder` has read from an environment variable, if any.

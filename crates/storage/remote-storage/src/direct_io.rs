@@ -48,7 +48,8 @@ pub(crate) fn read(
     Ok(buffers.to_pooled_bytes(buffer))
 }
 
-/// Reads the whole blocks that contain the requested range, and returns that range.
+/// Reads the whole blocks that contain the requested range, and returns that range. `O_DIRECT` requires the file
+/// position, the length and the address of the buffer to be multiples of the block size.
 fn read_blocks(
     file: &File,
     position: u64,
@@ -65,13 +66,24 @@ fn read_blocks(
     let padding = address.next_multiple_of(BLOCK_BYTES) - address;
     let blocks = &mut buffer[padding..][..needed_bytes.next_multiple_of(BLOCK_BYTES)];
 
+    read_at_least(file, blocks, first_block_position, needed_bytes)?;
+
+    let start = padding + leading_bytes;
+    Ok(buffers.to_pooled_bytes(buffer).slice(start..start + len))
+}
+
+/// Reads into `blocks` from `position` until at least `needed_bytes` are filled. The file may end in the last block.
+fn read_at_least(
+    file: &File,
+    blocks: &mut [u8],
+    position: u64,
+    needed_bytes: usize,
+) -> io::Result<()> {
     let mut filled = 0;
+
     while filled < needed_bytes {
         let end = blocks.len().min(filled + MAX_DIRECT_READ_BYTES);
-        match file.read_at(
-            &mut blocks[filled..end],
-            first_block_position + filled as u64,
-        ) {
+        match file.read_at(&mut blocks[filled..end], position + filled as u64) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(read) => filled += read,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -79,8 +91,7 @@ fn read_blocks(
         }
     }
 
-    let start = padding + leading_bytes;
-    Ok(buffers.to_pooled_bytes(buffer).slice(start..start + len))
+    Ok(())
 }
 
 #[cfg(test)]

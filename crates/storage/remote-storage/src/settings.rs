@@ -381,6 +381,7 @@ fn parse_gcs(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
     })
 }
 
+/// Parses the Azure configs. A connection string replaces the separate configs for the account, key and endpoint.
 fn parse_azure(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
     let container = parse_bucket(value, "storage.azure.container.name")?;
     let mut account = parse_name(value, "storage.azure.account.name")?;

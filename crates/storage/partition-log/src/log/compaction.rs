@@ -320,7 +320,8 @@ impl Log {
         }
     }
 
-    /// Does the work of [`Log::swap_in_cleaned`], without taking the log offline on an error.
+    /// Replaces the source segments of `new` with it, on disk and in memory. Returns the deletion of their files, or
+    /// `None` if `new` is outdated and has been discarded.
     fn try_swap_in_cleaned(
         &mut self,
         plan: &CleaningPlan,
@@ -356,13 +357,7 @@ impl Log {
         }
 
         self.remove_swap_suffixes(new)?;
-        // The new segment's files are already synced. It inherits the snapshot of the first old segment,
-        // which may not be.
-        self.unsynced_files.retain(|(base, suffix)| {
-            let is_replaced = (new.base..new.end).contains(base);
-            let is_reused_snapshot = *suffix == SNAPSHOT && *base == new.base;
-            !is_replaced || is_reused_snapshot
-        });
+        self.forget_unsynced_files_replaced_by(new);
 
         let segment = self.load_cleaned_segment(new)?;
         self.segments.insert(replaced.start, segment);
@@ -373,6 +368,17 @@ impl Log {
 
         let delay_ms = self.config.file_delete_delay_ms;
         Ok(Some(DelayedDeletion::for_files(paths, files, delay_ms)))
+    }
+
+    /// Cancels the pending syncs of the files that `new` replaces.
+    fn forget_unsynced_files_replaced_by(&mut self, new: CleanedSegment) {
+        // The new segment's files are already synced. It inherits the snapshot of the first old segment,
+        // which may not be.
+        self.unsynced_files.retain(|(base, suffix)| {
+            let is_replaced = (new.base..new.end).contains(base);
+            let is_reused_snapshot = *suffix == SNAPSHOT && *base == new.base;
+            !is_replaced || is_reused_snapshot
+        });
     }
 
     /// Gives the files of the replaced segments the `.deleted` suffix, and returns their new paths.

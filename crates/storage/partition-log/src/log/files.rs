@@ -147,15 +147,15 @@ pub(super) fn clean_up_and_list_files(
     disk: &dyn Disk,
     dir: &Path,
 ) -> Result<SegmentFileListing, LogError> {
-    let mut names = disk
-        .list_names(dir)
-        .map_err(DiskError::context("list", dir))?;
+    let list_names = || {
+        disk.list_names(dir)
+            .map_err(DiskError::context("list", dir))
+    };
+    let mut names = list_names()?;
 
     let has_recovered_swap = swap::recover_swap(disk, dir, &names)?;
     if has_recovered_swap {
-        names = disk
-            .list_names(dir)
-            .map_err(DiskError::context("list", dir))?;
+        names = list_names()?;
     }
 
     let mut files = SegmentFileListing::default();

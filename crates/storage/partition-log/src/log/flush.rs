@@ -206,23 +206,14 @@ impl Log {
             return Err(error.as_ref().clone());
         }
 
-        let closes = after == AfterFlush::Closes;
-        let has_changes = self.has_unflushed_writes || (closes && self.needs_write_on_close);
-        self.set_unflushed(false);
-        if !has_changes && !self.dir_entries_dirty {
+        let needs_flush = self.take_flush_need(after);
+        if !needs_flush {
             return Ok(None);
-        }
-
-        if closes {
-            self.needs_write_on_close = false;
-        } else if has_changes {
-            // Closing writes data that a flush skips, such as the final time index entry.
-            self.needs_write_on_close = true;
         }
 
         self.flush_active_segment(after)?;
         self.store_producers(self.log_end)?;
-        if closes {
+        if after == AfterFlush::Closes {
             self.delete_old_snapshots()?;
         }
 
@@ -248,6 +239,25 @@ impl Log {
             truncation_count: self.truncation_count,
             has_pending_rename,
         }))
+    }
+
+    /// Returns whether a flush has anything to do, and clears the flags that this flush will satisfy.
+    fn take_flush_need(&mut self, after: AfterFlush) -> bool {
+        let closes = after == AfterFlush::Closes;
+        let has_changes = self.has_unflushed_writes || (closes && self.needs_write_on_close);
+        self.set_unflushed(false);
+
+        if !has_changes && !self.dir_entries_dirty {
+            return false;
+        }
+
+        if closes {
+            self.needs_write_on_close = false;
+        } else if has_changes {
+            // Closing writes data that a flush skips, such as the final time index entry.
+            self.needs_write_on_close = true;
+        }
+        true
     }
 
     /// Writes the buffered batches and index entries of the active segment, and schedules the sync of its indexes.
@@ -317,6 +327,7 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn on_flushed(&mut self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
+        // After a truncation, the flushed offsets may belong to other records.
         if ticket.truncation_count != self.truncation_count {
             return Ok(());
         }
@@ -328,13 +339,22 @@ impl Log {
 
         self.recovery_point = self.recovery_point.max(ticket.end_offset);
 
-        let old = std::mem::replace(&mut self.flushed_snapshot_offset, ticket.end_offset);
-        let is_spare = old != Offset::NONE && old != ticket.end_offset && !self.has_segment_at(old);
-        if !is_spare {
+        self.replace_flushed_snapshot(ticket.end_offset)
+    }
+
+    /// Records that the producer snapshot at `offset` is synced, and removes the snapshot of the previous flush.
+    fn replace_flushed_snapshot(&mut self, offset: Offset) -> Result<(), DiskError> {
+        let previous = std::mem::replace(&mut self.flushed_snapshot_offset, offset);
+        if previous == Offset::NONE || previous == offset {
             return Ok(());
         }
 
-        self.remove_file_if_exists(&self.partition_dir.segment_file_path(old, SNAPSHOT))
+        // A snapshot at a base offset lasts as long as its segment.
+        if self.has_segment_at(previous) {
+            return Ok(());
+        }
+
+        self.remove_file_if_exists(&self.partition_dir.segment_file_path(previous, SNAPSHOT))
     }
 
     fn has_segment_at(&self, base: Offset) -> bool {

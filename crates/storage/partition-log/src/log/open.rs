@@ -131,7 +131,7 @@ impl Log {
         Ok((log, recovery))
     }
 
-    /// Opens the log whose directory contains `files`.
+    /// Opens the log whose directory contains `files`: finds its end, and restores its leader epochs and producers.
     fn load(
         disk: Arc<dyn Disk>,
         options: LogOptions,
@@ -166,9 +166,7 @@ impl Log {
             log.recovery_point = log.log_end;
         }
 
-        // An epoch that starts at offset 0 is kept even if the log is empty.
-        log.epochs.truncate_from_end(log.log_end.max(Offset(1)));
-        log.epochs_dirty = log.epochs != checkpointed_epochs;
+        log.align_epochs_with_log_end(&checkpointed_epochs);
         if are_epochs_lost {
             log.rebuild_epochs()?;
             tracker.recovery.has_rebuilt_epochs = true;
@@ -177,6 +175,13 @@ impl Log {
         log.restore_producer_state(&options, files, untrusted_from)?;
         log.segments.shrink_to_fit();
         Ok((log, tracker.recovery))
+    }
+
+    /// Removes the leader epochs that have no records, and notes whether the rest differ from `checkpointed`.
+    fn align_epochs_with_log_end(&mut self, checkpointed: &LeaderEpochs) {
+        // An epoch that starts at offset 0 is kept even if the log is empty.
+        self.epochs.truncate_from_end(self.log_end.max(Offset(1)));
+        self.epochs_dirty = self.epochs != *checkpointed;
     }
 
     /// Returns a log with the given segments, of which there must be at least one. None of them has been read yet.
@@ -305,8 +310,23 @@ impl Log {
             return Err(corruption_error(path, 0, reason));
         }
 
-        // Remove the indexes, producer snapshots and leader epochs left by the log that used to be in this directory,
-        // so that the next startup does not load them.
+        Log::remove_leftover_files(disk.as_ref(), &options, files)?;
+
+        // Stale leader epochs are overwritten by the next flush.
+        Ok(Log {
+            epochs_dirty: has_epochs,
+            has_unflushed_writes: has_epochs,
+            ..Log::create(disk, options)?
+        })
+    }
+
+    /// Removes the indexes and producer snapshots left by the log that used to be in this directory, so that the next
+    /// startup does not load them.
+    fn remove_leftover_files(
+        disk: &dyn Disk,
+        options: &LogOptions,
+        files: &SegmentFileListing,
+    ) -> Result<(), DiskError> {
         for (offset, suffix) in files.other_file_sizes.keys() {
             if matches!(
                 suffix.as_str(),
@@ -317,12 +337,7 @@ impl Log {
                     .map_err(DiskError::context("remove", &file))?;
             }
         }
-
-        Ok(Log {
-            epochs_dirty: has_epochs,
-            has_unflushed_writes: has_epochs,
-            ..Log::create(disk, options)?
-        })
+        Ok(())
     }
 
     /// Loads or rebuilds the indexes of the segments that crash recovery does not scan.
@@ -332,16 +347,6 @@ impl Log {
         had_clean_shutdown: bool,
         tracker: &mut RecoveryTracker<'_>,
     ) -> Result<(), LogError> {
-        let last = self.segments.len() - 1;
-
-        // A segment that ends exactly at the recovery point also counts as unflushed. Its records are synced, but its
-        // indexes were written later, when the segment rolled, and may not be.
-        let flushed_count = if had_clean_shutdown {
-            self.segments.len()
-        } else {
-            self.segments[1..].partition_point(|next| next.base < self.recovery_point)
-        };
-
         let synced_end = if had_clean_shutdown {
             NO_END
         } else {
@@ -351,22 +356,40 @@ impl Log {
         // sign that a transaction index may be missing too.
         self.restore_txn_indexes(synced_end, files)?;
 
+        // A segment that ends exactly at the recovery point also counts as unflushed. Its records are synced, but its
+        // indexes were written later, when the segment rolled, and may not be.
+        let flushed_count = if had_clean_shutdown {
+            self.segments.len()
+        } else {
+            self.segments[1..].partition_point(|next| next.base < self.recovery_point)
+        };
         for segment_index in 0..flushed_count {
-            if self.segments[segment_index].is_missing {
-                continue;
-            }
-            self.check_not_emptied(segment_index)?;
-
-            let has_valid_indexes = self.load_indexes(segment_index, files)?;
-            if !has_valid_indexes {
-                self.rebuild_indexes(segment_index, tracker)?;
-            }
-            if segment_index == last {
-                // Only the active segment receives appends, which need this count to place the next index entry.
-                self.segments[segment_index].restore_bytes_since_index();
+            if !self.segments[segment_index].is_missing {
+                self.load_flushed_segment(segment_index, files, tracker)?;
             }
         }
+        Ok(())
+    }
 
+    /// Loads the indexes of a flushed segment, or rebuilds them if they cannot be trusted.
+    fn load_flushed_segment(
+        &mut self,
+        segment_index: usize,
+        files: &SegmentFileListing,
+        tracker: &mut RecoveryTracker<'_>,
+    ) -> Result<(), LogError> {
+        self.check_not_emptied(segment_index)?;
+
+        let has_valid_indexes = self.load_indexes(segment_index, files)?;
+        if !has_valid_indexes {
+            self.rebuild_indexes(segment_index, tracker)?;
+        }
+
+        let is_active = segment_index + 1 == self.segments.len();
+        if is_active {
+            // Only the active segment receives appends, which need this count to place the next index entry.
+            self.segments[segment_index].restore_bytes_since_index();
+        }
         Ok(())
     }
 
@@ -405,33 +428,40 @@ impl Log {
         };
 
         let disk = self.disk.as_ref();
-        let offsets = SparseIndex::<OffsetEntry>::load(
-            disk,
-            &self.segment_path(segment_index, "index"),
-            offsets_len,
-        )?;
-        let times = SparseIndex::<TimeEntry>::load(
-            disk,
-            &self.segment_path(segment_index, "timeindex"),
-            times_len,
-        )?;
+        let offsets_path = self.segment_path(segment_index, "index");
+        let offsets = SparseIndex::<OffsetEntry>::load(disk, &offsets_path, offsets_len)?;
+        let times_path = self.segment_path(segment_index, "timeindex");
+        let times = SparseIndex::<TimeEntry>::load(disk, &times_path, times_len)?;
         let (Some(offsets), Some(times)) = (offsets, times) else {
             return Ok(false);
         };
 
-        let size = self.segments[segment_index].size;
-        let is_within_segment = match offsets.last() {
-            Some(last) => last.position >= 0 && last.file_position() < size,
-            None => true,
+        let are_plausible =
+            self.are_indexes_plausible(segment_index, offsets.last(), times.last())?;
+        self.segments[segment_index].offsets = offsets;
+        self.segments[segment_index].time_index = times;
+        Ok(are_plausible)
+    }
+
+    /// Returns whether indexes that end with these entries can belong to the segment.
+    fn are_indexes_plausible(
+        &mut self,
+        segment_index: usize,
+        last_offset_entry: Option<OffsetEntry>,
+        last_time_entry: Option<TimeEntry>,
+    ) -> Result<bool, LogError> {
+        let Some(last) = last_offset_entry else {
+            return Ok(true);
         };
+
+        let size = self.segments[segment_index].size;
+        let is_within_segment = last.position >= 0 && last.file_position() < size;
 
         // Retention would judge the segment's age by its last batches alone. Only records without timestamps leave the
         // time index empty while the offset index grows.
-        let lacks_time_entries = offsets.last().is_some() && times.last().is_none();
-        let has_lost_times = lacks_time_entries && self.starts_with_timestamp(segment_index)?;
+        let has_lost_times =
+            last_time_entry.is_none() && self.starts_with_timestamp(segment_index)?;
 
-        self.segments[segment_index].offsets = offsets;
-        self.segments[segment_index].time_index = times;
         Ok(is_within_segment && !has_lost_times)
     }
 
@@ -486,7 +516,8 @@ impl Log {
         Ok(())
     }
 
-    /// Sets the log end offset from the last batch of the active segment.
+    /// Sets the log end offset from the last batch of the active segment, by scanning from its last index entry. Fails
+    /// if a batch on the way is corrupt or incomplete.
     pub(super) fn find_end(&mut self) -> Result<(), LogError> {
         let dir = &self.partition_dir;
         let segment = self
@@ -496,6 +527,7 @@ impl Log {
         let base = segment.base;
         let log_path = dir.segment_file_path(base, "log");
 
+        // The scan passes each valid batch, so `end` and `position` follow the last one. It stops at an invalid batch.
         let mut end = base;
         let mut position = segment.last_indexed_position();
         let invalid_batch = segment.scan_for_batch(self.disk.as_ref(), dir, position, |header| {
@@ -554,17 +586,23 @@ fn load_epochs(
         Ok(LeaderEpochs::default())
     };
 
-    match loaded {
-        Ok(epochs) if epochs.latest().is_some() || !has_synced_records => Ok((epochs, false)),
-        Ok(epochs) if can_rebuild => Ok((epochs, true)),
+    let epochs = match loaded {
+        Ok(epochs) => epochs,
+        Err(LogError::Malformed { .. }) if can_rebuild => {
+            return Ok((LeaderEpochs::default(), true));
+        }
+        Err(error) => return Err(error),
+    };
+
+    let are_lost = has_synced_records && epochs.latest().is_none();
+    if are_lost && !can_rebuild {
         // The log would not recognize its remote segments, and would eventually delete them.
-        Ok(_) => Err(LogError::malformed(
-            options.partition_dir.join(CHECKPOINT_FILE_NAME),
-            "the leader epochs of the records in tiered storage are missing; restore the file from a backup or replica",
-        )),
-        Err(LogError::Malformed { .. }) if can_rebuild => Ok((LeaderEpochs::default(), true)),
-        Err(error) => Err(error),
+        let path = options.partition_dir.join(CHECKPOINT_FILE_NAME);
+        let reason = "the leader epochs of the records in tiered storage are missing; restore the file from a backup \
+                      or replica";
+        return Err(LogError::malformed(path, reason));
     }
+    Ok((epochs, are_lost))
 }
 
 pub(super) fn read_error_to_log_error(error: ReadError, log: &Path) -> LogError {

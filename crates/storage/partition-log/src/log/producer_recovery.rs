@@ -68,6 +68,7 @@ impl Log {
         let trusted_end = self.log_end.min(untrusted_from.unwrap_or(NO_END));
         let is_after_crash = untrusted_from.is_some();
 
+        // Go from the newest snapshot to the oldest, so that the first usable one is the one to load.
         let mut loaded_offset = None;
         for &offset in snapshots.iter().rev() {
             let file = self.partition_dir.segment_file_path(offset, SNAPSHOT);
@@ -83,15 +84,16 @@ impl Log {
                 continue;
             }
 
-            match self.read_snapshot(offset)? {
-                Some(states) if is_needed => {
-                    self.producers = states;
-                    loaded_offset = Some(offset);
-                }
-                Some(_) => {}
+            let Some(states) = self.read_snapshot(offset)? else {
                 // Remove a snapshot that cannot be parsed, since a crash can leave any snapshot partially written. Even
                 // if the log does not need the file, `storage verify` would report it as corrupt.
-                None => self.remove_file_if_exists(&file)?,
+                self.remove_file_if_exists(&file)?;
+                continue;
+            };
+
+            if is_needed {
+                self.producers = states;
+                loaded_offset = Some(offset);
             }
         }
 
@@ -129,20 +131,30 @@ impl Log {
             }
 
             let aborted = self.replay_segment(segment_index, from..NO_END)?;
+            self.reindex_aborted(segment_index, aborted, untrusted_from)?;
+        }
+        Ok(())
+    }
 
-            // Recovery after another crash may trust an index below the recovery point, so it is replaced
-            // atomically and never left incomplete.
-            let has_synced_index = (untrusted_from..self.recovery_point).contains(&base);
-            if has_synced_index {
-                self.replace_txn_index(segment_index, &aborted)?;
-                continue;
-            }
+    /// Restores a segment's transaction index from `untrusted_from` onward. `aborted` is the result of its replay.
+    fn reindex_aborted(
+        &mut self,
+        segment_index: usize,
+        aborted: Vec<TxnEntry>,
+        untrusted_from: Offset,
+    ) -> Result<(), LogError> {
+        // Recovery after another crash may trust an index below the recovery point, so it is replaced
+        // atomically and never left incomplete.
+        let base = self.segments[segment_index].base;
+        let has_synced_index = (untrusted_from..self.recovery_point).contains(&base);
+        if has_synced_index {
+            return Ok(self.replace_txn_index(segment_index, &aborted)?);
+        }
 
-            for entry in aborted {
-                // The index still has the entries below `untrusted_from`.
-                if entry.last_offset >= untrusted_from {
-                    self.append_aborted(segment_index, entry)?;
-                }
+        for entry in aborted {
+            // The index still has the entries below `untrusted_from`.
+            if entry.last_offset >= untrusted_from {
+                self.append_aborted(segment_index, entry)?;
             }
         }
         Ok(())
@@ -166,15 +178,9 @@ impl Log {
             .locate_by_offset(disk.as_ref(), &dir, offsets.start)
             .map_err(to_log_error)?;
 
-        while let Some(LocatedBatch { position, header }) = next {
-            let mut marker = Vec::new();
-            if header.has_producer_id() && header.is_control() {
-                marker.resize(header.size, 0);
-                self.segments[segment_index]
-                    .file(disk.as_ref(), &dir)?
-                    .read_at(&mut marker, position)
-                    .map_err(DiskError::context("read", &path))?;
-            }
+        while let Some(batch) = next {
+            let header = batch.header;
+            let marker = self.read_if_marker(segment_index, &batch)?;
 
             // The time at which a batch was appended is not stored. The file's modification time is an upper bound.
             if header.has_producer_id() && modified_time.is_none() {
@@ -194,12 +200,38 @@ impl Log {
                 break;
             }
             next = self.segments[segment_index]
-                .scan_for_batch(disk.as_ref(), &dir, position + header.size as u64, |_| true)
+                .scan_for_batch(disk.as_ref(), &dir, batch.end_position(), |_| true)
                 .map_err(to_log_error)?;
         }
 
         self.segments[segment_index].release_resources();
         Ok(aborted)
+    }
+
+    /// Returns the bytes of `batch` if it is a transaction marker, and otherwise none. The header of any other batch
+    /// is enough for the producer state.
+    fn read_if_marker(
+        &mut self,
+        segment_index: usize,
+        batch: &LocatedBatch,
+    ) -> Result<Vec<u8>, DiskError> {
+        let is_marker = batch.header.has_producer_id() && batch.header.is_control();
+        if !is_marker {
+            return Ok(Vec::new());
+        }
+
+        let dir = &self.partition_dir;
+        let segment = &mut self.segments[segment_index];
+        let base = segment.base;
+
+        let mut bytes = vec![0; batch.header.size];
+        segment
+            .file(self.disk.as_ref(), dir)?
+            .read_at(&mut bytes, batch.position)
+            .map_err(DiskError::lazy_context("read", || {
+                dir.segment_file_path(base, "log")
+            }))?;
+        Ok(bytes)
     }
 
     /// Writes the transaction index of each segment that has neither that nor an offset index. Reads only the batches
@@ -221,14 +253,13 @@ impl Log {
         for segment_index in 0..count {
             let segment = &self.segments[segment_index];
             let base = segment.base;
-            if segment.size == 0 || segment.has_aborted || files.contains(base, "index") {
+            let may_have_lost_index =
+                segment.size > 0 && !segment.has_aborted && !files.contains(base, "index");
+            if !may_have_lost_index {
                 continue;
             }
 
-            let with_snapshot = self.load_latest_snapshot_among(replayed_count..=segment_index)?;
-            for earlier in with_snapshot.unwrap_or(replayed_count)..segment_index {
-                self.replay_segment(earlier, Offset::ZERO..synced_end)?;
-            }
+            self.advance_producers_to_segment(replayed_count, segment_index, synced_end)?;
 
             let aborted = match self.replay_segment(segment_index, base..synced_end) {
                 // Rebuilding the offset index fails too, and can tell corruption from a legacy format.
@@ -241,6 +272,22 @@ impl Log {
 
         // The state was needed only for these indexes. `load_producers` restores the real one.
         self.producers = ProducerStates::default();
+        Ok(())
+    }
+
+    /// Advances the producer state from the start of the segment at index `from` to the start of that at index `to`.
+    /// A snapshot between them saves the replay of the segments before it.
+    fn advance_producers_to_segment(
+        &mut self,
+        from: usize,
+        to: usize,
+        synced_end: Offset,
+    ) -> Result<(), LogError> {
+        let with_snapshot = self.load_latest_snapshot_among(from..=to)?;
+
+        for segment_index in with_snapshot.unwrap_or(from)..to {
+            self.replay_segment(segment_index, Offset::ZERO..synced_end)?;
+        }
         Ok(())
     }
 

@@ -155,7 +155,7 @@ impl Log {
         let first = self.segment_index_below(self.recovery_point);
         tracker.add_segments(self.segments.len() - first);
 
-        let mut start = self.find_scan_start(first, files)?;
+        let start = self.find_scan_start(first, files)?;
         let base = self.segments[first].base;
         let (start_offset, untrusted_from) = match &start {
             ScanStart::Resumed(scan) => (scan.next_offset, self.recovery_point),
@@ -168,11 +168,24 @@ impl Log {
         let rebuilt_from = start_offset.max(self.checkpointed_epochs_end());
         self.epochs.truncate_from_end(rebuilt_from);
 
+        self.recover_segments(first, start, &checkpointed_epochs, files, tracker)?;
+        Ok(untrusted_from)
+    }
+
+    /// Scans the segments from index `first` onward, until the log ends or is truncated. `start` applies to the first.
+    fn recover_segments(
+        &mut self,
+        first: usize,
+        mut start: ScanStart,
+        checkpointed_epochs: &LeaderEpochs,
+        files: &SegmentFileListing,
+        tracker: &mut RecoveryTracker<'_>,
+    ) -> Result<(), LogError> {
         let mut segment_index = first;
         while segment_index < self.segments.len() {
             // The segments after a missing one are intact, so the gap is no reason to remove them.
             if self.segments[segment_index].is_missing {
-                self.restore_epochs_of_missing_segment(segment_index, &checkpointed_epochs)?;
+                self.restore_epochs_of_missing_segment(segment_index, checkpointed_epochs)?;
                 segment_index += 1;
                 continue;
             }
@@ -186,19 +199,30 @@ impl Log {
 
             segment_index += 1;
             self.check_no_synced_data_lost(segment_index, end)?;
-
-            // After a crash, a segment may exist although the end of the previous segment was lost. If there is an
-            // offset gap that compaction cannot explain, remove all segments after the gap.
-            if let Some(next) = self.segments.get(segment_index)
-                && next.base > end
-                && !self.may_have_gap_before(next.base)
-            {
-                tracker.recovery.truncated_bytes +=
-                    self.drop_segments_from(segment_index, RemovalReason::IncompleteWrite)?;
-            }
+            self.drop_segments_after_gap(segment_index, end, tracker)?;
         }
 
-        Ok(untrusted_from)
+        Ok(())
+    }
+
+    /// Removes the segments from index `next` onward if they follow an offset gap that compaction cannot explain. `end`
+    /// is the end offset of the previous segment. After a crash, a segment may exist although that end was lost.
+    fn drop_segments_after_gap(
+        &mut self,
+        next: usize,
+        end: Offset,
+        tracker: &mut RecoveryTracker<'_>,
+    ) -> Result<(), LogError> {
+        let Some(next_segment) = self.segments.get(next) else {
+            return Ok(());
+        };
+
+        let follows_gap = next_segment.base > end;
+        if follows_gap && !self.may_have_gap_before(next_segment.base) {
+            tracker.recovery.truncated_bytes +=
+                self.drop_segments_from(next, RemovalReason::IncompleteWrite)?;
+        }
+        Ok(())
     }
 
     /// Scans one segment after a crash. Returns its end offset, or `None` if the log was truncated in it.
@@ -328,7 +352,8 @@ impl Log {
         }
     }
 
-    /// Returns where to start scanning the segment that contains the recovery point.
+    /// Returns where to start scanning the segment that contains the recovery point. If the scan can resume after an
+    /// indexed batch, removes the later entries from the index files.
     fn find_scan_start(
         &mut self,
         segment_index: usize,
@@ -372,20 +397,36 @@ impl Log {
             return Ok(ScanStart::InvalidIndexes);
         };
 
-        let segment = &mut scan.segment;
+        self.cut_index_files(&mut scan.segment, offsets_len, times_len)?;
+        Ok(ScanStart::Resumed(Box::new(scan)))
+    }
+
+    /// Truncates the index files of `segment`, which have the given lengths, to the entries that it has loaded.
+    fn cut_index_files(
+        &mut self,
+        segment: &mut Segment,
+        offsets_len: u64,
+        times_len: u64,
+    ) -> Result<(), DiskError> {
+        let disk = self.disk.as_ref();
+        let offsets_path = self.partition_dir.segment_file_path(segment.base, "index");
+        let times_path = self
+            .partition_dir
+            .segment_file_path(segment.base, "timeindex");
+
         segment
             .offsets
             .truncate_file(disk, &offsets_path, offsets_len)?;
         segment
             .time_index
             .truncate_file(disk, &times_path, times_len)?;
-        if segment.offsets.size_bytes() != offsets_len
-            || segment.time_index.size_bytes() != times_len
-        {
-            self.schedule_index_sync(base);
-        }
 
-        Ok(ScanStart::Resumed(Box::new(scan)))
+        let has_shrunk = segment.offsets.size_bytes() != offsets_len
+            || segment.time_index.size_bytes() != times_len;
+        if has_shrunk {
+            self.schedule_index_sync(segment.base);
+        }
+        Ok(())
     }
 
     /// Returns the state of a scan that has just passed the batch of `entry`, the last entry of the offset index.
@@ -542,11 +583,7 @@ impl Log {
         let size_on_disk = drop_cache_and_measure(file.as_ref(), &log_path)?;
         scan.segment.size = scan.segment.size.max(size_on_disk);
 
-        let unverified_indexes = if self.config.disabled_checks.skip_index_rebuild.is_active() {
-            self.load_unverified_indexes(base)?
-        } else {
-            None
-        };
+        let unverified_indexes = self.load_unverified_indexes(base)?;
         if index_files == IndexFiles::Reset {
             self.reset_index_files(base)?;
         }
@@ -558,18 +595,10 @@ impl Log {
             size: scan.segment.size,
             buffer: ScanBuffer::default(),
         };
-        match self.index_batches(segment_index, &mut scan, &mut reader, purpose, tracker) {
-            Ok(()) => {}
-            Err(InvalidBatchReason::Disk(error)) => return Err(error.into()),
-            Err(InvalidBatchReason::LegacyFormat(version)) => {
-                return Err(LogError::LegacyFormat {
-                    path: log_path,
-                    version,
-                });
-            }
-            Err(InvalidBatchReason::Bytes(reason)) => {
-                return self.handle_corruption(segment_index, scan, purpose, &reason, tracker);
-            }
+        let indexed = self.index_batches(segment_index, &mut scan, &mut reader, purpose, tracker);
+        if let Err(invalid) = indexed {
+            let reason = invalid.into_corruption(&log_path)?;
+            return self.handle_corruption(segment_index, scan, purpose, &reason, tracker);
         }
 
         self.write_scanned_indexes(segment_index, &mut scan.segment, index_bytes_before)?;
@@ -716,8 +745,12 @@ impl Log {
     }
 
     /// Loads the indexes without validating or rebuilding them. This is a deliberate bug, enabled only to check that
-    /// the tests detect it.
+    /// the tests detect it. Returns `None` otherwise.
     fn load_unverified_indexes(&self, base: Offset) -> Result<Option<LoadedIndexes>, DiskError> {
+        if !self.config.disabled_checks.skip_index_rebuild.is_active() {
+            return Ok(None);
+        }
+
         let offsets = self.load_unverified_index(base, "index")?;
         let times = self.load_unverified_index(base, "timeindex")?;
 

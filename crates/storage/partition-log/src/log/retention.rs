@@ -36,6 +36,19 @@ struct ExpiredSegments {
     needs_roll: bool,
 }
 
+/// What retention does with one segment, provided that no older segment has ended the search.
+enum SegmentVerdict {
+    Delete,
+    /// The segment and all later ones stay.
+    Retain,
+    /// The active segment stays, but is closed so that it can be uploaded.
+    Roll,
+    /// The segment's file is missing, so its age is unknown.
+    Missing {
+        is_uploaded: bool,
+    },
+}
+
 impl Log {
     /// Checks that `offset` is a valid log start offset.
     ///
@@ -123,53 +136,83 @@ impl Log {
         high_watermark: Offset,
     ) -> Result<ExpiredSegments, ReadError> {
         let mut surplus_bytes = self.bytes_above_retention();
-
         let mut expired = ExpiredSegments::default();
-        for segment_index in 0..self.segments.len() {
-            let end = self.segment_end(segment_index);
-            let size = self.segments[segment_index].size;
-            let is_active = segment_index + 1 == self.segments.len();
-            let is_below_start = self.is_below_log_start(segment_index);
 
+        for segment_index in 0..self.segments.len() {
+            let size = self.segments[segment_index].size;
             // Stop at an empty segment only if it is the active one. An older segment that compaction emptied is
             // deleted when it expires, so that it does not block retention of the segments after it.
-            if end > high_watermark || (is_active && size == 0) {
+            let is_empty_active = segment_index + 1 == self.segments.len() && size == 0;
+            if self.segment_end(segment_index) > high_watermark || is_empty_active {
                 break;
             }
 
-            // The age of a missing segment is unknown, so it expires with the next one. It is no loss if tiered storage
-            // has its records.
-            if self.segments[segment_index].is_missing && !is_below_start {
-                let is_uploaded = self.config.tiered && end <= self.remote_end_offset;
-                if is_uploaded && expired.count == segment_index {
+            match self.retention_verdict(segment_index, surplus_bytes, role, now)? {
+                SegmentVerdict::Delete => {
+                    surplus_bytes = surplus_bytes.saturating_sub(size);
                     expired.count = segment_index + 1;
                 }
-                continue;
+                // A missing segment expires with the next one, or at once if tiered storage has its records.
+                SegmentVerdict::Missing { is_uploaded } => {
+                    let are_all_older_expired = expired.count == segment_index;
+                    if is_uploaded && are_all_older_expired {
+                        expired.count = segment_index + 1;
+                    }
+                }
+                SegmentVerdict::Roll => {
+                    expired.needs_roll = true;
+                    break;
+                }
+                SegmentVerdict::Retain => break,
             }
-
-            // As in Kafka, `retention.bytes` deletes a segment only if the log exceeds the limit by at least the
-            // segment's size.
-            let is_surplus = surplus_bytes > 0 && surplus_bytes >= size;
-            let is_too_old = self.is_too_old(segment_index, role, now)?;
-            if !is_below_start && !is_surplus && !is_too_old {
-                break;
-            }
-
-            // Never delete records that are not in tiered storage yet, however old. Roll the active segment so that it
-            // can be uploaded, or expire. An idle partition would otherwise keep its last records forever
-            // (KAFKA-15047).
-            let needs_local_copy = end > self.remote_end_offset || self.keeps_uploaded_segments;
-            if self.config.tiered && !is_below_start && needs_local_copy {
-                expired.needs_roll =
-                    is_active && (is_too_old || size >= MIN_BYTES_TO_ROLL_ON_DELETE);
-                break;
-            }
-
-            surplus_bytes = surplus_bytes.saturating_sub(size);
-            expired.count = segment_index + 1;
         }
 
         Ok(expired)
+    }
+
+    /// Applies the retention limits to one segment. `surplus_bytes` is the amount by which the log exceeds
+    /// `retention.bytes` without the older segments.
+    fn retention_verdict(
+        &mut self,
+        segment_index: usize,
+        surplus_bytes: u64,
+        role: RetentionRole,
+        now: Timestamp,
+    ) -> Result<SegmentVerdict, ReadError> {
+        let end = self.segment_end(segment_index);
+        let size = self.segments[segment_index].size;
+        let is_active = segment_index + 1 == self.segments.len();
+        let is_below_start = self.is_below_log_start(segment_index);
+
+        if self.segments[segment_index].is_missing && !is_below_start {
+            let is_uploaded = self.config.tiered && end <= self.remote_end_offset;
+            return Ok(SegmentVerdict::Missing { is_uploaded });
+        }
+
+        // As in Kafka, `retention.bytes` deletes a segment only if the log exceeds the limit by at least the
+        // segment's size.
+        let is_surplus = surplus_bytes > 0 && surplus_bytes >= size;
+        let is_too_old = self.is_too_old(segment_index, role, now)?;
+        if is_below_start {
+            return Ok(SegmentVerdict::Delete);
+        }
+        if !is_surplus && !is_too_old {
+            return Ok(SegmentVerdict::Retain);
+        }
+
+        // Never delete records that are not in tiered storage yet, however old.
+        let needs_local_copy =
+            self.config.tiered && (end > self.remote_end_offset || self.keeps_uploaded_segments);
+        if !needs_local_copy {
+            return Ok(SegmentVerdict::Delete);
+        }
+
+        // An idle partition would keep its last records forever if its active segment were not rolled (KAFKA-15047).
+        if is_active && (is_too_old || size >= MIN_BYTES_TO_ROLL_ON_DELETE) {
+            Ok(SegmentVerdict::Roll)
+        } else {
+            Ok(SegmentVerdict::Retain)
+        }
     }
 
     /// Returns the number of bytes by which the log exceeds `retention.bytes`, if that limit applies.
@@ -288,14 +331,7 @@ impl Log {
         self.dir_entries_dirty = true;
 
         self.advance_local_start_offset(new_first_base);
-
-        // Remove only the leader epochs below the first segment's base offset, even if the log start offset is higher.
-        // If the node crashes before checkpointing the log start offset, that offset falls back to the first segment's
-        // base offset. Also keep the epochs of records in tiered storage, because they identify which remote segments
-        // belong to this log.
-        let epochs_start = new_first_base.min(self.log_start());
-        let have_epochs_changed = self.epochs.truncate_from_start(epochs_start);
-        self.epochs_dirty |= have_epochs_changed;
+        self.remove_epochs_of_deleted_segments(new_first_base);
 
         // Until this flush, a crash can leave the epochs of deleted records, or bring back deleted segments. That
         // leaves no gap, because the changes of one directory become durable in order.
@@ -306,6 +342,17 @@ impl Log {
             files,
             self.config.file_delete_delay_ms,
         )))
+    }
+
+    /// Removes the leader epochs that neither the segments from `first_base` onward nor tiered storage need.
+    fn remove_epochs_of_deleted_segments(&mut self, first_base: Offset) {
+        // Remove only the leader epochs below the first segment's base offset, even if the log start offset is higher.
+        // If the node crashes before checkpointing the log start offset, that offset falls back to the first segment's
+        // base offset. Also keep the epochs of records in tiered storage, because they identify which remote segments
+        // belong to this log.
+        let epochs_start = first_base.min(self.log_start());
+        let have_epochs_changed = self.epochs.truncate_from_start(epochs_start);
+        self.epochs_dirty |= have_epochs_changed;
     }
 
     /// Writes the leader epochs if their file may lack one that starts below `first`. Recovery rebuilds unflushed

@@ -80,6 +80,7 @@ impl Log {
             log_removal(&self.partition_dir.path(), start, end, reason);
         }
 
+        // The `unlisting` module may already have made exactly this change durable.
         let is_unlisted = match self.take_durable_list_change() {
             Some(change) => {
                 change.removed.start == start
@@ -94,6 +95,15 @@ impl Log {
             return Ok(());
         }
 
+        self.unlist_segments(removed, replacement)
+    }
+
+    /// Durably rewrites the list without the segments at the indexes `removed`, and with their `replacement`.
+    fn unlist_segments(
+        &mut self,
+        removed: Range<usize>,
+        replacement: Option<Offset>,
+    ) -> Result<(), DiskError> {
         // A crash can leave either the replacement or the old segment with that base offset.
         let replacement = replacement.map(ListedSegment::of_unknown_size);
 
@@ -282,37 +292,30 @@ impl SegmentList {
 
         // In any other log, recovery and the scrubber recognize the gap, and a crash can cause one.
         let may_have_gap = options.config.is_compacted || next_base <= options.first_dirty_offset;
-        let has_shrunk = may_have_gap && size < entry.size;
-        let has_grown = entry.size != UNKNOWN_SIZE && size > entry.size;
+        match compare_with_listed_size(entry, size, may_have_gap, files) {
+            SizeChange::None => {}
+            SizeChange::Emptied => {
+                // Without its file, the segment counts as missing, not as emptied by compaction.
+                let path = options.partition_dir.segment_file_path(entry.base, "log");
+                disk.remove_file(&path)
+                    .map_err(DiskError::context("remove", &path))?;
+                files.logs.remove(&entry.base);
+            }
+            change @ (SizeChange::Shrunk | SizeChange::Grown) => {
+                let segment = Segment::from_dir_listing(entry.base, size);
+                let Some(end) = find_end(disk, options, segment, next_base)? else {
+                    return Ok(());
+                };
+                remove_indexes(disk, &options.partition_dir.path(), entry.base, files)?;
 
-        let had_records = has_shrunk || (may_have_gap && has_time_entries(files, entry.base));
-        let is_emptied = size == 0 && had_records;
-        if is_emptied {
-            // Without its file, the segment counts as missing, not as emptied by compaction.
-            let path = options.partition_dir.segment_file_path(entry.base, "log");
-            disk.remove_file(&path)
-                .map_err(DiskError::context("remove", &path))?;
+                // A restored file has the records that counted as missing.
+                self.remove_entries_in(entry.base.plus(1)..end);
 
-            files.logs.remove(&entry.base);
-            return Ok(());
-        }
-
-        if !has_shrunk && !has_grown {
-            return Ok(());
-        }
-
-        let segment = Segment::from_dir_listing(entry.base, size);
-        let Some(end) = find_end(disk, options, segment, next_base)? else {
-            return Ok(());
-        };
-        remove_indexes(disk, &options.partition_dir.path(), entry.base, files)?;
-
-        // A restored file has the records that counted as missing.
-        self.remove_entries_in(entry.base.plus(1)..end);
-
-        if has_shrunk && end < next_base {
-            // An entry without a file makes the lost offsets count as a missing segment.
-            self.add_entry(end);
+                if change == SizeChange::Shrunk && end < next_base {
+                    // An entry without a file makes the lost offsets count as a missing segment.
+                    self.add_entry(end);
+                }
+            }
         }
         Ok(())
     }
@@ -388,6 +391,43 @@ fn read_entries(disk: &dyn Disk, dir: &Path) -> Result<Vec<ListedSegment>, DiskE
         .map_err(DiskError::context("read", &path))?;
 
     Ok(decode(&String::from_utf8_lossy(&bytes.unwrap_or_default())))
+}
+
+/// How the file of a closed segment differs from its entry in the list.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SizeChange {
+    /// No difference that the list must account for.
+    None,
+    /// The file had records, and is now empty.
+    Emptied,
+    Shrunk,
+    Grown,
+}
+
+/// Compares the `size` of a segment's file with its `entry`. Reports a loss only if the log `may_have_gap` after the
+/// segment, where the loss would pass for the result of compaction.
+fn compare_with_listed_size(
+    entry: ListedSegment,
+    size: u64,
+    may_have_gap: bool,
+    files: &SegmentFileListing,
+) -> SizeChange {
+    if entry.size != UNKNOWN_SIZE && size > entry.size {
+        return SizeChange::Grown;
+    }
+    if !may_have_gap {
+        return SizeChange::None;
+    }
+
+    let has_shrunk = size < entry.size;
+    let had_records = has_shrunk || has_time_entries(files, entry.base);
+    if size == 0 && had_records {
+        SizeChange::Emptied
+    } else if has_shrunk {
+        SizeChange::Shrunk
+    } else {
+        SizeChange::None
+    }
 }
 
 /// Returns whether the time index of a segment has entries. That of a segment which compaction has emptied has none.

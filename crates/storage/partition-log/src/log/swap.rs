@@ -13,7 +13,7 @@
 //! `LogLoader` does the same.
 
 use super::{corruption_error, invalid_base_offset_reason};
-use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
+use crate::batch_scan::ScanBuffer;
 use crate::cleaner::CLEANED_SUFFIX;
 use crate::disk::{Disk, OpenMode};
 use crate::error::{DiskError, LogError};
@@ -73,21 +73,7 @@ pub(super) fn recover_swap(
         return Ok(false);
     }
 
-    // KAFKA-6264: an interrupted segment split can leave later segments renamed to `.swap` while an earlier one is
-    // still `.cleaned`. Discard the `.swap` files at or above the lowest `.cleaned` base offset.
-    let lowest_cleaned = cleaned.iter().map(|file| file.base).min();
-    let incomplete_from = lowest_cleaned.unwrap_or(Offset(i64::MAX));
-    for file in swaps.iter().filter(|file| file.base >= incomplete_from) {
-        remove_file(disk, dir, file.name)?;
-    }
-    swaps.retain(|file| file.base < incomplete_from);
-
-    // Make the removal of the `.swap` files durable before removing the `.cleaned` files. If a crash restored only the
-    // `.swap` files, the next startup would treat them as complete.
-    sync_dir(disk, dir)?;
-    for file in &cleaned {
-        remove_file(disk, dir, file.name)?;
-    }
+    roll_back_incomplete_swaps(disk, dir, &mut swaps, &cleaned)?;
 
     if let Some(replaced) = replaced_offsets(disk, dir, &swaps)? {
         remove_replaced_files(disk, dir, names, &replaced)?;
@@ -107,6 +93,31 @@ pub(super) fn recover_swap(
 
     sync_dir(disk, dir)?;
     Ok(true)
+}
+
+/// Removes the `cleaned` files, and those of `swaps` whose swap was not complete, which it also takes off that list.
+fn roll_back_incomplete_swaps(
+    disk: &dyn Disk,
+    dir: &Path,
+    swaps: &mut Vec<SuffixedSegmentFile<'_>>,
+    cleaned: &[SuffixedSegmentFile<'_>],
+) -> Result<(), DiskError> {
+    // KAFKA-6264: an interrupted segment split can leave later segments renamed to `.swap` while an earlier one is
+    // still `.cleaned`. Discard the `.swap` files at or above the lowest `.cleaned` base offset.
+    let lowest_cleaned = cleaned.iter().map(|file| file.base).min();
+    let incomplete_from = lowest_cleaned.unwrap_or(Offset(i64::MAX));
+    for file in swaps.iter().filter(|file| file.base >= incomplete_from) {
+        remove_file(disk, dir, file.name)?;
+    }
+    swaps.retain(|file| file.base < incomplete_from);
+
+    // Make the removal of the `.swap` files durable before removing the `.cleaned` files. If a crash restored only the
+    // `.swap` files, the next startup would treat them as complete.
+    sync_dir(disk, dir)?;
+    for file in cleaned {
+        remove_file(disk, dir, file.name)?;
+    }
+    Ok(())
 }
 
 /// Returns the offsets that the new segments in `swaps` cover, or `None` if only their indexes are left to rename.
@@ -179,12 +190,8 @@ fn segment_end_offset(disk: &dyn Disk, log: &Path, base: Offset) -> Result<Offse
     while position < size {
         let header = match buffer.read_batch(file.as_ref(), log, position, size) {
             Ok(header) => header,
-            Err(InvalidBatchReason::Disk(error)) => return Err(error.into()),
-            Err(InvalidBatchReason::LegacyFormat(version)) => {
-                let path = log.to_owned();
-                return Err(LogError::LegacyFormat { path, version });
-            }
-            Err(InvalidBatchReason::Bytes(reason)) => {
+            Err(invalid) => {
+                let reason = invalid.into_corruption(log)?;
                 return Err(corruption_error(log.to_owned(), position, reason));
             }
         };

@@ -265,20 +265,22 @@ impl Log {
         self.truncate_segments(segment_index, position, offset)?;
 
         self.find_end()?;
-        if self.log_end > offset {
-            // The log still ends above `offset`, so the index must have pointed to the wrong batch. Indexes have no
-            // checksum, so this is the only way to notice the corruption.
-            let reason = format!(
-                "cannot truncate the log to offset {offset}: the offset index points to a batch after that offset"
-            );
-            return Err(corruption_error(
-                self.segment_path(segment_index, "log"),
-                0,
-                reason,
-            ));
+        self.check_truncated_to(offset, segment_index)?;
+        self.truncate_state_to_log_end(segment_index)
+    }
+
+    /// Fails if the log still ends above `offset` after a truncation in the given segment. The index must then have
+    /// pointed to the wrong batch. Indexes have no checksum, so this is the only way to notice the corruption.
+    fn check_truncated_to(&self, offset: Offset, segment_index: usize) -> Result<(), LogError> {
+        if self.log_end <= offset {
+            return Ok(());
         }
 
-        self.truncate_state_to_log_end(segment_index)
+        let path = self.segment_path(segment_index, "log");
+        let reason = format!(
+            "cannot truncate the log to offset {offset}: the offset index points to a batch after that offset"
+        );
+        Err(corruption_error(path, 0, reason))
     }
 
     /// Returns the position in a segment of the first batch that a truncation to `offset` removes.

@@ -97,6 +97,16 @@ struct BatchStart {
     expected_offset: Offset,
 }
 
+/// How the bytes at a position in a segment relate to another replica's batch.
+enum LocalCopy {
+    /// The batch was not written at that position.
+    Unrelated,
+    /// The bytes equal the batch.
+    Intact,
+    /// The batch was written at that position, but the bytes differ from it.
+    Damaged,
+}
+
 /// A verification of one segment's batches that is in progress.
 pub struct SegmentScan {
     file: Arc<dyn DiskFile>,
@@ -197,19 +207,17 @@ impl SegmentScan {
             .buffer
             .read_batch(self.file.as_ref(), &self.path, self.position, self.size);
 
-        // Indexes have no checksum. Trust the position only if it has a valid batch that starts at or
-        // before the offset that was looked up.
         if let Some(lookup_offset) = self.unconfirmed_lookup.take() {
-            match &read {
-                Ok(header)
-                    if (self.offsets.start..=lookup_offset).contains(&header.base_offset) =>
-                {
-                    self.next_offset = header.base_offset;
-                }
-                Ok(_) | Err(_) => {
-                    self.position = 0;
-                    return Ok(0);
-                }
+            // Indexes have no checksum. Trust the position only if it has a valid batch that starts at or
+            // before the offset that was looked up.
+            let plausible_bases = self.offsets.start..=lookup_offset;
+            if let Ok(header) = &read
+                && plausible_bases.contains(&header.base_offset)
+            {
+                self.next_offset = header.base_offset;
+            } else {
+                self.position = 0;
+                return Ok(0);
             }
         }
 
@@ -218,15 +226,20 @@ impl SegmentScan {
         self.check_unprotected_fields(&header)?;
         self.check_txn_index(&header)?;
 
+        self.advance_past(&header);
+        Ok(header.size as u64)
+    }
+
+    /// Adds the batch that was just verified to the running CRC, and moves the scan to the next batch.
+    fn advance_past(&mut self, header: &BatchHeader) {
         let bytes = self.buffer.buffered(self.position, header.size);
         self.verified_crc
             .update(bytes.expect("the batch that was just read should be in the buffer"));
 
         let follows_gap = header.base_offset > self.next_offset;
-        self.after_gap = follows_gap.then_some(start);
+        self.after_gap = follows_gap.then_some(self.next_batch_start());
         self.position += header.size as u64;
         self.next_offset = header.next_offset();
-        Ok(header.size as u64)
     }
 
     fn describe(&self, reason: InvalidBatchReason) -> String {
@@ -270,35 +283,16 @@ impl SegmentScan {
     /// Checks that the transaction index lists an aborted transaction whose records the scan has seen. Without that
     /// entry, `read_committed` consumers receive the records.
     fn check_txn_index(&mut self, header: &BatchHeader) -> Result<(), Corruption> {
-        let Some(aborted) = &self.aborted else {
+        let Some(first) = self.track_transaction(header) else {
             return Ok(());
         };
-        if !header.has_producer_id() || header.last_offset() < self.log_start {
+        if self.is_in_txn_index(header, first) {
             return Ok(());
         }
-
-        if !header.is_control() {
-            if header.is_transactional() && header.record_count > 0 {
-                self.open_txns
-                    .entry(header.producer_id)
-                    .or_insert(header.base_offset);
-            }
-            return Ok(());
-        }
-
-        let Some(first) = self.open_txns.remove(&header.producer_id) else {
-            return Ok(());
-        };
-        // The scan may have started inside the transaction, so the entry can start earlier.
-        let is_listed = aborted.get(&header.last_offset()).is_some_and(|entry| {
-            entry.producer_id == header.producer_id
-                && entry.first_offset <= first
-                && entry.last_stable_offset <= header.next_offset()
-        });
 
         // After an offset gap, the marker's base offset may be what is corrupt.
         let follows_gap = header.base_offset > self.next_offset;
-        if is_listed || follows_gap || !self.is_abort_marker(header) {
+        if follows_gap || !self.is_abort_marker(header) {
             return Ok(());
         }
 
@@ -309,6 +303,42 @@ impl SegmentScan {
             kind: CorruptionKind::TxnIndex,
             ..self.corruption(self.next_batch_start(), reason)
         })
+    }
+
+    /// Updates the open transactions with a batch. If it is a marker that ends one of them, returns the first offset
+    /// of that transaction that the scan has seen. Tracks nothing if compaction may have rewritten the segment.
+    fn track_transaction(&mut self, header: &BatchHeader) -> Option<Offset> {
+        let is_deleted = header.last_offset() < self.log_start;
+        if self.aborted.is_none() || !header.has_producer_id() || is_deleted {
+            return None;
+        }
+
+        if header.is_control() {
+            return self.open_txns.remove(&header.producer_id);
+        }
+
+        if header.is_transactional() && header.record_count > 0 {
+            self.open_txns
+                .entry(header.producer_id)
+                .or_insert(header.base_offset);
+        }
+        None
+    }
+
+    /// Returns whether the index has a valid entry for the transaction that includes offset `first` and ends with
+    /// `marker`.
+    fn is_in_txn_index(&self, marker: &BatchHeader, first: Offset) -> bool {
+        let Some(aborted) = &self.aborted else {
+            return false;
+        };
+        let Some(entry) = aborted.get(&marker.last_offset()) else {
+            return false;
+        };
+
+        // The scan may have started inside the transaction, so the entry can start earlier.
+        entry.producer_id == marker.producer_id
+            && entry.first_offset <= first
+            && entry.last_stable_offset <= marker.next_offset()
     }
 
     /// Returns whether the control batch that is being verified can be read, and is an abort marker.
@@ -597,21 +627,17 @@ impl Log {
                 _ => return Ok(PatchOutcome::SourceCorrupt),
             };
 
-            let local = read_or_empty(file, target.position, batch.header.size);
-            if !self.belongs_at(segment_index, target, &batch, &local) {
-                if has_match {
-                    break;
-                }
+            match self.compare_with_local(segment_index, file, target, &batch) {
+                // The damage ends here.
+                LocalCopy::Unrelated | LocalCopy::Intact if has_match => break,
                 // The other replica may have batches that compaction has removed from this log.
-                continue;
-            }
-
-            if local != batch.bytes() {
-                file.write_all_at(&[batch.bytes()], target.position)
-                    .map_err(DiskError::context("repair", &path))?;
-                written_bytes += batch.header.size;
-            } else if has_match {
-                break;
+                LocalCopy::Unrelated => continue,
+                LocalCopy::Intact => {}
+                LocalCopy::Damaged => {
+                    file.write_all_at(&[batch.bytes()], target.position)
+                        .map_err(DiskError::context("repair", &path))?;
+                    written_bytes += batch.header.size;
+                }
             }
 
             has_match = true;
@@ -627,6 +653,25 @@ impl Log {
                 .map_err(DiskError::context("sync", &path))?;
         }
         Ok(PatchOutcome::Patched(written_bytes))
+    }
+
+    /// Compares another replica's `batch` with the bytes at `target` in a segment's `file`.
+    fn compare_with_local(
+        &self,
+        segment_index: usize,
+        file: &dyn DiskFile,
+        target: BatchStart,
+        batch: &BatchView<'_>,
+    ) -> LocalCopy {
+        let local = read_or_empty(file, target.position, batch.header.size);
+
+        if !self.belongs_at(segment_index, target, batch, &local) {
+            LocalCopy::Unrelated
+        } else if local == batch.bytes() {
+            LocalCopy::Intact
+        } else {
+            LocalCopy::Damaged
+        }
     }
 
     /// Returns whether the replica that sent `fetched` can replace a missing segment. A segment cannot be
@@ -677,9 +722,10 @@ impl Log {
         }
 
         // Without compaction, all replicas store the same bytes for an offset of a leader epoch.
+        let has_all_records = header.record_count.checked_sub(1) == Some(header.last_offset_delta);
         let is_original = !self.may_have_gap_before(end)
             && header.base_offset == target.expected_offset
-            && header.record_count.checked_sub(1) == Some(header.last_offset_delta);
+            && has_all_records;
         is_original && !is_valid_batch(local)
     }
 }

@@ -66,7 +66,8 @@ impl Log {
         Ok(true)
     }
 
-    /// Searches the log backward for the batches that a producer's window lacks, and returns them oldest first.
+    /// Searches the log backward for the batches that a producer's window lacks, and returns them oldest first. Reads
+    /// about [`MAX_LOOKBACK_BYTES`] at most, so it can return fewer.
     fn find_missing_batches(
         &mut self,
         id: ProducerId,
@@ -93,6 +94,7 @@ impl Log {
             .segments
             .partition_point(|segment| segment.base < missing.before);
         for segment in self.segments[..segment_count].iter_mut().rev() {
+            // Scan the end of this segment that the budget covers, from the index entry at or before that part.
             let end = segment.end_position_before(disk, dir, missing.before)?;
             let from =
                 segment.indexed_position_before(disk, dir, end.saturating_sub(budget_bytes))?;
@@ -104,6 +106,7 @@ impl Log {
             };
             let mut earlier =
                 last_matching_batches(segment, disk, dir, from, still_missing, is_producers_batch)?;
+            // This segment's batches precede those that were found so far.
             earlier.extend(batches);
             batches = earlier;
 

@@ -193,10 +193,10 @@ impl Replay<'_> {
 
             // A truncation also discards the writes of earlier windows. `plan_window` has applied those of
             // this window.
-            for truncation in truncations
+            let later_truncations = truncations
                 .iter()
-                .filter(|truncation| truncation.window > index)
-            {
+                .filter(|truncation| truncation.window > index);
+            for truncation in later_truncations {
                 let log = (truncation.dir_name.as_str(), truncation.topic_id);
                 if let Some(writes) = plan.get_mut(&log) {
                     apply_truncation(writes, truncation.base, truncation.position);

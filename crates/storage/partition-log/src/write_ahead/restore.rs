@@ -14,7 +14,7 @@
 //!
 //! The other program's records were acknowledged more recently, so they are kept.
 
-use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
+use crate::batch_scan::ScanBuffer;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{DiskError, LogError, ReadError};
 use crate::index::{OffsetEntry, SparseIndex};
@@ -190,17 +190,13 @@ impl<'d> RestoreTarget<'d> {
             .map(RestoreOutcome::BytesWritten)
     }
 
-    /// Walks the segment's batch headers to check whether `position` is a batch boundary.
+    /// Walks the segment's batch headers to check whether `position` is a batch boundary. If it is, the next walk
+    /// starts there.
     fn check_boundary(&mut self, position: u64) -> Result<BoundaryCheck, LogError> {
         let mut segment = Segment::from_dir_listing(self.base, self.len);
-        if self.known_boundary.position > position {
-            // Batches can only be walked forward.
-            self.known_boundary = BatchBoundary::segment_start(self.base);
-        }
-        if self.known_boundary.position == 0 {
-            self.known_boundary = self.indexed_batch_before(&mut segment, position)?;
-        }
+        self.prepare_walk_to(&mut segment, position)?;
 
+        // The walk stops at `position`, or at a batch that overlaps its predecessor.
         let mut reached = self.known_boundary;
         let scanned = segment.scan_for_batch(self.disk, &self.dir, reached.position, |header| {
             if reached.position >= position || header.base_offset < reached.min_offset {
@@ -220,8 +216,13 @@ impl<'d> RestoreTarget<'d> {
             return Ok(BoundaryCheck::AtBatchBoundary(reached.min_offset));
         }
 
+        if reached.position > position {
+            let reason = format!("no batch starts at byte {position}");
+            return Ok(BoundaryCheck::Mismatch(reason));
+        }
+
+        // The walk has stopped short of `position`.
         let reason = match scanned {
-            _ if reached.position > position => format!("no batch starts at byte {position}"),
             Ok(Some(batch)) => format!(
                 "batch has invalid base offset {}; the preceding data ends at offset {}, byte {}",
                 batch.header.base_offset, reached.min_offset, reached.position
@@ -234,6 +235,19 @@ impl<'d> RestoreTarget<'d> {
             ),
         };
         Ok(BoundaryCheck::Mismatch(reason))
+    }
+
+    /// Sets `known_boundary` to a boundary at or before `position`, and uses the index to skip the start of the file.
+    fn prepare_walk_to(&mut self, segment: &mut Segment, position: u64) -> Result<(), LogError> {
+        if self.known_boundary.position > position {
+            // Batches can only be walked forward.
+            self.known_boundary = BatchBoundary::segment_start(self.base);
+        }
+
+        if self.known_boundary.position == 0 {
+            self.known_boundary = self.indexed_batch_before(segment, position)?;
+        }
+        Ok(())
     }
 
     /// Returns the boundary from which to scan toward `position`. This is the last batch before `position` that has an
@@ -350,12 +364,10 @@ impl<'d> RestoreTarget<'d> {
 
         match buffer.read_batch(self.file.as_ref(), &self.log, position, self.len) {
             Ok(header) => Ok(Some(header)),
-            Err(InvalidBatchReason::Disk(error)) => Err(error.into()),
-            // The batch was only partially written, so no record after it can be read.
-            Err(InvalidBatchReason::Bytes(_)) => Ok(None),
-            Err(InvalidBatchReason::LegacyFormat(version)) => {
-                let path = self.log.clone();
-                Err(LogError::LegacyFormat { path, version })
+            Err(invalid) => {
+                // A corrupt batch was only partially written, so no record after it can be read.
+                let _reason = invalid.into_corruption(&self.log)?;
+                Ok(None)
             }
         }
     }

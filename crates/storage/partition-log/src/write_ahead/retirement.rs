@@ -206,6 +206,7 @@ impl WriteAheadLog {
     fn advance_retirement_of(&self, generation: u64) -> Result<bool, DiskError> {
         let mut in_progress = self.lock_retirement();
 
+        // An active generation can be retired only after a switch, which must wait for the retirement in progress.
         let is_active = self.lock().active.generation == generation;
         if is_active && in_progress.is_none() {
             *in_progress = self.switch_regions()?;

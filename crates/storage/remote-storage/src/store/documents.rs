@@ -120,15 +120,14 @@ impl RemoteSegmentStore {
         .await
     }
 
+    /// Decodes a line with a JSON header, followed by the compressed and possibly encrypted contents.
     async fn decode_document(&self, object: &[u8]) -> Result<Document, ObjectDecodeError> {
         let mut parts = object.splitn(2, |byte| *byte == b'\n');
 
         let header = parts.next().unwrap_or_default();
-        let (len, checksum, encryption) = match serde_json::from_slice::<DocumentHeader>(header) {
-            Ok((len, checksum, encryption)) if len <= MAX_DOCUMENT_BYTES => {
-                (len, checksum, encryption)
-            }
-            _ => return Err(ObjectDecodeError::Document("its header is invalid")),
+        let parsed = serde_json::from_slice::<DocumentHeader>(header);
+        let Ok((len @ 0..=MAX_DOCUMENT_BYTES, checksum, encryption)) = parsed else {
+            return Err(ObjectDecodeError::Document("its header is invalid"));
         };
 
         let body = match parts.next() {

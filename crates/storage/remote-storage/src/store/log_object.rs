@@ -70,8 +70,10 @@ impl RemoteSegmentStore {
         cipher: Option<&Arc<Cipher>>,
         bytes_per_second: u64,
     ) -> Result<ChunkIndex, RemoteStorageError> {
-        let compresses = self.settings.compression_enabled
-            && !(self.settings.skip_if_compressed && is_compressed(file)?);
+        let mut compresses = self.settings.compression_enabled;
+        if compresses && self.settings.skip_if_compressed {
+            compresses = !is_compressed(file)?;
+        }
         let format = Arc::new(ChunkFormat {
             key: key.to_owned(),
             compresses,
@@ -153,17 +155,30 @@ impl RemoteSegmentStore {
             return Err(RemoteStorageError::Disk(reason.to_owned()));
         }
 
+        self.send_last_part(&format.key, part, multipart, bytes_per_second)
+            .await?;
+        Ok(chunk_sizes)
+    }
+
+    /// Creates the object, by completing the `multipart` upload with `part`, or else from `part` alone.
+    async fn send_last_part(
+        &self,
+        key: &str,
+        part: Vec<u8>,
+        multipart: &mut Option<Box<dyn MultipartUpload>>,
+        bytes_per_second: u64,
+    ) -> Result<(), RemoteStorageError> {
         let part_bytes = part.len() as u64;
         match multipart {
-            None => self.put_object(&format.key, part.into()).await?,
+            None => self.put_object(key, part.into()).await?,
             Some(upload) => {
                 upload.put_part(PutPayload::from(part)).await?;
                 upload.complete().await?;
             }
         }
-        self.throttle(part_bytes, bytes_per_second).await;
 
-        Ok(chunk_sizes)
+        self.throttle(part_bytes, bytes_per_second).await;
+        Ok(())
     }
 
     /// Runs [`ChunkFormat::read_chunk`], on another thread if the file allows that.

@@ -198,6 +198,7 @@ impl Tail {
     pub(super) fn try_push(&mut self, position: u64, parts: &[&[u8]]) -> bool {
         let len = parts.iter().map(|part| part.len()).sum();
 
+        // The tail holds one contiguous range of the file, so it starts over after a write that has bypassed it.
         let is_contiguous = position == self.start + self.bytes.len() as u64;
         if !is_contiguous {
             assert_eq!(self.unwritten_len, 0, "a write has bypassed the tail");
@@ -209,6 +210,12 @@ impl Tail {
             return false;
         }
 
+        self.push_unwritten(parts, len);
+        true
+    }
+
+    /// Appends `parts`, which have `len` bytes in total and for which space is reserved.
+    fn push_unwritten(&mut self, parts: &[&[u8]], len: usize) {
         // A reader may still hold the buffer, in which case this copies it.
         let bytes = Arc::make_mut(&mut self.bytes);
         bytes.reserve_exact(self.claimed_bytes - bytes.len());
@@ -216,6 +223,7 @@ impl Tail {
             bytes.extend_from_slice(part);
         }
 
+        // The newest write comes first, and displaces the oldest.
         self.recent_writes.rotate_right(1);
         self.recent_writes[0] = self.batch_at(self.bytes.len() - len);
 
@@ -228,7 +236,6 @@ impl Tail {
             held <= claimed,
             "a tail holds {held} bytes, but has claimed {claimed}"
         );
-        true
     }
 
     /// Returns the size of the batches that the file lacks, in bytes.
