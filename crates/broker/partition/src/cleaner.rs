@@ -10,7 +10,7 @@ use crate::flush::write_offset_checkpoint;
 use crate::partition::{Partition, VerificationExtent};
 use config::keys;
 use disk_space::{CleanerDiskSpace, NextSegment};
-use log_dirs::WorkerPool;
+use log_dirs::{LogDirHandle, WorkerPool};
 use node_context::DynamicConfig;
 use partition_log::{
     CleaningPlan, CleaningStats, CompactionRun, CompactionThrottle, KeyMapConfig, ReadError,
@@ -170,25 +170,9 @@ fn execute_plan(
     let mut cleaning =
         CompactionRun::start(Arc::clone(handle.dir.disk()), plan.clone(), limits, &space)?;
 
-    loop {
-        let segment = match space.write_next_segment(&mut cleaning)? {
-            NextSegment::Written(segment) => segment,
-            NextSegment::Paused => return Ok(cleaning.stats()),
-            NextSegment::Finished => break,
-        };
-
-        match partition.swap_cleaned_segment(plan, segment)? {
-            Some(old) => handle.deletions.add(old),
-            // The log has changed since compaction was planned, because of retention or truncation, or the
-            // partition has a new replica. Stop here; a later run makes a new plan.
-            None => return Ok(cleaning.stats()),
-        }
-
-        // A sleep of zero only checks for shutdown.
-        let is_running = (thread.sleep)(Duration::ZERO);
-        if !is_running {
-            return Ok(cleaning.stats());
-        }
+    let is_complete = rewrite_segments(handle, partition, plan, &mut cleaning, &space, thread)?;
+    if !is_complete {
+        return Ok(cleaning.stats());
     }
 
     // This leaves idle priority, because other threads may wait for the locks that the next steps hold.
@@ -200,6 +184,38 @@ fn execute_plan(
     let elapsed = manager.context.clock.monotonic().since(started);
     log_compaction(partition, plan, &cleaning, elapsed);
     Ok(cleaning.stats())
+}
+
+/// Writes each compacted segment and swaps it in. Returns false if it stops early, for lack of disk space, because the
+/// log has changed, or on shutdown.
+fn rewrite_segments(
+    handle: &LogDirHandle,
+    partition: &Partition,
+    plan: &CleaningPlan,
+    cleaning: &mut CompactionRun<'_>,
+    space: &CleanerDiskSpace<'_>,
+    thread: CleanerThreadControl<'_>,
+) -> Result<bool, ReadError> {
+    loop {
+        let segment = match space.write_next_segment(cleaning)? {
+            NextSegment::Written(segment) => segment,
+            NextSegment::Paused => return Ok(false),
+            NextSegment::Finished => return Ok(true),
+        };
+
+        match partition.swap_cleaned_segment(plan, segment)? {
+            Some(old) => handle.deletions.add(old),
+            // The log has changed since compaction was planned, because of retention or truncation, or the
+            // partition has a new replica. Stop here; a later run makes a new plan.
+            None => return Ok(false),
+        }
+
+        // A sleep of zero only checks for shutdown.
+        let is_running = (thread.sleep)(Duration::ZERO);
+        if !is_running {
+            return Ok(false);
+        }
+    }
 }
 
 /// Logs a finished compaction, and the follower that has kept it from removing tombstones, if any.

@@ -138,22 +138,32 @@ impl PartitionRegistry {
         registration: &PartitionRegistration,
         checkpointed: Option<Offset>,
     ) {
-        let loss = self.find_loss(key.topic_id, partition, checkpointed);
-        let is_replicated = registration.replicas.len() > 1;
+        let mut loss = self.find_loss(key.topic_id, partition, checkpointed);
         if let Some(Rebuild { reason, .. }) = &loss {
+            let is_replicated = registration.replicas.len() > 1;
             tracing::warn!(partition = %partition.tp, reason, is_replicated, "the replica has lost records");
+
+            if !is_replicated {
+                // An only replica has no source for a rebuild, so it continues with the records that it has.
+                loss = None;
+            }
         }
 
-        // An only replica has no source for a rebuild, so it continues with the records that it has.
-        let loss = if is_replicated { loss } else { None };
         self.on_replica_event(&partition.tp, ReplicaEvent::Opened { loss });
+        // The lifecycle now records whatever remains of an inherited loss.
         self.inherited_losses.lock().remove(&partition.tp);
 
-        // A log that replaces a quarantined one has lost records too.
+        self.report_if_rebuilding(key, partition);
+    }
+
+    /// Tells the partition and the controller that its log is incomplete, if the replica is being rebuilt. That is so
+    /// after a loss of records, and for a log that replaces a quarantined one.
+    fn report_if_rebuilding(&self, key: TopicIdPartition, partition: &Partition) {
         let reason = match self.lifecycle.lock().state(&partition.tp) {
             ReplicaState::CatchingUp(rebuild) => rebuild.reason.clone(),
             _ => return,
         };
+
         partition.set_rebuilding(Some(reason));
         self.log_reports.send_once(LogReport {
             condition: LogCondition::Incomplete,

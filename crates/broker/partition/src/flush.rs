@@ -80,6 +80,7 @@ pub fn run_flush(manager: &ReplicaManager, dir: usize, tasks: FlushTasks) -> boo
         .is_ok()
 }
 
+/// Runs the requested `tasks` for log directory `dir`, which `handle` belongs to. Stops at the first disk error.
 fn try_flush(
     manager: &ReplicaManager,
     dir: usize,
@@ -269,7 +270,7 @@ pub fn checkpoint_high_watermarks(manager: &ReplicaManager, dir: usize) -> Resul
                 high_watermarks.push((partition.tp.clone(), high_watermark));
             }
         }
-        high_watermarks.into_iter().collect()
+        high_watermarks
     })?;
 
     if is_stored {
@@ -315,16 +316,27 @@ pub fn write_offset_checkpoint(
     })?;
 
     if name == checkpoint_name::LOG_START {
-        // Notify the same partition objects that were checkpointed. A lookup by name could find a topic that was
-        // re-created in the meantime, which must not inherit the old topic's log start offset.
-        for partition in &partitions {
-            if let Some(deletion) = partition.on_log_start_checkpointed(dir, &checkpoint) {
-                handle.deletions.add(deletion);
-            }
-        }
+        apply_checkpointed_log_starts(handle, dir, &partitions, &checkpoint);
     }
 
     Ok(())
+}
+
+/// Lets `partitions` apply their log start offsets in `checkpoint`, which is now on disk in log directory `dir`.
+///
+/// Pass the same partition objects that were checkpointed. A lookup by name could find a topic that was re-created in
+/// the meantime, which must not inherit the old topic's log start offset.
+fn apply_checkpointed_log_starts(
+    handle: &LogDirHandle,
+    dir: usize,
+    partitions: &[Arc<Partition>],
+    checkpoint: &OffsetCheckpoint,
+) {
+    for partition in partitions {
+        if let Some(deletion) = partition.on_log_start_checkpointed(dir, checkpoint) {
+            handle.deletions.add(deletion);
+        }
+    }
 }
 
 /// Makes the losses of records that startup has found durable. Call this before any log is opened or created.
@@ -379,6 +391,7 @@ fn add_unreported_losses(
     handle.wal.changes().invalidate_high_watermarks();
 }
 
+/// Returns the contents of the checkpoint file `name` for the open `partitions` and the `unopened` logs.
 fn partitions_checkpoint(
     name: &str,
     partitions: &[Arc<Partition>],
@@ -398,6 +411,7 @@ fn partitions_checkpoint(
 
     let mut entries = Vec::with_capacity(replicas.len());
     for (tp, offsets) in replicas {
+        // The recovery point checkpoint also lists each synced offset that is ahead of its recovery point.
         let has_synced_offset = name == checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE
             && offsets.synced_offset > offsets.recovery_point;
         if has_synced_offset {

@@ -407,21 +407,35 @@ impl PartitionRegistry {
         if belongs_to_earlier_topic {
             return true;
         }
-        let Some(previously_assigned) = missing_log_dir else {
-            return !is_damaged;
-        };
+        match missing_log_dir {
+            Some(previously_assigned) => {
+                self.try_allow_recreation(id, tp, registration, previously_assigned)
+            }
+            None => !is_damaged,
+        }
+    }
 
+    /// Returns whether a replica whose log directory is missing may be created again, and records that decision. The
+    /// replica was in the log directory `previously_assigned`.
+    fn try_allow_recreation(
+        &self,
+        id: Uuid,
+        tp: &TopicPartition,
+        registration: &PartitionRegistration,
+        previously_assigned: Uuid,
+    ) -> bool {
         let restarts_empty = self.is_elected_without_log(previously_assigned, registration);
         if restarts_empty {
             self.keep_future_logs(tp);
         }
-        if restarts_empty || self.can_recreate_replica(registration) {
-            self.on_replica_event(tp, ReplicaEvent::RecreationAllowed);
-            return true;
-        }
 
-        self.on_log_dir_lost(id, tp, registration);
-        false
+        let is_allowed = restarts_empty || self.can_recreate_replica(registration);
+        if is_allowed {
+            self.on_replica_event(tp, ReplicaEvent::RecreationAllowed);
+        } else {
+            self.on_log_dir_lost(id, tp, registration);
+        }
+        is_allowed
     }
 
     /// Returns whether a log directory contains a log that must be recovered at the next startup. A loss of records
@@ -475,6 +489,32 @@ impl PartitionRegistry {
             *self.cordoned.lock() = local.record.cordoned_log_dirs.clone().unwrap_or_default();
         }
 
+        let to_open = self.apply_topic_changes(config, image, changes, dirs_per_step);
+        let open_count = to_open.len();
+        self.open_all(to_open);
+
+        // The second pass replaces the logs whose remaining segments turn out to be damaged too.
+        for _ in 0..2 {
+            self.open_all(self.review_unopened_logs(config, image, changes));
+        }
+        self.report_missing_dirs(Vec::new());
+
+        if !changes.configs.is_empty() {
+            self.reconfigure(config, image, changes);
+        }
+
+        open_count
+    }
+
+    /// Removes the deleted topics, and updates the open partitions of the others. Returns the partitions to open now,
+    /// whose directory names are then free.
+    fn apply_topic_changes<'i>(
+        &self,
+        config: &NodeConfig,
+        image: &'i MetadataImage,
+        changes: &MetadataChanges,
+        dirs_per_step: usize,
+    ) -> Vec<UnopenedPartition<'i>> {
         let mut renamed = UnsyncedRenames::default();
         // Defer nothing during startup, which ends by retiring every directory that no partition has opened.
         let mut allowance = if self.strays.is_startup_complete() {
@@ -501,20 +541,7 @@ impl PartitionRegistry {
         // names.
         self.finish_removals(&renamed);
 
-        let open_count = to_open.len();
-        self.open_all(to_open);
-
-        // The second pass replaces the logs whose remaining segments turn out to be damaged too.
-        for _ in 0..2 {
-            self.open_all(self.review_unopened_logs(config, image, changes));
-        }
-        self.report_missing_dirs(Vec::new());
-
-        if !changes.configs.is_empty() {
-            self.reconfigure(config, image, changes);
-        }
-
-        open_count
+        to_open
     }
 
     /// Applies the current configs to the partitions that the changed configs affect.
@@ -804,6 +831,9 @@ fn resource_configs(image: &MetadataImage, kind: i8, name: &str) -> BTreeMap<Str
         .collect()
 }
 
+/// The value of `retention.ms` or `retention.bytes` that sets no limit.
+const UNLIMITED_RETENTION: i64 = -1;
+
 /// Overrides the retention that a mirror has copied. With that, the topic would lose records that the source keeps,
 /// for example because the source's retention was raised during a pause.
 fn apply_mirror_retention(image: &MetadataImage, topic: &str, resolved: &mut TopicConfig) {
@@ -829,9 +859,10 @@ fn apply_mirror_retention(image: &MetadataImage, topic: &str, resolved: &mut Top
     // A new standby retention reaches the topic's configs only while the mirror is running and can reach its
     // source, so apply it here. Without one, only the source's log start offset deletes records.
     let standby_ms = standby_setting.and_then(|ms| ms.trim().parse::<i64>().ok());
+    let has_time_limit = resolved.retention_ms >= 0;
     resolved.retention_ms = match standby_ms {
-        Some(ms) if ms > 0 && resolved.retention_ms >= 0 => ms.max(resolved.retention_ms),
-        Some(_) | None => -1,
+        Some(ms) if ms > 0 && has_time_limit => ms.max(resolved.retention_ms),
+        Some(_) | None => UNLIMITED_RETENTION,
     };
-    resolved.retention_bytes = -1;
+    resolved.retention_bytes = UNLIMITED_RETENTION;
 }

@@ -34,7 +34,7 @@ use std::ops::Bound;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use types::{ErrorCode, MonotonicTime, Offset, TopicIdPartition, TopicPartition, Uuid};
+use types::{ApiError, ErrorCode, MonotonicTime, Offset, TopicIdPartition, TopicPartition, Uuid};
 
 /// The number of bytes copied to a future log at a time.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -523,12 +523,7 @@ impl LogDirMoveStep<'_> {
 
         if !chunk.bytes.is_empty() {
             if let Err(error) = append_chunk(&mut copy, wall, &chunk) {
-                if let Some(failure) = copy.offline_error() {
-                    return Err(failure.clone().into());
-                }
-                tracing::warn!(partition = %self.partition.tp, %error, "cannot move the replica until a corrupt batch is repaired");
-                self.partition.on_corrupt_chunk(copy.log_end());
-                return Ok(Some(self.continue_after(REPAIR_BACKOFF_MS, copy)));
+                return self.on_append_failed(copy, &error).map(Some);
             }
             self.record_copied_bytes(now, chunk.bytes.len());
 
@@ -543,6 +538,18 @@ impl LogDirMoveStep<'_> {
             return self.finish(copy);
         }
         Ok(Some(self.await_assignment(copy, now)))
+    }
+
+    /// Handles a chunk that the future log `copy` has rejected. Fails if its disk has failed. Otherwise the chunk is
+    /// corrupt, and the move waits for its repair.
+    fn on_append_failed(&self, copy: Log, error: &ApiError) -> Result<UnfinishedMove, LogError> {
+        if let Some(failure) = copy.offline_error() {
+            return Err(failure.clone().into());
+        }
+
+        tracing::warn!(partition = %self.partition.tp, %error, "cannot move the replica until a corrupt batch is repaired");
+        self.partition.on_corrupt_chunk(copy.log_end());
+        Ok(self.continue_after(REPAIR_BACKOFF_MS, copy))
     }
 
     fn continue_after(&self, pause_ms: i64, future_log: Log) -> UnfinishedMove {
@@ -679,16 +686,7 @@ impl LogDirMoveStep<'_> {
         handle.purge_stale_checkpoints(tp)?;
         handle.invalidate_wal(tp, self.key.topic_id)?;
 
-        let mut checkpoints = CheckpointOffsets {
-            recovery_point: copy.recovery_point(),
-            synced_offset: copy.synced_offset(),
-            log_start,
-            ..self.partition.checkpoints()
-        };
-        if config.is_compacted {
-            // The copy may hold records that compaction has since removed from the current log.
-            checkpoints.cleaner_offset = Offset::ZERO;
-        }
+        let checkpoints = self.checkpoints_after_swap(&copy, &config, log_start);
 
         // The destination's checkpoint files must list the partition before the swap.
         let incoming = &self.partitions.log_dir_moves.incoming_partitions;
@@ -706,6 +704,27 @@ impl LogDirMoveStep<'_> {
             }
             Err((reason, copy)) => self.on_swap_failed(reason, *copy).map(Some),
         }
+    }
+
+    /// Returns the offsets that the destination's checkpoint files must have once `copy` is the partition's log.
+    fn checkpoints_after_swap(
+        &self,
+        copy: &Log,
+        config: &partition_log::LogConfig,
+        log_start: Offset,
+    ) -> CheckpointOffsets {
+        let mut checkpoints = CheckpointOffsets {
+            recovery_point: copy.recovery_point(),
+            synced_offset: copy.synced_offset(),
+            log_start,
+            ..self.partition.checkpoints()
+        };
+
+        if config.is_compacted {
+            // The copy may hold records that compaction has since removed from the current log.
+            checkpoints.cleaner_offset = Offset::ZERO;
+        }
+        checkpoints
     }
 
     /// Writes the destination's checkpoints and the move marker, and then tries to swap the logs.
@@ -752,6 +771,7 @@ impl LogDirMoveStep<'_> {
         let source = &self.partitions.dirs[source_dir];
         let unique = Uuid::random(&mut self.partitions.rng.lock());
 
+        // The partition calls this under its lock, once the copy is complete and synced.
         let mut retired_path = None;
         let exchange = |copy: &Log| {
             let directory = self.rename_future_dir(copy)?;

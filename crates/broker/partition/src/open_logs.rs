@@ -9,6 +9,7 @@ use crate::FoundPartitionDir;
 use crate::lifecycle::{KnownEnd, ReplicaEvent, ReplicaState, UnopenableLog};
 use crate::placement::UnopenedPartition;
 use log_dirs::{GroupCommitMember, LogDirHandle};
+use metadata::PartitionRegistration;
 use partition_log::{DiskError, Log, LogConfig, LogError, LogOptions, PendingLogSync};
 use replication::Replica;
 use std::path::PathBuf;
@@ -129,6 +130,7 @@ impl PartitionRegistry {
         opened: &mut Vec<(UnopenedPartition<'_>, OpenedLog)>,
         dirs: &mut [NewPartitionsInDir],
     ) {
+        // The topic IDs must be on disk before their files get their final names.
         let are_ids_synced = self.sync_each_dir(dirs, |handle, new| {
             partition_log::sync_files(
                 handle.dir.disk().as_ref(),
@@ -159,6 +161,7 @@ impl PartitionRegistry {
             handle.wal.await_commit_and_check_failure()
         });
 
+        // A log that existed needs neither sync.
         self.run_creation_step(opened, |_, log| !log.is_new || are_names_synced[log.dir]);
     }
 
@@ -308,20 +311,7 @@ impl PartitionRegistry {
                 found: Some(found),
             })),
             Ok(None) => {
-                // The directory belongs to an earlier topic of this name, so its rebuild and its losses end here.
-                let event = if is_shortened {
-                    ReplicaEvent::Removed
-                } else {
-                    ReplicaEvent::Retired
-                };
-                self.on_replica_event(tp, event);
-
-                let had_lost_records = self.inherited_losses.lock().contains_key(tp);
-                if had_lost_records {
-                    self.forget_losses(std::slice::from_ref(tp));
-                }
-
-                self.retire_namesake(tp, found.dir)?;
+                self.retire_earlier_topic(tp, found.dir, is_shortened)?;
                 Ok(None)
             }
             Err(error) => {
@@ -336,6 +326,30 @@ impl PartitionRegistry {
                 Err(error)
             }
         }
+    }
+
+    /// Retires the directory of `tp` in log directory `dir`, which belongs to an earlier topic of that name. Its losses
+    /// end here, and so does its rebuild if it `is_shortened`.
+    fn retire_earlier_topic(
+        &self,
+        tp: &TopicPartition,
+        dir: usize,
+        is_shortened: bool,
+    ) -> Result<(), LogError> {
+        let event = if is_shortened {
+            ReplicaEvent::Removed
+        } else {
+            ReplicaEvent::Retired
+        };
+        self.on_replica_event(tp, event);
+
+        let had_lost_records = self.inherited_losses.lock().contains_key(tp);
+        if had_lost_records {
+            self.forget_losses(std::slice::from_ref(tp));
+        }
+
+        self.retire_namesake(tp, dir)?;
+        Ok(())
     }
 
     /// Returns the number of partitions in each log directory.
@@ -439,7 +453,18 @@ impl PartitionRegistry {
         let traffic = Arc::clone(self.traffic_stats_by_topic.lock().entry(id).or_default());
         let partition = Partition::new(tp, dir_context, log, replica, settings.topic, traffic);
         self.index_if_tiered(id, &partition);
+        self.restrict_until_verified(&partition, found.as_ref(), registration);
+        Arc::new(partition)
+    }
 
+    /// Marks a partition that may lack records after a crash, or that may have remote segments. `found` is its
+    /// directory, unless the log had to be created.
+    fn restrict_until_verified(
+        &self,
+        partition: &Partition,
+        found: Option<&FoundPartitionDir>,
+        registration: &PartitionRegistration,
+    ) {
         // A log that had to be created may replace one that vanished in a crash, before any checkpoint listed it.
         let has_crashed = found.is_none_or(|found| !found.is_clean_shutdown);
         if has_crashed {
@@ -453,8 +478,6 @@ impl PartitionRegistry {
         if self.is_tiering_enabled && partition.is_tiered() && may_have_had_records {
             partition.block_until_remote_known();
         }
-
-        Arc::new(partition)
     }
 }
 

@@ -346,6 +346,29 @@ impl LockedPartitionState {
         woken
     }
 
+    /// Returns the waiters that a new ISR concerns, given the high watermark before that change.
+    fn take_isr_change_wakeups(&mut self, old_high_watermark: Offset) -> HighWatermarkWakeups {
+        let mut wakeups = self.high_watermark_wakeups(old_high_watermark);
+
+        // DeleteRecords waits for the log start offsets of the ISR, which may have changed.
+        wakeups
+            .waiters
+            .extend(self.take_waiters(PartitionEvent::Deleted));
+        wakeups.waiters.extend(self.take_follower_waiters());
+        wakeups
+    }
+
+    /// Records whether the partition is a mirror. A change clears the rollback offset, and updates the log's epoch.
+    fn set_mirrored(&mut self, is_mirrored: bool) {
+        if self.is_mirrored == is_mirrored {
+            return;
+        }
+
+        self.is_mirrored = is_mirrored;
+        self.rare_mut().rollback_offset = None;
+        self.update_log_epoch();
+    }
+
     /// Returns the waiters and listener to notify if the high watermark has advanced past `before`.
     fn high_watermark_wakeups(&mut self, before: Offset) -> HighWatermarkWakeups {
         let high_watermark = self.replica.high_watermark();
@@ -556,7 +579,7 @@ impl Partition {
         self.lock().is_committed(awaited)
     }
 
-    /// Applies the controller's leader and ISR state.
+    /// Applies the controller's leader and ISR state, unless it is outdated, and wakes the requests that it affects.
     pub fn apply_leader_and_isr(
         self: &Arc<Self>,
         now: MonotonicTime,
@@ -585,12 +608,7 @@ impl Partition {
             record_isr_change(metrics, old_isr_size, state.replica.isr_size());
         }
 
-        let mut wakeups = state.high_watermark_wakeups(old_high_watermark);
-        // DeleteRecords waits for the log start offsets of the ISR, which may have changed.
-        wakeups
-            .waiters
-            .extend(state.take_waiters(PartitionEvent::Deleted));
-        wakeups.waiters.extend(state.take_follower_waiters());
+        let mut wakeups = state.take_isr_change_wakeups(old_high_watermark);
         if has_leadership_changed {
             state.update_log_epoch();
             wakeups.waiters.extend(state.take_all_waiters());
@@ -713,12 +731,7 @@ impl Partition {
             self.request_log_start_checkpoint();
         }
 
-        if state.is_mirrored != config.mirror.is_some() {
-            state.is_mirrored = config.mirror.is_some();
-            state.rare_mut().rollback_offset = None;
-            state.update_log_epoch();
-        }
-
+        state.set_mirrored(config.mirror.is_some());
         self.config.store(config);
         state.log.reconfigure(log);
 

@@ -242,21 +242,28 @@ impl PartitionRegistry {
         let mut unreported = self.unreported_offline.lock();
 
         let may_be_recreated = !self.is_metadata_current() && !self.has_offline_dir();
-        if may_be_recreated && unreported.is_empty() && !offline.is_empty() {
-            tracing::info!(
-                "some replicas are in no log directory; waiting for registration to re-create them"
-            );
+        if may_be_recreated {
+            let is_first_report = unreported.is_empty() && !offline.is_empty();
+            if is_first_report {
+                tracing::info!(
+                    "some replicas are in no log directory; waiting for registration to re-create them"
+                );
+            }
+            unreported.extend(offline);
+            return;
         }
 
         unreported.extend(offline);
-        if !may_be_recreated && !unreported.is_empty() {
-            let mut offline = std::mem::take(&mut *unreported);
-            let lifecycle = self.lifecycle.lock();
-            offline.retain(|(tp, _)| {
-                matches!(lifecycle.state(tp), ReplicaState::LogDirMissing { .. })
-            });
-            log_missing_dirs(&offline);
+        if unreported.is_empty() {
+            return;
         }
+
+        // Some of the partitions may have been re-created or removed in the meantime.
+        let mut still_offline = std::mem::take(&mut *unreported);
+        let lifecycle = self.lifecycle.lock();
+        still_offline
+            .retain(|(tp, _)| matches!(lifecycle.state(tp), ReplicaState::LogDirMissing { .. }));
+        log_missing_dirs(&still_offline);
     }
 
     /// Chooses the log directory for a partition that has no directory yet.
@@ -301,31 +308,40 @@ impl PartitionRegistry {
         let cordoned = self.cordoned.lock().clone();
         let is_reassigned = missing.registration.adding.contains(&self.node);
 
-        let rank = |&dir: &usize| {
-            let handle = &self.dirs[dir];
-            let id = handle.dir.meta().directory_id;
-            let space = if is_reassigned {
-                handle.disk_space()
-            } else {
-                None
-            };
-
-            // The replicas that are being placed together with this one are still empty, but will share the space.
-            let online =
-                usize::try_from(self.counts_by_dir[dir].load(Ordering::Relaxed)).unwrap_or(0);
-            let sharing = 1 + counts[dir].saturating_sub(online) as i128;
-
-            LogDirRank {
-                is_cordoned: id.is_some_and(|id| cordoned.contains(&id)),
-                is_full: handle.space_budget.is_full(),
-                free_bytes: Reverse(space.map(|space| bytes_below_ceiling(space) / sharing)),
-                partitions: counts[dir],
-            }
-        };
-
         (0..self.dirs.len())
             .filter(|dir| self.is_usable(*dir))
-            .min_by_key(rank)
+            .min_by_key(|&dir| {
+                self.rank_for_new_replica(dir, counts[dir], &cordoned, is_reassigned)
+            })
+    }
+
+    /// Ranks log directory `dir` for a new replica. `partitions` counts its replicas, including those that are still
+    /// being placed. Free space counts only if the new replica `is_reassigned`.
+    fn rank_for_new_replica(
+        &self,
+        dir: usize,
+        partitions: usize,
+        cordoned: &[Uuid],
+        is_reassigned: bool,
+    ) -> LogDirRank {
+        let handle = &self.dirs[dir];
+        let id = handle.dir.meta().directory_id;
+        let space = if is_reassigned {
+            handle.disk_space()
+        } else {
+            None
+        };
+
+        // The replicas that are being placed together with this one are still empty, but will share the space.
+        let online = usize::try_from(self.counts_by_dir[dir].load(Ordering::Relaxed)).unwrap_or(0);
+        let sharing = 1 + partitions.saturating_sub(online) as i128;
+
+        LogDirRank {
+            is_cordoned: id.is_some_and(|id| cordoned.contains(&id)),
+            is_full: handle.space_budget.is_full(),
+            free_bytes: Reverse(space.map(|space| bytes_below_ceiling(space) / sharing)),
+            partitions,
+        }
     }
 
     /// Returns the log directory named in the metadata, or else the least loaded one.

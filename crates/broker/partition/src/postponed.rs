@@ -45,20 +45,17 @@ impl PartitionRegistry {
 
         let lifecycle = self.lifecycle.lock();
         let state = lifecycle.state(&missing.tp);
+        let exists = state.log_to_open().is_some();
         // The loss of a directory is reported when its replacement is created, which must precede unfencing.
-        if state.log_to_open().is_some() || matches!(state, ReplicaState::DirectoryMissing { .. }) {
+        let has_lost_dir = matches!(state, ReplicaState::DirectoryMissing { .. });
+        drop(lifecycle);
+        if exists || has_lost_dir {
             return false;
         }
-        drop(lifecycle);
 
-        let dir = match missing.registration.directory_of(self.node) {
-            Uuid::LOST_DIR => None,
-            id if id.is_reserved_dir() => self.least_loaded_dir(missing, counts),
-            id => self
-                .dir_index_by_id(id)
-                .filter(|dir| !self.dirs[*dir].is_offline()),
+        let Some(dir) = self.expected_dir(missing, counts) else {
+            return false;
         };
-        let Some(dir) = dir else { return false };
 
         let writer = if may_use_reserve(&missing.tp.topic) {
             DiskWriter::InternalTopic
@@ -74,6 +71,17 @@ impl PartitionRegistry {
 
         self.postpone_until_space(missing.id, dir, writer, NEW_PARTITION_BYTES);
         true
+    }
+
+    /// Returns the log directory in which a partition would be created, or `None` if that is lost or offline.
+    fn expected_dir(&self, missing: &UnopenedPartition<'_>, counts: &[usize]) -> Option<usize> {
+        match missing.registration.directory_of(self.node) {
+            Uuid::LOST_DIR => None,
+            id if id.is_reserved_dir() => self.least_loaded_dir(missing, counts),
+            id => self
+                .dir_index_by_id(id)
+                .filter(|dir| !self.dirs[*dir].is_offline()),
+        }
     }
 
     /// Applies the metadata of `topic` again once `writer` has `bytes` of space in log directory `dir`.

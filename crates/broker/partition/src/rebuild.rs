@@ -76,6 +76,7 @@ impl PartitionRegistry {
         });
     }
 
+    /// Decides how the rebuild of `tp` gets `bytes` of space in log directory `dir`, beside the other rebuilds.
     fn repair_space(
         &self,
         tp: &TopicPartition,
@@ -174,9 +175,10 @@ impl PartitionRegistry {
         changes: &MetadataChanges,
     ) -> Vec<UnopenedPartition<'i>> {
         let mut rebuilt = Vec::new();
+
         for (tp, log) in self.changed_unopenable_logs(changes) {
-            let key = partition_key(log.topic_id, tp.partition.0);
-            self.log_reports.clear_leaderless(key);
+            self.log_reports
+                .clear_leaderless(partition_key(log.topic_id, tp.partition.0));
 
             let topic = image.topics().by_id(log.topic_id);
             let Some(registration) = topic.and_then(|topic| topic.partition(tp.partition.0)) else {
@@ -192,33 +194,48 @@ impl PartitionRegistry {
             }
 
             let settings = self.resolve_config(config, image, &tp.topic);
-            let first_damaged =
-                first_segment_to_replace(&log, &settings.topic, image, registration);
-
-            let event = match self.set_damage_aside(&tp, &log, first_damaged, registration) {
-                Ok(Some(event)) => event,
-                Ok(None) => continue,
-                Err(error) => {
-                    tracing::error!(partition = %tp, %error, "failed to quarantine the damaged log");
-                    continue;
-                }
-            };
-            self.on_replica_event(&tp, event);
-
-            // Override the report that the replica is lost, which may still be on its way to the controller.
-            let assigned = registration.directory_of(self.node);
-            if !assigned.is_reserved_dir() {
-                self.assignments.add(key, assigned);
+            let is_prepared = self.prepare_rebuild(&tp, &log, &settings.topic, image, registration);
+            if is_prepared {
+                rebuilt.push(UnopenedPartition {
+                    id: log.topic_id,
+                    registration,
+                    settings,
+                    tp,
+                });
             }
-
-            rebuilt.push(UnopenedPartition {
-                id: log.topic_id,
-                registration,
-                settings,
-                tp,
-            });
         }
+
         rebuilt
+    }
+
+    /// Sets the damaged part of a log aside, so that the replica can be opened and rebuilt. Returns false if that has
+    /// failed or must wait for disk space.
+    fn prepare_rebuild(
+        &self,
+        tp: &TopicPartition,
+        log: &UnopenableLog,
+        topic_config: &config::TopicConfig,
+        image: &MetadataImage,
+        registration: &PartitionRegistration,
+    ) -> bool {
+        let first_damaged = first_segment_to_replace(log, topic_config, image, registration);
+        let event = match self.set_damage_aside(tp, log, first_damaged, registration) {
+            Ok(Some(event)) => event,
+            Ok(None) => return false,
+            Err(error) => {
+                tracing::error!(partition = %tp, %error, "failed to quarantine the damaged log");
+                return false;
+            }
+        };
+        self.on_replica_event(tp, event);
+
+        // Override the report that the replica is lost, which may still be on its way to the controller.
+        let assigned = registration.directory_of(self.node);
+        if !assigned.is_reserved_dir() {
+            self.assignments
+                .add(partition_key(log.topic_id, tp.partition.0), assigned);
+        }
+        true
     }
 
     fn changed_unopenable_logs(
@@ -237,6 +254,7 @@ impl PartitionRegistry {
         logs
     }
 
+    /// Tells the controller that a replica which it still relies on is offline, and if need be, that it is unreadable.
     fn report_unopenable_log(
         &self,
         tp: &TopicPartition,
@@ -261,10 +279,19 @@ impl PartitionRegistry {
         let may_be_intact = matches!(log.error, LogError::Disk(_) | LogError::LegacyFormat { .. });
         let has_other_leader =
             self.is_metadata_current() && ![NodeId::NONE, self.node].contains(&registration.leader);
-        if may_be_intact && !(has_crashed && has_other_leader) {
-            return;
+        let gives_up_eligibility = !may_be_intact || (has_crashed && has_other_leader);
+        if gives_up_eligibility {
+            self.report_unreadable(key, log, registration);
         }
+    }
 
+    /// Reports a log as unreadable, unless the controller has no use for that.
+    fn report_unreadable(
+        &self,
+        key: TopicIdPartition,
+        log: &UnopenableLog,
+        registration: &PartitionRegistration,
+    ) {
         let report = LogReport {
             high_watermark: log.found.high_watermark,
             ..LogReport::without_log(
@@ -273,6 +300,7 @@ impl PartitionRegistry {
                 LogCondition::Unreadable,
             )
         };
+
         // Every new controller needs the report of a leaderless partition for its election. With a leader, the
         // report only serves to remove this replica from the ISR and the ELR.
         if registration.leader == NodeId::NONE {
@@ -305,15 +333,13 @@ impl PartitionRegistry {
 
         let suffix = self.damaged_suffix(tp, log, first_damaged)?;
         let known_end = self.known_end_of(tp, log);
-        let space = match self.repair_space(tp, dir, suffix.bytes, registration) {
-            // Never make space by deleting what may be the only copy of acknowledged records.
-            RepairSpace::AfterDeletion
-                if log.may_have_unique_records(known_end, registration.leader_epoch) =>
-            {
-                RepairSpace::Lacking
-            }
-            space => space,
-        };
+        let mut space = self.repair_space(tp, dir, suffix.bytes, registration);
+        // Never make space by deleting what may be the only copy of acknowledged records.
+        if space == RepairSpace::AfterDeletion
+            && log.may_have_unique_records(known_end, registration.leader_epoch)
+        {
+            space = RepairSpace::Lacking;
+        }
         if space == RepairSpace::Lacking {
             tracing::warn!(partition = %tp, bytes = suffix.bytes, "cannot rebuild the damaged replica until its disk has space for these bytes, or two other replicas are in sync");
             self.postpone_until_space(log.topic_id, dir, DiskWriter::Follower, suffix.bytes);
@@ -330,26 +356,23 @@ impl PartitionRegistry {
             known_end,
         };
 
-        // The log has not been in the ISR since its earlier quarantine, so it has no records of its own beyond that.
-        let earlier = log
-            .rebuild
-            .as_ref()
-            .and_then(|rebuild| rebuild.quarantines.last());
-        let has_only_fetched_records = earlier.is_some_and(|earlier| earlier.from <= suffix.from);
-
-        let quarantine = if has_only_fetched_records || space == RepairSpace::AfterDeletion {
+        let is_expendable =
+            space == RepairSpace::AfterDeletion || has_only_fetched_records(log, suffix.from);
+        let quarantine = if is_expendable {
             self.delete_quarantine(quarantine, RemovalReason::SpaceForRepair);
             None
         } else {
             Some(quarantine)
         };
+
+        let space = PromisedSpace {
+            dir,
+            bytes: suffix.bytes,
+        };
         Ok(Some(ReplicaEvent::SetAside {
             quarantine,
             kept,
-            space: PromisedSpace {
-                dir,
-                bytes: suffix.bytes,
-            },
+            space,
         }))
     }
 
@@ -487,6 +510,11 @@ impl PartitionRegistry {
             return;
         }
 
+        self.finish_rebuild(partition);
+    }
+
+    /// Records that a rebuild is complete, and disposes of its quarantines.
+    fn finish_rebuild(&self, partition: &Partition) {
         let released = self
             .lifecycle
             .lock()
@@ -494,16 +522,17 @@ impl PartitionRegistry {
         let Released::Quarantines(quarantines) = released else {
             unreachable!("the end of a rebuild releases its quarantines");
         };
+
         partition.set_rebuilding(None);
         self.preloader.metrics().replicas.repairs.add(1);
         tracing::info!(partition = %partition.tp, "the damaged replica has been rebuilt and is in sync");
 
         // Keep a quarantine unless the rebuilt log provably has all the records that the old one was known to have.
         for quarantine in quarantines {
-            if quarantine
+            let is_redundant = quarantine
                 .known_end
-                .is_some_and(|end| partition.has_records_up_to(end))
-            {
+                .is_some_and(|end| partition.has_records_up_to(end));
+            if is_redundant {
                 self.delete_quarantine(quarantine, RemovalReason::Repaired);
             } else {
                 self.keep_damaged_dir(&partition.tp, quarantine.path, quarantine.dir);
@@ -522,6 +551,19 @@ impl PartitionRegistry {
             DelayedDeletion::for_dir(quarantine.path, ReleasedFiles::default(), 0, reason);
         self.dirs[quarantine.dir].deletions.add(deletion);
     }
+}
+
+/// Returns whether all records of a damaged log from offset `from` onward were fetched by an unfinished rebuild. The
+/// log has not been in the ISR since its earlier quarantine, so it has no records of its own beyond that.
+fn has_only_fetched_records(log: &UnopenableLog, from: Offset) -> bool {
+    let Some(rebuild) = &log.rebuild else {
+        return false;
+    };
+
+    rebuild
+        .quarantines
+        .last()
+        .is_some_and(|earlier| earlier.from <= from)
 }
 
 /// Returns the base offset from which the segments of a damaged log must be replaced. Zero means all of them.

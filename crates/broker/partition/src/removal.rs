@@ -217,37 +217,45 @@ impl PartitionRegistry {
         self.log_reports
             .clear_leaderless(partition_key(id, tp.partition.0));
 
-        let Some(dir) = unopened_in else {
-            return;
-        };
-        if self.dirs[dir].is_offline() {
-            return;
-        }
+        if let Some(dir) = unopened_in
+            && !self.dirs[dir].is_offline()
+        {
+            let is_kept = damaged.is_some_and(|log| {
+                log.may_have_unique_records(self.known_end_of(tp, &log), registration.leader_epoch)
+            });
 
-        let is_kept = damaged.is_some_and(|log| {
-            log.may_have_unique_records(self.known_end_of(tp, &log), registration.leader_epoch)
-        });
-        if is_kept {
-            match self.rename_with_suffix(tp, dir, "stray", renamed) {
-                Ok(path) => self.keep_damaged_dir(tp, path, dir),
-                Err(error) => {
-                    tracing::error!(partition = %tp, %error, "failed to rename a damaged log")
-                }
+            if is_kept {
+                self.keep_unopened_log(tp, dir, renamed);
+            } else {
+                self.delete_unopened_log(tp, dir, renamed);
             }
-        } else {
-            let deleted = DeletedDir {
-                dir,
-                files: ReleasedFiles::default(),
-                delay_ms: 0,
-                disposal: Disposal::Delete,
-            };
-            self.rename_for_deletion(tp, deleted, RemovalReason::Reassigned, renamed);
-        }
 
-        // The replica may return to this log directory, and crash recovery must not replay old records into it.
-        if let Err(error) = self.dirs[dir].invalidate_wal(tp, id) {
-            self.dirs[dir].report_failure(&error);
+            // The replica may return to this log directory, and crash recovery must not replay old records into it.
+            if let Err(error) = self.dirs[dir].invalidate_wal(tp, id) {
+                self.dirs[dir].report_failure(&error);
+            }
         }
+    }
+
+    /// Turns the damaged log of `tp` in log directory `dir` into a stray replica.
+    fn keep_unopened_log(&self, tp: &TopicPartition, dir: usize, renamed: &mut UnsyncedRenames) {
+        match self.rename_with_suffix(tp, dir, "stray", renamed) {
+            Ok(path) => self.keep_damaged_dir(tp, path, dir),
+            Err(error) => {
+                tracing::error!(partition = %tp, %error, "failed to rename a damaged log")
+            }
+        }
+    }
+
+    /// Deletes the log of a reassigned replica without a delay, because nothing reads a log that is not open.
+    fn delete_unopened_log(&self, tp: &TopicPartition, dir: usize, renamed: &mut UnsyncedRenames) {
+        let deleted = DeletedDir {
+            dir,
+            files: ReleasedFiles::default(),
+            delay_ms: 0,
+            disposal: Disposal::Delete,
+        };
+        self.rename_for_deletion(tp, deleted, RemovalReason::Reassigned, renamed);
     }
 
     /// Closes a partition that has just been removed from the registry.

@@ -2,6 +2,7 @@
 
 use crate::partition::Partition;
 use crate::{PartitionRegistry, ReplicaManager};
+use log_dirs::LogDirHandle;
 use partition_log::{DiskError, LogError};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -58,16 +59,7 @@ impl PartitionRegistry {
             return;
         }
 
-        // A vanished partition directory is opened as an empty one, which reveals the loss of its records.
-        let path = handle.dir.partition_dir(&partition.tp).path();
-        let create_dir = || {
-            handle
-                .dir
-                .disk()
-                .create_dir(&path)
-                .map_err(DiskError::context("create", &path))
-        };
-        let has_dir = handle.dir.check_exists().and_then(|()| create_dir());
+        let has_dir = ensure_partition_dir(handle, partition);
         if handle.mark_offline_on_disk_error(has_dir).is_err() {
             return;
         }
@@ -90,4 +82,17 @@ impl PartitionRegistry {
             }
         }
     }
+}
+
+/// Creates a partition's directory if it has vanished. It is then opened as an empty one, which reveals the loss of its
+/// records. Fails if the log directory itself is gone.
+fn ensure_partition_dir(handle: &LogDirHandle, partition: &Partition) -> Result<(), DiskError> {
+    handle.dir.check_exists()?;
+
+    let path = handle.dir.partition_dir(&partition.tp).path();
+    handle
+        .dir
+        .disk()
+        .create_dir(&path)
+        .map_err(DiskError::context("create", &path))
 }

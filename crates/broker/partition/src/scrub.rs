@@ -60,7 +60,8 @@ impl Job {
         }
     }
 
-    /// Verifies the next bytes and returns how many, or `None` if the job is finished.
+    /// Verifies the next bytes and returns how many, or `None` if the job is finished. Reports a corrupt batch, and
+    /// skips the rest of its segment.
     fn step(&mut self, manager: &ReplicaManager) -> Option<u64> {
         if self.bytes_left == 0 {
             return None;
@@ -91,6 +92,7 @@ impl Job {
             self.next = scan.offsets().end;
             self.scan = None;
         } else if scan.next_offset() > self.next {
+            // A scan can start before `next`. Those bytes do not count toward the job's limit.
             self.next = scan.next_offset();
             self.bytes_left = self.bytes_left.saturating_sub(verified_bytes);
         }
@@ -256,30 +258,12 @@ impl Scrubber {
         let is_resuming = self.checkpoint.is_none();
         let current_pass = self.current_pass(manager, wall);
         let checkpoint = self.checkpoint.insert(current_pass);
-        let Some((key, offset)) = checkpoint.position else {
+        let Some(position) = checkpoint.position else {
             return;
         };
 
         if self.pass_job.is_none() {
-            // After a restart, the saved position is in a log that is not finished. Otherwise it is the log whose job
-            // has just ended, or it precedes all logs.
-            let from = if is_resuming {
-                Bound::Included(key)
-            } else {
-                Bound::Excluded(key)
-            };
-            if let Some((next_key, partition)) = manager.partitions.next_to_scrub(from) {
-                let start = if next_key == key {
-                    offset
-                } else {
-                    Offset::ZERO
-                };
-                self.pass_job = Some(Job::new(
-                    next_key,
-                    &partition,
-                    VerificationExtent::From(start),
-                ));
-            }
+            self.pass_job = next_pass_job(manager, position, is_resuming);
         }
         checkpoint.position = self.pass_job.as_ref().map(|job| (job.key, job.next));
 
@@ -366,6 +350,33 @@ fn load_checkpoint(manager: &ReplicaManager) -> Option<Checkpoint> {
         .join(CHECKPOINT_FILE);
     let bytes = manager.log_dirs.first()?.dir.disk().read(&path).ok()??;
     Checkpoint::parse(&String::from_utf8_lossy(&bytes))
+}
+
+/// Returns the job that continues a pass from its saved position, or `None` if no log is left.
+fn next_pass_job(
+    manager: &ReplicaManager,
+    (key, offset): (TopicIdPartition, Offset),
+    is_resuming: bool,
+) -> Option<Job> {
+    // After a restart, the saved position is in a log that is not finished. Otherwise it is the log whose job
+    // has just ended, or it precedes all logs.
+    let from = if is_resuming {
+        Bound::Included(key)
+    } else {
+        Bound::Excluded(key)
+    };
+    let (next_key, partition) = manager.partitions.next_to_scrub(from)?;
+
+    let start = if next_key == key {
+        offset
+    } else {
+        Offset::ZERO
+    };
+    Some(Job::new(
+        next_key,
+        &partition,
+        VerificationExtent::From(start),
+    ))
 }
 
 /// Saves the position in the metadata log directory, unless that is offline or full.

@@ -362,13 +362,29 @@ impl PartitionRegistry {
             return StrayAction::Keep(FORGOTTEN_PARTITION);
         };
 
-        let last_assigned = self
-            .strays
-            .last_assigned_epoch(partition_key(id, tp.partition.0));
+        self.choose_action_by_epoch(
+            image,
+            partition_key(id, tp.partition.0),
+            partition.leader_epoch,
+            dir,
+            path,
+        )
+    }
+
+    /// Decides what happens to the stray directory at `path` of a partition that still exists, in `leader_epoch`.
+    fn choose_action_by_epoch(
+        &self,
+        image: &MetadataImage,
+        key: TopicIdPartition,
+        leader_epoch: LeaderEpoch,
+        dir: usize,
+        path: &Path,
+    ) -> StrayAction {
+        let last_assigned = self.strays.last_assigned_epoch(key);
         if let Ok(epochs) = LeaderEpochs::load(self.dirs[dir].dir.disk().as_ref(), path) {
             // A directory without epochs has `None`, which is less than any epoch.
             let last_on_disk = epochs.latest();
-            if last_on_disk > Some(partition.leader_epoch) {
+            if last_on_disk > Some(leader_epoch) {
                 return StrayAction::Keep("it is newer than the metadata");
             }
             // This node has replayed the replica's removal, and the directory has no epoch from after that.
@@ -468,36 +484,19 @@ impl PartitionRegistry {
             Ok(retention_ms) => uptime >= MIN_UPTIME.min(Duration::from_millis(retention_ms)),
             Err(_) => false,
         };
+        let expiry_ms = may_delete.then_some(retention_ms);
 
         let strays = self.strays.dirs.lock().clone();
         let mut count = 0;
         let mut total_bytes = 0;
-        for (path, TrackedStray { dir, retention }) in strays {
-            let handle = &self.dirs[dir];
-            if handle.is_offline() {
+        for (path, stray) in strays {
+            if self.dirs[stray.dir].is_offline() {
                 continue;
             }
 
-            match inspect_stray(handle.dir.disk().as_ref(), &path, now, retention) {
-                Ok((bytes, Some(first_seen)))
-                    if may_delete && now.millis_since(first_seen) >= retention_ms =>
-                {
-                    tracing::info!(dir = %path.display(), bytes, retention_ms, "deleting a stray replica after its retention time");
-                    self.strays.dirs.lock().remove(&path);
-                    self.delete_stray(path, dir, RemovalReason::StrayExpired);
-                }
-                Ok((bytes, _)) => {
-                    count += 1;
-                    total_bytes += bytes;
-                }
-                // The operator has removed the directory.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    self.strays.dirs.lock().remove(&path);
-                }
-                Err(error) => {
-                    count += 1;
-                    tracing::warn!(dir = %path.display(), %error, "failed to check a stray replica; keeping it");
-                }
+            if let Some(remaining_bytes) = self.expire_stray(path, stray, now, expiry_ms) {
+                count += 1;
+                total_bytes += remaining_bytes;
             }
         }
 
@@ -506,6 +505,41 @@ impl PartitionRegistry {
         metrics
             .stray_replica_bytes
             .set(i64::try_from(total_bytes).unwrap_or(i64::MAX));
+    }
+
+    /// Deletes a stray directory if it was first seen at least `expiry_ms` ago. `None` deletes nothing. If the
+    /// directory remains, returns its size in bytes, which is 0 if it is unknown.
+    fn expire_stray(
+        &self,
+        path: PathBuf,
+        TrackedStray { dir, retention }: TrackedStray,
+        now: Timestamp,
+        expiry_ms: Option<i64>,
+    ) -> Option<u64> {
+        let disk = self.dirs[dir].dir.disk();
+        let (bytes, first_seen) = match inspect_stray(disk.as_ref(), &path, now, retention) {
+            Ok(inspected) => inspected,
+            // The operator has removed the directory.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.strays.dirs.lock().remove(&path);
+                return None;
+            }
+            Err(error) => {
+                tracing::warn!(dir = %path.display(), %error, "failed to check a stray replica; keeping it");
+                return Some(0);
+            }
+        };
+
+        if let Some(retention_ms) = expiry_ms
+            && let Some(first_seen) = first_seen
+            && now.millis_since(first_seen) >= retention_ms
+        {
+            tracing::info!(dir = %path.display(), bytes, retention_ms, "deleting a stray replica after its retention time");
+            self.strays.dirs.lock().remove(&path);
+            self.delete_stray(path, dir, RemovalReason::StrayExpired);
+            return None;
+        }
+        Some(bytes)
     }
 }
 

@@ -10,7 +10,7 @@
 
 use crate::ReplicaManager;
 use crate::flush::write_offset_checkpoint;
-use crate::partition::Partition;
+use crate::partition::{CheckpointOffsets, Partition};
 use partition_log::DiskError;
 use partition_log::checkpoint_name::{
     CLEANER_CHECKPOINT_FILE, HIGH_WATERMARK, LOG_START, RECOVERY_POINT_CHECKPOINT_FILE,
@@ -111,6 +111,8 @@ type CheckpointWriter<'w> = &'w dyn Fn(usize, &str) -> Result<(), DiskError>;
 /// The result of a step for one log, and the checkpoints that must be written before the next step.
 type Step<T> = Result<(T, Vec<&'static str>), ApiError>;
 
+/// Implements [`truncate_all`]: prepares all logs, and then truncates them. Each of the two steps is followed by the
+/// checkpoints that it needs. A log that fails takes no part in what follows.
 pub(crate) fn truncate_with(
     truncations: &[Truncation],
     write: CheckpointWriter<'_>,
@@ -199,6 +201,16 @@ fn truncate(truncation: &Truncation, offset: Offset, write: CheckpointWriter<'_>
         }
     }
 
+    checkpoints_after_truncation(partition, &before, write)
+}
+
+/// Returns the checkpoints that a truncation has outdated, given the offsets `before` it. Writes that of a lowered log
+/// start offset at once.
+fn checkpoints_after_truncation(
+    partition: &Partition,
+    before: &CheckpointOffsets,
+    write: CheckpointWriter<'_>,
+) -> Step<()> {
     let after = partition.checkpoints();
     if after.log_start < before.log_start {
         // This checkpoint cannot wait for the rest of the batch. The replica could be elected in the meantime, and a

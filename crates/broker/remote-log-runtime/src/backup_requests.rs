@@ -12,7 +12,7 @@ use protocol::messages::prepare_backup_response::{
 use protocol::messages::restore_partition_request::RestorePartitionRequest;
 use protocol::messages::restore_partition_response::RestorePartitionResponse;
 use remote_log::layout::SegmentDirectory;
-use remote_log::{RemoteSegment, SegmentState};
+use remote_log::{LeaderEpochHistory, RemoteSegment, SegmentState};
 use remote_storage::{RemoteSegmentRef, RemoteStorageError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -85,6 +85,7 @@ impl RemoteLogManager {
         .await
     }
 
+    /// Prepares each of `partitions` for a backup, with one result for each. Starts the uploads that they wait for.
     fn prepare_partitions(
         &self,
         manager: &ReplicaManager,
@@ -147,26 +148,17 @@ impl RemoteLogManager {
         let offsets = Offset(log_start_offset)..partition.log_end();
         let truncated_segments = backup::truncated_segments(&segments.all, &history, offsets);
 
-        let epochs = history.entries().iter().map(|(epoch, start)| EpochStart {
-            leader_epoch: epoch.0,
-            start_offset: start.0,
-            ..EpochStart::default()
-        });
-        let directories = segments.adopted_directories.into_iter();
-        let directories = directories.map(|directory| RemoteDirectory {
-            prefix: directory.prefix.map(Into::into),
-            path: directory.path.into(),
-            is_read_only: directory.is_read_only,
-            ..RemoteDirectory::default()
-        });
-
         Ok(PreparedPartition {
             log_start_offset,
             high_watermark,
             uploaded_end_offset,
             local_bytes: i64::try_from(partition.size_bytes()).unwrap_or(i64::MAX),
-            epochs: epochs.collect(),
-            directories: directories.collect(),
+            epochs: to_epoch_starts(&history),
+            directories: segments
+                .adopted_directories
+                .into_iter()
+                .map(to_remote_directory)
+                .collect(),
             truncated_segments,
             ..PreparedPartition::default()
         })
@@ -274,4 +266,22 @@ fn metadata_not_loaded() -> ApiError {
         ErrorCode::KafkaStorageError,
         "the partition's remote log metadata has not been loaded yet",
     )
+}
+
+fn to_epoch_starts(history: &LeaderEpochHistory) -> Vec<EpochStart> {
+    let epochs = history.entries().iter().map(|(epoch, start)| EpochStart {
+        leader_epoch: epoch.0,
+        start_offset: start.0,
+        ..EpochStart::default()
+    });
+    epochs.collect()
+}
+
+fn to_remote_directory(directory: SegmentDirectory) -> RemoteDirectory<'static> {
+    RemoteDirectory {
+        prefix: directory.prefix.map(Into::into),
+        path: directory.path.into(),
+        is_read_only: directory.is_read_only,
+        ..RemoteDirectory::default()
+    }
 }

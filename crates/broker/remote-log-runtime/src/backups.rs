@@ -388,6 +388,7 @@ fn upload_timeout(interval_ms: u64) -> Duration {
     Duration::from_millis(interval_ms).clamp(MIN_UPLOAD_TIMEOUT, MAX_UPLOAD_TIMEOUT)
 }
 
+/// Logs the result of a backup, and the partitions that it has found to have lost records.
 fn log_backup(summary: &BackupSummary<'_>, losses: &[DataLoss]) {
     for DataLoss {
         partition,

@@ -158,8 +158,8 @@ impl TieringWorker {
         let key = tp.key();
         if !ids.is_empty() {
             let failed_attempts = self.deletion_backoffs.borrow().failures(key) as usize;
-            let start =
-                failed_attempts.saturating_mul(MAX_FAILED_DELETIONS_PER_ATTEMPT) % ids.len();
+            let already_tried = failed_attempts.saturating_mul(MAX_FAILED_DELETIONS_PER_ATTEMPT);
+            let start = already_tried % ids.len();
             ids.rotate_left(start);
         }
 
@@ -323,10 +323,7 @@ impl TieringWorker {
 
     /// Returns the partitions of deleted topics that still have remote segments, and when each deletion was recorded.
     fn deleted_partitions(&self) -> Vec<(TopicIdPartition, Option<Timestamp>)> {
-        // Allow time for the cluster metadata to catch up. This node can see a new topic's first remote segments before
-        // it sees the topic, and must not mistake the topic for a deleted one.
-        let interval_ms = self.config_u64("remote.log.manager.task.interval.ms");
-        let catch_up_ms = 2 * i64::try_from(interval_ms).unwrap_or(i64::MAX / 2);
+        let catch_up_ms = self.metadata_catch_up_ms();
 
         let now = self.replica_manager.context.clock.wall_time();
         let image = self.replica_manager.context.image();
@@ -348,14 +345,14 @@ impl TieringWorker {
                 continue;
             }
 
-            // A topic can also be absent because recovered metadata has forgotten it (RFC 0007). Its segments stay.
             let deleted_at = log.topic_deleted_at();
-            if deleted_at.is_none()
+            // A topic can also be absent because recovered metadata has forgotten it (RFC 0007). Its segments stay.
+            let may_be_forgotten = deleted_at.is_none()
                 && self
                     .forgotten_topics
                     .borrow()
-                    .may_be_forgotten(key.topic_id)
-            {
+                    .may_be_forgotten(key.topic_id);
+            if may_be_forgotten {
                 continue;
             }
 
@@ -365,6 +362,13 @@ impl TieringWorker {
             }
         }
         deleted
+    }
+
+    /// Returns the time allowed for the cluster metadata to catch up. This node can see a new topic's first remote
+    /// segments before it sees the topic, and must not mistake the topic for a deleted one.
+    fn metadata_catch_up_ms(&self) -> i64 {
+        let interval_ms = self.config_u64("remote.log.manager.task.interval.ms");
+        2 * i64::try_from(interval_ms).unwrap_or(i64::MAX / 2)
     }
 
     /// Notes which topics exist, among those with remote segments and no recorded deletion. Warns about each that the
@@ -405,6 +409,7 @@ impl TieringWorker {
         }
     }
 
+    /// Removes the orphaned objects and logs the result, if this node leads the first metadata partition.
     async fn scan_for_orphans(&self) -> ScanOutcome {
         if !leads_metadata_partition(&self.replica_manager, 0) {
             return ScanOutcome::NotLeader;
@@ -461,30 +466,42 @@ impl TieringWorker {
 
         let mut inventory = OrphanDetector::default();
         for partition in 0..partition_count {
-            let (mut position, _) = self
-                .client
-                .offset_range(METADATA_TOPIC, partition, Isolation::ReadUncommitted)
+            self.read_metadata_partition(partition, &mut inventory)
                 .await?;
-
-            let mut apply_records = |records: &PartitionRecords| {
-                // The objects of a segment whose records were skipped would look orphaned.
-                for entry in decode_entries(records.bytes(), Offset(position))? {
-                    inventory.apply(&entry.partition, &entry.event);
-                }
-
-                position = records.next_offset();
-                Ok(())
-            };
-            let tp = (METADATA_TOPIC, partition);
-            read_to_end(
-                &self.client,
-                tp,
-                Isolation::ReadUncommitted,
-                &mut apply_records,
-            )
-            .await?;
         }
         Ok(inventory)
+    }
+
+    /// Applies all events in one partition of the metadata topic to `inventory`.
+    async fn read_metadata_partition(
+        &self,
+        partition: i32,
+        inventory: &mut OrphanDetector,
+    ) -> Result<(), client::Error> {
+        let (mut position, _) = self
+            .client
+            .offset_range(METADATA_TOPIC, partition, Isolation::ReadUncommitted)
+            .await?;
+
+        let mut apply_records = |records: &PartitionRecords| {
+            // The objects of a segment whose records were skipped would look orphaned.
+            for entry in decode_entries(records.bytes(), Offset(position))? {
+                inventory.apply(&entry.partition, &entry.event);
+            }
+
+            position = records.next_offset();
+            Ok(())
+        };
+
+        let tp = (METADATA_TOPIC, partition);
+        read_to_end(
+            &self.client,
+            tp,
+            Isolation::ReadUncommitted,
+            &mut apply_records,
+        )
+        .await?;
+        Ok(())
     }
 }
 

@@ -198,6 +198,7 @@ impl TieringWorker {
                 self.report_status();
             }
 
+            // Wait until a task ends, or until the next scan is due or requested.
             let next_scan =
                 tokio::time::timeout_at(next_scan_at, self.remote_logs.upload_requested.notified());
             let finished = tokio::select! {
@@ -209,18 +210,27 @@ impl TieringWorker {
                 }
             };
 
-            match finished {
-                Ok((key, has_more)) => {
-                    partitions.running.remove(&key);
-                    if has_more {
-                        partitions.queue.push_back(key);
-                    }
+            self.on_task_finished(&mut partitions, finished);
+        }
+    }
+
+    /// Frees the slot of a task that has ended, and queues its partition again if that has more work.
+    fn on_task_finished(
+        &self,
+        partitions: &mut PartitionTasks,
+        finished: Result<(TopicIdPartition, bool), task::JoinError>,
+    ) {
+        match finished {
+            Ok((key, has_more)) => {
+                partitions.running.remove(&key);
+                if has_more {
+                    partitions.queue.push_back(key);
                 }
-                // The panic hook has already logged the panic.
-                Err(panicked) => {
-                    partitions.running.retain(|_, id| *id != panicked.id());
-                    self.count_failure();
-                }
+            }
+            // The panic hook has already logged the panic.
+            Err(panicked) => {
+                partitions.running.retain(|_, id| *id != panicked.id());
+                self.count_failure();
             }
         }
     }
@@ -494,22 +504,8 @@ impl TieringWorker {
             .start_or_resume_upload(tp, remote_segment, &indexes)
             .await?;
 
-        let store = &self.remote_logs.store;
-        let rate_limit = self.upload_bytes_per_second();
-        let result = store
-            .upload_segment(
-                (tp, &upload.segment),
-                &file,
-                &indexes,
-                &upload.data_key,
-                rate_limit,
-            )
-            .await;
-        drop(file);
-        if let Some(mut space) = space {
-            space.record_written(segment.bytes);
-        }
-        result?;
+        self.copy_to_store(tp, &upload, file, &indexes, space)
+            .await?;
 
         self.finish_upload(tp, &upload.segment).await?;
 
@@ -518,6 +514,35 @@ impl TieringWorker {
         metrics.uploaded_bytes.add(segment.bytes);
         tracing::debug!(partition = %partition.tp, first_offset = %segment.first_offset, last_offset = %segment.last_offset, bytes = segment.bytes, "uploaded a segment to tiered storage");
         Ok(true)
+    }
+
+    /// Writes the objects of `upload` to the store. `space` is their reservation, if they share a log directory's disk.
+    async fn copy_to_store(
+        &self,
+        tp: &RemoteTopicPartition,
+        upload: &PendingUpload,
+        file: LogFile,
+        indexes: &Indexes,
+        space: Option<SpaceReservation<'_>>,
+    ) -> Result<(), TieringError> {
+        let store = &self.remote_logs.store;
+        let rate_limit = self.upload_bytes_per_second();
+        let result = store
+            .upload_segment(
+                (tp, &upload.segment),
+                &file,
+                indexes,
+                &upload.data_key,
+                rate_limit,
+            )
+            .await;
+        drop(file);
+
+        // A failed upload may have left objects behind, so its space counts as used too.
+        if let Some(mut space) = space {
+            space.record_written(u64::from(upload.segment.bytes));
+        }
+        Ok(result?)
     }
 
     /// Verifies the batches of a local segment, and returns the checksum of its file. Returns `None` if the segment was
@@ -657,6 +682,7 @@ impl TieringWorker {
             .unwrap_or(u64::MAX)
     }
 
+    /// Publishes the remote bytes of the partitions that this node leads, and the bytes that await an upload.
     fn update_metrics(&self) {
         let mut remote_bytes = 0;
         let mut lag_bytes = 0;

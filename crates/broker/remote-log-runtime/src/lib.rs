@@ -233,6 +233,7 @@ impl RemoteLogManager {
         }
     }
 
+    /// Applies a metadata event to the cache. Of a log that it leaves empty, only the end of its deletions is kept.
     fn apply_event(&self, tp: RemoteTopicPartition, event: RemoteLogMetadataEvent) {
         let key = tp.key();
         let mut cache = self.metadata_cache.lock();

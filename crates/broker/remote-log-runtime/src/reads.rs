@@ -245,6 +245,7 @@ impl RemoteLogManager {
         find(log, &epochs).into_iter().map(to_owned).collect()
     }
 
+    /// Reads from the remote segment that contains the requested offset, once the partition's metadata is loaded.
     async fn read_records(
         &self,
         key: TopicIdPartition,
@@ -333,6 +334,8 @@ impl RemoteLogManager {
         Ok(aborted)
     }
 
+    /// Returns the first record with a timestamp at or after `time` in the remote segments that start below the local
+    /// log. Fails if there is none and remote storage has a gap.
     async fn find_time(
         self: Arc<Self>,
         key: TopicIdPartition,

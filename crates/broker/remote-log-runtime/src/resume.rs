@@ -69,7 +69,8 @@ impl TieringWorker {
         Ok(())
     }
 
-    /// Returns `None` if the partition has no remote segments.
+    /// Returns the end of the newest remote segment that is not lost, with the log's state there. Returns `None` if the
+    /// partition has no remote segments.
     async fn find_resume_point(
         &self,
         key: TopicIdPartition,
@@ -91,17 +92,8 @@ impl TieringWorker {
                 }));
             }
 
-            // A segment is also missing if this node uses the wrong store. Give it up only if the store proves that the
-            // metadata is outdated, or if the operator has asked for the deletion.
             let is_newest = position == 0;
-            if is_newest && !partition.should_delete_remote() {
-                self.check_metadata_is_outdated(source).await?;
-            }
-
-            tracing::warn!(
-                partition = %partition.tp, from = %source.segment.first_offset, end = %source.segment.end_offset(),
-                "a remote segment no longer exists in the object store; its records are lost"
-            );
+            self.give_up_segment(source, partition, is_newest).await?;
         }
 
         // All segments are lost. The log still starts after them, so that their offsets are not reused.
@@ -115,6 +107,26 @@ impl TieringWorker {
             end,
             state,
         }))
+    }
+
+    /// Accepts and logs the loss of a segment, or fails if the loss of the newest one is in doubt.
+    async fn give_up_segment(
+        &self,
+        source: &RemoteSegmentRef,
+        partition: &Partition,
+        is_newest: bool,
+    ) -> Result<(), TieringError> {
+        // A segment is also missing if this node uses the wrong store. Give it up only if the store proves that the
+        // metadata is outdated, or if the operator has asked for the deletion.
+        if is_newest && !partition.should_delete_remote() {
+            self.check_metadata_is_outdated(source).await?;
+        }
+
+        tracing::warn!(
+            partition = %partition.tp, from = %source.segment.first_offset, end = %source.segment.end_offset(),
+            "a remote segment no longer exists in the object store; its records are lost"
+        );
+        Ok(())
     }
 
     fn segments_newest_first(&self, key: TopicIdPartition) -> Vec<RemoteSegmentRef> {

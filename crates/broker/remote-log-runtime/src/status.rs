@@ -80,6 +80,7 @@ impl RemoteLogManager {
         statuses
     }
 
+    /// Returns a leader's most serious problem with tiered storage, if it has one.
     fn leader_status(&self, key: TopicIdPartition, partition: &Partition) -> Option<ReplicaStatus> {
         let is_outdated = self.is_metadata_outdated();
 

@@ -113,11 +113,17 @@ pub(super) async fn run_store_checks(
         retry_delay = MIN_RETRY_DELAY;
         has_passed = true;
 
-        let next_check = Instant::now() + CHECK_INTERVAL;
-        // Every failed upload, read or deletion requests a check, so limit how often they run.
-        tokio::time::sleep(MIN_CHECK_INTERVAL).await;
-        // A request and the timeout both lead to the next check.
-        let _timed_out =
-            tokio::time::timeout_at(next_check, remote_logs.check_requested.notified()).await;
+        wait_for_next_check(&remote_logs).await;
     }
+}
+
+/// Waits after a check that has passed, until the next one is due or requested.
+async fn wait_for_next_check(remote_logs: &RemoteLogManager) {
+    let next_check = Instant::now() + CHECK_INTERVAL;
+
+    // Every failed upload, read or deletion requests a check, so limit how often they run.
+    tokio::time::sleep(MIN_CHECK_INTERVAL).await;
+    // A request and the timeout both lead to the next check.
+    let _timed_out =
+        tokio::time::timeout_at(next_check, remote_logs.check_requested.notified()).await;
 }

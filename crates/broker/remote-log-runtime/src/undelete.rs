@@ -89,20 +89,27 @@ impl TieringWorker {
                 adoptions.extend(RemoteLogMetadataEvent::adoption(adopted, now));
             }
 
-            for state in [SegmentState::DeleteStarted, SegmentState::DeleteFinished] {
-                removals.push(RemoteLogMetadataEvent::SegmentUpdated {
-                    id,
-                    broker: context.node_id,
-                    event_time: context.clock.wall_time(),
-                    custom_metadata: None,
-                    state,
-                });
-            }
+            removals.extend(self.removal_events(id));
         }
 
         // Adopt first. A crash in between then leaves the segments in both topics, instead of in neither.
         self.write_events(new_tp, &adoptions, None).await?;
         self.write_events(old_tp, &removals, None).await
+    }
+
+    /// Returns the events that remove segment `id` from a topic's metadata.
+    fn removal_events(&self, id: Uuid) -> [RemoteLogMetadataEvent; 2] {
+        let context = &self.replica_manager.context;
+
+        [SegmentState::DeleteStarted, SegmentState::DeleteFinished].map(|state| {
+            RemoteLogMetadataEvent::SegmentUpdated {
+                id,
+                broker: context.node_id,
+                event_time: context.clock.wall_time(),
+                custom_metadata: None,
+                state,
+            }
+        })
     }
 
     pub(super) fn deletion_event(&self, state: DeletionState) -> RemoteLogMetadataEvent {

@@ -537,14 +537,7 @@ impl Fetcher {
             code => return Err(code.unwrap_or(ErrorCode::UnknownServerError)),
         }
 
-        // Epoch 0 is a full fetch, whose response shows whether the leader has created a session.
-        if self.session.epoch == 0 {
-            self.session.is_denied = response.session_id == 0;
-            self.session.leader_support =
-                LeaderSupport::from_tag(response.unknown_tags.get(FETCH_PURPOSE_TAG));
-        }
-        self.session.id = response.session_id;
-        self.session.epoch = next_session_epoch(self.session.epoch);
+        self.advance_session(response);
 
         let mut outcomes = Vec::new();
         for topic in &response.responses {
@@ -562,6 +555,19 @@ impl Fetcher {
         }
 
         Ok(outcomes)
+    }
+
+    /// Moves the fetch session past a successful response.
+    fn advance_session(&mut self, response: &FetchResponse<'_>) {
+        // Epoch 0 is a full fetch, whose response shows whether the leader has created a session.
+        if self.session.epoch == 0 {
+            self.session.is_denied = response.session_id == 0;
+            self.session.leader_support =
+                LeaderSupport::from_tag(response.unknown_tags.get(FETCH_PURPOSE_TAG));
+        }
+
+        self.session.id = response.session_id;
+        self.session.epoch = next_session_epoch(self.session.epoch);
     }
 
     /// Adapts the next fetches to a response with `bytes` of records.
@@ -781,11 +787,13 @@ impl Fetcher {
             if partition.has_pending_log_start() {
                 new_log_starts.push(key);
             }
-            if let FetchOutcome::Appended {
-                contains_log_start: true,
-                ..
-            } = outcome
-            {
+            if matches!(
+                outcome,
+                FetchOutcome::Appended {
+                    contains_log_start: true,
+                    ..
+                }
+            ) {
                 urgent_dirs.insert(partition.log_dir_index());
             }
 
@@ -793,14 +801,12 @@ impl Fetcher {
                 .handle_outcome(key, &partition, leader_epoch, outcome)
                 .await;
             if let Some(target) = target {
-                truncations.push((
-                    key,
-                    Truncation {
-                        partition,
-                        leader_epoch,
-                        target,
-                    },
-                ));
+                let truncation = Truncation {
+                    partition,
+                    leader_epoch,
+                    target,
+                };
+                truncations.push((key, truncation));
             }
         }
 

@@ -105,6 +105,7 @@ async fn repair_partition(
         attempts.push(try_to_patch(deps, key, partition, registration, &corruption).await);
     }
 
+    // A rebuild replaces all corrupt batches, so each of them needs a source.
     let can_rebuild = attempts.contains(&RepairAttempt::NeedsRebuild)
         && !attempts.contains(&RepairAttempt::NoSource)
         && has_complete_source(deps, key, partition, registration).await;
@@ -119,6 +120,15 @@ async fn repair_partition(
         }
     }
 
+    record_source_availability(deps, partition, &attempts);
+}
+
+/// Tells a partition whether `attempts` have found its damaged records on another replica.
+fn record_source_availability(
+    deps: &ReplicationContext,
+    partition: &Arc<Partition>,
+    attempts: &[RepairAttempt],
+) {
     // Consumers must not skip records that another replica has, even if the repair needs an operator.
     let has_source = attempts
         .iter()
@@ -144,7 +154,8 @@ enum RepairAttempt {
     NoSource,
 }
 
-/// Tries to patch a corrupt batch from each other replica.
+/// Tries to patch a corrupt batch from each other replica. If none succeeds, the batch needs a rebuild only if an
+/// in-sync replica has answered with a mismatch.
 async fn try_to_patch(
     deps: &ReplicationContext,
     key: TopicIdPartition,
@@ -219,6 +230,7 @@ async fn has_complete_source(
     false
 }
 
+/// Returns false if `source` may lack one of the `segments`, judging by a fetch from the start of each.
 async fn has_segments(
     deps: &ReplicationContext,
     source: NodeId,

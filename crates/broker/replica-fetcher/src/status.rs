@@ -1,8 +1,9 @@
 //! Determines the state of this node's out-of-sync and damaged replicas, for DescribeLogDirs and the metrics.
 
 use crate::throttle::describe_throttle;
+use metadata::MetadataImage;
 use partition::ReplicaManager;
-use partition::partition::{ReplicaDamage, ReplicaPauseReason};
+use partition::partition::{Partition, ReplicaDamage, ReplicaPauseReason};
 use protocol::replica_status::{ReplicaCondition, ReplicaStatus};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{NodeId, TopicPartition};
@@ -60,28 +61,7 @@ fn follower_statuses(manager: &ReplicaManager) -> Vec<FollowerStatus> {
             continue;
         }
 
-        if partition.pause_reason() == Some(ReplicaPauseReason::DiskFull) {
-            status.state = ReplicaCondition::DiskFull;
-            status.detail = String::new();
-        } else if status.state == ReplicaCondition::CatchingUp
-            && let Some(ReplicaDamage::Rebuilding(reason)) = partition.damage()
-        {
-            status.state = ReplicaCondition::Repairing;
-            status.detail = reason;
-        }
-
-        let is_fetching = matches!(
-            status.state,
-            ReplicaCondition::CatchingUp | ReplicaCondition::Repairing
-        );
-        if is_fetching
-            && let Some(throttle) =
-                describe_throttle(&image, &partition.tp, leader, context.node_id)
-        {
-            status.state = ReplicaCondition::Throttled;
-            status.detail = throttle;
-        }
-
+        explain_status(&mut status, &partition, &image, leader, context.node_id);
         followers.push(FollowerStatus {
             tp: partition.tp.clone(),
             leader,
@@ -91,6 +71,39 @@ fn follower_statuses(manager: &ReplicaManager) -> Vec<FollowerStatus> {
 
     mark_stalled(&mut followers);
     followers
+}
+
+/// Replaces a follower's `status` with a more specific cause, if there is one: a full disk, a throttle or a repair, in
+/// that order of precedence.
+fn explain_status(
+    status: &mut ReplicaStatus,
+    partition: &Partition,
+    image: &MetadataImage,
+    leader: NodeId,
+    follower: NodeId,
+) {
+    if partition.pause_reason() == Some(ReplicaPauseReason::DiskFull) {
+        status.state = ReplicaCondition::DiskFull;
+        status.detail = String::new();
+        return;
+    }
+
+    if status.state == ReplicaCondition::CatchingUp
+        && let Some(ReplicaDamage::Rebuilding(reason)) = partition.damage()
+    {
+        status.state = ReplicaCondition::Repairing;
+        status.detail = reason;
+    }
+
+    let is_fetching = matches!(
+        status.state,
+        ReplicaCondition::CatchingUp | ReplicaCondition::Repairing
+    );
+    if is_fetching && let Some(throttle) = describe_throttle(image, &partition.tp, leader, follower)
+    {
+        status.state = ReplicaCondition::Throttled;
+        status.detail = throttle;
+    }
 }
 
 /// Marks the followers that have no error but make no progress. A follower is not stalled while other partitions catch

@@ -162,18 +162,7 @@ impl FetcherThreads {
 
         loop {
             let current = mailboxes.all();
-            let mut fetchers = Vec::new();
-            for (index, mailbox) in current.iter().cloned().enumerate() {
-                let (on_stop, stopped) = oneshot::channel();
-                let job = FetcherJob {
-                    leader,
-                    index,
-                    mailbox,
-                    on_stop,
-                };
-                self.start(job, current.len()).await;
-                fetchers.push(stopped);
-            }
+            let fetchers = self.start_fetchers(leader, &current).await;
 
             let new_count = match configured.wait_for(|count| *count != current.len()).await {
                 Ok(count) => *count,
@@ -192,6 +181,29 @@ impl FetcherThreads {
             }
             mailboxes.resize(new_count, partitions);
         }
+    }
+
+    /// Starts one fetcher for each mailbox. Returns the channels on which they hand their partitions back.
+    async fn start_fetchers(
+        &self,
+        leader: NodeId,
+        mailboxes: &[Arc<FetcherMailbox>],
+    ) -> Vec<oneshot::Receiver<PartitionChanges>> {
+        let mut fetchers = Vec::new();
+
+        for (index, mailbox) in mailboxes.iter().cloned().enumerate() {
+            let (on_stop, stopped) = oneshot::channel();
+            let job = FetcherJob {
+                leader,
+                index,
+                mailbox,
+                on_stop,
+            };
+            self.start(job, mailboxes.len()).await;
+            fetchers.push(stopped);
+        }
+
+        fetchers
     }
 
     /// Starts a fetcher on the next thread in round-robin order.

@@ -65,6 +65,17 @@ impl AppendOutcome {
             is_buffered: state.log.has_buffered_batches(),
         }
     }
+
+    /// Returns the outcome of a retry in leader epoch `epoch` that duplicates an earlier batch.
+    fn for_duplicate(
+        original: AppendInfo,
+        epoch: LeaderEpoch,
+        state: &LockedPartitionState,
+    ) -> AppendOutcome {
+        // The retry waits for the original records, which count as lost if their offset has another epoch.
+        let original_epoch = state.log.epochs().epoch_for_offset(original.last_offset);
+        AppendOutcome::new(original, original_epoch.unwrap_or(epoch), state)
+    }
 }
 
 impl Partition {
@@ -332,15 +343,21 @@ impl Partition {
         };
 
         if appended.is_duplicate {
-            // The retry waits for the original records, which count as lost if their offset has another epoch.
-            let original_epoch = state
-                .log
-                .epochs()
-                .epoch_for_offset(appended.last_offset)
-                .unwrap_or(epoch);
-            return Ok(AppendOutcome::new(appended, original_epoch, &state));
+            return Ok(AppendOutcome::for_duplicate(appended, epoch, &state));
         }
+        Ok(self.publish_append(state, appended, acks, requester))
+    }
 
+    /// Reports a new batch to the replication state and releases the lock. Then requests its commit, and wakes the
+    /// readers that wait for it.
+    fn publish_append(
+        self: &Arc<Self>,
+        mut state: super::PartitionGuard<'_>,
+        appended: AppendInfo,
+        acks: i16,
+        requester: CommitRequester,
+    ) -> AppendOutcome {
+        let epoch = state.replica.leader_epoch();
         let end = state.log.log_end();
         self.apply_flush_policy(&mut state, end.0 - appended.first_offset.0);
 
@@ -358,7 +375,7 @@ impl Partition {
 
         self.enqueue_commit(enqueue);
         wake_all(woken);
-        Ok(outcome)
+        outcome
     }
 
     /// Appends a batch that the node itself produced and returns the new log end offset. Returns the same errors as a

@@ -155,23 +155,36 @@ impl Partition {
         }
         state.awaits_remote_state = false;
 
+        // A log that needs no reset only has its log start offset raised.
         if !state.needs_reset_for_restore(local_start, remote) {
             let committed_start = log_start.min(state.replica.high_watermark());
             state.requested_log_start = state.requested_log_start.max(committed_start);
             return Ok(());
         }
 
+        self.reset_for_restore(state, epoch, log_start, remote)
+    }
+
+    /// Empties the log, and restarts it after its `remote` segments, or else at `log_start`.
+    fn reset_for_restore(
+        &self,
+        mut state: super::PartitionGuard<'_>,
+        epoch: LeaderEpoch,
+        log_start: Offset,
+        remote: Option<RemoteLogEnd<'_>>,
+    ) -> Result<(), ApiError> {
         state.check_prepared_for_truncation(Offset::ZERO)?;
         let state_bytes = remote.map_or(0, |remote| remote.epochs.len() + remote.producers.len());
         self.claim_space(DiskWriter::TieredState, ROLL_BYTES + state_bytes)?;
 
         let done = match remote {
-            Some(remote) => {
-                state
-                    .log
-                    .reset_from_remote(local_start, log_start, remote.epochs, remote.producers)
-            }
-            None => state.log.truncate_fully(local_start),
+            Some(remote) => state.log.reset_from_remote(
+                remote.offset,
+                log_start,
+                remote.epochs,
+                remote.producers,
+            ),
+            None => state.log.truncate_fully(log_start),
         };
         state.log.start_epoch(epoch);
         self.finish_truncation(state, done, replication::Replica::on_truncated_fully)

@@ -1,6 +1,9 @@
 //! The follower side of replication: appending the leader's batches and truncating the log.
 
-use super::{CommitQueueStatus, Partition, VerificationExtent, offline_error, wake_all};
+use super::{
+    CommitQueueStatus, LockedPartitionState, Partition, VerificationExtent, WakeupSignal,
+    offline_error, wake_all,
+};
 use log_dirs::GroupCommitMember;
 use partition_log::{AppendError, DiskError, Log, LogError, WriteMode};
 use record::{BatchError, Batches};
@@ -74,39 +77,19 @@ impl Partition {
         if !bytes.is_empty() {
             self.request_isr_check(&mut state);
         }
-        let (plausible, implausible) = split_at_implausible_batch(bytes, before, epoch);
-
-        // With `fsync` durability, the follower acknowledges records only after a commit.
-        let mode = if state.replica.requires_fsync() {
-            WriteMode::Buffered
-        } else {
-            WriteMode::Immediate
-        };
-
-        let invalid = match append_batches(&mut state.log, now, plausible, mode) {
-            Err(AppendError::Offline(error)) => {
+        let invalid = match state.append_fetched(epoch, bytes, now) {
+            Ok(invalid) => invalid,
+            Err(error) => {
                 drop(state);
                 self.report_disk_failure(&error);
                 return Err(offline_error(&error));
             }
-            Err(error) => Some(error.to_string()),
-            Ok(()) => implausible,
         };
 
         let end = state.log.log_end();
         state.replica.on_appended(end);
         self.apply_flush_policy(&mut state, end.0 - before.0);
-
-        let has_advanced = state.replica.on_fetch_response(high_watermark);
-        let woken = if has_advanced {
-            state.take_ready_waiters()
-        } else {
-            Vec::new()
-        };
-
-        // Request the deletion of the records below the leader's log start offset.
-        let start = log_start.min(state.replica.high_watermark());
-        state.requested_log_start = state.requested_log_start.max(start);
+        let woken = state.apply_leader_offsets(high_watermark, log_start);
 
         // Normally the replica fetcher requests the disk sync. While the follower is catching up, request it here after
         // every append instead, because small, frequent syncs keep the disk available to other partitions.
@@ -263,6 +246,52 @@ impl Partition {
     }
 }
 
+impl LockedPartitionState {
+    /// Appends the batches in `bytes`, which the leader of `epoch` has sent, up to the first invalid one. Returns what
+    /// is wrong with that batch, if there is one.
+    fn append_fetched(
+        &mut self,
+        epoch: LeaderEpoch,
+        bytes: &[u8],
+        now: Timestamp,
+    ) -> Result<Option<String>, DiskError> {
+        let (plausible, implausible) = split_at_implausible_batch(bytes, self.log.log_end(), epoch);
+
+        // With `fsync` durability, the follower acknowledges records only after a commit.
+        let mode = if self.replica.requires_fsync() {
+            WriteMode::Buffered
+        } else {
+            WriteMode::Immediate
+        };
+
+        match append_batches(&mut self.log, now, plausible, mode) {
+            Ok(()) => Ok(implausible),
+            Err(AppendError::Offline(error)) => Err(error),
+            Err(error) => Ok(Some(error.to_string())),
+        }
+    }
+
+    /// Adopts the leader's high watermark and log start offset, as far as this log reaches. Returns the waiters to
+    /// wake.
+    fn apply_leader_offsets(
+        &mut self,
+        high_watermark: Offset,
+        log_start: Offset,
+    ) -> Vec<Arc<WakeupSignal>> {
+        let has_advanced = self.replica.on_fetch_response(high_watermark);
+        let woken = if has_advanced {
+            self.take_ready_waiters()
+        } else {
+            Vec::new()
+        };
+
+        // Request the deletion of the records below the leader's log start offset.
+        let start = log_start.min(self.replica.high_watermark());
+        self.requested_log_start = self.requested_log_start.max(start);
+        woken
+    }
+}
+
 /// Appends batches copied from another log, preserving their offsets. The source is either the leader's log or a log
 /// that is moving to another log directory. A trailing partial batch is ignored.
 ///
@@ -330,6 +359,7 @@ pub(super) fn split_at_implausible_batch(
         next_offset = header.next_offset();
     }
 
+    // A batch at position 0 is the only one, and is kept even if it follows a gap.
     let confirmed_len = match after_gap {
         Some(position) if position > 0 => position,
         Some(_) | None => len,

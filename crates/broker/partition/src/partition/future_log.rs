@@ -160,17 +160,11 @@ impl Partition {
             Err(error) => return Err((LogDirMoveError::Failed(error), Box::new(copy))),
         };
 
-        let log_end = state.log.log_end();
-        let wal = Arc::clone(&destination.handle.wal);
-        copy.promote_future_replica(&mut state.log, dir, wal, destination.topic_id);
-        let mut old = std::mem::replace(&mut state.log, copy);
-        state.future_log_end = None;
-        // The partition may be queued for a sync in the old log directory, but not in the new one.
-        state.commit_queue_status = super::CommitQueueStatus::NotQueued;
-        self.dir_context.store(destination.context);
+        let mut old = self.promote_future_log(&mut state, copy, dir, destination);
 
         let before = state.replica.high_watermark();
         // The whole copy was synced above.
+        let log_end = state.log.log_end();
         state.replica.on_durable(log_end);
         let mut wakeups = state.high_watermark_wakeups(before);
         wakeups
@@ -183,6 +177,25 @@ impl Partition {
 
         wakeups.notify();
         Ok((files, delay_ms))
+    }
+
+    /// Makes `copy`, which has caught up and now has the directory `dir`, the partition's log. Returns the old log.
+    fn promote_future_log(
+        &self,
+        state: &mut LockedPartitionState,
+        mut copy: Log,
+        dir: PartitionDirPath,
+        destination: MoveDestination<'_>,
+    ) -> Log {
+        let wal = Arc::clone(&destination.handle.wal);
+        copy.promote_future_replica(&mut state.log, dir, wal, destination.topic_id);
+        let old = std::mem::replace(&mut state.log, copy);
+        state.future_log_end = None;
+
+        // The partition may be queued for a sync in the old log directory, but not in the new one.
+        state.commit_queue_status = super::CommitQueueStatus::NotQueued;
+        self.dir_context.store(destination.context);
+        old
     }
 }
 

@@ -264,19 +264,18 @@ impl super::PartitionGuard<'_> {
     ) -> Result<(), ApiError> {
         let is_remote_only =
             (self.log.log_start()..self.log.local_start()).contains(&request.offset);
-        if is_remote_only {
-            if request.follower.is_some() {
-                let reason = format!(
-                    "offset {} is in tiered storage; fetch from the leader's local log start offset",
-                    request.offset
-                );
-                return Err(ApiError::new(ErrorCode::OffsetMovedToTieredStorage, reason));
-            }
+        if is_remote_only && request.follower.is_some() {
+            let reason = format!(
+                "offset {} is in tiered storage; fetch from the leader's local log start offset",
+                request.offset
+            );
+            return Err(ApiError::new(ErrorCode::OffsetMovedToTieredStorage, reason));
+        }
 
-            outcome.is_tiered = request.offset < self.visible_end_offset(request.isolation);
-            if outcome.is_tiered {
-                return Ok(());
-            }
+        let upper = self.visible_end_offset(request.isolation);
+        if is_remote_only && request.offset < upper {
+            outcome.is_tiered = true;
+            return Ok(());
         }
 
         // Only the leader knows whether such an offset exists. OFFSET_OUT_OF_RANGE would make a consumer with stale
@@ -289,7 +288,6 @@ impl super::PartitionGuard<'_> {
             return Err(ApiError::new(ErrorCode::OffsetNotAvailable, reason));
         }
 
-        let upper = self.visible_end_offset(request.isolation);
         // Most reads find nothing new, and need no file.
         let is_at_end =
             (upper.max(self.log.log_start())..=self.log.log_end()).contains(&request.offset);
@@ -699,19 +697,7 @@ impl Partition {
         self.check_can_read(&state, request)?;
         let diverging = find_diverging_epoch(&state, request)?;
 
-        // The fetch offset counts as follower progress only if the follower's log is a prefix of this one.
-        let is_prefix = diverging.is_none() && request.offset <= state.log.log_end();
-        // Count the waiting requests first, because the follower's progress may commit some of them.
-        let waited = state.commit_waiters.len();
-        let wakeups = match request.follower {
-            Some(follower) if is_prefix => state.record_follower_fetch(follower, request.offset),
-            Some(_) | None => HighWatermarkWakeups::default(),
-        };
-        self.start_commit_delay(&mut state, waited);
-
-        // A follower may join the ISR only once it has reached this log start offset.
-        let log_start = state.log.log_start();
-        state.replica.on_log_start(log_start);
+        let wakeups = self.record_reader_progress(&mut state, request, diverging.is_some());
 
         let is_delayed = state.is_read_delayed(request);
         let mut outcome = state.empty_outcome(request, diverging);
@@ -721,13 +707,15 @@ impl Partition {
             state.read_into(request, &mut outcome)
         };
 
-        let is_suspicious = match (&read, &outcome.slice) {
-            (Err(error), _) => matches!(
+        let is_suspicious = match &read {
+            Ok(()) => match &outcome.slice {
+                Some(slice) => state.on_slice_read(request, slice),
+                None => false,
+            },
+            Err(error) => matches!(
                 error.code,
                 ErrorCode::CorruptMessage | ErrorCode::KafkaStorageError
             ),
-            (Ok(()), Some(slice)) => state.on_slice_read(request, slice),
-            (Ok(()), None) => false,
         };
         let enqueue = match watch {
             Some(watch) if read.is_ok() && diverging.is_none() => {
@@ -747,6 +735,30 @@ impl Partition {
         }
 
         read.map(|()| outcome)
+    }
+
+    /// Records what a fetch says about its follower's log, if it comes from one. Returns the waiters to wake.
+    fn record_reader_progress(
+        self: &Arc<Self>,
+        state: &mut LockedPartitionState,
+        request: &ReadRequest,
+        has_diverged: bool,
+    ) -> HighWatermarkWakeups {
+        // The fetch offset counts as follower progress only if the follower's log is a prefix of this one.
+        let is_prefix = !has_diverged && request.offset <= state.log.log_end();
+
+        // Count the waiting requests first, because the follower's progress may commit some of them.
+        let waited = state.commit_waiters.len();
+        let wakeups = match request.follower {
+            Some(follower) if is_prefix => state.record_follower_fetch(follower, request.offset),
+            Some(_) | None => HighWatermarkWakeups::default(),
+        };
+        self.start_commit_delay(state, waited);
+
+        // A follower may join the ISR only once it has reached this log start offset.
+        let log_start = state.log.log_start();
+        state.replica.on_log_start(log_start);
+        wakeups
     }
 
     /// Checks that this replica may serve the request's reader in the reader's leader epoch.

@@ -158,17 +158,8 @@ impl Partition {
 
         let deletion = match state.apply_retention(wall) {
             Ok(deletion) => deletion?,
-            Err(ReadError::Disk(error))
-                if error.is_not_found() && state.log.offline_error().is_none() =>
-            {
-                state.suspend(&error);
-                return None;
-            }
             Err(error) => {
-                tracing::error!(partition = %self.tp, %error, "failed to apply the retention policy to the log");
-                if let ReadError::Disk(error) = &error {
-                    self.report_disk_failure(error);
-                }
+                self.on_retention_error(&mut state, &error);
                 return None;
             }
         };
@@ -187,5 +178,22 @@ impl Partition {
             .count();
         tracing::info!(partition = %self.tp, segments, %log_start, retention_ms, retention_bytes, "deleted old segments due to retention");
         Some(deletion)
+    }
+
+    /// Suspends a log whose file has vanished. Logs any other error, and takes the log directory offline if it is a
+    /// disk error.
+    fn on_retention_error(&self, state: &mut super::PartitionGuard<'_>, error: &ReadError) {
+        if let ReadError::Disk(error) = error
+            && error.is_not_found()
+            && state.log.offline_error().is_none()
+        {
+            state.suspend(error);
+            return;
+        }
+
+        tracing::error!(partition = %self.tp, %error, "failed to apply the retention policy to the log");
+        if let ReadError::Disk(error) = error {
+            self.report_disk_failure(error);
+        }
     }
 }

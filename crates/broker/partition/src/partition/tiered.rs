@@ -9,6 +9,17 @@ use std::sync::Arc;
 use types::{ApiError, LeaderEpoch, Offset, Timestamp, Uuid};
 
 impl LockedPartitionState {
+    /// Returns the offset at or before which a remote segment must end for this replica to rely on it.
+    fn remote_coverage_limit(&self) -> Offset {
+        // No matching segment reaches past the start of a leader's own epoch. A mirror's leader has no such epoch.
+        let has_own_epoch = self.replica.is_leader() && !self.is_mirrored;
+        if has_own_epoch {
+            Offset(i64::MAX)
+        } else {
+            self.replicated_end_offset()
+        }
+    }
+
     /// Returns whether writes are blocked because it is not yet known which records are in tiered storage. The block
     /// also ends as soon as the log receives a record from another leader.
     pub(super) fn is_awaiting_remote_state(&self) -> bool {
@@ -175,15 +186,7 @@ impl Partition {
         let remote_start = readable_start.min(deleted_end).max(old_start);
         self.report_remote_gap(&mut state, remote_start, readable_start);
 
-        // No matching segment reaches past the start of a leader's own epoch. A mirror's leader has no such epoch.
-        let has_own_epoch = state.replica.is_leader() && !state.is_mirrored;
-        let limit = if has_own_epoch {
-            Offset(i64::MAX)
-        } else {
-            state.replicated_end_offset()
-        };
-
-        let coverage = remote.coverage_below(local_start, limit, &epochs);
+        let coverage = remote.coverage_below(local_start, state.remote_coverage_limit(), &epochs);
         state.log.set_tiered(remote_start, coverage.end);
         state.log.keep_uploaded_segments(!may_delete_local);
         state.are_remote_segments_known = true;

@@ -71,6 +71,7 @@ impl Fetcher {
         self.probe.round_trips.lock().favor_read_ahead(elapsed)
     }
 
+    /// Measures the round-trip time to the leader in the background, unless a probe is in flight or was sent recently.
     fn probe_round_trip(&mut self) {
         // The callback of a probe holds the only other reference.
         let is_in_flight = Arc::strong_count(&self.probe.round_trips) > 1;
@@ -128,7 +129,9 @@ impl Fetcher {
         self.handle_series_outcomes(&mut series, outcomes).await;
 
         loop {
-            series.is_ending |= self.needs_ordinary_fetch() || Instant::now() >= series.ends_at;
+            if self.needs_ordinary_fetch() || Instant::now() >= series.ends_at {
+                series.is_ending = true;
+            }
             if !series.is_ending {
                 self.send_continuations(leader, &mut series, READ_AHEAD_DEPTH);
             }

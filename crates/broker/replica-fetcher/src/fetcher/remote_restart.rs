@@ -120,6 +120,8 @@ impl Fetcher {
         }
     }
 
+    /// Finds the remote segment after which the log must restart, and downloads the state at its end in the background.
+    /// The mailbox is notified when the download ends. Dropping the result cancels it.
     async fn start_download(
         &self,
         key: TopicIdPartition,
@@ -200,6 +202,7 @@ impl Fetcher {
         offset.ok_or(LookupError::LeaderDidNotRespond)
     }
 
+    /// Empties the log and restarts it after the remote segment of `point`, with the downloaded `state`.
     fn restart_log(
         &self,
         partition: &Partition,

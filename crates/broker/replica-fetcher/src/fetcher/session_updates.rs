@@ -33,6 +33,34 @@ enum ChangeStatus {
     Postponed,
 }
 
+impl SessionUpdates {
+    /// Lists a partition at `position`, unless the session already has that position and it need not be repeated.
+    /// Returns whether it was listed.
+    fn list_if_needed(
+        &mut self,
+        key: TopicIdPartition,
+        followed: &mut PartitionFetchState,
+        mut position: FetchPosition,
+    ) -> bool {
+        // A pipelined fetch acknowledges nothing, so it can start after records that are not on disk yet.
+        if self.is_pipelined {
+            position.next = position.log_end;
+        }
+
+        let is_unchanged = followed.session_position == Some(position);
+        if is_unchanged && !self.to_repeat.contains(&key) {
+            return false;
+        }
+
+        if followed.session_position.is_none() {
+            self.additions_left -= 1;
+        }
+        followed.session_position = Some(position);
+        self.to_fetch.push((key, position));
+        true
+    }
+}
+
 impl Fetcher {
     /// Returns the partitions to add to or update in the session, with their fetch positions.
     pub(super) fn session_updates(
@@ -105,7 +133,7 @@ impl Fetcher {
         }
 
         followed.partition.resume_if_space_is_available();
-        let Some(mut position) = followed.partition.fetch_position() else {
+        let Some(position) = followed.partition.fetch_position() else {
             // This node is now the leader, or the log directory has failed.
             if is_in_session {
                 followed.session_position = None;
@@ -113,22 +141,11 @@ impl Fetcher {
             }
             return ChangeStatus::Handled;
         };
-        // A pipelined fetch acknowledges nothing, so it can start after records that are not on disk yet.
-        if updates.is_pipelined {
-            position.next = position.log_end;
-        }
 
-        let is_unchanged = followed.session_position == Some(position);
-        if is_unchanged && !updates.to_repeat.contains(&key) {
-            return ChangeStatus::Handled;
+        let is_listed = updates.list_if_needed(key, followed, position);
+        if is_listed {
+            self.forgotten_partitions.remove(&key);
         }
-
-        if !is_in_session {
-            updates.additions_left -= 1;
-        }
-        followed.session_position = Some(position);
-        self.forgotten_partitions.remove(&key);
-        updates.to_fetch.push((key, position));
         ChangeStatus::Handled
     }
 }
