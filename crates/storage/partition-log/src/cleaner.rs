@@ -23,9 +23,11 @@
 mod key_map;
 mod output_size;
 mod segment;
+mod throttle;
 mod transactions;
 
 pub(crate) use segment::SEGMENT_FILE_SUFFIXES;
+pub use throttle::CompactionThrottle;
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{DiskError, ReadError};
@@ -57,19 +59,6 @@ pub struct KeyMapConfig {
     pub map_bytes_max: usize,
     /// Secret hash key, which prevents producers from crafting keys that collide with others.
     pub hash_seed: (u64, u64),
-}
-
-/// Throttles compaction so that it shares disk and CPU with producers.
-pub trait CompactionThrottle {
-    /// Called before each disk operation of the cleaner, because producers may be blocked on the file system while that
-    /// operation runs.
-    fn before_disk_io(&self);
-    /// Called after `bytes` were read or written. May block to throttle the cleaner.
-    fn maybe_throttle(&self, bytes: u64);
-    /// Called after `bytes` were written to a new segment.
-    fn on_written(&self, bytes: u64) {
-        let _ = bytes;
-    }
 }
 
 /// An input segment of a compaction.

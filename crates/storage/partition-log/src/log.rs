@@ -10,12 +10,15 @@
 
 mod aborted;
 mod compaction;
+mod corruption;
 mod files;
 mod flush;
 mod follower_append;
 mod future_replica;
 mod interrupted_txns;
+mod list_change;
 mod max_timestamp;
+mod max_timestamp_scan;
 mod open;
 mod producer_recovery;
 mod read;
@@ -28,13 +31,14 @@ mod synced_offset;
 mod tiered;
 mod tombstone_removal;
 mod truncate;
+mod txns_at_gaps;
 mod unlisting;
 mod verify;
 mod window;
 
 use crate::disk::Disk;
 use crate::epochs::LeaderEpochs;
-use crate::error::{AppendError, DiskError, LogError};
+use crate::error::{AppendError, DiskError};
 use crate::log_config::LogConfig;
 use crate::partition_dir::PartitionDirPath;
 use crate::producers::{ProducerStates, SNAPSHOT};
@@ -47,17 +51,18 @@ use std::sync::{Arc, Weak};
 use types::{LeaderEpoch, MonotonicTime, Offset, Timestamp, Uuid};
 
 pub use compaction::CleanableStats;
+pub use files::SEGMENT_LIST_FILE;
 pub use future_replica::{has_move_marker, remove_move_marker};
-pub use interrupted_txns::InterruptedTxn;
+pub use list_change::Unlisting;
 pub use read::{SegmentSlice, TimestampLookupResult};
 pub use recover::{RecoveryListener, RecoveryStats};
 pub use repair::{DamagedSuffix, PendingReopen};
 pub use retention::RetentionRole;
-pub use segment_list::{SEGMENT_LIST_FILE, forget_segment_size, listed_segments};
+pub use segment_list::{forget_segment_size, listed_segments};
 pub(crate) use swap::SWAP_SUFFIX;
 pub use synced_offset::CommitProgress;
 pub use tiered::{ClosedSegment, SegmentFiles, SegmentIndexes};
-pub use unlisting::Unlisting;
+pub use txns_at_gaps::InterruptedTxn;
 pub use verify::{Corruption, PatchOutcome, SegmentScan, SegmentStart};
 
 /// Options for opening a log.
@@ -161,13 +166,13 @@ pub struct Log {
     /// that sync does not cover records appended after the truncation.
     truncation_count: u64,
     /// `None` unless a segment was missing when the log was opened. Boxed because that is rare.
-    txns_at_gaps: Option<Box<interrupted_txns::TxnsAtGaps>>,
+    txns_at_gaps: Option<Box<txns_at_gaps::TxnsAtGaps>>,
     /// The write-ahead file, which can make appends durable before the segments are synced, and the topic ID that
     /// identifies this log's entries in that file.
     wal: Option<(Arc<WriteAheadLog>, Uuid)>,
     /// Cached progress of the search for the largest timestamp in a segment whose first records have been deleted. See
     /// the `max_timestamp` module.
-    max_timestamp_scan: Option<Box<max_timestamp::MaxTimestampScan>>,
+    max_timestamp_scan: Option<Box<max_timestamp_scan::MaxTimestampScan>>,
     /// The removal that is being prepared. See the `unlisting` module.
     unlisting: Weak<Unlisting>,
     /// The error that took the log offline.
@@ -857,22 +862,6 @@ fn read_marker(header: &BatchHeader, bytes: &[&[u8]]) -> Option<(i32, bool)> {
     let (mut view, _) = BatchView::parse(&joined).ok()?;
     view.header = *header;
     view.transaction_marker()
-}
-
-/// Creates a corruption error.
-fn corruption_error(path: PathBuf, position: u64, reason: impl std::fmt::Display) -> LogError {
-    LogError::Corrupt {
-        path,
-        position,
-        reason: reason.to_string(),
-    }
-}
-
-/// Describes a batch whose base offset does not fit after the preceding batches, which end at `preceding_end`.
-fn invalid_base_offset_reason(base_offset: Offset, preceding_end: Offset) -> String {
-    format!(
-        "batch has invalid base offset {base_offset}; the preceding data ends at offset {preceding_end}"
-    )
 }
 
 #[cfg(test)]

@@ -11,10 +11,9 @@ mod file;
 mod names;
 
 use crate::disk::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, OpenMode};
-use capacity::Capacity;
 use file::File;
 use names::{DirEntryTarget, DirectoryTree, not_found_error};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
@@ -42,6 +41,14 @@ pub enum DiskFault {
     ShortWrite,
     /// A read fails.
     Read,
+}
+
+/// The size of a disk and its emergency space. Both survive a power loss.
+#[derive(Clone, Debug, Default)]
+struct Capacity {
+    total_bytes: Option<u64>,
+    /// The emergency space of each directory, which counts as used.
+    emergency_bytes: BTreeMap<PathBuf, u64>,
 }
 
 #[derive(Debug)]

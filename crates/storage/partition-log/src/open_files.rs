@@ -15,9 +15,8 @@ mod shortage;
 use crate::disk::{
     DirEntry, Disk, DiskFile, DiskLock, DiskWrapper, OpenFile, OpenMode, SegmentReader,
 };
-use shortage::SpareDescriptors;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -92,6 +91,14 @@ impl ClockEvictionRing {
         let was_accessed = file.take_accessed_flag();
         !was_accessed && !file.has_unwritten_batches()
     }
+}
+
+/// Descriptors that are held open only to be closed when the process has no others.
+#[derive(Debug)]
+struct SpareDescriptors {
+    path: PathBuf,
+    files: Mutex<Vec<Arc<dyn DiskFile>>>,
+    report: fn(&io::Error),
 }
 
 /// A disk that limits the number of open segments. Segments that are being read or synced may exceed the limit.

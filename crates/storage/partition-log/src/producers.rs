@@ -60,7 +60,7 @@ pub struct ProducerEntry {
     pub coordinator_epoch: i32,
     /// First offset of the producer's open transaction.
     pub txn_first_offset: Option<Offset>,
-    last_marker_offset: transactions::LastTxnMarkerOffset,
+    last_marker_offset: LastTxnMarkerOffset,
     /// The time from which the producer counts as idle, which is the first expiration check after its last activity.
     /// `None` until that check has run.
     idle_since: Option<MonotonicTime>,
@@ -68,6 +68,20 @@ pub struct ProducerEntry {
     /// loaded from a snapshot that Kafka wrote, which stores only the last batch; the others can be read from the log.
     pub(crate) has_partial_dedup_window: bool,
 }
+
+/// The offset of a producer's last transaction marker. It is never persisted, and is used only to tell consecutive
+/// transactions apart. Any two values of this type compare equal, so that they are ignored when producer states are
+/// compared.
+#[derive(Clone, Copy, Debug, Default)]
+struct LastTxnMarkerOffset(Option<Offset>);
+
+impl PartialEq for LastTxnMarkerOffset {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for LastTxnMarkerOffset {}
 
 impl ProducerEntry {
     fn new(epoch: ProducerEpoch) -> Self {
@@ -78,7 +92,7 @@ impl ProducerEntry {
             last_active: Timestamp::NONE,
             coordinator_epoch: -1,
             txn_first_offset: None,
-            last_marker_offset: transactions::LastTxnMarkerOffset::default(),
+            last_marker_offset: LastTxnMarkerOffset::default(),
             idle_since: None,
             has_partial_dedup_window: false,
         }
@@ -317,7 +331,7 @@ impl ProducerStates {
 
         if let Some((coordinator_epoch, _)) = marker {
             entry.coordinator_epoch = coordinator_epoch;
-            entry.last_marker_offset = transactions::LastTxnMarkerOffset(Some(header.base_offset));
+            entry.last_marker_offset = LastTxnMarkerOffset(Some(header.base_offset));
 
             let first_offset = entry.txn_first_offset.take()?;
             self.open.remove(&first_offset);

@@ -43,11 +43,10 @@ use crate::disk::{Disk, DiskFile, OpenFile, OpenMode, TailCache};
 use crate::error::DiskError;
 use crate::pending_sync::{PendingLogSync, UnsyncedWrite, WriteAheadKey};
 use block::{
-    CONTROL_SLOT_POSITIONS, WalControlRecord, put_data_record, put_prev_block_count,
-    put_truncation, seal_block,
+    ALIGNMENT_BYTES, CONTROL_SLOT_POSITIONS, WalControlRecord, put_data_record,
+    put_prev_block_count, put_truncation, seal_block,
 };
 use commits::CommitTracker;
-use retirement::Retirement;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
@@ -65,9 +64,6 @@ pub const WRITE_AHEAD_FILE: &str = "thalweg.wal";
 /// Size in bytes of each of the write-ahead file's two regions, which are written alternately. After a crash, at most
 /// both regions must be replayed.
 pub const WAL_REGION_BYTES: u64 = 64 << 20;
-/// Alignment in bytes of the blocks and control records in the write-ahead file. It ensures that writing one of them
-/// never rewrites a page that holds other durable data.
-const ALIGNMENT_BYTES: u64 = 4_096;
 /// Position of the first region.
 const FIRST_WAL_REGION_POSITION: u64 = 2 * ALIGNMENT_BYTES;
 /// The file is extended with zeros in steps of this many bytes, ahead of the blocks being written. Most writes then
@@ -129,6 +125,19 @@ pub struct WriteAheadLog {
 struct WalFile {
     blocks: Arc<dyn DiskFile>,
     control: Arc<dyn DiskFile>,
+}
+
+/// A retirement in progress.
+#[derive(Debug)]
+struct Retirement {
+    /// The generation of the region's blocks.
+    generation: u64,
+    /// The segments that have data in the region, in the order in which they are synced.
+    segments: Vec<(SegmentId, CoveredSegment)>,
+    /// The number of `segments` that have been synced.
+    synced_count: usize,
+    /// The time of the first paced step, if there has been one.
+    started_at: Option<MonotonicTime>,
 }
 
 #[derive(Debug)]

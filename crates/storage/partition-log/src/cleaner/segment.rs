@@ -1,6 +1,6 @@
 //! Writes a compacted segment and its indexes under temporary `.cleaned` names.
 
-use super::CompactionThrottle;
+use super::throttle::CompactionThrottle;
 use crate::TxnEntry;
 use crate::cleaner::CLEANED_SUFFIX;
 use crate::disk::{Disk, DiskFile, OpenMode};

@@ -13,7 +13,7 @@
 
 mod tail;
 
-use super::DiskFile;
+use super::file::DiskFile;
 use crate::error::DiskError;
 use crate::partition_dir::PartitionDirPath;
 use std::io;

@@ -4,7 +4,7 @@
 //! Files are renamed in an order that both the `swap` module and Apache Kafka can recover from. After a crash at any
 //! step, the log contains either the old segments or their replacement.
 
-use super::unlisting::{ListChange, Unlisting};
+use super::list_change::{ListChange, Unlisting};
 use super::{Log, SWAP_SUFFIX};
 use crate::cleaner::{
     CLEANED_SUFFIX, CleanedSegment, CleaningPlan, LastProducerWrite, SEGMENT_FILE_SUFFIXES,

@@ -10,6 +10,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use types::Offset;
 
+/// The name of the segment list in a partition directory. The file exists only if the log has had a closed segment.
+pub const SEGMENT_LIST_FILE: &str = ".thalweg-segment-list.deleted";
+/// Name of the file in the partition directory. The file exists only if the offset has been above zero.
+pub(super) const REMOVAL_OFFSET_FILE: &str = "thalweg.tombstone-removal-offset";
 /// File suffixes that are found at startup only if an operation was interrupted. Files ending in `.swap` are handled by
 /// the `swap` module.
 const TEMP_SUFFIXES: &[&str] = &["deleted", "cleaned", "tmp"];
@@ -84,7 +88,7 @@ impl SegmentFileListing {
     /// Adds the file `name` in the partition directory `dir` to the listing.
     fn add_file(&mut self, disk: &dyn Disk, dir: &Path, name: &str) -> Result<(), DiskError> {
         self.has_epochs |= name == crate::epochs::CHECKPOINT_FILE_NAME;
-        self.has_removal_offset |= name == super::tombstone_removal::REMOVAL_OFFSET_FILE;
+        self.has_removal_offset |= name == REMOVAL_OFFSET_FILE;
 
         let Some((base, suffix)) = parse_file_name(name) else {
             return Ok(());
@@ -160,7 +164,7 @@ pub(super) fn clean_up_and_list_files(
 
     let mut files = SegmentFileListing::default();
     for (name, _) in names {
-        if name == super::SEGMENT_LIST_FILE {
+        if name == SEGMENT_LIST_FILE {
             files.has_segment_list = true;
             continue;
         }

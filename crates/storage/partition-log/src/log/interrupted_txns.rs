@@ -3,33 +3,11 @@
 
 use super::Log;
 use super::producer_recovery::NO_END;
+use super::txns_at_gaps::{InterruptedTxn, TxnsAtGap, TxnsAtGaps};
 use crate::error::{LogError, ReadError};
 use crate::producers::ProducerStates;
 use std::ops::Range;
-use types::{Offset, ProducerId};
-
-/// A transaction that is open at the start of a missing segment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct InterruptedTxn {
-    /// The transaction's producer.
-    pub producer_id: ProducerId,
-    /// The transaction's first offset.
-    pub first_offset: Offset,
-    /// The base offset of the missing segment.
-    pub gap_start: Offset,
-}
-
-/// One entry for each segment that was missing when the log was opened.
-#[derive(Debug)]
-pub(super) struct TxnsAtGaps(Vec<TxnsAtGap>);
-
-/// The transactions that are open at the start of one missing segment.
-#[derive(Debug)]
-struct TxnsAtGap {
-    gap_start: Offset,
-    /// `None` if neither a snapshot nor the earlier batches provide the producer state.
-    txns: Option<Vec<InterruptedTxn>>,
-}
+use types::Offset;
 
 impl Log {
     /// Returns the transactions that overlap `offsets` and are open at the start of the next missing segment.

@@ -4,20 +4,12 @@
 //! the record with that timestamp may have been deleted, so the headers of the remaining batches are scanned instead.
 //! The scan result is cached, so that repeated requests do not repeat the scan.
 
+use super::max_timestamp_scan::MaxTimestampScan;
 use super::{Log, TimestampLookupResult};
 use crate::error::ReadError;
 use crate::segment::{LocatedBatch, MaxTimestamp};
 use std::ops::ControlFlow;
-use types::{Offset, Timestamp};
-
-/// Cached progress of the scan through the segment that contains the log start offset.
-#[derive(Debug)]
-pub(super) struct MaxTimestampScan {
-    log_start: Offset,
-    /// Position of the next batch to scan.
-    next_position: u64,
-    max_timestamp: Option<MaxTimestamp>,
-}
+use types::Timestamp;
 
 impl Log {
     /// Returns the first record with the log's largest timestamp, or `None` if no record has a timestamp.

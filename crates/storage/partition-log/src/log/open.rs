@@ -4,19 +4,19 @@
 //! index interval is scanned. After a crash, everything above the recovery point is scanned; see `recover`.
 //! A log that has never been written needs neither: its directory listing is enough, and no file is opened.
 
+use super::corruption::{corruption_error, invalid_base_offset_reason, read_error_to_log_error};
 use super::files::{SegmentFileListing, clean_up_and_list_files};
 use super::producer_recovery::NO_END;
 use super::recover::{RecoveryListener, RecoveryStats, RecoveryTracker};
 use super::segment_list::SegmentList;
 use super::tombstone_removal::load_removal_offset;
-use super::{Log, LogOptions, corruption_error, invalid_base_offset_reason};
+use super::{Log, LogOptions};
 use crate::disk::{Disk, OpenMode};
 use crate::epochs::{CHECKPOINT_FILE_NAME, LeaderEpochs};
 use crate::error::{DiskError, LogError, ReadError};
 use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
 use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::segment::{Segment, fits_relative_offset};
-use std::path::Path;
 use std::sync::{Arc, Weak};
 use types::{LeaderEpoch, Offset};
 
@@ -603,11 +603,4 @@ fn load_epochs(
         return Err(LogError::malformed(path, reason));
     }
     Ok((epochs, are_lost))
-}
-
-pub(super) fn read_error_to_log_error(error: ReadError, log: &Path) -> LogError {
-    match error {
-        ReadError::Disk(error) => error.into(),
-        other => corruption_error(log.to_owned(), 0, other),
-    }
 }

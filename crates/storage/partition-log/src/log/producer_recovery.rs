@@ -2,8 +2,8 @@
 //! batches after it.
 
 use super::Log;
+use super::corruption::read_error_to_log_error;
 use super::files::SegmentFileListing;
-use super::open::read_error_to_log_error;
 use crate::TxnEntry;
 use crate::error::{DiskError, LogError};
 use crate::producers::{ProducerStates, SNAPSHOT};

@@ -6,8 +6,9 @@
 //! starts at the beginning of the segment instead. Either way, the result is byte-identical to that of a full scan.
 //! This module does not depend on the clock or on how many logs are recovered concurrently.
 
+use super::Log;
+use super::corruption::{corruption_error, invalid_base_offset_reason};
 use super::files::{INDEX_REBUILD_MARKER, SegmentFileListing};
-use super::{Log, corruption_error, invalid_base_offset_reason};
 use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
 use crate::commit::sync_file_if_exists;
 use crate::disk::{DiskFile, OpenMode};

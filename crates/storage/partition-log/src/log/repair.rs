@@ -1,8 +1,9 @@
 //! Operations that give a log a fresh start from its files: reopening it while the node runs, and setting its damaged
 //! segments aside.
 
+use super::corruption::corruption_error;
 use super::files::is_temporary_file;
-use super::{Log, LogOptions, corruption_error};
+use super::{Log, LogOptions};
 use crate::disk::Disk;
 use crate::error::{DiskError, LogError};
 use crate::file_names::parse_file_name;

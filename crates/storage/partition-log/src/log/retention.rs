@@ -2,7 +2,7 @@
 //! immediately and removed after a delay, so that reads in progress can finish.
 
 use super::Log;
-use super::unlisting::{ListChange, Unlisting};
+use super::list_change::{ListChange, Unlisting};
 use crate::deletion::{DelayedDeletion, ReleasedFiles};
 use crate::error::{DiskError, ReadError};
 use crate::producers::SNAPSHOT;

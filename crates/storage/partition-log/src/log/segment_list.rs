@@ -13,8 +13,8 @@
 //! The format is text: the line `version 2`, and one line for each segment. It has the base offset, the size in bytes
 //! (0 if unknown) and the CRC-32C of both. Version 1 had no sizes. A reader stops at the first invalid line.
 
-use super::files::SegmentFileListing;
-use super::unlisting::ListChange;
+use super::files::{SEGMENT_LIST_FILE, SegmentFileListing};
+use super::list_change::ListChange;
 use super::{Log, LogOptions};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{DiskError, ReadError};
@@ -26,8 +26,6 @@ use std::path::Path;
 use std::sync::Arc;
 use types::Offset;
 
-/// The name of the segment list in a partition directory. The file exists only if the log has had a closed segment.
-pub const SEGMENT_LIST_FILE: &str = ".thalweg-segment-list.deleted";
 const HEADER: &str = "version 2";
 const HEADER_WITHOUT_SIZES: &str = "version 1";
 const UNKNOWN_SIZE: u64 = 0;

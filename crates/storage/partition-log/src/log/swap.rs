@@ -12,7 +12,7 @@
 //! files exist, the new segment is complete and may be the only copy of its records, so the swap is completed. Kafka's
 //! `LogLoader` does the same.
 
-use super::{corruption_error, invalid_base_offset_reason};
+use super::corruption::{corruption_error, invalid_base_offset_reason};
 use crate::batch_scan::ScanBuffer;
 use crate::cleaner::CLEANED_SUFFIX;
 use crate::disk::{Disk, OpenMode};

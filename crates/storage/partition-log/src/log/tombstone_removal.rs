@@ -8,15 +8,12 @@
 //! Kafka has no equivalent, so the offset is stored in a file of its own, which Kafka ignores.
 
 use super::Log;
-use super::files::SegmentFileListing;
+use super::files::{REMOVAL_OFFSET_FILE, SegmentFileListing};
 use crate::checkpoint::{CheckpointBuilder, read_checkpoint_lines};
 use crate::disk::Disk;
 use crate::error::{DiskError, LogError};
 use std::path::Path;
 use types::Offset;
-
-/// Name of the file in the partition directory. The file exists only if the offset has been above zero.
-pub(super) const REMOVAL_OFFSET_FILE: &str = "thalweg.tombstone-removal-offset";
 
 impl Log {
     /// Returns the offset below which tombstones and transaction markers may have been removed.

@@ -1,8 +1,8 @@
 //! Log truncation, used when a follower diverges from its leader and during recovery.
 
+use super::Log;
+use super::corruption::{corruption_error, read_error_to_log_error};
 use super::files::list_snapshots;
-use super::open::read_error_to_log_error;
-use super::{Log, corruption_error};
 use crate::disk::Disk;
 use crate::epochs::LeaderEpochs;
 use crate::error::{DiskError, LogError, ReadError};

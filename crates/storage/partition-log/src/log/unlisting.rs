@@ -10,50 +10,11 @@
 //! none, the list lacks them until it is next written.
 
 use super::Log;
-use super::segment_list::SEGMENT_LIST_FILE;
-use crate::disk::DiskFile;
+use super::files::SEGMENT_LIST_FILE;
+use super::list_change::{ListChange, Unlisting};
 use crate::error::DiskError;
-use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use types::Offset;
-
-/// The effect of a removal on the segment list.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ListChange {
-    /// The offsets of the segments that are removed.
-    pub(super) removed: Range<Offset>,
-    /// The base offset of a segment that takes their place.
-    pub(super) replacement: Option<Offset>,
-}
-
-/// A change that has been written to the segment list. It lasts until the removal, or until this value is dropped.
-#[derive(Debug)]
-pub struct Unlisting {
-    change: ListChange,
-    file: Arc<dyn DiskFile>,
-    path: PathBuf,
-    is_synced: AtomicBool,
-}
-
-impl Unlisting {
-    /// Makes the change durable. Call this without holding the lock of the log.
-    ///
-    /// # Errors
-    ///
-    /// Fails on a disk error, other than a lack of space. The removal handles that.
-    pub fn sync(&self) -> Result<(), DiskError> {
-        let synced = self.file.sync_data();
-
-        match synced.map_err(DiskError::context("sync", &self.path)) {
-            Ok(()) => self.is_synced.store(true, Ordering::Release),
-            Err(error) if error.is_resource_shortage() => {}
-            Err(error) => return Err(error),
-        }
-        Ok(())
-    }
-}
 
 impl Log {
     /// Writes the list as it will be after `change`. Returns `None` if the disk is full, or no file can be opened.

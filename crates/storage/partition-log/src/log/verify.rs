@@ -4,7 +4,8 @@
 //! size of a segment nor the position of a batch, so indexes and readers are unaffected, and an interrupted patch can
 //! be repeated.
 
-use super::{Log, invalid_base_offset_reason, read_marker};
+use super::corruption::{corruption_error, invalid_base_offset_reason};
+use super::{Log, read_marker};
 use crate::TxnEntry;
 use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
 use crate::disk::{DiskFile, OpenMode};
@@ -543,7 +544,7 @@ impl Log {
         let path = self
             .partition_dir
             .segment_file_path(corruption.segment, "log");
-        super::corruption_error(path, corruption.position, &corruption.reason)
+        corruption_error(path, corruption.position, &corruption.reason)
     }
 
     /// Returns whether `corruption` still applies. It does not if the log has since been truncated, or if the segment

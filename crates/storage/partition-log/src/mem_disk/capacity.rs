@@ -2,17 +2,8 @@
 
 use super::{DEFAULT_FREE_BYTES, DiskState, FaultyMemDisk, lock_unpoisoned};
 use crate::disk::DiskSpace;
-use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
-
-/// The size of a disk and its emergency space. Both survive a power loss.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Capacity {
-    total_bytes: Option<u64>,
-    /// The emergency space of each directory, which counts as used.
-    emergency_bytes: BTreeMap<PathBuf, u64>,
-}
+use std::path::Path;
 
 impl FaultyMemDisk {
     /// Sets the size of the disk in bytes. `None` makes it unlimited.

@@ -2,8 +2,8 @@
 //! which would take its directory offline. The operation is retried after closing an idle segment or a spare
 //! descriptor, or else after a pause.
 
-use super::{FileLimitedDisk, lock_unpoisoned};
-use crate::disk::{DiskFile, OpenFile, OpenMode};
+use super::{FileLimitedDisk, SpareDescriptors, lock_unpoisoned};
+use crate::disk::{OpenFile, OpenMode};
 use rustix::io::Errno;
 use std::io;
 use std::path::PathBuf;
@@ -14,14 +14,6 @@ use std::time::Duration;
 const SPARE_DESCRIPTORS: usize = 8;
 /// The pause before a retry if no descriptor could be freed.
 const RETRY_BACKOFF: Duration = Duration::from_millis(10);
-
-/// Descriptors that are held open only to be closed when the process has no others.
-#[derive(Debug)]
-pub(super) struct SpareDescriptors {
-    path: PathBuf,
-    files: Mutex<Vec<Arc<dyn DiskFile>>>,
-    report: fn(&io::Error),
-}
 
 impl FileLimitedDisk {
     /// Holds a few descriptors of the file at `path` in reserve. `report` is called each time an operation fails

@@ -18,20 +18,6 @@ pub struct TxnVerificationGuard {
     pub has_epoch_per_txn: bool,
 }
 
-/// The offset of a producer's last transaction marker. It is never persisted, and is used only to tell consecutive
-/// transactions apart. Any two values of this type compare equal, so that they are ignored when producer states are
-/// compared.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct LastTxnMarkerOffset(pub(super) Option<Offset>);
-
-impl PartialEq for LastTxnMarkerOffset {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for LastTxnMarkerOffset {}
-
 impl ProducerStates {
     /// Returns a verification guard if the producer's transaction must be verified with the coordinator. Returns `None`
     /// if the transaction has already written to this log. `has_epoch_per_txn` is stored in the guard.

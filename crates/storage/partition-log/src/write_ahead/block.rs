@@ -1,13 +1,15 @@
 //! On-disk format of the write-ahead file: the two copies of its control record, its blocks, and the records in each
 //! block.
 
-use super::ALIGNMENT_BYTES;
 use crate::big_endian::{u32_at, u64_at};
 use crate::error::DiskError;
 use crate::pending_sync::{UnsyncedWrite, WriteAheadKey};
 use record::crc32c;
 use types::{Offset, Uuid};
 
+/// Alignment in bytes of the blocks and control records in the write-ahead file. It ensures that writing one of them
+/// never rewrites a page that holds other durable data.
+pub(super) const ALIGNMENT_BYTES: u64 = 4_096;
 const BLOCK_MAGIC: &[u8; 8] = b"thalwal1";
 const CONTROL_MAGIC: &[u8; 8] = b"thalctl1";
 /// Size of a block header: magic, generation, block number, length and CRC.

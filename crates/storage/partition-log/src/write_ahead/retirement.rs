@@ -6,7 +6,8 @@
 
 use super::block::CONTROL_SLOT_POSITIONS;
 use super::{
-    CoveredSegment, SegmentId, WRITE_BACK_CHUNK_BYTES, WalFileRegion, WriteAheadLog, write_back,
+    CoveredSegment, Retirement, SegmentId, WRITE_BACK_CHUNK_BYTES, WalFileRegion, WriteAheadLog,
+    write_back,
 };
 use crate::bulk_sync::{BulkSync, sync_dir_if_exists};
 use crate::disk::{DiskFile, OpenMode};
@@ -29,19 +30,6 @@ const MIN_SEGMENTS_PER_STEP: usize = 8;
 const SEGMENTS_PER_RETIREMENT_INTERVAL: usize = 50;
 /// The maximum number of retirement intervals for which a region stays active.
 const MAX_RETIREMENT_INTERVALS: usize = 12;
-
-/// A retirement in progress.
-#[derive(Debug)]
-pub(super) struct Retirement {
-    /// The generation of the region's blocks.
-    generation: u64,
-    /// The segments that have data in the region, in the order in which they are synced.
-    segments: Vec<(SegmentId, CoveredSegment)>,
-    /// The number of `segments` that have been synced.
-    synced_count: usize,
-    /// The time of the first paced step, if there has been one.
-    started_at: Option<MonotonicTime>,
-}
 
 impl WalFileRegion {
     /// Returns whether the region has been active for long enough to be retired. Retiring costs one sync per segment,
