@@ -3,6 +3,7 @@
 
 mod disk_space;
 mod queue;
+mod thread_control;
 mod throttle;
 
 use crate::ReplicaManager;
@@ -24,15 +25,7 @@ use types::Offset;
 
 pub(crate) use disk_space::PausedCompactions;
 pub(crate) use queue::CleanerQueues;
-
-/// Callbacks with which a cleaner controls the thread that it runs on.
-#[derive(Clone, Copy)]
-pub struct CleanerThreadControl<'a> {
-    /// Sleeps for the given duration. Returns false, without further sleeping, once the node is shutting down.
-    pub sleep: &'a dyn Fn(Duration) -> bool,
-    /// Sets whether the thread runs at idle priority, that is, only while no other thread needs the core.
-    pub set_idle_priority: &'a dyn Fn(bool),
-}
+pub use thread_control::CleanerThreadControl;
 
 /// Returns the cleaner threads of a log directory. Their job is [`clean_dirtiest_log`]. Once woken, they continue until
 /// no log needs compaction.

@@ -6,6 +6,7 @@ pub mod cleaner;
 mod damage_reports;
 mod deferred;
 pub mod flush;
+mod found_dir;
 mod isr_check;
 pub mod keys;
 mod lifecycle;
@@ -23,14 +24,15 @@ mod reopen;
 mod scrub;
 pub mod set_aside;
 mod strays;
+mod topic_configs;
 pub mod truncation;
 pub mod unreported_losses;
 mod unsynced_renames;
 
-use crate::partition::{CheckpointOffsets, LogDirContext, Partition, log_config};
+use crate::partition::{CheckpointOffsets, LogDirContext, Partition};
 use crate::unsynced_renames::UnsyncedRenames;
 use assignments::PendingDirAssignments;
-use config::{Durability, NodeConfig, TopicConfig};
+use config::NodeConfig;
 use damage_reports::RepairQueue;
 use keys::{partition_key, topic_range};
 use lifecycle::{Released, ReplicaEvent, ReplicaLifecycle, ReplicaState};
@@ -40,7 +42,6 @@ use log_reports::PendingLogReports;
 use metadata::{MetadataChanges, MetadataImage, PartitionRegistration, TopicImage};
 use node_context::{BROKER_CONFIGS, ShardedRwLock, TOPIC_CONFIGS};
 use parking_lot::Mutex;
-use partition_log::LogConfig;
 use placement::UnopenedPartition;
 use replication::LeaderAndIsr;
 use std::borrow::Cow;
@@ -48,8 +49,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use telemetry::TopicTraffic;
+use topic_configs::{TopicAndLogConfig, resolve_config};
 use types::{Clock, NodeId, Offset, SeededRng, TopicIdPartition, TopicPartition, Uuid};
 
+pub use found_dir::FoundPartitionDir;
 pub use isr_check::IsrChecker;
 pub use log_dir_moves::{IDLE_SLEEP, LeftoverFutureLog, future_dir_name_fits};
 pub use open_logs::OPEN_BATCH_SIZE;
@@ -84,32 +87,6 @@ pub struct DisabledSafetyChecks {
     pub allow_unsafe_replica_recreate: types::NegativeControl,
     /// Lets a voter with an empty or incomplete metadata log vote like any other.
     pub skip_voter_catch_up: types::NegativeControl,
-}
-
-/// A partition directory found at startup.
-#[derive(Clone, Debug)]
-pub struct FoundPartitionDir {
-    /// The index of the log directory.
-    pub dir: usize,
-    /// The offset below which the log is known to be on disk.
-    pub recovery_point: Offset,
-    /// See [`partition_log::LogOptions::synced_offset`].
-    pub synced_offset: Offset,
-    /// The offset below which records are committed.
-    pub high_watermark: Offset,
-    /// The log start offset.
-    pub log_start: Offset,
-    /// The offset up to which the log has been compacted.
-    pub cleaner_offset: Offset,
-    /// Whether the log directory was shut down cleanly.
-    pub is_clean_shutdown: bool,
-}
-
-/// A topic's effective config and the log config derived from it.
-#[derive(Clone)]
-struct TopicAndLogConfig {
-    topic: Arc<TopicConfig>,
-    log: Arc<LogConfig>,
 }
 
 /// All partitions of this node.
@@ -774,95 +751,4 @@ fn changed_resources(changes: &MetadataChanges, resource_type: i8) -> impl Itera
 
 fn uses_tiering(partition: &Partition) -> bool {
     partition.is_tiered() || partition.should_delete_remote()
-}
-
-/// Returns a topic's effective config and the log config derived from it.
-fn resolve_config(
-    config: &NodeConfig,
-    image: &MetadataImage,
-    topic: &str,
-) -> (TopicConfig, LogConfig) {
-    let mut resolved = parse_topic_config(config, image, topic);
-    resolved.mirror = image.mirror_of_topic(topic);
-    apply_mirror_retention(image, topic, &mut resolved);
-
-    if metadata::is_internal_topic(topic) || topic == remote_log::METADATA_TOPIC {
-        // Always use fsync durability for internal topics and the remote log metadata topic. Clients rely on committed
-        // offsets, so a crash must not roll them back. The remote log metadata must not be rolled back either, because
-        // local segments are deleted once it says that they are uploaded.
-        resolved.durability = Durability::Fsync;
-        resolved.flush = None;
-        resolved.remote_log = None;
-    }
-
-    let expiration_ms = node_context::DynamicConfig::new(config, image).producer_id_expiration_ms();
-    let log = log_config(&resolved, expiration_ms);
-    (resolved, log)
-}
-
-/// Combines a topic's own configs with this broker's. In order of precedence, the latter are the per-broker configs,
-/// the cluster-wide defaults and the properties file.
-fn parse_topic_config(config: &NodeConfig, image: &MetadataImage, topic: &str) -> TopicConfig {
-    let topic_overrides = resource_configs(image, TOPIC_CONFIGS, topic);
-    let broker_overrides = resource_configs(image, BROKER_CONFIGS, &config.node_id.to_string());
-    let cluster_defaults = resource_configs(image, BROKER_CONFIGS, "");
-
-    let broker_value = |name: &str| {
-        broker_overrides
-            .get(name)
-            .or_else(|| cluster_defaults.get(name))
-            .or_else(|| config.set.get(name))
-            .cloned()
-    };
-
-    TopicConfig::resolve(&broker_value, &topic_overrides).unwrap_or_else(|reason| {
-        // Fall back to the defaults. Config values are validated when they are set, so an invalid value can only have
-        // been written by another Kafka version.
-        tracing::error!(topic, %reason, "failed to parse the topic configs; using the defaults");
-        TopicConfig::resolve(&|_| None, &BTreeMap::new())
-            .expect("the default configs should be valid")
-    })
-}
-
-fn resource_configs(image: &MetadataImage, kind: i8, name: &str) -> BTreeMap<String, String> {
-    image
-        .configs(kind, name)
-        .map(|(key, value)| (key.to_owned(), value.to_owned()))
-        .collect()
-}
-
-/// The value of `retention.ms` or `retention.bytes` that sets no limit.
-const UNLIMITED_RETENTION: i64 = -1;
-
-/// Overrides the retention that a mirror has copied. With that, the topic would lose records that the source keeps,
-/// for example because the source's retention was raised during a pause.
-fn apply_mirror_retention(image: &MetadataImage, topic: &str, resolved: &mut TopicConfig) {
-    let Some(link) = image.active_mirror_link(topic) else {
-        return;
-    };
-    // In both cases the topic's configs were set on this cluster, not copied from the source.
-    if link.is_reserved || link.has_unknown_configs {
-        return;
-    }
-    let Some(mut mirror) = link.mirror.and_then(|name| image.mirror(&name)) else {
-        return;
-    };
-
-    // Take the standby retention out first, so that the check sees only whether the operator has excluded
-    // the retention configs from mirroring.
-    let standby_setting = mirror.settings.remove("standby.retention.ms");
-    let is_chosen_per_topic = !config::has_source_retention(&mirror.settings);
-    if is_chosen_per_topic {
-        return;
-    }
-
-    // A new standby retention reaches the topic's configs only while the mirror is running and can reach its
-    // source, so apply it here. Without one, only the source's log start offset deletes records.
-    let standby_ms = standby_setting.and_then(|ms| ms.trim().parse::<i64>().ok());
-    let has_time_limit = resolved.retention_ms >= 0;
-    resolved.retention_ms = match standby_ms {
-        Some(ms) if ms > 0 && has_time_limit => ms.max(resolved.retention_ms),
-        Some(_) | None => UNLIMITED_RETENTION,
-    };
-    resolved.retention_bytes = UNLIMITED_RETENTION;
 }

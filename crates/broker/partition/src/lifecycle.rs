@@ -28,7 +28,7 @@
 //!   file forgets them.
 //! - A quarantined directory is never forgotten: a transition that ends a rebuild returns it to the caller.
 
-use crate::FoundPartitionDir;
+use crate::found_dir::FoundPartitionDir;
 use partition_log::{LogError, ReleasedFiles};
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -20,11 +20,12 @@
 //! There is one exception, which allows a disk to be replaced. If the partition no longer depends on this replica's
 //! data, the replica is re-created and replicates from its leader ([`PartitionRegistry::can_recreate_replica`]).
 
-use super::{FoundPartitionDir, LeftoverFutureLog, PartitionRegistry};
-use crate::TopicAndLogConfig;
+use super::{LeftoverFutureLog, PartitionRegistry};
+use crate::found_dir::FoundPartitionDir;
 use crate::keys::partition_key;
 use crate::lifecycle::{ReplicaEvent, ReplicaState};
 use crate::partition::Partition;
+use crate::topic_configs::TopicAndLogConfig;
 use balancer::DiskUsage;
 use controller::VersionedRecord;
 use log_dirs::LogDirHandle;

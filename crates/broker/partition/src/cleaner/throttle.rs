@@ -5,7 +5,7 @@
 //! Disk I/O runs at normal priority, because other threads may be waiting for file system locks that the cleaner holds.
 //! The cleaner also runs at normal priority for a while after it has been starved of CPU.
 
-use super::CleanerThreadControl;
+use super::thread_control::CleanerThreadControl;
 use crate::ReplicaManager;
 use node_context::DynamicConfig;
 use partition_log::CompactionThrottle;

@@ -1,0 +1,107 @@
+//! Resolves a topic's effective config from its own configs, the broker's and those of its mirror.
+
+use crate::partition::log_config;
+use config::{Durability, NodeConfig, TopicConfig};
+use metadata::MetadataImage;
+use node_context::{BROKER_CONFIGS, TOPIC_CONFIGS};
+use partition_log::LogConfig;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A topic's effective config and the log config derived from it.
+#[derive(Clone)]
+pub(crate) struct TopicAndLogConfig {
+    pub(crate) topic: Arc<TopicConfig>,
+    pub(crate) log: Arc<LogConfig>,
+}
+
+/// Returns a topic's effective config and the log config derived from it.
+pub(crate) fn resolve_config(
+    config: &NodeConfig,
+    image: &MetadataImage,
+    topic: &str,
+) -> (TopicConfig, LogConfig) {
+    let mut resolved = parse_topic_config(config, image, topic);
+    resolved.mirror = image.mirror_of_topic(topic);
+    apply_mirror_retention(image, topic, &mut resolved);
+
+    if metadata::is_internal_topic(topic) || topic == remote_log::METADATA_TOPIC {
+        // Always use fsync durability for internal topics and the remote log metadata topic. Clients rely on committed
+        // offsets, so a crash must not roll them back. The remote log metadata must not be rolled back either, because
+        // local segments are deleted once it says that they are uploaded.
+        resolved.durability = Durability::Fsync;
+        resolved.flush = None;
+        resolved.remote_log = None;
+    }
+
+    let expiration_ms = node_context::DynamicConfig::new(config, image).producer_id_expiration_ms();
+    let log = log_config(&resolved, expiration_ms);
+    (resolved, log)
+}
+
+/// Combines a topic's own configs with this broker's. In order of precedence, the latter are the per-broker configs,
+/// the cluster-wide defaults and the properties file.
+fn parse_topic_config(config: &NodeConfig, image: &MetadataImage, topic: &str) -> TopicConfig {
+    let topic_overrides = resource_configs(image, TOPIC_CONFIGS, topic);
+    let broker_overrides = resource_configs(image, BROKER_CONFIGS, &config.node_id.to_string());
+    let cluster_defaults = resource_configs(image, BROKER_CONFIGS, "");
+
+    let broker_value = |name: &str| {
+        broker_overrides
+            .get(name)
+            .or_else(|| cluster_defaults.get(name))
+            .or_else(|| config.set.get(name))
+            .cloned()
+    };
+
+    TopicConfig::resolve(&broker_value, &topic_overrides).unwrap_or_else(|reason| {
+        // Fall back to the defaults. Config values are validated when they are set, so an invalid value can only have
+        // been written by another Kafka version.
+        tracing::error!(topic, %reason, "failed to parse the topic configs; using the defaults");
+        TopicConfig::resolve(&|_| None, &BTreeMap::new())
+            .expect("the default configs should be valid")
+    })
+}
+
+fn resource_configs(image: &MetadataImage, kind: i8, name: &str) -> BTreeMap<String, String> {
+    image
+        .configs(kind, name)
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect()
+}
+
+/// The value of `retention.ms` or `retention.bytes` that sets no limit.
+const UNLIMITED_RETENTION: i64 = -1;
+
+/// Overrides the retention that a mirror has copied. With that, the topic would lose records that the source keeps,
+/// for example because the source's retention was raised during a pause.
+fn apply_mirror_retention(image: &MetadataImage, topic: &str, resolved: &mut TopicConfig) {
+    let Some(link) = image.active_mirror_link(topic) else {
+        return;
+    };
+    // In both cases the topic's configs were set on this cluster, not copied from the source.
+    if link.is_reserved || link.has_unknown_configs {
+        return;
+    }
+    let Some(mut mirror) = link.mirror.and_then(|name| image.mirror(&name)) else {
+        return;
+    };
+
+    // Take the standby retention out first, so that the check sees only whether the operator has excluded
+    // the retention configs from mirroring.
+    let standby_setting = mirror.settings.remove("standby.retention.ms");
+    let is_chosen_per_topic = !config::has_source_retention(&mirror.settings);
+    if is_chosen_per_topic {
+        return;
+    }
+
+    // A new standby retention reaches the topic's configs only while the mirror is running and can reach its
+    // source, so apply it here. Without one, only the source's log start offset deletes records.
+    let standby_ms = standby_setting.and_then(|ms| ms.trim().parse::<i64>().ok());
+    let has_time_limit = resolved.retention_ms >= 0;
+    resolved.retention_ms = match standby_ms {
+        Some(ms) if ms > 0 && has_time_limit => ms.max(resolved.retention_ms),
+        Some(_) | None => UNLIMITED_RETENTION,
+    };
+    resolved.retention_bytes = UNLIMITED_RETENTION;
+}
