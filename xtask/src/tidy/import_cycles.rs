@@ -17,8 +17,6 @@ const CRATES_WITH_ROOT_CYCLES: &[&str] = &[
     "crates/broker/coordinator-runtime",
     "crates/broker/mirror-runtime",
     "crates/broker/partition",
-    "crates/broker/remote-log-runtime",
-    "crates/broker/replica-fetcher",
     "crates/kraft/controller",
     "crates/kraft/raft-runtime",
 ];

@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn backoff_doubles_up_to_a_limit_and_only_repeated_failures_are_reported() {
-        let key = crate::partition_key(Uuid(1), 0);
+        let key = crate::partitions::partition_key(Uuid(1), 0);
         let (mut backoffs, now) = (Backoffs::new("upload"), Instant::now());
         for (failures, seconds) in (1..=40).zip(
             [1, 2, 4, 8, 16, 32, 64, 128, 256]

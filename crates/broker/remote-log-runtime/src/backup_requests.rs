@@ -1,7 +1,9 @@
 //! Handles the requests that partition leaders receive during a cluster backup or restore. They create and sync files,
 //! so they run on the tiered storage read thread rather than on an event loop.
 
-use super::{RemoteLogAuxState, RemoteLogManager, partition_key};
+use super::RemoteLogAuxState;
+use crate::manager::RemoteLogManager;
+use crate::partitions::partition_key;
 use partition::ReplicaManager;
 use partition::partition::{Isolation, Partition, RemoteLogEnd};
 use partition::truncation::checkpoint_recovery_point;

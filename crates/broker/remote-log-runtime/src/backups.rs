@@ -1,9 +1,10 @@
 //! The backup coordinator (`docs/rfcs/0005-cluster-restore.md`): schedules cluster backups, writes the cluster's
 //! heartbeat to the object store, and reports on both. Every broker runs it, and the one with the lowest ID acts.
 
-use super::RemoteLogManager;
+use crate::backup_status::BackupStatus;
 use crate::error::TieringError;
 use crate::leader_tasks::{LocalClusterAccess, client_options};
+use crate::manager::RemoteLogManager;
 use backup::{Backup, BackupName, DataLoss, Heartbeat, InstanceId};
 use backup_runtime::{BackupError, BackupJob, BackupStore, create_metadata_topic};
 use client::{Admin, Client};
@@ -27,18 +28,6 @@ const MAX_UPLOAD_TIMEOUT: Duration = Duration::from_mins(10);
 /// The least time that a backup has for reading groups and for copying compacted partitions, however short its
 /// interval.
 const MIN_COPY_TIMEOUT: Duration = Duration::from_hours(1);
-
-/// The coordinator's state. It is reset when another broker becomes the coordinator.
-#[derive(Default)]
-pub(super) struct BackupStatus {
-    /// When this broker became the coordinator, in milliseconds since the Unix epoch. It is set once the broker has
-    /// tried to read the latest backup.
-    active_since_ms: Option<i64>,
-    is_requested: bool,
-    is_running: bool,
-    latest: Option<BackupSummary<'static>>,
-    failure: Option<String>,
-}
 
 /// Starts the backup coordinator. Must be called in a runtime context that can spawn local (non-`Send`) tasks.
 pub fn start_backups(

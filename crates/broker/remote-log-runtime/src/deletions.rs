@@ -2,11 +2,11 @@
 //!
 //! Deletions run in a task of their own, concurrently with uploads (KIP-950).
 
-use super::RemoteMetadataCache;
 use super::leader_tasks::TieringWorker;
 use super::metadata_entries::decode_entries;
 use super::metadata_topic::leads_metadata_partition;
 use crate::error::TieringError;
+use crate::metadata_cache::RemoteMetadataCache;
 use crate::orphan_schedule::{self, OrphanScanSchedule, ScanOutcome};
 use client::{Isolation, PartitionRecords, read_to_end};
 use config::RestoreSource;

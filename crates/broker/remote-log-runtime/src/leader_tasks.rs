@@ -2,10 +2,11 @@
 //! by a separate task (see the `deletions` module), so that slow or failing deletions do not delay uploads (KIP-950).
 
 use super::metadata_topic::{MetadataTopic, consume_metadata};
-use super::{RemoteLogManager, local_partition, tiered_partitions};
 use crate::backoffs::Backoffs;
 use crate::error::TieringError;
 use crate::forgotten_topics::ForgottenTopics;
+use crate::manager::RemoteLogManager;
+use crate::partitions::{local_partition, tiered_partitions};
 use crate::pending_uploads::{PendingUpload, PendingUploads};
 use crate::store_check::run_store_checks;
 use client::{Client, ClientOptions};

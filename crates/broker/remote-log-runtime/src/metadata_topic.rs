@@ -1,10 +1,9 @@
 //! Reads and writes `__remote_log_metadata` as an ordinary client, over dedicated connections.
 
-use super::{
-    OUTDATED_METADATA, RemoteLogManager, local_partition, metadata_partition_of, tiered_partitions,
-};
 use crate::error::TieringError;
+use crate::manager::{OUTDATED_METADATA, RemoteLogManager};
 use crate::metadata_entries::{MetadataEntry, ReadError, decode_entries};
+use crate::partitions::{local_partition, metadata_partition_of, tiered_partitions};
 use backup_runtime::create_metadata_topic;
 use client::{
     Client, Consumer, ConsumerOptions, Error, FailurePolicy, Isolation, Producer, ProducerOptions,

@@ -1,6 +1,6 @@
 //! Reads from tiered storage for consumers: batches for Fetch, and timestamp lookups for ListOffsets.
 
-use super::RemoteLogManager;
+use crate::manager::RemoteLogManager;
 use network::{FileRange, OffloadedSend, SendFile, TimerPool};
 use node_context::DynamicConfig;
 use partition::ReplicaManager;

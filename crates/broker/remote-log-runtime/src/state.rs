@@ -1,7 +1,7 @@
 //! Reads the leader epochs and producer state stored with a remote segment. A replica needs this state to start its log
 //! at the end of that segment without replicating the earlier records.
 
-use super::RemoteLogManager;
+use crate::manager::RemoteLogManager;
 use bytes::Bytes;
 use partition_log::ProducerStates;
 use remote_log::layout::{INDEXES_SUFFIX, IndexKind, ObjectDecodeError, object_key};

@@ -1,30 +1,15 @@
 //! Determines which leaders on this node cannot serve their tiered records, for `thalweg cluster health`.
 
-use super::{OUTDATED_METADATA, RemoteLogManager, tiered_partitions};
+use crate::manager::{OUTDATED_METADATA, RemoteLogManager};
+use crate::partitions::tiered_partitions;
+use crate::problems::ReadFailure;
 use partition::ReplicaManager;
 use partition::partition::Partition;
 use protocol::replica_status::{ReplicaCondition, ReplicaStatus};
 use remote_storage::{RemoteSegmentRef, RemoteStorageError};
 use std::collections::BTreeMap;
-use std::time::Duration;
 use tokio::time::Instant;
-use types::{ApiError, ErrorCode, TopicIdPartition, TopicPartition, Uuid};
-
-/// How long a failed read is reported. A consumer that is still blocked fails again sooner.
-const READ_FAILURE_LIFETIME: Duration = Duration::from_secs(15);
-
-/// The last failed read of a partition's remote segments.
-pub(super) struct ReadFailure {
-    segment_id: Uuid,
-    time: Instant,
-    error: String,
-}
-
-impl ReadFailure {
-    fn is_recent(&self) -> bool {
-        self.time.elapsed() < READ_FAILURE_LIFETIME
-    }
-}
+use types::{ApiError, ErrorCode, TopicIdPartition, TopicPartition};
 
 impl RemoteLogManager {
     /// Records the result of reading a remote segment for a client, and converts its error for that client.

@@ -10,7 +10,7 @@
 //! | the object was uploaded but not read back | paused |
 //! | the upload failed | unchanged, because the check says nothing about reads |
 
-use super::RemoteLogManager;
+use crate::manager::RemoteLogManager;
 use partition::ReplicaManager;
 use remote_storage::{CheckStep, StoreCheckError};
 use std::sync::Arc;
@@ -25,14 +25,6 @@ const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay after a failed check. It doubles with each failure.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
-
-/// A node's current problems with its object store.
-#[derive(Default)]
-pub(super) struct StoreProblems {
-    check: Option<StoreCheckError>,
-    pub(super) uploads: Option<String>,
-    pub(super) deletions: Option<String>,
-}
 
 impl RemoteLogManager {
     /// Describes the most serious current problem with the object store: a failed check, or uploads or deletions that

@@ -1,21 +1,17 @@
 //! Sends ISR changes to the controller (AlterPartition), batching the partitions that need one.
 
-use crate::ReplicationContext;
-use metadata::MetadataImage;
-use parking_lot::Mutex;
+use crate::alter_partition_queue::PendingIsrChanges;
+use crate::context::ReplicationContext;
 use partition::keys::partition_key;
-use partition::partition::Partition;
 use protocol::messages::alter_partition_request::{
     AlterPartitionRequest, BrokerState, PartitionData, TopicData,
 };
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
 use replication::IsrProposal;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::sync::Notify;
 use tokio::time::Duration;
-use types::{ErrorCode, MonotonicTime, NodeId, TopicIdPartition};
+use types::{ErrorCode, NodeId};
 
 /// The AlterPartition version to send. This version includes each replica's broker epoch (KIP-903).
 const ALTER_PARTITION_VERSION: i16 = 3;
@@ -26,63 +22,15 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// whole, so a broker that rejoins many ISRs must not delay votes and heartbeats, or outlast [`REQUEST_TIMEOUT`].
 const MAX_PARTITIONS_PER_REQUEST: usize = 5_000;
 
-type PendingIsrChanges = BTreeMap<TopicIdPartition, (Arc<Partition>, IsrProposal)>;
-
-/// The ISR changes waiting to be sent to the controller. There is at most one per partition, because a partition's next
-/// change depends on the outcome of the previous one.
-#[derive(Default)]
-pub struct AlterPartitionQueue {
-    proposals: Mutex<PendingIsrChanges>,
-    pending_notify: Notify,
-}
-
-impl AlterPartitionQueue {
-    /// Queues an ISR change for the partition, if one is due. Returns whether it did.
-    pub fn maybe_propose(
-        &self,
-        key: TopicIdPartition,
-        partition: &Arc<Partition>,
-        image: &MetadataImage,
-        now: MonotonicTime,
-        lag_max_ms: i64,
-    ) -> bool {
-        let Some(proposal) = partition.isr_proposal(now, lag_max_ms, image) else {
-            return false;
-        };
-
-        self.enqueue([(key, (Arc::clone(partition), proposal))]);
-        self.pending_notify.notify_one();
-        true
-    }
-
-    /// Queues ISR changes for the next AlterPartition request. A change is dropped unless it has a newer partition
-    /// epoch than the one already queued for its partition.
-    fn enqueue(
-        &self,
-        proposals: impl IntoIterator<Item = (TopicIdPartition, (Arc<Partition>, IsrProposal))>,
-    ) {
-        let mut queued = self.proposals.lock();
-
-        for (key, (partition, proposal)) in proposals {
-            let is_newer = queued
-                .get(&key)
-                .is_none_or(|(_, older)| older.partition_epoch < proposal.partition_epoch);
-            if is_newer {
-                queued.insert(key, (partition, proposal));
-            }
-        }
-    }
-}
-
 /// Sends queued ISR changes to the controller. Runs until the future is dropped.
 pub(super) async fn run(deps: Arc<ReplicationContext>) {
     let _panic_guard = deps.context.halt.panic_guard("the ISR change sender");
     let queue = &deps.replicas.alter_partition_queue;
 
     loop {
-        let proposals = take_first(&mut *queue.proposals.lock(), MAX_PARTITIONS_PER_REQUEST);
+        let proposals = queue.take_batch(MAX_PARTITIONS_PER_REQUEST);
         if proposals.is_empty() {
-            queue.pending_notify.notified().await;
+            queue.wait_for_proposal().await;
             continue;
         }
 
@@ -106,18 +54,6 @@ pub(super) async fn run(deps: Arc<ReplicationContext>) {
         queue.enqueue(proposals);
         tokio::time::sleep(RETRY_BACKOFF).await;
     }
-}
-
-/// Removes and returns up to `count` entries with the lowest keys.
-fn take_first<V>(
-    all: &mut BTreeMap<TopicIdPartition, V>,
-    count: usize,
-) -> BTreeMap<TopicIdPartition, V> {
-    let remaining = match all.keys().nth(count).copied() {
-        Some(first_remaining) => all.split_off(&first_remaining),
-        None => BTreeMap::new(),
-    };
-    std::mem::replace(all, remaining)
 }
 
 /// Builds the request for `proposals`, grouped by topic.
@@ -208,22 +144,4 @@ fn error_name(code: i16) -> &'static str {
     ErrorCode::from_code(code)
         .unwrap_or(ErrorCode::UnknownServerError)
         .name()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{partition_key, take_first};
-    use std::collections::BTreeMap;
-    use types::Uuid;
-
-    #[test]
-    fn isr_changes_are_split_into_bounded_requests() {
-        let mut all: BTreeMap<_, i32> = (0..5)
-            .map(|index| (partition_key(Uuid(7), index), index))
-            .collect();
-        let requests: Vec<Vec<i32>> = (0..4)
-            .map(|_| take_first(&mut all, 2).into_values().collect())
-            .collect();
-        assert_eq!(requests, [vec![0, 1], vec![2, 3], vec![4], vec![]]);
-    }
 }

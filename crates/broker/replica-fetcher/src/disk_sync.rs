@@ -6,7 +6,7 @@
 //! has several log directories, so that one hanging disk cannot block replication to the others. A node's only disk
 //! can still block the thread, until stall detection takes the node out of service.
 
-use crate::ReplicationContext;
+use crate::context::ReplicationContext;
 use log_dirs::Committer;
 use partition::flush::sync_group_commit;
 use partition::partition::{CommitGroup, Partition, WakeupSignal};

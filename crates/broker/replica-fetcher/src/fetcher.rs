@@ -30,7 +30,7 @@ mod truncate;
 
 use super::disk_sync::{FetcherCommitState, FollowerSyncMode};
 use super::{ReplicationRole, disk_sync};
-use crate::ReplicationContext;
+use crate::context::ReplicationContext;
 use crate::mailbox::{FetcherMailbox, PartitionChanges};
 use config::{Key, keys};
 use network::{PeerAddress, PeerError, PeerTransport, PendingResponse};

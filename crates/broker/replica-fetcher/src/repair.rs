@@ -8,7 +8,7 @@
 //! onward instead. That is also how a missing segment is repaired. A rebuild discards intact segments too, so it waits
 //! until one in-sync replica has all of them. If replicas lack different segments, the latest gap is filled first.
 
-use crate::ReplicationContext;
+use crate::context::ReplicationContext;
 use config::keys;
 use metadata::PartitionRegistration;
 use partition::partition::Partition;

@@ -1,7 +1,7 @@
 //! Chooses the partitions that the next fetch lists: those whose position differs from the one in the fetch session.
 
 use super::{Fetcher, PartitionFetchState, throttle_delay};
-use crate::ReplicationContext;
+use crate::context::ReplicationContext;
 use partition::partition::FetchPosition;
 use replication::FetchPurpose;
 use std::collections::BTreeSet;
