@@ -2,7 +2,7 @@
 //!
 //! Each leader has `num.replica.fetchers` fetchers, each with its own connection. They take turns among as many threads
 //! as there are fetchers per leader, or half as many as the machine has cores, whichever is more. The first thread is
-//! the one that runs the [`crate::manager::ReplicaFetcherManager`], and the others start when they get their first fetcher.
+//! the one that runs the [`crate::ReplicaFetcherManager`], and the others start when they get their first fetcher.
 
 use crate::context::ReplicationContext;
 use crate::disk_sync::{FetcherCommitState, FollowerSyncMode};

@@ -12,7 +12,7 @@ use types::Offset;
 
 /// The name of the segment list in a partition directory. The file exists only if the log has had a closed segment.
 pub const SEGMENT_LIST_FILE: &str = ".thalweg-segment-list.deleted";
-/// Name of the file in the partition directory. The file exists only if the offset has been above zero.
+/// The name of the file with the tombstone removal offset. It exists only if that offset has been above zero.
 pub(super) const REMOVAL_OFFSET_FILE: &str = "thalweg.tombstone-removal-offset";
 /// File suffixes that are found at startup only if an operation was interrupted. Files ending in `.swap` are handled by
 /// the `swap` module.
