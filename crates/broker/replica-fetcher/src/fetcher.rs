@@ -20,11 +20,14 @@
 //! once per [`DISK_FULL_BACKOFF`] with a limit of zero bytes. The follower thereby still learns the leader's log start
 //! offset, which lets it free space, and a Thalweg leader removes it from the ISR without waiting for it to lag.
 
+mod continuation;
 mod log_starts;
+mod pending_restart;
 mod problems;
 mod read_ahead;
 mod remote_restart;
 mod requests;
+mod round_trip_probe;
 mod session_updates;
 mod truncate;
 
@@ -33,23 +36,23 @@ use super::{ReplicationRole, disk_sync};
 use crate::context::ReplicationContext;
 use crate::mailbox::{FetcherMailbox, PartitionChanges};
 use config::{Key, keys};
-use network::{PeerAddress, PeerError, PeerTransport, PendingResponse};
+use continuation::continued_position;
+use network::{PeerAddress, PeerError, PeerRequest, PeerTransport, PendingResponse};
 use partition::keys::partition_key;
 use partition::partition::{FetchPosition, Partition};
 use partition::truncation::{Truncation, TruncationTarget};
+use pending_restart::PendingRestart;
 use protocol::custom_tagged_fields::FETCH_PURPOSE_TAG;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::replica_status::ReplicaCondition;
 use protocol::wire::Records;
-use read_ahead::RoundTripProbe;
 use record::BatchHeader;
-use remote_restart::PendingRestart;
 use replication::{
     FetchMode, FetchPurpose, FetchRotation, FetchTurn, LeaderSupport, READ_AHEAD_DEPTH,
     ReadAheadStep, ResponseLimit,
 };
-use requests::send_and_forget;
+use round_trip_probe::RoundTripProbe;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -603,7 +606,7 @@ impl Fetcher {
 
         let position = match read_ahead {
             Some(ReadAheadStep::Continuation) => {
-                read_ahead::continued_position(&followed.partition, listed, data)
+                continued_position(&followed.partition, listed, data)
             }
             Some(ReadAheadStep::First) | None => Some(listed),
         };
@@ -961,6 +964,19 @@ fn fetched_bytes<'d>(data: &'d PartitionData<'_>) -> &'d [u8] {
         Records::Bytes(bytes) => bytes,
         Records::Null | Records::FileRegionLen(_) => &[],
     }
+}
+
+/// Sends a nudge or an acknowledgement. If it is lost, the fetch in flight waits out its timeout, and the next one
+/// makes up for it.
+fn send_and_forget(
+    peers: &dyn PeerTransport,
+    leader: &PeerAddress,
+    request: &FetchRequest<'_>,
+    timeout: Duration,
+) {
+    let request = PeerRequest::new(request, FETCH_VERSION, timeout)
+        .expect("the request uses only this version's fields");
+    peers.send(leader, request, Box::new(drop));
 }
 
 /// Returns how long a throttled partition must pause, at most [`MAX_THROTTLE_DELAY`], or `None` if it is not throttled.

@@ -9,15 +9,9 @@
 
 use super::{FETCH_VERSION, FetchError, FetchOutcome, Fetcher, PartitionOutcome, throttle_delay};
 use network::{PeerAddress, PeerRequest, PendingResponse};
-use parking_lot::Mutex;
-use partition::partition::{FetchPosition, Partition};
-use protocol::custom_tagged_fields::FETCH_PURPOSE_TAG;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::fetch_request::FetchRequest;
-use protocol::messages::fetch_response::PartitionData;
-use replication::{
-    FetchMode, LeaderSupport, READ_AHEAD_DEPTH, ReadAheadStep, ReadPosition, RoundTrips,
-};
+use replication::{FetchMode, LeaderSupport, READ_AHEAD_DEPTH, ReadAheadStep};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::time::{Duration, Instant};
@@ -30,14 +24,6 @@ const MAX_SERIES_TIME: Duration = Duration::from_millis(500);
 const MAX_CONTINUATION_WAIT: Duration = Duration::from_millis(100);
 /// The shortest interval between two measurements of the round trip time.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Measures the round trip time to the leader, with a request that needs no work there.
-#[derive(Default)]
-pub(super) struct RoundTripProbe {
-    /// A probe in flight holds a second reference.
-    round_trips: Arc<Mutex<RoundTrips>>,
-    last_sent_at: Option<Instant>,
-}
 
 /// The fetches of one series.
 pub(super) struct Series {
@@ -218,27 +204,4 @@ impl Fetcher {
 
         self.handle_outcomes(outcomes).await;
     }
-}
-
-/// Returns the position from which the leader has read a partition in a continuation, if the local log ends there.
-/// `data` is then the response to the fetch that this follower would send now. `listed` is the session's position.
-pub(super) fn continued_position(
-    partition: &Partition,
-    listed: FetchPosition,
-    data: &PartitionData<'_>,
-) -> Option<FetchPosition> {
-    let read_from = ReadPosition::from_bytes(data.unknown_tags.get(FETCH_PURPOSE_TAG)?)?;
-    let current = partition.fetch_position()?;
-
-    let log_end = ReadPosition {
-        offset: current.log_end,
-        last_epoch: current.last_epoch,
-    };
-    let is_continued = read_from == log_end && current.leader_epoch == listed.leader_epoch;
-
-    is_continued.then_some(FetchPosition {
-        next: current.log_end,
-        log_start: listed.log_start,
-        ..current
-    })
 }

@@ -4,6 +4,7 @@
 //! segment. They are downloaded in the background, so that a slow object store delays no other partition.
 
 use super::Fetcher;
+use super::pending_restart::{PendingRestart, RestartPoint};
 use super::truncate::EARLIEST_TIMESTAMP;
 use node_context::DynamicConfig;
 use partition::partition::Partition;
@@ -20,24 +21,6 @@ use types::{ApiError, LeaderEpoch, Offset, TopicIdPartition};
 const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
 /// The ListOffsets timestamp for the first offset that is not in tiered storage yet (KIP-1023).
 const EARLIEST_PENDING_UPLOAD_TIMESTAMP: i64 = -6;
-
-type DownloadResult = Result<RemoteLogAuxState, ApiError>;
-
-/// Where a log restarts.
-struct RestartPoint {
-    /// The leader epoch in which the leader confirmed this point.
-    leader_epoch: LeaderEpoch,
-    /// The leader's log start offset.
-    log_start: Offset,
-    /// The remote segment after which the local log starts.
-    segment: RemoteSegmentRef,
-}
-
-/// A restart that waits for its download. Dropping it abandons the download.
-pub(super) struct PendingRestart {
-    point: RestartPoint,
-    download: oneshot::Receiver<DownloadResult>,
-}
 
 /// Why a follower does not know where to restart its log.
 enum LookupError {

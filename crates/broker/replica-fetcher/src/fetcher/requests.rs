@@ -1,9 +1,9 @@
 //! Builds the fetcher's requests: fetches, acknowledgements and nudges.
 
-use super::{FETCH_VERSION, Fetcher, throttle_delay};
+use super::{Fetcher, send_and_forget, throttle_delay};
 use crate::THROTTLED_FETCH_BYTES_MAX;
 use crate::disk_sync::{self, FollowerSyncMode};
-use network::{PeerAddress, PeerRequest, PeerTransport};
+use network::PeerAddress;
 use partition::partition::FetchPosition;
 use protocol::custom_tagged_fields::FETCH_PURPOSE_TAG;
 use protocol::messages::fetch_request::{
@@ -171,17 +171,4 @@ impl Fetcher {
         let timeout = self.max_wait + self.request_timeout;
         send_and_forget(&*self.acknowledgements, leader, &request, timeout);
     }
-}
-
-/// Sends a nudge or an acknowledgement. If it is lost, the fetch in flight waits out its timeout, and the next one
-/// makes up for it.
-pub(super) fn send_and_forget(
-    peers: &dyn PeerTransport,
-    leader: &PeerAddress,
-    request: &FetchRequest<'_>,
-    timeout: Duration,
-) {
-    let request = PeerRequest::new(request, FETCH_VERSION, timeout)
-        .expect("the request uses only this version's fields");
-    peers.send(leader, request, Box::new(drop));
 }
