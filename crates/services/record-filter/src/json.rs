@@ -20,6 +20,23 @@ pub enum PathStep {
     Index(usize),
 }
 
+/// The reason why text is not a JSON object with distinct field names.
+#[derive(Debug, thiserror::Error)]
+pub enum ObjectError {
+    /// The text is not UTF-8.
+    #[error("invalid JSON: {0}")]
+    NotUtf8(std::str::Utf8Error),
+    /// The text has a syntax error.
+    #[error("invalid JSON: {0}")]
+    Syntax(serde_json::Error),
+    /// The text is another kind of JSON value.
+    #[error("not a JSON object")]
+    NotAnObject,
+    /// The object has several fields with this name.
+    #[error("the field `{}` is repeated", .0.escape_debug())]
+    RepeatedField(String),
+}
+
 /// Calls `visit` with the text of each value at `path`. When the path passes through an array without specifying an
 /// index, every element of the array is searched.
 pub fn visit_at_path<'a>(json: &'a [u8], path: &[PathStep], visit: &mut impl FnMut(&'a [u8])) {
@@ -47,9 +64,9 @@ pub fn is_valid(bytes: &[u8]) -> bool {
 ///
 /// # Errors
 /// Returns the reason if `json` is not valid JSON, is not an object, or repeats a name.
-pub fn object_fields(json: &[u8]) -> Result<BTreeMap<String, &[u8]>, String> {
-    let text = std::str::from_utf8(json).map_err(|error| format!("invalid JSON: {error}"))?;
-    serde_json::from_str::<IgnoredAny>(text).map_err(|error| format!("invalid JSON: {error}"))?;
+pub fn object_fields(json: &[u8]) -> Result<BTreeMap<String, &[u8]>, ObjectError> {
+    let text = std::str::from_utf8(json).map_err(ObjectError::NotUtf8)?;
+    serde_json::from_str::<IgnoredAny>(text).map_err(ObjectError::Syntax)?;
 
     let mut fields = BTreeMap::new();
     let mut repeated = None;
@@ -60,11 +77,11 @@ pub fn object_fields(json: &[u8]) -> Result<BTreeMap<String, &[u8]>, String> {
             repeated = Some(name);
         }
     });
-    visited.ok_or("not a JSON object")?;
+    visited.ok_or(ObjectError::NotAnObject)?;
 
     match repeated {
         None => Ok(fields),
-        Some(name) => Err(format!("the field `{}` is repeated", name.escape_debug())),
+        Some(name) => Err(ObjectError::RepeatedField(name)),
     }
 }
 

@@ -4,7 +4,7 @@
 
 use crate::cmd::schema::records::{Field, FieldInput, SchemaId};
 use record_filter::filter::Headers;
-use record_filter::json::object_fields;
+use record_filter::json::{ObjectError, object_fields};
 use schema_formats::registry::Guid;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ pub(super) struct JsonRecord<'a> {
 #[derive(Debug)]
 pub(super) enum JsonRecordError {
     /// The line is not a JSON object with distinct field names.
-    InvalidObject(String),
+    InvalidObject(ObjectError),
     InvalidJson(serde_json::Error),
     MissingValue,
     UnknownField(String),
@@ -46,7 +46,7 @@ pub(super) enum JsonRecordError {
 impl fmt::Display for JsonRecordError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::InvalidObject(reason) => f.write_str(reason),
+            Self::InvalidObject(reason) => write!(f, "{reason}"),
             Self::InvalidJson(error) => write!(f, "invalid JSON: {error}"),
             Self::MissingValue => f.write_str("missing `value` field; use null for a tombstone"),
             Self::UnknownField(name) => write!(
